@@ -1,4 +1,5 @@
 //! Space: a history stays within the limit that the log names, and no request id is dropped young.
+//! A void entry adds nothing to a store.
 //!
 //! Source: ours; the limits of `docs/use/coordination.md`.
 
@@ -11,6 +12,7 @@ use paxos_ssh::store::Store;
 use paxos_ssh::store::sessions::{REQUEST_ID_KEPT_MIN, REQUEST_IDS_MAX};
 use paxos_ssh::store::upkeep::Upkeep;
 use paxos_ssh::wire::log::marks::decode_upkeep;
+use std::collections::{BTreeSet, VecDeque};
 
 /// What a change takes of the history at least.
 const CHANGE_BYTES_MIN: u64 = 128;
@@ -24,11 +26,14 @@ pub struct Space {
     slot: Slot,
     revision: u64,
     request_ids: u64,
+    /// The later slots that are not void.
+    counting: VecDeque<Slot>,
 }
 
 impl Space {
     /// The slot holds this, and it is not void.
     pub fn learned(&mut self, slot: Slot, entry: &Entry<Bytes>) {
+        self.counting.push_back(slot);
         if let Payload::Command(command) = &entry.payload
             && let Ok(Upkeep::HistoryLimit(limit)) = decode_upkeep(command)
         {
@@ -41,6 +46,13 @@ impl Space {
         let (slot, request_ids) = (store.applied(), store.request_ids().0);
         if slot <= self.slot {
             return;
+        }
+        let counting = self.counting.drain(..self.counting.partition_point(|it| *it <= slot)).len();
+        if store.revision() > self.revision + counting as u64 {
+            let puts = store.changes_after(self.revision).filter(|change| change.item.is_some());
+            if puts.map(|change| change.revision).collect::<BTreeSet<_>>().len() > counting {
+                violated("space", &format!("a void entry before slot {slot} has written a key"));
+            }
         }
         // Cluster version 1 keeps only so many.
         if request_ids < self.request_ids.min(REQUEST_IDS_MAX)

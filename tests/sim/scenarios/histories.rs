@@ -29,9 +29,7 @@ pub fn history(seed: u64, shape: Shape, tape: &Tape) -> Stats {
     let mut world = World::new(seed, shape, tape);
     world.run_faults();
     world.heal_and_check();
-    if world.shape.rots {
-        world.rot();
-    }
+    world.run_aftermath();
     let checks = &world.checks;
     let coordination = checks.coordination.borrow().counts.clone();
     Stats {

@@ -28,14 +28,11 @@ const DOWN_MICROS: (u64, u64) = (200_000, 900_000);
 const RECONNECT_MICROS: u64 = 200_000;
 
 /// The writers of a crowd, and how long they wait.
-const CROWD: (u64, u64) = (20, 200);
+const CROWD: (u64, u64) = (60, 200);
 const CROWD_MILLIS: (u64, u64) = (10, 300);
 
 /// Longer than a node may lag without saying so.
 const STARVATION_MICROS: u64 = 6_500_000;
-
-/// From half a promotion to the restart.
-const RESTART_MICROS: (u64, u64) = (3_000_000, 6_000_000);
 
 /// See the module's documentation.
 #[derive(Debug, Clone, Copy)]
@@ -49,15 +46,20 @@ pub enum Episode {
     Crowd,
     /// The other threads of one node get no processor, so its store falls behind its log.
     Starvation,
+    /// The leader is cut off with the writes of a crowd. It is back when its successor crashes, so
+    /// the next phase 1 meets votes of several ballots.
+    Stranding,
     /// An operator takes a backup at each node.
     Backups,
-    /// An operator begins to make this node a voter, and gives up. It restarts seconds later.
+    /// An operator begins to make this node a voter, and gives up.
     HalfPromotion(Machine),
 }
 
 /// What an episode does next.
 pub enum Step {
     Begin(Episode),
+    AwaitRival { old: Machine, looks: u64 },
+    Exchange { old: Machine, new: Machine },
     AwaitSuccessor { old: Machine, looks: u64 },
     Write { old: Machine, new: Machine },
     AwaitAnswer { old: Machine, new: Machine, write: Pending<Outcome> },
@@ -71,7 +73,16 @@ impl World {
         match step {
             Step::Begin(Episode::Outage) => self.outage(),
             Step::Begin(Episode::Comeback) => self.freeze_leader(),
-            Step::Begin(Episode::Crowd) => self.crowd(),
+            Step::Begin(Episode::Crowd) => {
+                let machine = self.any_machine();
+                self.crowd(machine);
+            }
+            Step::Begin(Episode::Stranding) => self.strand_leader(),
+            Step::AwaitRival { old, looks } => self.await_rival(old, looks),
+            Step::Exchange { old, new } => {
+                self.crash_successor(new);
+                self.come_back(old);
+            }
             Step::Begin(Episode::Starvation) => self.starve(),
             Step::Begin(Episode::Backups) => self.take_backups(),
             Step::Begin(Episode::HalfPromotion(machine)) => self.promote_halfway(machine),
@@ -121,8 +132,36 @@ impl World {
         self.nodes.keys().copied().filter(|peer| *peer != machine).collect()
     }
 
-    fn crowd(&mut self) {
-        let machine = self.any_machine();
+    fn cut_links(&mut self, old: Machine) {
+        self.note(&format!("{old} is cut off"));
+        for peer in self.peers_of(old) {
+            self.network.cut((old, peer));
+            self.network.cut((peer, old));
+        }
+    }
+
+    fn strand_leader(&mut self) {
+        let Some(old) = self.newest_leader() else { return };
+        self.cut_links(old);
+        self.crowd(old);
+        self.await_rival(old, LOOKS);
+    }
+
+    fn await_rival(&mut self, old: Machine, looks: u64) {
+        match self.newest_leader().filter(|new| *new != old) {
+            Some(new) => {
+                let term =
+                    self.random.below(2 * self.shape.delay_max_micros + self.shape.sync_max_micros);
+                self.after(term, Action::Episode(Step::Exchange { old, new }));
+            }
+            None if looks == 0 => self.come_back(old),
+            None => {
+                self.after(LOOK_MICROS, Action::Episode(Step::AwaitRival { old, looks: looks - 1 }))
+            }
+        }
+    }
+
+    fn crowd(&mut self, machine: Machine) {
         if !self.is_awake(machine) {
             return;
         }
@@ -155,8 +194,6 @@ impl World {
         let asker = self.any_machine();
         self.note(&format!("{machine} is told to become a voter"));
         self.event(machine, Event::Members(asker, MemberMessage::BecomeVoter));
-        let micros = self.random.between(RESTART_MICROS.0, RESTART_MICROS.1);
-        self.after(micros, Action::Crash { machine, length: DOWN_MICROS.0 });
     }
 
     fn outage(&mut self) {
@@ -178,11 +215,7 @@ impl World {
         if !self.freeze(old) {
             return;
         }
-        self.note(&format!("{old} is cut off"));
-        for peer in self.peers_of(old) {
-            self.network.cut((old, peer));
-            self.network.cut((peer, old));
-        }
+        self.cut_links(old);
         self.episode(Step::AwaitSuccessor { old, looks: LOOKS });
     }
 

@@ -4,6 +4,7 @@
 //! `clients`, and what must hold in `checks`. A process starts, crashes and syncs here and nowhere
 //! else.
 
+pub mod aftermath;
 pub mod atlas;
 pub mod clients;
 pub mod coordination;
@@ -19,7 +20,6 @@ pub mod operators;
 mod ordinary;
 mod reports;
 pub mod requests;
-mod rot;
 pub mod shape;
 pub mod snapshots;
 pub mod tap;
@@ -924,6 +924,7 @@ impl World {
             records: &node.appended.lock().unwrap(),
             sent: &node.outbox.lock().unwrap(),
             is_intact: self.is_intact(),
+            has_lanes: self.shape.bytes_per_second.is_some(),
             turn_work_max: self.shape.speed.turn_work_max,
         };
         self.conduct.judge(machine, seen, &self.checks);

@@ -196,6 +196,8 @@ pub struct SimNode {
     pub snapshots: Option<SnapshotWorker>,
     /// Whether its next step is on the clock.
     pub snapshotting: bool,
+    /// By how much its clock is ahead.
+    pub skipped: Duration,
     /// Whether the driver itself waited for the disk.
     pub waited: Waited,
     /// Whether the end of a batch of events is on the clock.
@@ -253,6 +255,7 @@ impl SimNode {
             reading: false,
             snapshots: None,
             snapshotting: false,
+            skipped: Duration::ZERO,
             waited: Waited::default(),
             gathers: false,
             is_busy: false,
@@ -271,7 +274,7 @@ impl SimNode {
     }
 
     /// Reads the disk as a process does when it starts, with all that is repaired on the way.
-    fn open(&self) -> Result<OpenLog, LogError> {
+    pub(super) fn open(&self) -> Result<OpenLog, LogError> {
         let owner = LogOwner { cluster_name: CLUSTER.to_owned(), node: self.id };
         let beat = Watchdog::default().watch(watched());
         let storage = Arc::new(self.disk.clone());

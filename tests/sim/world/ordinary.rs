@@ -1,10 +1,12 @@
 //! What ordinary histories draw beyond the shape that they share with other scenarios. Each
 //! addition is drawn by itself, so they meet each other and all kinds of faults.
 
+use crate::checks::versions::BUDGETS;
 use crate::random::Random;
+use crate::world::aftermath::Aftermath;
 use crate::world::episodes::Episode;
 use crate::world::faults::Kind;
-use crate::world::shape::{COORDINATION, Changes, Shape};
+use crate::world::shape::{COORDINATION, Changes, Mix, Shape};
 use paxos_ssh::paxos::ballot::NodeId;
 
 /// Of ordinary histories from cluster version 4 on, so many have a client that replays, so many an
@@ -19,12 +21,16 @@ const QUIET_FAULT_EVERY_MILLIS: u64 = 2_000;
 
 /// So many have a client that undoes, and so many one that asks for what must be refused.
 const UNDO_PER_MILLE: u64 = 150;
-const INTRUDER_PER_MILLE: u64 = 300;
+const INTRUDER_PER_MILLE: u64 = 400;
 
-/// So many have crowds of writers, so many a starved store, and so many end with a file that rots.
-const CROWD_PER_MILLE: u64 = 200;
-const STARVED_PER_MILLE: u64 = 250;
-const ROT_PER_MILLE: u64 = 250;
+/// So many have crowds of writers, and so many of those with large slots a starved store.
+const CROWD_PER_MILLE: u64 = 350;
+const STARVED_PER_MILLE: u64 = 400;
+
+/// The chance of each [`Aftermath`], where the shape allows it.
+const AUDIT_PER_MILLE: u64 = 700;
+const ROT_PER_MILLE: u64 = 270;
+const LARGE_USER_PER_MILLE: u64 = 220;
 
 /// So many clusters are spread over sites, each so many milliseconds of round trip from a hub.
 const SITES_PER_MILLE: u64 = 150;
@@ -46,6 +52,13 @@ const MORE_CHANGES_PER_MILLE: u64 = 200;
 /// enough for the faults to meet snapshots, full stores and changes of the members.
 const NARROWED_PER_MILLE: u64 = 200;
 
+/// Of clusters that can replace their leader, so many strand it with open votes.
+const STRANDING_PER_MILLE: u64 = 400;
+
+/// Of clusters with three acceptors or more that stay, so many get quorums that bear one which
+/// forgets, and mostly that fault.
+const FORGETFUL_PER_MILLE: u64 = 250;
+
 impl Shape {
     /// The ordinary history of a seed: that of the default scenario, and of hunts.
     pub fn ordinary(seed: u64) -> Shape {
@@ -56,7 +69,22 @@ impl Shape {
             shape.draw_loads(random);
             shape.draw_surroundings(random);
         }
+        shape.draw_forgetfulness(random);
+        shape.draw_aftermath(random);
         shape
+    }
+
+    fn draw_forgetfulness(&mut self, random: &mut Random) {
+        let acceptors = self.roles.iter().filter(|mix| mix.accepts).count() as u16;
+        if acceptors < 3 || self.changes.is_some() || !random.per_mille(FORGETFUL_PER_MILLE) {
+            return;
+        }
+        self.roles.extend((acceptors == 3).then_some(Mix::ACCEPTOR));
+        let share_two = (acceptors + 2).div_ceil(2);
+        (self.phase1, self.phase2) = (share_two, share_two);
+        self.kinds.retain(|_| random.per_mille(100));
+        self.kinds.extend([Kind::Forget; 6]);
+        self.fault_every_millis = self.fault_every_millis.min(300);
     }
 
     fn draw_episodes(&mut self, random: &mut Random) {
@@ -75,6 +103,11 @@ impl Shape {
             (load.readers, load.transactors) = (3, load.transactors.max(1));
             for millis in (raised + 1_000..7_000).step_by(1_500) {
                 self.episodes.push((millis + random.below(500), Episode::Comeback));
+            }
+        }
+        if has_successor && self.large_every.is_none() && random.per_mille(STRANDING_PER_MILLE) {
+            for millis in (raised + 1_500..7_000).step_by(1_800) {
+                self.episodes.push((millis + random.below(500), Episode::Stranding));
             }
         }
         if !self.episodes.is_empty() && random.per_mille(QUIET_PER_MILLE) {
@@ -130,7 +163,23 @@ impl Shape {
         if self.speed.large_slot_every.is_some() && random.per_mille(STARVED_PER_MILLE) {
             self.episodes.push((random.between(300, 1_500), Episode::Starvation));
         }
-        let is_quick = self.slow_disks.is_empty() && self.large_every.is_none();
-        self.rots = is_quick && random.per_mille(ROT_PER_MILLE);
+    }
+
+    fn draw_aftermath(&mut self, random: &mut Random) {
+        if self.large_every.is_some() {
+            return;
+        }
+        self.aftermath.extend(random.per_mille(AUDIT_PER_MILLE).then_some(Aftermath::Audit));
+        if !self.slow_disks.is_empty() {
+            return;
+        }
+        if random.per_mille(ROT_PER_MILLE) {
+            self.aftermath.push(Aftermath::Rot);
+        } else if self.version >= BUDGETS
+            && self.store_limit.is_none()
+            && random.per_mille(LARGE_USER_PER_MILLE)
+        {
+            self.aftermath.push(Aftermath::LargeUser);
+        }
     }
 }

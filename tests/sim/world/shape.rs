@@ -5,6 +5,7 @@
 //! each other are thus apart in many seeds, and together in some.
 
 use crate::random::Random;
+use crate::world::aftermath::Aftermath;
 use crate::world::episodes::Episode;
 use crate::world::faults::Kind;
 use paxos_ssh::node::snapshots::schedule::SNAPSHOT_AFTER;
@@ -178,8 +179,8 @@ pub struct Shape {
     pub site_millis: Vec<u64>,
     /// Whether several operators ask for changes at once, and as soon as a node leads.
     pub are_operators_hasty: bool,
-    /// Whether a file is damaged at the end: see `rot`.
-    pub rots: bool,
+    /// What follows the repair, in this order.
+    pub aftermath: Vec<Aftermath>,
     /// Whether each step of a process is checked: see `checks::conduct`.
     pub judges_conduct: bool,
 }
@@ -343,7 +344,7 @@ impl Shape {
             cloned: None,
             site_millis: Vec::new(),
             are_operators_hasty: false,
-            rots: false,
+            aftermath: Vec::new(),
             judges_conduct: false,
         };
         let is_apt = |mix: &Mix| mix.proposes && !mix.accepts;
@@ -459,7 +460,7 @@ impl Shape {
             cloned: None,
             site_millis: Vec::new(),
             are_operators_hasty: false,
-            rots: false,
+            aftermath: Vec::new(),
             judges_conduct: false,
         }
     }

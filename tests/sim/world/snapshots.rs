@@ -70,6 +70,12 @@ impl World {
         }
     }
 
+    /// The worker's clock skips the wait for its next look.
+    pub(super) fn hurry_snapshots(&mut self, machine: Machine) {
+        self.nodes.get_mut(&machine).unwrap().skipped += Duration::from_micros(LOOK_MICROS);
+        self.schedule_snapshot_step(machine);
+    }
+
     fn schedule_snapshot_step(&mut self, machine: Machine) {
         let node = &self.nodes[&machine];
         if node.snapshotting || node.paused {
@@ -91,7 +97,7 @@ impl World {
         if node.paused {
             return;
         }
-        if let Some(event) = worker.step(now) {
+        if let Some(event) = worker.step(now + node.skipped) {
             if let SnapshotEvent::Taken { slot, .. } = event {
                 self.taken(machine, slot);
             }

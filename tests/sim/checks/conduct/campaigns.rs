@@ -10,6 +10,9 @@ use std::collections::BTreeMap;
 /// Each wait is drawn among a dozen lengths or more, so that many are never equal by chance.
 const EQUAL_WAITS_MAX: u64 = 16;
 
+/// For so long, bytes on a line may stand in for the answers of a peer.
+const STAND_IN_TICKS: u64 = 400;
+
 #[derive(Default)]
 pub(super) struct Campaigns {
     /// The ballot for which it collects promises.
@@ -63,6 +66,7 @@ impl Campaigns {
 
     fn judge_quorum(&self, step: &Step<'_>) {
         let since = step.ticks.saturating_sub(2 * u64::from(step.seen.driver.timing().election));
+        let since = since.saturating_sub(u64::from(step.seen.has_lanes) * STAND_IN_TICKS);
         let is_heard = |id: &NodeId| *id == step.seen.id || self.heard.get(id) >= Some(&since);
         let members = step.replica.governing();
         if self.elected < since
@@ -104,11 +108,12 @@ fn judge_reason(step: &Step<'_>, first_noop: Option<Slot>) {
 
 /// A voter that is shown a pledge beyond all that its log holds votes no more.
 fn judge_memory(step: &Step<'_>) {
-    let (Input::RollbackCheck(pledge), id) = (step.seen.input, step.seen.id) else { return };
+    let (Input::RollbackCheck(from, pledge), id) = (step.seen.input, step.seen.id) else { return };
     let is_own = step.checks.members.voter(id) == Some((id, pledge.generation));
     let is_forgotten = (pledge.ballot, pledge.last) > step.checks.promises.highest(id);
-    let is_refused = step.seen.notes.iter().any(|note| matches!(note, Note::Refused(..)));
-    if is_own && is_forgotten && !is_refused && !step.after.status.fenced {
+    let reporter = step.replica.configurations().member(*from);
+    let is_believed = reporter.is_some_and(|it| it.roles.proposer.is_some() || it.roles.learner);
+    if is_own && is_forgotten && is_believed && !step.after.status.fenced {
         step.breaks(&format!("has forgotten {pledge:?}, and votes on"));
     }
 }

@@ -34,7 +34,7 @@ pub enum Input {
     Heard(NodeId),
     Snapshots(NodeId, SnapshotMessage),
     SnapshotTaken(Slot),
-    RollbackCheck(HighestPledge),
+    RollbackCheck(NodeId, HighestPledge),
     Link {
         peer: NodeId,
         is_up: bool,
@@ -58,7 +58,7 @@ impl Input {
             Event::Peer(from, _) => Input::Heard(*from),
             Event::SnapshotMessage(from, message) => Input::Snapshots(*from, message.clone()),
             Event::Snapshot(SnapshotEvent::Taken { slot, .. }) => Input::SnapshotTaken(*slot),
-            Event::RollbackCheck(_, seen) => Input::RollbackCheck(*seen),
+            Event::RollbackCheck(from, seen) => Input::RollbackCheck(*from, *seen),
             Event::LinkUp(peer) => Input::Link { peer: *peer, is_up: true },
             Event::LinkDown { peer, .. } => Input::Link { peer: *peer, is_up: false },
             Event::Read(read) => Input::Read { deadline: read.deadline },
@@ -79,6 +79,8 @@ pub struct Observed<'a> {
     pub sent: &'a [(Vec<NodeId>, PeerMessage)],
     /// Whether no disk and no store of the cluster was damaged.
     pub is_intact: bool,
+    /// Whether the node sees the bytes on its lines.
+    pub has_lanes: bool,
     pub turn_work_max: Option<u64>,
 }
 

@@ -62,13 +62,14 @@ impl Stores {
         if step.seen.turn_work_max.is_some_and(|most| slots > most) {
             step.breaks(&format!("applies {slots} slots in one turn"));
         }
+        if step.seen.driver.store().is_none_or(|it| it.cluster_version() < COORDINATION) {
+            self.installed = None;
+            return;
+        }
+        self.judge_copy(step);
         // Elsewhere stores come and go, and the checks cannot tell which ones a node counts on.
-        let is_plain = step.seen.is_intact && step.checks.members.newest().1.number.0 == 1;
-        if is_plain
-            && step.seen.driver.store().is_some_and(|it| it.cluster_version() >= COORDINATION)
-        {
+        if step.seen.is_intact && step.checks.members.newest().1.number.0 == 1 {
             self.judge_truncation(step);
-            self.judge_copy(step);
         }
     }
 

@@ -1,0 +1,177 @@
+//! What may follow a history, once the cluster is healed and its clients have gone. It meets the
+//! members, logs and stores that the faults have left.
+
+use crate::checks::{Machine, violated};
+use crate::world::World;
+use crate::world::coordination::worst::{fill, user};
+use crate::world::node::{LOG, SimNode};
+use crate::world::requests::{Pending, TIMEOUT, put};
+use paxos_ssh::client::{Attach, Compare, KeyRange, Op, Relation, Target, Txn};
+use paxos_ssh::disk::Log;
+use paxos_ssh::disk::log::writer::Step;
+use paxos_ssh::node::state::event::Answered;
+use paxos_ssh::paxos::record::Record;
+use paxos_ssh::store::command::Outcome;
+use paxos_ssh::store::cost::LARGE_WORK;
+use paxos_ssh::store::request::{Request, Response};
+use std::path::Path;
+use std::time::Duration;
+
+/// The value by which the last entry is found in the log.
+const LAST: &str = "the last value";
+
+/// By the slowest clock, it is durable within this, and small files are checked within that.
+const LOGGED_WITHIN: Duration = Duration::from_secs(3);
+const REPLACED_WITHIN: Duration = Duration::from_secs(30);
+
+/// Power cuts in a row, and the most records that each one interrupts.
+const CUTS: usize = 4;
+const CUT_RECORDS_MAX: u64 = 200;
+
+/// The keys that a large user puts at once: they fit the smallest segment.
+const KEYS_AT_ONCE: usize = 64;
+
+/// Its writes that compare all keys, and how often each does: more work than a turn's.
+const COSTLY_WRITES: usize = 8;
+const COMPARES: usize = 5;
+
+/// See the module's documentation.
+#[derive(Debug, Clone, Copy)]
+pub enum Aftermath {
+    /// Copies of the logs are opened, and one of them goes through power cuts and a flipped bit.
+    Audit,
+    /// A file is damaged at rest. No load would replace it in passing, so its node must find it.
+    Rot,
+    /// A user puts thousands of keys under one lease, and sends costly writes.
+    LargeUser,
+}
+
+impl World {
+    /// It does nothing where earlier damage may be in the way.
+    pub fn run_aftermath(&mut self) {
+        if !self.is_intact() {
+            return;
+        }
+        for aftermath in self.shape.aftermath.clone() {
+            let learners: Vec<Machine> = self.checks.members.newest().1.learners().collect();
+            let learner = learners[self.random.below(learners.len() as u64) as usize];
+            let has_store = self.nodes[&learner]
+                .driver
+                .as_ref()
+                .and_then(|it| it.store())
+                .is_some_and(|it| it.cluster_version() == self.shape.version);
+            match aftermath {
+                Aftermath::Audit => {
+                    self.nodes.keys().for_each(|machine| self.audit_promise(*machine));
+                    self.audit_recovery(learner);
+                }
+                _ if !has_store || !self.checks.time.has_marks() => {}
+                Aftermath::Rot => self.rot(learner),
+                Aftermath::LargeUser => {
+                    if self.grow_lease(learner) {
+                        self.write_behind_costly_ones(learner);
+                    }
+                }
+            }
+        }
+    }
+
+    /// A machine with what a power cut would leave of this one's disk.
+    fn copy_of(&self, machine: Machine) -> SimNode {
+        let node = &self.nodes[&machine];
+        SimNode::new(node.id, node.generation, node.disk.backup(), &self.shape)
+    }
+
+    fn audit_promise(&self, machine: Machine) {
+        let found = self.copy_of(machine).open().map(|(_, _, found)| found.promised);
+        let (durable, _) = self.checks.promises.highest(machine);
+        if !found.as_ref().is_ok_and(|found| *found >= durable) {
+            violated("promises", &format!("{machine} promised {durable}; its log has {found:?}"));
+        }
+    }
+
+    fn audit_recovery(&mut self, machine: Machine) {
+        let copy = self.copy_of(machine);
+        let open = || {
+            copy.open().unwrap_or_else(|error| {
+                violated("durability", &format!("after power cuts alone: {error}"))
+            })
+        };
+        for _ in 0..CUTS {
+            let (mut log, mut writer, found) = open();
+            log.append(vec![
+                Record::Promised(found.promised);
+                self.random.between(1, CUT_RECORDS_MAX) as usize
+            ]);
+            while matches!(writer.step(), Ok(Step::SegmentFull | Step::Rotated)) {}
+            copy.disk.cut();
+        }
+        let end = open().2.end;
+        let damage = copy.disk.flip_bit();
+        if copy.open().is_ok_and(|(_, _, found)| found.end != end) {
+            violated("durability", &format!("a log loses records unnoticed: {damage:?}"));
+        }
+    }
+
+    fn send_as(&mut self, name: &str, to: Machine, request: Request) -> Pending<Answered> {
+        self.send_request_of(user(name), to, request, None, self.in_time(to, TIMEOUT))
+    }
+
+    /// A lease is renewed whatever its size. False if the cluster was too slow to find out.
+    fn grow_lease(&mut self, at: Machine) -> bool {
+        let granted = self.send_as("large", at, Request::grant(3_600)).wait(self);
+        let Ok(Ok(Response::Lease(lease))) = granted else { return false };
+        let part = |part| fill(&format!("large/{part}/"), KEYS_AT_ONCE, Attach::Lease(lease.id));
+        let parts = (0..=LARGE_WORK as usize / KEYS_AT_ONCE).map(part);
+        for request in parts.chain([Request::RenewLease(lease.id)]) {
+            match self.send_as("large", at, request).wait(self) {
+                Ok(Ok(_)) => {}
+                Ok(Err(refusal)) => violated("leases", &format!("its holder is told {refusal:?}")),
+                Err(_) => return false,
+            }
+        }
+        self.checks.coordination.borrow_mut().count("large leases", 1);
+        true
+    }
+
+    fn write_behind_costly_ones(&mut self, at: Machine) {
+        let compare = Compare {
+            keys: KeyRange::prefix("large/"),
+            relation: Relation::Greater,
+            target: Target::Version(0),
+        };
+        let txn = Txn { compares: vec![compare; COMPARES], ..Txn::of(vec![Op::put("large/", "")]) };
+        let costly: Vec<_> = (0..COSTLY_WRITES)
+            .map(|_| self.send_as("large", at, Request::txn(txn.clone())))
+            .collect();
+        let is_written = self.write_at(at, put("plain", "")).is_ok();
+        if is_written && costly.iter().all(|write| matches!(write.take(), Some(Ok(Ok(_))))) {
+            violated("cost", "a plain write waited for all costly ones of another user");
+        }
+    }
+
+    fn rot(&mut self, machine: Machine) {
+        let before = self.applied(machine);
+        if !matches!(self.write_at(machine, put("last", LAST)), Ok(Outcome::Put { .. })) {
+            return;
+        }
+        self.rest(LOGGED_WITHIN);
+        let newest = |world: &World| world.status_at(machine)?.snapshots.slot;
+        self.note(&format!("a file of {machine} rots"));
+        *self.stats.faults.entry("damage at rest").or_default() += 1;
+        if newest(self).is_some() && self.random.per_mille(750) {
+            self.damage_snapshots(machine);
+        } else {
+            self.atlas.damage(machine);
+            self.nodes[&machine].disk.flip_bit_in(Path::new(LOG), LAST.as_bytes());
+        }
+        let bound = self.now() + REPLACED_WITHIN;
+        while newest(self) <= before {
+            if self.now() > bound {
+                violated("snapshots", &format!("{machine} does not replace a damaged file"));
+            }
+            self.hurry_snapshots(machine);
+            self.rest(Duration::from_secs(1));
+        }
+    }
+}

@@ -1051,8 +1051,7 @@ impl World {
         self.send_reports(machine);
         for (to, message) in sent {
             let encoded = encode_peer(&message, self.protocol());
-            let decoded = decode_peer(&encoded);
-            assert_eq!(decoded.as_ref(), Ok(&message), "a message changed on its way");
+            check_unchanged(&message, &decode_peer(&encoded).expect("it was just encoded"));
             if let PeerMessage::Paxos(message) = &message {
                 self.checks.sent(machine, message);
             }
@@ -1108,5 +1107,15 @@ impl World {
     pub fn any_machine(&mut self) -> Machine {
         let at = self.random.below(self.nodes.len() as u64) as usize;
         *self.nodes.keys().nth(at).expect("there are that many")
+    }
+}
+
+/// The last field of a question does not travel: the node that answers fills it in. A node has done
+/// so in vain if it gives up its store while the question waits, and then passes the question on.
+fn check_unchanged(sent: &PeerMessage, decoded: &PeerMessage) {
+    if sent != decoded {
+        let [sent, decoded] = [sent, decoded].map(|message| format!("{message:?}"));
+        let [sent, decoded] = [&sent, &decoded].map(|text| text.split(", present: ").next());
+        assert_eq!(decoded, sent, "a message changed on its way");
     }
 }

@@ -2,7 +2,8 @@
 """Compares the Python client on three local nodes with etcd3 from PyPI on three members of etcd.
 
 Both clients talk to their leader, read linearizably and write values of 256 bytes. The two sides
-take turns, and each figure is the median of the rounds. It prints a table in Markdown.
+take turns, and each figure is the median of the rounds. A ratio is taken within each round. It
+prints a table in Markdown.
 """
 
 from __future__ import annotations
@@ -146,9 +147,12 @@ def event_milliseconds(side: Side, seconds: float) -> float:
 
 
 def compare(sides: list[Side], seconds: float, rounds: int) -> None:
-    def medians(measure: Callable[[Side], float]) -> list[float]:
+    def row(name: str, form: str, measure: Callable[[Side], float], is_time: bool = False) -> None:
         figures = [[measure(side) for side in sides] for _ in range(rounds)]
-        return [statistics.median(column) for column in zip(*figures)]
+        medians = " | ".join(form.format(statistics.median(column)) for column in zip(*figures))
+        ratios = [theirs / ours if is_time else ours / theirs for ours, theirs in figures]
+        ratio = f"{statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
+        print(f"| {name} | {medians} | {ratio} |", flush=True)
 
     for side in sides:
         for number in range(THREADS):
@@ -157,11 +161,9 @@ def compare(sides: list[Side], seconds: float, rounds: int) -> None:
     print("| | this client | etcd3 | ratio; above 1 this client is faster |\n|---|---:|---:|---:|")
     for verb in "get", "put":
         for threads in 1, THREADS:
-            ours, theirs = medians(lambda it: calls_per_second(getattr(it, verb), threads, seconds))
             name = f"{verb}s per second, {threads} thread{'s' * (threads > 1)}"
-            print(f"| {name} | {ours:,.0f} | {theirs:,.0f} | {ours / theirs:.2f} |", flush=True)
-    ours, theirs = medians(lambda it: event_milliseconds(it, seconds))
-    print(f"| from a write to its event | {ours:.2f} ms | {theirs:.2f} ms | {theirs / ours:.2f} |")
+            row(name, "{:,.0f}", lambda it: calls_per_second(getattr(it, verb), threads, seconds))
+    row("from a write to its event", "{:.2f} ms", lambda it: event_milliseconds(it, seconds), True)
 
 
 def main() -> None:

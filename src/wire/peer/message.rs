@@ -252,13 +252,7 @@ fn decode_statement(
             let (ballot, chosen): (WireBallot, u64) = read(fields)?;
             Statement::Chosen { ballot: ballot.into(), chosen: Slot(chosen) }
         }
-        HEARTBEAT => {
-            let WireHeartbeat(ballot, round, chosen, configuration) =
-                flat::decode(MESSAGE, fields)?;
-            let configuration = ConfigurationNumber(configuration);
-            let chosen = Slot(chosen);
-            Statement::Heartbeat { ballot: ballot.into(), round, chosen, configuration }
-        }
+        HEARTBEAT => flat::decode::<WireHeartbeat>(MESSAGE, fields)?.statement(),
         HEARTBEAT_ACK => flat::decode::<WireHeartbeatAck>(MESSAGE, fields)?.check()?,
         PRE_VOTE_REQUEST => Statement::PreVoteRequest { round: read(fields)? },
         PRE_VOTE_ANSWER => {
@@ -337,6 +331,14 @@ impl WireAccept<'_> {
             entries: checked(entries, input)?,
             chosen: Slot(chosen),
         })
+    }
+}
+
+impl WireHeartbeat {
+    fn statement(self) -> Statement<Bytes> {
+        let WireHeartbeat(ballot, round, chosen, configuration) = self;
+        let (chosen, configuration) = (Slot(chosen), ConfigurationNumber(configuration));
+        Statement::Heartbeat { ballot: ballot.into(), round, chosen, configuration }
     }
 }
 

@@ -115,6 +115,8 @@ def try_fault(system: System, name: str, place: str) -> Trial:
             step()
         if poll_until(HEALTHY_WITHIN, partial(is_well, system)):
             trial.healthy_again = now()
+        else:
+            note(f"  after the fault: {statuses(system)}")
     return trial
 
 

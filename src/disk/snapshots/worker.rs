@@ -29,9 +29,9 @@ use std::time::Duration;
 const TRANSFER_PAUSE_MAX: Duration = Duration::from_secs(600);
 
 /// How long after a failure the same snapshot is tried again, unless a newer one is due before. The
-/// likely cause is a full disk: an operator takes longer to free space, and a quiet cluster has no
-/// newer snapshot for days.
-const RETRY_AFTER: Duration = Duration::from_secs(60);
+/// likely cause is a full disk: the node is degraded until an attempt finds room again, and a quiet
+/// cluster has no newer snapshot for days.
+const RETRY_AFTER: Duration = Duration::from_secs(10);
 
 /// A snapshot of this size reserves its room first, and then releases each row that is written. If
 /// it fails after that, the next one takes its place.

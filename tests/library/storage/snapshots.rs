@@ -438,7 +438,7 @@ fn a_disk_that_fails_costs_one_snapshot() {
     assert!(matches!(node.receive(peer.piece(None, 0)), SnapshotEvent::Loaded(_)));
 }
 
-/// In a quiet cluster the next one may be due in days.
+/// In a quiet cluster the next one may be due in days, and the node is degraded until then.
 #[test]
 fn a_snapshot_without_room_is_written_once_there_is_some() {
     let faults = Arc::new(Failing::default());
@@ -448,7 +448,7 @@ fn a_snapshot_without_room_is_written_once_there_is_some() {
     faults.is_full.store(true, Ordering::Relaxed);
     node.snapshots.take(filled.snapshot());
     let later = |node: &mut Stepped| {
-        node.now += Duration::from_secs(60);
+        node.now += Duration::from_secs(10);
         let begun = node.worker.step(node.now);
         begun.into_iter().chain(node.run()).collect::<Vec<_>>()
     };

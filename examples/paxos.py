@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import atexit
 import base64
+import codecs
 import collections
 import contextlib
 import errno
@@ -1298,6 +1299,9 @@ NEXT_PROBE_SECONDS = 0.04
 DISTANT_SECONDS = 0.6
 PROBE_SECONDS_MAX = 2
 PROBE_POLL_SECONDS = 0.005
+
+# A probe's thread would import it, and the child of a fork at that moment could look up no name.
+codecs.lookup("idna")
 
 
 class Probe:

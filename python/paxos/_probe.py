@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import codecs
 import socket
 import time
 
@@ -17,6 +18,9 @@ NEXT_PROBE_SECONDS = 0.04
 DISTANT_SECONDS = 0.6
 PROBE_SECONDS_MAX = 2
 PROBE_POLL_SECONDS = 0.005
+
+# A probe's thread would import it, and the child of a fork at that moment could look up no name.
+codecs.lookup("idna")
 
 
 class Probe:

@@ -31,6 +31,16 @@ def test_a_child_leaves_alone_what_is_the_parents(cluster: Cluster, key: str, ch
     """)
 
 
+def test_calls_import_nothing_that_a_fork_could_interrupt(cluster: Cluster, key: str) -> None:
+    cluster.run(f"""
+        before = set(sys.modules)
+        with client.lock("{key}"):
+            client.put("{key}-value", "é")
+            client.get("{key}-value")
+        assert set(sys.modules) == before, set(sys.modules) - before
+    """)
+
+
 def test_forks_while_threads_call(cluster: Cluster, key: str) -> None:
     cluster.run(f"""
         import multiprocessing

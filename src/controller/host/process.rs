@@ -11,6 +11,7 @@ use crate::transport::pki::no_follow;
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal};
 use std::ffi::OsStr;
+use std::io::Read;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -29,6 +30,9 @@ const EXEC_LIMIT: Duration = Duration::from_secs(1);
 
 /// How often such a process is looked at.
 const EXEC_LOOK_EVERY: Duration = Duration::from_millis(1);
+
+/// So much of a command line is read. Ours have a few paths, of at most 4 KiB each.
+const COMMAND_LINE_BYTES_MAX: usize = 64 << 10;
 
 /// The kernel adds this to the name of an executable whose file was replaced.
 const DELETED: &[u8] = b" (deleted)";
@@ -99,7 +103,7 @@ impl Identity {
                 self.is_program(path) && words_of(pid).is_some_and(|words| self.is_given(&words))
             }
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-                let words = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+                let words = command_line(pid).unwrap_or_default();
                 let program = words.split(|byte| *byte == 0).next().unwrap_or_default();
                 self.is_program(program) && self.is_given(&words)
             }
@@ -212,13 +216,22 @@ fn wait_for_exec(pid: u32) {
     let _ended = poll_until(EXEC_LIMIT, EXEC_LOOK_EVERY, look);
 }
 
+/// Reads a command line in one call. If the process executed a program between two calls, the
+/// result would be cut short, or be parts of two lines.
+fn command_line(pid: u32) -> io::Result<Vec<u8>> {
+    let mut words = vec![0; COMMAND_LINE_BYTES_MAX];
+    let length = fs::File::open(format!("/proc/{pid}/cmdline"))?.read(&mut words)?;
+    words.truncate(length);
+    Ok(words)
+}
+
 /// The words that a process was started with, once it shows any; none if it ended.
 fn words_of(pid: u32) -> Option<Vec<u8>> {
     if ps::IS_NEEDED {
         return Some(ps::one(pid)?.words);
     }
     let look = || -> io::Result<Option<Vec<u8>>> {
-        let words = fs::read(format!("/proc/{pid}/cmdline"))?;
+        let words = command_line(pid)?;
         // An exited process has an empty command line too, but no executable, so this fails for it.
         fs::read_link(format!("/proc/{pid}/exe"))?;
         Ok((!words.is_empty()).then_some(words))
@@ -259,7 +272,7 @@ pub(crate) fn name_of(pid: u32) -> String {
 
 /// The settings that a node of paxos was started with, if the process is one, under any account.
 pub(crate) fn settings_of(pid: u32) -> Option<PathBuf> {
-    let words = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
+    let words = command_line(pid).ok()?;
     let words: Vec<&[u8]> = words.split(|byte| *byte == 0).collect();
     let mut ends = words.windows(3).filter(|part| part[..2] == [&b"node"[..], b"--config"]);
     ends.next().map(|part| PathBuf::from(OsStr::from_bytes(part[2])))
@@ -336,6 +349,20 @@ mod tests {
             let ours = start(&identity.executable, "600");
             assert!(identity.is_process(ours.0.id()));
         }
+    }
+
+    /// A daemon executes its program twice when it starts. This one never stops doing so.
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn a_process_that_executes_its_program_again_stays_the_node() {
+        let (_folder, identity) = node();
+        copy("/bin/sh", &identity.executable);
+        let again = r#"exec "$0" -c "$1" "$0" "$@""#;
+        let mut command = Command::new(&identity.executable);
+        command.args(["-c", again]).arg(&identity.executable).args([again, "600"]);
+        let ours = Running(command.stdin(Stdio::null()).spawn().unwrap());
+        let missed = (0..5_000).filter(|_| !identity.is_process(ours.0.id())).count();
+        assert_eq!(missed, 0);
     }
 
     #[test]

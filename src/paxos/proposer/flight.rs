@@ -77,8 +77,11 @@ impl<V: Value> Proposer<V> {
                 leading.flight_bytes_max =
                     usize::try_from(bytes).unwrap_or(usize::MAX).max(BULK_BYTES);
             }
-            for entry in batch.entries {
-                if let Payload::Command(command) = &entry.payload {
+            // What phase 1 found never was in the queue, and a copy of it may still wait there.
+            for (slot, entry) in (batch.first.0..).map(Slot).zip(batch.entries) {
+                if let Payload::Command(command) = &entry.payload
+                    && slot > leading.first_noop
+                {
                     self.queue.release(command);
                 }
             }

@@ -9,7 +9,7 @@ use paxos_ssh::paxos::ballot::{Ballot, NodeId, Slot};
 use paxos_ssh::paxos::configuration::Configuration;
 use paxos_ssh::paxos::message::{Entry, Payload, Statement, Value};
 use paxos_ssh::wire::log::marks::split_mark;
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 
 /// The first byte of the commands of sessions.
 const SESSION_LAYOUT: u8 = 1;
@@ -25,8 +25,7 @@ struct Term {
     has_changed_members: bool,
     /// By how many nanoseconds its stamps are ahead of its clock.
     offset: Option<i128>,
-    /// The requests that phase 1 found, and the last slot of each other one.
-    found: HashSet<u64>,
+    /// The last slot of each request that it took from its queue.
     requests: HashMap<u64, Slot>,
 }
 
@@ -90,10 +89,7 @@ impl Proposals {
         let (mark, command) = split_mark(bytes);
         let number = bytes.request();
         let request = number.map_or_else(|| digest(&command), |number| digest(&number));
-        let Some(mark) = mark.filter(|mark| mark.leadership.ballot == own) else {
-            term.found.insert(request);
-            return;
-        };
+        let Some(mark) = mark.filter(|mark| mark.leadership.ballot == own) else { return };
         if command.is_empty() && mark.applied == Slot(0) {
             term.first_noop.get_or_insert(slot);
             return;
@@ -115,7 +111,7 @@ impl Proposals {
             step.breaks(&format!("puts a command in slot {slot}, behind a change of the members"));
         }
         let is_in_flight = term.requests.insert(request, slot) > Some(chosen);
-        if is_in_flight && !term.has_gaps && !term.found.contains(&request) {
+        if is_in_flight && !term.has_gaps {
             step.breaks(&format!("proposes in slot {slot} a request that is in flight"));
         }
         if number.and_then(|it| self.deadlines.get(&it)).is_some_and(|last| *last < step.ticks) {

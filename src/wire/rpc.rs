@@ -401,6 +401,14 @@ mod tests {
         }
     }
 
+    /// The bytes are those of 0.4.0. The greeting of 0.3.0 has no body.
+    #[test]
+    fn greetings_of_releases_are_understood() {
+        let (header, body) = b"\0\0\0\x04\x01\x01\0\x06".split_at(HEADER_BYTES);
+        assert_eq!((greeted_version(body), greeted_version(b"")), (6, 5));
+        assert_eq!(Dialect::Second.greeting().unwrap(), [header, &NEWEST.to_be_bytes()].concat());
+    }
+
     #[test]
     fn any_request_and_response_can_come_in_the_general_layout() {
         let body = Bytes::from_static(

@@ -123,8 +123,8 @@ pub enum SnapshotEvent {
         /// How long writing it took.
         took: Duration,
     },
-    /// A snapshot could not be written: there is no room, most likely. It is tried again after a
-    /// minute, or the next one is written.
+    /// A snapshot could not be written: there is no room, most likely. It is tried again soon, or
+    /// the next one is written.
     Failed {
         /// The last slot that it would have included.
         slot: Slot,

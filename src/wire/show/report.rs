@@ -102,7 +102,7 @@ pub struct MemberReport {
     pub applied_slot: Option<u64>,
     /// Time since its last message.
     pub last_heard_seconds: Option<f64>,
-    /// What it last said of itself; null for acceptors, and for older versions.
+    /// What it last said of itself; null for acceptors.
     #[serde(default)]
     pub gossip: Option<GossipReport>,
 }
@@ -246,7 +246,7 @@ pub struct StatusReport {
     pub chosen_slot: u64,
     /// Last applied slot.
     pub applied_slot: u64,
-    /// Last slot of the chosen prefix that is durable in the node's log; 0 from older versions.
+    /// Last slot of the chosen prefix that is durable in the node's log.
     #[serde(default)]
     pub durable_slot: u64,
     /// The store's revision; null on a node without a store.
@@ -267,31 +267,31 @@ pub struct StatusReport {
     /// Stalled loops of the process.
     #[serde(default)]
     pub stalled: Vec<StallReport>,
-    /// The active trust bundle; null from older versions.
+    /// The active trust bundle.
     #[serde(default)]
     pub bundle: Option<BundleReport>,
-    /// The node's certificates; null from older versions.
+    /// The node's certificates.
     #[serde(default)]
     pub certificates: Option<CertificatesReport>,
-    /// Where health and metrics are served over HTTP; null if nowhere, and from older versions.
+    /// Where health and metrics are served over HTTP; null if nowhere.
     #[serde(default)]
     pub http: Option<HttpReport>,
-    /// The node's newest snapshot; null before there is one, and from older versions.
+    /// The node's newest snapshot; null before there is one.
     #[serde(default)]
     pub snapshot: Option<SnapshotReport>,
     /// The snapshot that this node gets from another one; null if none.
     #[serde(default)]
     pub snapshot_transfer: Option<SnapshotTransferReport>,
-    /// The memory of the store; null on a node without a store, and from older versions.
+    /// The memory of the store; null on a node without a store.
     #[serde(default)]
     pub store: Option<StoreReport>,
-    /// First slot that the log holds; 0 from older versions.
+    /// First slot that the log holds.
     #[serde(default)]
     pub log_first_slot: u64,
     /// Nodes whose store was different at the same slot: data was damaged.
     #[serde(default)]
     pub stores_differing: Vec<String>,
-    /// The node's autopilot; null while it is off, and from older versions.
+    /// The node's autopilot; null while it is off.
     #[serde(default)]
     pub autopilot: Option<AutopilotReport>,
     /// Age of this information; more than a moment only if the node's thread is stalled.

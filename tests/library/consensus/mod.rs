@@ -7,4 +7,5 @@ pub mod members;
 pub mod overruled;
 pub mod phases;
 pub mod protocol;
+pub mod replicas;
 pub mod roles_apart;

@@ -25,7 +25,6 @@ macro_rules! named {
 /// The first one is the default.
 pub const SCENARIOS: &[Scenario] = named![
     histories::safe_under_faults_and_live_after_healing,
-    histories::a_recovered_request_is_queued_once,
     histories::one_seed_is_one_history,
     histories::recording_events_does_not_change_a_history,
     histories::damage_to_every_copy_is_noticed,

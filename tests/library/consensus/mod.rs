@@ -7,5 +7,6 @@ pub mod members;
 pub mod overruled;
 pub mod phases;
 pub mod protocol;
+pub mod repeated;
 pub mod replicas;
 pub mod roles_apart;

@@ -99,12 +99,6 @@ pub fn safe_under_faults_and_live_after_healing(runner: &Runner) {
     }
 }
 
-/// In this history a request waits at a new leader while the copy that phase 1 found is chosen,
-/// and then its node forwards it once more.
-pub fn a_recovered_request_is_queued_once(runner: &Runner) {
-    runner.for_each_seed(1, |_, tape| ordinary(500_160, tape));
-}
-
 pub fn one_seed_is_one_history(runner: &Runner) {
     let tell = |seed| {
         let tape = Tape::raw();

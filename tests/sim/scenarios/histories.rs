@@ -95,6 +95,8 @@ pub fn safe_under_faults_and_live_after_healing(runner: &Runner) {
             "few histories reach the newest version"
         );
         assert!(total.joined > 0, "no node joined");
+        assert!(total.coordination.contains_key("large leases"), "no lease grew large");
+        assert!(total.faults.contains_key("damage at rest"), "no log was damaged at rest");
         assert!(total.confirmed >= total.seeds, "hardly anybody repeats what was answered");
     }
 }

@@ -1,5 +1,5 @@
 //! Conduct: each process keeps the rules of the protocol in every step, judged by what it takes in
-//! and what it sends.
+//! and what it sends. Its own view of the members, quorums and timing is taken as true.
 //!
 //! Source: ours; the modules of `src/paxos` and `src/node` state the rules. A broken rule harms a
 //! client only after a rare coincidence, or under a load that would take too long to simulate. Here

@@ -95,6 +95,7 @@ impl Reads {
         {
             witnesses += usize::from(Some(*promised) <= step.before.status.leading);
         }
+        // The round must have begun. Whether a quorum answered it is not judged here.
         let needs_round = witnesses < step.replica.governing().quorums().confirmation();
         if needs_round && step.leads_on() && self.came.get(&answered) == Some(&self.rounds) {
             step.breaks("confirms a read without a round that began after it");

@@ -421,7 +421,7 @@ mod tests {
         let mut traps = Running(command.stdout(Stdio::piped()).spawn().unwrap());
         let mut ready = [0; 6];
         let mut stdout = traps.0.stdout.take().unwrap();
-        io::Read::read_exact(&mut stdout, &mut ready).unwrap();
+        stdout.read_exact(&mut ready).unwrap();
         assert!(catches_hangup(traps.0.id()));
         assert!(!catches_hangup(u32::MAX));
     }

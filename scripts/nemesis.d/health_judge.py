@@ -43,11 +43,13 @@ class Trial:
         times = [self.began, *(it for it in successes if self.began < it < self.ended), self.ended]
         return list(zip(times, times[1:]))
 
-    def outage(self) -> float:
-        """The longest time without a success of some kind at a sound node."""
-        kinds = [kind for seen in self.sound().values() for kind in (seen.reads, seen.writes)]
-        return max(end - start for kind in [*kinds, self.large_writes]
-                   for start, end in self.gaps(kind))
+    def longest_gap(self) -> tuple[float, str]:
+        """The longest time without a success of some kind at a sound node, and what it was."""
+        kinds = {"large writes": self.large_writes}
+        for name, seen in self.sound().items():
+            kinds.update({f"reads at {name}": seen.reads, f"writes at {name}": seen.writes})
+        return max((end - start, f"no {kind} from second {start - self.began:.1f} on")
+                   for kind, times in kinds.items() for start, end in self.gaps(times))
 
     def ready_in_vain(self) -> list[str]:
         return [name for name, seen in self.nodes.items()
@@ -67,8 +69,9 @@ def wrong(trial: Trial, cause: str | None) -> list[str]:
     """`cause` is what a status must say; none for a fault that must cost nothing."""
     reasons = [f"{name} was ready after {UNREADY_WITHIN} s without a read"
                for name in trial.ready_in_vain()]
-    if trial.outage() > SERVED_WITHIN:
-        reasons.append(f"a sound node served nothing for {trial.outage():.1f} s")
+    outage, what = trial.longest_gap()
+    if outage > SERVED_WITHIN:
+        reasons.append(f"a sound node served nothing for {outage:.1f} s: {what}")
     reasons += [f"the lock at {name} was lost" for name, seen in trial.sound().items()
                 if not seen.has_kept_lock]
     for who, said in [("the leader", trial.leader_said), ("paxos-ctl", trial.controller_said)]:

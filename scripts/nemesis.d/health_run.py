@@ -126,7 +126,7 @@ def row(trial: Trial, cause: str | None) -> str:
     last = (trial.leader_said or [(0, "no leader")])[-1][1] or "healthy"
     said = f"after {named[0]:.0f} s: {named[1]}" if named else last
     lost = sum(not seen.has_kept_lock for seen in trial.sound().values())
-    return (f"{trial.outage():.1f} s without service, {lost} locks lost, "
+    return (f"{trial.longest_gap()[0]:.1f} s without service, {lost} locks lost, "
             f"{len(trial.ready_in_vain())} ready in vain; {said}")
 
 

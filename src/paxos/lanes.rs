@@ -14,6 +14,7 @@ use super::ballot::NodeId;
 use super::message::Value;
 use super::proposer::{Phase, Proposer};
 use super::replica::Replica;
+use super::timing::IdleWaits;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Larger messages use the bulk lane. On the consensus lane, this many bytes delay heartbeats and
@@ -32,7 +33,7 @@ const PACKET_ELECTIONS: u32 = 2;
 /// ends. A full line that drops packets pauses for seconds.
 const MESSAGE_ELECTIONS: u32 = 32;
 
-/// Lines hold a batch up when it has been on its way for so many election timeouts.
+/// Lines hold a batch up when it has been on its way for so many election timeouts of idle lines.
 const SLOW_ELECTIONS: u32 = 4;
 
 /// Another node must be so many times as fast: both rates are rough.
@@ -101,6 +102,7 @@ pub(super) struct Lanes {
     /// How often this node gave way of late, and the ticks since the last time.
     gave_way: Option<(u32, u32)>,
     pub(super) reported: Reported,
+    pub(super) idle_waits: Option<IdleWaits>,
 }
 
 impl Lanes {
@@ -203,7 +205,7 @@ impl<V: Value> Replica<V> {
         }
         let batch = leading.batches.front().filter(|it| it.bytes_ahead + it.bytes >= BULK_BYTES)?;
         let age = proposer.queue.now() - batch.proposed;
-        let bound = self.election.timing().election.saturating_mul(SLOW_ELECTIONS);
+        let bound = self.idle_waits().election.saturating_mul(SLOW_ELECTIONS);
         // A lane that has had a break has delivered the batch, which waits for a disk.
         let is_full = |id| self.lanes.peers.get(&id).is_some_and(|lane| lane.busy >= bound);
         let is_slow =

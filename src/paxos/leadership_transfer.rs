@@ -14,7 +14,9 @@
 //!
 //! A leader whose disk does not work, or that is [stuck or outpaced](super::lanes), hands over by
 //! itself. It tries again after growing waits: if no other node can lead, it goes on. It does not
-//! wait for its lanes: the successor's phase 1 finds what may be chosen, as after a crash.
+//! wait for its lanes: the successor's phase 1 finds what may be chosen, as after a crash. If
+//! it is outpaced it waits for no round either, which takes seconds on a full line: a successor
+//! that has measured its lines is one that checks for itself.
 
 use super::ballot::{NodeId, Slot};
 use super::configuration::{Configuration, Configurations};
@@ -88,7 +90,7 @@ pub(super) struct Transfer {
     pub(super) asked: bool,
     /// The lanes of the leader are the reason.
     is_for_lanes: bool,
-    /// The heartbeat round that shows whether an election could succeed.
+    /// The heartbeat round that shows whether an election could succeed; 0 for none.
     round: u64,
 }
 
@@ -143,9 +145,13 @@ impl<V: Value> Replica<V> {
             self.relief.left = wait << self.relief.tries.min(RELIEF_DOUBLINGS_MAX);
             self.relief.tries += 1;
             self.relief.counts_for = RELIEF_COUNTS;
+            let is_outpaced = self.is_outpaced_by(successor);
             let leading = self.proposer.as_mut().and_then(Proposer::leading_mut);
             if let Some(transfer) = leading.and_then(|leading| leading.transfer.as_mut()) {
                 transfer.is_for_lanes = is_in_the_way;
+                if is_outpaced {
+                    transfer.round = 0;
+                }
             }
         }
     }

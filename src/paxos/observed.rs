@@ -9,7 +9,7 @@ use super::effects::{Effects, Note};
 use super::message::{DiskHealth, Value};
 use super::proposer::Proposer;
 use super::replica::Replica;
-use super::timing::Timing;
+use super::timing::{IdleWaits, Timing};
 use std::collections::BTreeSet;
 
 impl<V: Value> Replica<V> {
@@ -34,6 +34,16 @@ impl<V: Value> Replica<V> {
     /// After so many ticks without progress the disk counts as hung.
     pub fn expect_syncs(&mut self, ticks: u32) {
         self.stalled_max = ticks;
+    }
+
+    pub(crate) fn expect_on_idle_lines(&mut self, waits: IdleWaits) {
+        self.lanes.idle_waits = Some(waits);
+    }
+
+    /// If the driver has told none, they are the usual waits.
+    pub(super) fn idle_waits(&self) -> IdleWaits {
+        let (election, hung) = (self.election.timing().election, self.stalled_max);
+        self.lanes.idle_waits.unwrap_or(IdleWaits { election, hung })
     }
 
     /// Whether a round trip to the acceptors is shorter than a sync.

@@ -249,12 +249,13 @@ impl<V: Value> Replica<V> {
     pub fn flush(&mut self, effects: &mut Effects<V>) {
         self.send_forwards(effects);
         let chosen = self.learner.chosen();
+        let flight_ticks = flight_ticks(self.idle_waits());
         let is_held_up =
             self.proposer.as_ref().is_some_and(Proposer::is_transferring) && self.is_in_the_way();
         let mut out = Outbox { me: self.id, loopback: &mut self.loopback, effects };
         if let Some(proposer) = &mut self.proposer {
             let clock = (self.stamps, self.election.timing());
-            proposer.land(chosen, flight_ticks(self.election.timing(), self.stalled_max));
+            proposer.land(chosen, flight_ticks);
             proposer.flush(chosen, clock, self.are_lines_long, &self.configurations, &mut out);
             proposer.push_transfer(chosen, is_held_up, &self.configurations, &mut out);
         }

@@ -16,6 +16,16 @@ pub struct Timing {
     pub request: u32,
 }
 
+/// The waits that would suit lines without queues, in ticks. Full lines are judged by these: their
+/// queues delay heartbeats, and so lengthen the [`Timing`] many times.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) struct IdleWaits {
+    /// As [`Timing::election`].
+    pub(crate) election: u32,
+    /// After this the disk counts as hung.
+    pub(crate) hung: u32,
+}
+
 /// Ticks between two heartbeats for a client: a second. A new leader makes itself known to clients
 /// at once, so these only show that it lives, and the leader which clients do.
 pub(super) const CLIENT_HEARTBEAT: u32 = 100;

@@ -42,6 +42,7 @@ pub const SCENARIOS: &[Scenario] = named![
     elections::slow_disk::syncs_of_a_second_delay_a_write_by_five_at_most,
     elections::slow_disk::requests_for_a_session_do_not_fill_a_slow_log,
     elections::storms::elections_do_not_storm,
+    health::judge::a_leader_behind_a_full_router_queue_gives_way,
     health::judge::each_fault_is_survived_and_reported,
     health::loads::a_renewal_takes_a_few_syncs_under_overload,
     health::loads::a_renewal_waits_for_few_values_on_a_full_line,

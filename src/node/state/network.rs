@@ -14,7 +14,7 @@ use crate::paxos::lanes::BulkLane;
 use crate::paxos::message::{Message, Pledge, Statement};
 use crate::paxos::replica::Replica;
 use crate::paxos::rollback::HighestPledge;
-use crate::paxos::timing::Timing;
+use crate::paxos::timing::{IdleWaits, Timing};
 use crate::transport::peers::PeerAddress;
 use crate::transport::peers::routes::Reach;
 use crate::wire::peer::body::PeerMessage;
@@ -197,6 +197,12 @@ impl<P: Peers> Network<P> {
         let link = self.outlook.longest_link(replica.configurations().newest());
         replica.expect_short_links(link.is_some() && link < self.sync_time.mean());
         replica.expect_syncs(timeouts::hung(&self.timeouts, &measured));
+        let round_trip = self.outlook.idle_round_trip(replica.configurations().newest());
+        let idle = Measured { round_trip, gap: Smoothed::default(), ..measured };
+        replica.expect_on_idle_lines(IdleWaits {
+            election: timeouts::timing(&self.timeouts, &idle).election,
+            hung: timeouts::hung(&self.timeouts, &idle),
+        });
     }
 
     pub(crate) fn timing(&self) -> Timing {

@@ -416,6 +416,13 @@ impl PeerTable {
         all.into_iter().take(configuration.quorums().campaign() - 1).next_back()
     }
 
+    /// This leader's quickest round trip to the farthest acceptor. A later queue does not show.
+    pub(super) fn idle_round_trip(&self, configuration: &Configuration) -> Smoothed {
+        let measured = configuration.acceptors().filter_map(|id| self.peers.get(&id));
+        let linked = measured.filter(|peer| peer.linked != Some(false));
+        linked.filter_map(|peer| peer.quickest).max().map(Smoothed::steady).unwrap_or_default()
+    }
+
     /// The slowest round trip without load: what the network itself takes.
     pub(super) fn longest_link(&self, configuration: &Configuration) -> Option<Duration> {
         let measured = configuration.acceptors().filter_map(|id| self.peers.get(&id));

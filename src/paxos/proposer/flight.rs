@@ -11,7 +11,7 @@ use super::{BATCH_BYTES_MAX, BATCHES_IN_FLIGHT_MAX, Leading, Phase, Proposer};
 use crate::paxos::ballot::Slot;
 use crate::paxos::lanes::BULK_BYTES;
 use crate::paxos::message::{Payload, Value};
-use crate::paxos::timing::Timing;
+use crate::paxos::timing::IdleWaits;
 
 /// On long lines, a small batch may leave in each tick until so many are in flight: enough for a
 /// round trip between continents. With few places, most writes would first wait for one.
@@ -30,8 +30,8 @@ const FLIGHT_ELECTIONS: u32 = 4;
 const FLIGHT_HANGS: u32 = 2;
 
 /// For how many ticks a batch should be in flight at most.
-pub(in crate::paxos) fn flight_ticks(timing: Timing, hung: u32) -> u32 {
-    timing.election.saturating_mul(FLIGHT_ELECTIONS).max(hung.saturating_mul(FLIGHT_HANGS))
+pub(in crate::paxos) fn flight_ticks(IdleWaits { election, hung }: IdleWaits) -> u32 {
+    election.saturating_mul(FLIGHT_ELECTIONS).max(hung.saturating_mul(FLIGHT_HANGS))
 }
 
 /// What may be proposed now.

@@ -58,8 +58,11 @@ pub fn on_full_lines(seed: u64, tape: &Tape) {
     const VALUE_TO_BOTH: Duration = Duration::from_millis(1_600);
     let (mut world, leader) = cluster(seed, false, tape);
     world.network.thin_uplinks.extend(nodes(&world).into_iter().map(|id| (id, 500_000)));
+    world.network.router_queue_micros = seed % 2 * 400_000;
     let longest = longest_renewal(&mut world, 3, 400_000, Duration::from_secs(30));
-    assert!(longest <= 2 * VALUE_TO_BOTH, "[leases] a renewal took {longest:?}");
+    // Its forward, its proposal, the vote and the news of the choice each pass a router's queue.
+    let queued = 4 * Duration::from_micros(world.network.router_queue_micros);
+    assert!(longest <= 2 * VALUE_TO_BOTH + queued, "[leases] a renewal took {longest:?}");
     assert_eq!(world.newest_leader(), Some(leader));
 }
 

@@ -101,6 +101,8 @@ pub(super) struct Lanes {
     peers: BTreeMap<NodeId, Progress>,
     /// How often this node gave way of late, and the ticks since the last time.
     gave_way: Option<(u32, u32)>,
+    /// The rate of the last batch that the lines held up, and the ticks since then.
+    slow_batch: Option<(u64, u32)>,
     pub(super) reported: Reported,
     pub(super) idle_waits: Option<IdleWaits>,
 }
@@ -148,6 +150,10 @@ impl<V: Value> Replica<V> {
                 (progress.received_bytes, progress.arriving) = (lane.received_bytes, arriving);
             }
         }
+        // On a full line, the batch may be chosen before the others have told their rates.
+        let older = self.lanes.slow_batch.map(|(rate, since)| (rate, since + 1));
+        let older = older.filter(|(_, since)| *since < election && self.is_leading());
+        self.lanes.slow_batch = self.rate_of_slow_batch().map(|rate| (rate, 0)).or(older);
     }
 
     /// The peers to which large messages are under way. A repetition would only queue behind them.
@@ -190,26 +196,35 @@ impl<V: Value> Replica<V> {
         self.lanes.reported = reported;
     }
 
-    /// If this node leads and its lines hold writes up: how many bytes at most they carry to a
-    /// quorum in a tick.
-    pub(crate) fn slow_rate(&self) -> Option<u64> {
-        let proposer = self.proposer.as_ref()?;
-        let Phase::Leading(leading) = &proposer.phase else { return None };
+    fn lacks_quorum(&self, counts: impl Fn(NodeId) -> bool) -> bool {
         let governing = self.governing();
-        let lacks_quorum = |counts: &dyn Fn(NodeId) -> bool| {
-            governing.acceptors().filter(|id| counts(*id)).count() < governing.quorums().phase2()
-        };
+        governing.acceptors().filter(|id| counts(*id)).count() < governing.quorums().phase2()
+    }
+
+    /// If this node leads, and its lines have held writes up within the election timeout: how many
+    /// bytes at most they carry to a quorum in a tick.
+    pub(crate) fn slow_rate(&self) -> Option<u64> {
+        if !self.is_leading() {
+            return None;
+        }
         let cut_off = &self.lanes.reported.cut_off;
-        if lacks_quorum(&|id| self.stalled_for(id).is_none() && !cut_off.contains(&id)) {
+        if self.lacks_quorum(|id| self.stalled_for(id).is_none() && !cut_off.contains(&id)) {
             return Some(0);
         }
+        self.lanes.slow_batch.map(|(rate, _)| rate)
+    }
+
+    /// The same by the oldest batch in flight, if the lines hold it up now.
+    fn rate_of_slow_batch(&self) -> Option<u64> {
+        let proposer = self.proposer.as_ref()?;
+        let Phase::Leading(leading) = &proposer.phase else { return None };
         let batch = leading.batches.front().filter(|it| it.bytes_ahead + it.bytes >= BULK_BYTES)?;
         let age = proposer.queue.now() - batch.proposed;
         let bound = self.idle_waits().election.saturating_mul(SLOW_ELECTIONS);
         // A lane that has had a break has delivered the batch, which waits for a disk.
         let is_full = |id| self.lanes.peers.get(&id).is_some_and(|lane| lane.busy >= bound);
         let is_slow =
-            age >= u64::from(bound) && lacks_quorum(&|id| !batch.awaits(id) || !is_full(id));
+            age >= u64::from(bound) && self.lacks_quorum(|id| !batch.awaits(id) || !is_full(id));
         is_slow.then(|| (batch.bytes_ahead + batch.bytes) as u64 / age)
     }
 

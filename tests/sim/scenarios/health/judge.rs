@@ -183,13 +183,7 @@ impl Trial {
     }
 }
 
-fn judged(
-    seed: u64,
-    fault: Fault,
-    (mut world, leader): (World, NodeId),
-    at_leader: bool,
-    large_bytes: (u64, u64),
-) -> Stats {
+fn judged(seed: u64, fault: Fault, (mut world, leader): (World, NodeId), at_leader: bool) -> Stats {
     let random = &mut Random::new(seed ^ 0xFA17);
     let count = world.nodes.len() as u64;
     let follower = NodeId((leader.0 + random.below(count - 1)) % count + 1);
@@ -201,7 +195,7 @@ fn judged(
         fault,
         victim: if at_leader { leader } else { follower },
         clients,
-        large: Bytes::from(vec![7; random.between(large_bytes.0, large_bytes.1) as usize]),
+        large: Bytes::from(vec![7; random.between(LARGE_BYTES.0, LARGE_BYTES.1) as usize]),
         next_large: Duration::ZERO,
         large_bytes: 0,
         large_writes: Vec::new(),
@@ -220,13 +214,7 @@ fn judged(
 pub fn history(seed: u64, tape: &Tape) -> Stats {
     let random = &mut Random::new(seed ^ 0x4EA1);
     let fault = Fault::ALL[random.below(Fault::ALL.len() as u64) as usize];
-    judged(
-        seed,
-        fault,
-        cluster(seed, random.per_mille(500), tape),
-        random.per_mille(500),
-        LARGE_BYTES,
-    )
+    judged(seed, fault, cluster(seed, random.per_mille(500), tape), random.per_mille(500))
 }
 
 /// The seeds go through each fault, at the leader and at a follower, in both clusters.
@@ -234,16 +222,15 @@ pub fn each_fault_is_survived_and_reported(runner: &Runner) {
     let faults = Fault::ALL.len() as u64;
     runner.for_each_seed(4 * faults, |seed, tape| {
         let (fault, round) = (Fault::ALL[(seed % faults) as usize], seed / faults);
-        judged(seed, fault, cluster(seed, round % 4 >= 2, tape), round % 2 == 0, LARGE_BYTES);
+        judged(seed, fault, cluster(seed, round % 4 >= 2, tape), round % 2 == 0);
     });
 }
 
 /// Heartbeats wait behind the large values, so the leader's election timeout grows to seconds.
-/// With larger values it gives way too, but not always within [`SERVED_WITHIN`].
 pub fn a_leader_behind_a_full_router_queue_gives_way(runner: &Runner) {
     runner.for_each_seed(10, |seed, tape| {
         let (mut world, leader) = cluster(seed, false, tape);
         world.network.router_queue_micros = 400_000;
-        judged(seed, Fault::ThinLine, (world, leader), true, (100_000, 200_000));
+        judged(seed, Fault::ThinLine, (world, leader), true);
     });
 }

@@ -44,6 +44,7 @@ pub const SCENARIOS: &[Scenario] = named![
     elections::storms::elections_do_not_storm,
     health::judge::a_leader_behind_a_full_router_queue_gives_way,
     health::judge::each_fault_is_survived_and_reported,
+    health::loads::a_large_write_on_thin_lines_is_forwarded_once,
     health::loads::a_renewal_takes_a_few_syncs_under_overload,
     health::loads::a_renewal_waits_for_few_values_on_a_full_line,
     health::loads::the_largest_values_on_thin_lines_cost_no_leader,

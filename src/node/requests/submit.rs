@@ -275,7 +275,10 @@ impl Handout {
         let is_held = replica.is_leading()
             || replica.passes_on_to().is_some_and(|leader| backlogged.contains(&leader));
         let patience = Some(retry).filter(|_| !is_held || planted!(ForwardedTwiceAtOnce));
-        let writes = self.requests.lost_writes(patience, now);
+        // A stalled lane has not delivered the write, which is to go around it at once.
+        let is_stalled = replica.passes_on_to().and_then(|to| replica.stalled_for(to)).is_some();
+        let copies = if is_stalled { 0 } else { replica.configurations().participants().len() };
+        let writes = self.requests.lost_writes(patience, copies as u32, now);
         self.hand_out_these(writes, now.saturating_sub(retry), node);
     }
 

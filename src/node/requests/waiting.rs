@@ -16,6 +16,7 @@ use crate::node::state::event::{Read, RequestError, Write};
 use crate::paxos::ballot::Slot;
 use crate::paxos::depths::Depth;
 use crate::paxos::effects::ConfirmedRead;
+use crate::paxos::lanes::BULK_BYTES;
 use crate::store::cost::LARGE_WORK;
 use crate::store::sessions::REQUEST_ID_PROPOSED_MAX;
 use crate::tenants::Resource;
@@ -53,6 +54,8 @@ pub(crate) struct WaitingWrite {
     pub(super) handed_out: u32,
     /// When it was handed out last.
     pub(crate) tried: Option<Duration>,
+    /// If it is large: the try that became overdue, and for how much longer its lane was busy.
+    delay: Option<(Duration, Duration)>,
     /// When it was handed out first, under whatever number.
     pub(super) first_tried: Option<Duration>,
     /// It was handed out while this node campaigned: its own proposer has it, and proposes it once
@@ -68,6 +71,22 @@ impl WaitingWrite {
 
     pub(super) fn timeout(&self) -> Duration {
         self.write.deadline.saturating_sub(self.arrived)
+    }
+
+    /// See [`Requests::lost_writes`]. It is asked only while the lane to the leader is free.
+    fn seems_lost(&mut self, patience: Duration, copies: u32, now: Duration) -> bool {
+        let Some(tried) = self.tried.filter(|_| !self.awaits_election) else { return false };
+        let doublings = self.handed_out.saturating_sub(1).min(RETRY_DOUBLINGS_MAX);
+        let doublings = if planted!(ForwardedTwiceAtOnce) { 0 } else { doublings };
+        let Some(overdue) = now.checked_sub(tried + patience * (1 << doublings)) else {
+            return false;
+        };
+        if self.demand.bytes < BULK_BYTES {
+            return true;
+        }
+        self.delay = self.delay.filter(|(of, _)| *of == tried);
+        let (_, delay) = *self.delay.get_or_insert((tried, overdue));
+        overdue >= delay * (1 + copies)
     }
 
     /// Whether half of its time is over.
@@ -254,6 +273,7 @@ impl Requests {
             sequence: None,
             handed_out: 0,
             tried: None,
+            delay: None,
             first_tried: None,
             awaits_election: false,
         };
@@ -476,18 +496,20 @@ impl Requests {
 
     /// Writes that are not handed out, and those that seem to be lost: not answered for `patience`,
     /// which doubles with each time that a write was handed out. Without any, only the former.
-    pub(super) fn lost_writes(&self, patience: Option<Duration>, now: Duration) -> Vec<u64> {
-        let is_lost = |waiting: &WaitingWrite, tried: Duration| {
-            let doublings = waiting.handed_out.saturating_sub(1).min(RETRY_DOUBLINGS_MAX);
-            let doublings = if planted!(ForwardedTwiceAtOnce) { 0 } else { doublings };
-            patience
-                .is_some_and(|patience| now.saturating_sub(tried) >= patience * (1 << doublings))
-                && !waiting.awaits_election
-        };
-        let is_due = |waiting: &WaitingWrite| {
-            waiting.tried.is_none_or(|tried| is_lost(waiting, tried)) && waiting.may_leave(now)
-        };
-        self.writes.tokens(is_due)
+    ///
+    /// A large write whose lane was slow waits `copies` times as long again: the leader's line may
+    /// be as thin, and carries it to each node.
+    pub(super) fn lost_writes(
+        &mut self,
+        patience: Option<Duration>,
+        copies: u32,
+        now: Duration,
+    ) -> Vec<u64> {
+        let due = self.writes.rows_mut().filter_map(|(token, waiting)| {
+            let is_lost = patience.is_some_and(|it| waiting.seems_lost(it, copies, now));
+            ((waiting.tried.is_none() || is_lost) && waiting.may_leave(now)).then_some(*token)
+        });
+        due.collect()
     }
 
     /// Reads that should be asked (again), also those whose index is known. It may be a slot that

@@ -134,6 +134,8 @@ pub struct Network {
     pub thin_line_bytes: BTreeMap<NodeId, u64>,
     /// Bytes in a second of the line that all links from a node share.
     pub thin_uplinks: BTreeMap<NodeId, u64>,
+    /// Bytes that each of those lines was given.
+    pub thin_uplink_bytes: BTreeMap<NodeId, u64>,
     /// For how long urgent messages wait behind the bulk at most, as in the queue of a router.
     pub router_queue_micros: u64,
     pub loses_large_packets: BTreeSet<Link>,
@@ -272,6 +274,8 @@ impl Network {
         self.sent.insert((link, lane), begins + took);
         if link.0 == ANY_NODE {
             *self.thin_line_bytes.entry(link.1).or_default() += parcel.bytes as u64;
+        } else if link.1 == ANY_NODE {
+            *self.thin_uplink_bytes.entry(link.0).or_default() += parcel.bytes as u64;
         }
         if parcel.lane == Lane::Consensus && bulk > now {
             self.sent.insert((link, Lane::Bulk), bulk + took);

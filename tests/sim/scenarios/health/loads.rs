@@ -87,6 +87,22 @@ pub fn the_largest_values_on_thin_lines_cost_no_leader(runner: &Runner) {
     });
 }
 
+/// A second copy would fill the follower's line while the leader passes the first one on.
+pub fn a_large_write_on_thin_lines_is_forwarded_once(runner: &Runner) {
+    const BYTES: usize = 1 << 20;
+    runner.for_each_seed(4, |seed, tape| {
+        let (mut world, leader) = cluster(seed, false, tape);
+        let at = NodeId((leader.0 + seed % 2) % 3 + 1);
+        world.write_at(at, put("small", "v")).expect("nothing is wrong yet");
+        world.network.thin_uplinks.extend(nodes(&world).into_iter().map(|id| (id, 100_000)));
+        let write = world.send_write(at, put("large", vec![7; BYTES]), None, LONG_TIMEOUT);
+        world.run(world.now() + LONG_TIMEOUT, |_| write.is_over());
+        assert!(matches!(write.take(), Some(Ok(_))), "[liveness] the write at {at} failed");
+        let sent = world.network.thin_uplink_bytes[&at];
+        assert!(sent < 2 * BYTES as u64, "[liveness] {at} sent {sent} bytes");
+    });
+}
+
 /// The leader's is the first.
 pub fn disks_that_all_become_slow_cost_no_leader(runner: &Runner) {
     runner.for_each_seed(10, |seed, tape| {

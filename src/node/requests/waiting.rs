@@ -13,6 +13,7 @@ use super::table::{Table, Waits};
 use super::write_window::{Demand, WriteWindow};
 use crate::node::state::caller::Caller;
 use crate::node::state::event::{Read, RequestError, Write};
+use crate::node::state::world::TICK;
 use crate::paxos::ballot::Slot;
 use crate::paxos::depths::Depth;
 use crate::paxos::effects::ConfirmedRead;
@@ -41,6 +42,9 @@ const NAMED_WRITE_PROPOSED_WITHIN: Duration = Duration::from_nanos(REQUEST_ID_PR
 /// How often the time doubles after which a write that was handed out counts as lost.
 const RETRY_DOUBLINGS_MAX: u32 = 2;
 
+/// A line of 100 KB/s. A lane that was busy for longer has probably carried other writes too.
+const DELIVERY_PER_BYTE_MAX: Duration = Duration::from_micros(10);
+
 /// A write on its way.
 pub(crate) struct WaitingWrite {
     pub(crate) write: Write,
@@ -54,8 +58,8 @@ pub(crate) struct WaitingWrite {
     pub(super) handed_out: u32,
     /// When it was handed out last.
     pub(crate) tried: Option<Duration>,
-    /// If it is large: the try that became overdue, and for how much longer its lane was busy.
-    delay: Option<(Duration, Duration)>,
+    /// If it is large: a try, and how long the lane to the leader took for it.
+    delivery: Option<(Duration, Duration)>,
     /// When it was handed out first, under whatever number.
     pub(super) first_tried: Option<Duration>,
     /// It was handed out while this node campaigned: its own proposer has it, and proposes it once
@@ -78,15 +82,15 @@ impl WaitingWrite {
         let Some(tried) = self.tried.filter(|_| !self.awaits_election) else { return false };
         let doublings = self.handed_out.saturating_sub(1).min(RETRY_DOUBLINGS_MAX);
         let doublings = if planted!(ForwardedTwiceAtOnce) { 0 } else { doublings };
-        let Some(overdue) = now.checked_sub(tried + patience * (1 << doublings)) else {
-            return false;
-        };
-        if self.demand.bytes < BULK_BYTES {
-            return true;
+        let waited = now.saturating_sub(tried);
+        self.delivery = self.delivery.filter(|(of, _)| *of == tried);
+        // In its first tick, the lane may not have it yet.
+        if self.demand.bytes >= BULK_BYTES && waited > TICK {
+            let most = DELIVERY_PER_BYTE_MAX * self.demand.bytes as u32;
+            self.delivery.get_or_insert((tried, waited.min(most)));
         }
-        self.delay = self.delay.filter(|(of, _)| *of == tried);
-        let (_, delay) = *self.delay.get_or_insert((tried, overdue));
-        overdue >= delay * (1 + copies)
+        let passing_on = self.delivery.map_or(Duration::ZERO, |(_, took)| took * (1 + copies));
+        waited >= passing_on.max(patience * (1 << doublings))
     }
 
     /// Whether half of its time is over.
@@ -273,7 +277,7 @@ impl Requests {
             sequence: None,
             handed_out: 0,
             tried: None,
-            delay: None,
+            delivery: None,
             first_tried: None,
             awaits_election: false,
         };

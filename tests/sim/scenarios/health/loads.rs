@@ -95,6 +95,7 @@ pub fn a_large_write_on_thin_lines_is_forwarded_once(runner: &Runner) {
         let at = NodeId((leader.0 + seed % 2) % 3 + 1);
         world.write_at(at, put("small", "v")).expect("nothing is wrong yet");
         world.network.thin_uplinks.extend(nodes(&world).into_iter().map(|id| (id, 100_000)));
+        world.network.router_queue_micros = seed / 2 % 2 * 400_000;
         let write = world.send_write(at, put("large", vec![7; BYTES]), None, LONG_TIMEOUT);
         world.run(world.now() + LONG_TIMEOUT, |_| write.is_over());
         assert!(matches!(write.take(), Some(Ok(_))), "[liveness] the write at {at} failed");

@@ -159,14 +159,17 @@ impl World {
         let newest = |world: &World| world.status_at(machine)?.snapshots.slot;
         self.note(&format!("a file of {machine} rots"));
         *self.stats.faults.entry("damage at rest").or_default() += 1;
-        if newest(self).is_some() && self.random.per_mille(750) {
+        let damaged = if newest(self).is_some() && self.random.per_mille(750) {
             self.damage_snapshots(machine);
+            // Any later one replaces it, also one that was due before and is tried again.
+            newest(self)
         } else {
             self.atlas.damage(machine);
             self.nodes[&machine].disk.flip_bit_in(Path::new(LOG), LAST.as_bytes());
-        }
+            before
+        };
         let bound = self.now() + REPLACED_WITHIN;
-        while newest(self) <= before {
+        while newest(self) <= damaged {
             if self.now() > bound {
                 violated("snapshots", &format!("{machine} does not replace a damaged file"));
             }

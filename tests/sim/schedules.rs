@@ -95,5 +95,6 @@ pub const ALL: &[(Schedule, &[Bug])] = &[
     (loads::on_slow_disks, &[Bug::RenewalWaitsForPlace]),
     (loads::on_full_lines, &[Bug::FlightUnbounded]),
     (lossy_links::schedule, &[Bug::LossesTakenForSlowness]),
-    (laggard::schedule, &[Bug::ValuesSentToLaggards, Bug::FetchedTwiceAtOnce]),
+    (laggard::schedule, &[Bug::ValuesSentToLaggards]),
+    (laggard::by_pace_alone, &[Bug::FetchedTwiceAtOnce]),
 ];

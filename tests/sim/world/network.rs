@@ -141,6 +141,8 @@ pub struct Network {
     pub loses_large_packets: BTreeSet<Link>,
     /// A node that gets no answer when it fetches what it missed.
     pub withholds_log_from: Option<NodeId>,
+    /// A node that does not see the bytes of a message that is under way.
+    pub hides_bytes_from: Option<NodeId>,
     pub lost: u64,
     pub doubled: u64,
     pub delivered: u64,
@@ -243,7 +245,9 @@ impl Network {
         lane.is_waiting = is_stalled || end((at, peer)) > Some(now);
         // Of the counts, only the growth matters.
         lane.receipts = if is_stalled { 0 } else { now };
-        lane.received_bytes = self.sends_until.get(&(peer, at)).map_or(0, |end| now.min(*end));
+        if self.hides_bytes_from != Some(at) {
+            lane.received_bytes = self.sends_until.get(&(peer, at)).map_or(0, |end| now.min(*end));
+        }
         if is_peer_awake && !is_blocked((peer, at)) {
             lane.socket_bytes = end((peer, at)).map_or(0, |end| now.min(end));
         }

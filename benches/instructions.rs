@@ -7,8 +7,8 @@
 //! 256 bytes. The ticks of the nodes' clocks are left out. Unlike a time, the count hardly depends
 //! on the machine's speed.
 //!
-//! `PAXOS_TEST_CTL` names another build to measure. `PAXOS_BENCH_PROFILES` names a folder that gets
-//! the profiles, for `callgrind_annotate`.
+//! `PAXOS_TEST_CTL` names another build to measure: its `paxos`, for ticks are found by their
+//! symbols. `PAXOS_BENCH_PROFILES` names a folder that gets the profiles, for `callgrind_annotate`.
 
 #[path = "measure/batch.rs"]
 mod batch;
@@ -20,6 +20,8 @@ mod grpc;
 mod harness;
 #[allow(dead_code, reason = "other benchmarks use more of it")]
 mod measure;
+#[path = "measure/watchers.rs"]
+mod watchers;
 
 use batch::{BatchClient, Holder};
 use futures::future::join_all;
@@ -234,6 +236,10 @@ async fn count_rows(cluster: &Cluster, mut all: Vec<Counted>) {
         }
         count(row, &mut all, clients, Kind::Put).await;
         all.pop();
+    }
+    // Last, because a node keeps the cursors for a while, and matches each write against them.
+    if is_wanted("page of events") {
+        count("page of events", &mut all, watchers::open(cluster, CLIENTS).await, Kind::Get).await;
     }
 }
 

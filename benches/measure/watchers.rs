@@ -1,0 +1,47 @@
+//! Watchers that go in step, so that each page has the same number of events on any machine.
+
+use crate::harness::Cluster;
+use crate::measure::VALUE;
+use paxos_ssh::client::{Client, KeyRange, Op, Txn, Watch};
+use paxos_ssh::controller::bench::load::{self, Kind};
+use paxos_ssh::wire::failure::Failure;
+use std::sync::Arc;
+use tokio::sync::Barrier;
+
+const PREFIX: &str = "watched/";
+
+/// They are written by one transaction, whose events share a page.
+const PAGE_EVENTS: usize = 32;
+
+/// Each of its requests reads one page, which one of the watchers writes for all.
+pub struct Watcher {
+    client: Client,
+    events: Watch,
+    all: Arc<Barrier>,
+}
+
+/// So many watchers, with a connection each. All must make the same number of requests.
+pub async fn open(cluster: &Cluster, count: usize) -> Vec<Watcher> {
+    let (all, mut watchers) = (Arc::new(Barrier::new(count)), Vec::new());
+    for _ in 0..count {
+        let client = Client::open(cluster.ssh_config()).expect("the controller wrote it");
+        let events = client.watch(KeyRange::prefix(PREFIX), Default::default()).await;
+        let events = events.expect("the cluster is healthy");
+        watchers.push(Watcher { client, events, all: Arc::clone(&all) });
+    }
+    watchers
+}
+
+impl load::Client for Watcher {
+    async fn request(&mut self, _: Kind, _: u64) -> Result<(), Failure> {
+        if self.all.wait().await.is_leader() {
+            let then = (0..PAGE_EVENTS).map(|nth| Op::put(format!("{PREFIX}{nth}"), VALUE));
+            let txn = Txn { then: then.collect(), ..Txn::default() };
+            self.client.txn(txn).await.expect("the cluster is healthy");
+        }
+        for _ in 0..PAGE_EVENTS {
+            self.events.next().await.expect("it has no end").expect("the history has it");
+        }
+        Ok(())
+    }
+}

@@ -160,9 +160,8 @@ impl World {
         self.note(&format!("a file of {machine} rots"));
         *self.stats.faults.entry("damage at rest").or_default() += 1;
         let damaged = if newest(self).is_some() && self.random.per_mille(750) {
-            self.damage_snapshots(machine);
             // Any later one replaces it, also one that was due before and is tried again.
-            newest(self)
+            Some(self.damage_snapshots(machine).expect("a reported snapshot is durable"))
         } else {
             self.atlas.damage(machine);
             self.nodes[&machine].disk.flip_bit_in(Path::new(LOG), LAST.as_bytes());

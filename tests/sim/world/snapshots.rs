@@ -189,12 +189,13 @@ impl World {
         }
     }
 
-    /// All snapshots of a machine are damaged, while its node runs.
-    pub fn damage_snapshots(&mut self, machine: Machine) {
+    /// All snapshots of a machine are damaged, while its node runs. Returns the newest one's slot.
+    pub fn damage_snapshots(&mut self, machine: Machine) -> Option<Slot> {
         self.atlas.damage(machine);
         let disk = &self.nodes[&machine].disk;
         let files = disk.durable_files(Path::new(SNAPSHOTS));
         files.iter().filter(|file| slot_of(file).is_some()).for_each(|f| disk.flip_last_bit_of(f));
+        files.iter().filter_map(|file| slot_of(file)).max()
     }
 
     /// A piece of a snapshot leaves while transfers are cut: perhaps its connection breaks.

@@ -28,20 +28,23 @@ const SYSTEMD: &str = "/lib/systemd/systemd";
 /// As many lines of a panic as the summary of `.ci/run` shows.
 const PANIC_LINES: usize = 8;
 
-/// What keeps the test bed from being made here.
-fn missing() -> Option<String> {
-    if !rustix::process::geteuid().is_root() {
-        return Some("it needs root".to_owned());
-    }
+/// Names the first of these programs that the hosts would not find.
+fn not_installed(tools: &[&str]) -> Option<String> {
     let on_path = |tool: &str| {
         ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"]
             .iter()
             .any(|folder| Path::new(folder).join(tool).exists())
     };
-    for tool in ["ip", "sshd", "sudo", "useradd", "ssh", "unshare"] {
-        if !on_path(tool) {
-            return Some(format!("{tool} is not installed"));
-        }
+    tools.iter().find(|tool| !on_path(tool)).map(|tool| format!("{tool} is not installed"))
+}
+
+/// What keeps the test bed from being made here.
+fn missing() -> Option<String> {
+    if !rustix::process::geteuid().is_root() {
+        return Some("it needs root".to_owned());
+    }
+    if let Some(why) = not_installed(&["ip", "sshd", "sudo", "useradd", "ssh", "unshare"]) {
+        return Some(why);
     }
     let script = "mount -t tmpfs probe /mnt && mkdir /mnt/upper /mnt/work /mnt/root && \
                   mount -t overlay probe /mnt/root \
@@ -101,7 +104,8 @@ pub fn a_cluster_lives_on_hosts_over_their_own_sshd() {
 
 #[test]
 fn a_node_is_a_unit_of_a_systemd_that_runs() {
-    if let Some(why) = missing().or_else(systemd_missing) {
+    let service_missing = || not_installed(&["gunicorn", "curl"]);
+    if let Some(why) = missing().or_else(systemd_missing).or_else(service_missing) {
         skip(&why);
         return;
     }

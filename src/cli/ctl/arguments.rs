@@ -3,6 +3,7 @@
 use super::backup::{BackupArgs, RestoreArgs};
 use super::bench::BenchArgs;
 use super::foreign;
+use super::help::with_grouped_commands;
 use super::k8s::K8sVerb;
 use super::logs::LogArgs;
 use super::member_args::MemberArgs;
@@ -214,10 +215,10 @@ pub(super) enum ClusterVerb {
         #[arg(long, conflicts_with = "person")]
         own_key: bool,
     },
-    /// Manages credentials: SSH keys, certificates and CAs
+    /// Issues, renews, rotates and revokes SSH keys, certificates and CAs
     #[command(subcommand)]
     Keys(KeysVerb),
-    /// Prints manifests for Kubernetes
+    /// Deploys to Kubernetes pods, and creates manifests and Secrets
     #[command(subcommand)]
     K8s(K8sVerb),
     /// Saves all data of the cluster to a file; credentials are not included
@@ -286,7 +287,7 @@ pub(super) fn command() -> clap::Command {
     let variables = [("inventory", "PAXOS_INVENTORY"), ("keys_dir", "PAXOS_KEYS_DIR")];
     let is_empty = |name: &str| std::env::var_os(name).is_some_and(|value| value.is_empty());
     let empty = variables.into_iter().filter(|(_, variable)| is_empty(variable));
-    empty.fold(Arguments::command(), |command, (argument, _)| {
+    empty.fold(with_grouped_commands(Arguments::command()), |command, (argument, _)| {
         command.mut_arg(argument, |argument| argument.env(Resettable::<OsStr>::Reset))
     })
 }

@@ -44,20 +44,20 @@ use std::io::{IsTerminal, Read};
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
-/// What `paxos help` says on top when it is typed here.
-const LOCAL_HELP: &str = "\
-Here, on this machine:
-  -F SSH_CONFIG         reach nodes over ssh with this file (or PAXOS_SSH_CONFIG)
-  --to NODE[,NODE]      ask only these nodes: the first that can serve the request
-                        (or PAXOS_TO; default: all nodes)
-  --socket PATH         ask the node on this machine (or PAXOS_SOCKET)
-  --cluster NAME        the same by its cluster, if several have a node here
-  paxos node --config FILE [--wait-for-keys]
+/// The sections of `paxos help` that apply only to the local binary, and not over `ssh`.
+const LOCAL_HELP: &str = "
+Run a server:
+  node --config FILE [--wait-for-keys]
                         run a node; with the flag, wait until paxos-ctl deploy has
                         delivered its credentials
-  paxos sidecar [FLAGS] connect an application to the cluster (--help lists FLAGS)
-These flags come before the verb.
+  sidecar [FLAGS]       connect an application to the cluster (--help lists FLAGS)
 
+Connection flags, which come before the command:
+  -F SSH_CONFIG         connect to the nodes in this file (or PAXOS_SSH_CONFIG)
+  --to NODE[,NODE]      use the first of these nodes that can serve the request
+                        (or PAXOS_TO; default: all nodes)
+  --socket PATH         use the socket of a local node or sidecar (or PAXOS_SOCKET)
+  --cluster NAME        use this cluster's local node, if several clusters have one
 ";
 
 /// Which way the words say to go.
@@ -152,7 +152,7 @@ fn answer_here(verb: &Verb) -> Result<Option<Answer>, Failure> {
     match verb {
         Verb::Version => return Ok(Some(version())),
         Verb::Help(about) => {
-            let text = about.map_or_else(|| LOCAL_HELP.to_owned() + &help::overview(), help::about);
+            let text = about.map_or_else(|| help::overview_with(LOCAL_HELP), help::about);
             return Ok(Some(Answer::Text { name: "help", text }));
         }
         Verb::Config(ConfigVerb::Explain { key }) => {

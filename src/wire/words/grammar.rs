@@ -78,11 +78,11 @@ pub const COMMON_FLAGS: &[FlagSpec] = &[
         long: "--help",
         short: Some("-h"),
         value: None,
-        summary: "show the help of this verb",
+        summary: "show the help of this command",
     },
 ];
 
-/// Every verb, in the order of help.
+/// Every verb, in the order of the command reference.
 pub const VERBS: &[VerbSpec] = &{
     const LAST_FROM: usize = FIRST_VERBS.len() + Kind::ALL.len();
     let mut verbs = [FIRST_VERBS[0]; LAST_FROM + LAST_VERBS.len()];
@@ -100,7 +100,7 @@ pub const VERBS: &[VerbSpec] = &{
     verbs
 };
 
-/// The verbs that help lists before those about keys, which are in `data.rs`.
+/// The verbs that are listed before those about keys, which are in `data.rs`.
 const FIRST_VERBS: &[VerbSpec] = &[
     VerbSpec {
         name: "status",
@@ -173,7 +173,7 @@ const FIRST_VERBS: &[VerbSpec] = &[
     },
 ];
 
-/// The verbs that help lists after those about keys.
+/// The verbs that are listed after those about keys.
 const LAST_VERBS: &[VerbSpec] = &[
     super::tenants::USAGE,
     super::tenants::USERS,
@@ -297,7 +297,7 @@ const LAST_VERBS: &[VerbSpec] = &[
     },
     VerbSpec {
         name: "help",
-        forms: &["[VERB]"],
+        forms: &["[COMMAND]"],
         summary: "this text, or the help of one command",
         flags: &[],
         operands: (0, 1),

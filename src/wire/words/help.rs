@@ -1,11 +1,17 @@
-//! The manual, made from the table of the grammar so that it cannot say anything else.
+//! The help of `paxos`. It is generated from the grammar, so it lists exactly the commands and
+//! flags that the parser accepts.
 
-use super::grammar::{COMMON_FLAGS, FlagSpec, VERBS, VerbSpec, forms};
+use super::grammar::{COMMON_FLAGS, FlagSpec, VerbSpec, forms, verb};
 use std::fmt::Write;
 
-/// What `paxos help` says before the list of verbs.
 const INTRODUCTION: &str = "\
-paxos reads and writes the cluster's data, and shows the cluster's state.
+paxos is the client of a coordination service that runs over SSH: a replicated
+key-value store with locks, leases, watches and transactions. To deploy and
+operate a cluster, use paxos-ctl.
+
+Usage:
+  ssh NODE paxos COMMAND [ARGUMENTS]
+  paxos [-F SSH_CONFIG] COMMAND [ARGUMENTS]
 
 Examples:
   paxos status
@@ -16,39 +22,63 @@ Examples:
   paxos lock nightly -- ./backup
 ";
 
+/// The commands, grouped by task. Each command is in exactly one group.
+const GROUPS: &[(&str, &[&str])] = &[
+    ("Read and write keys", &["put", "get", "delete", "list", "txn", "batch"]),
+    ("Coordinate processes", &["lock", "elect", "register", "watch", "lease"]),
+    ("Review and undo changes", &["history", "undo", "compact"]),
+    ("Back up and copy data", &["snapshot", "export", "import"]),
+    (
+        "Monitor the cluster",
+        &["status", "health", "top", "usage", "users", "metrics", "logs", "trace"],
+    ),
+    ("Administer the cluster", &["members", "leader", "config", "trust", "version"]),
+    ("Get help", &["help"]),
+];
+
 const CLOSING: &str = "\
-Words that start with - are flags; -- ends them. Over plain ssh write
-\"ssh NODE paxos VERB ...\"; ssh takes quotes off, so quote twice or use -.
+\"paxos help COMMAND\" shows the details of a command.
+
+Arguments that start with - are flags, except after --. ssh removes one level of
+quotes, so quote a value twice, or pass it on standard input with -.
+
 Exit status: 0 done, 1 internal error, 2 degraded (status), 3 no (not found,
 condition failed), 64 wrong usage or too large, 65 damaged data, 69 no quorum
 (certainly not applied), 74 outcome unknown (perhaps applied), 75 busy,
 77 denied, 78 bad settings, 130 interrupted.
 ";
 
-/// All verbs, a line each.
+/// What the program is, and one line for each command.
 pub fn overview() -> String {
+    overview_with("")
+}
+
+/// The overview, with more sections after the list of commands.
+pub(crate) fn overview_with(sections: &str) -> String {
     let mut text = String::from(INTRODUCTION);
-    text.push_str("\nVerbs:\n");
-    for spec in VERBS {
-        line(&mut text, spec.name, spec.summary);
+    for (heading, names) in GROUPS {
+        let _ = writeln!(text, "\n{heading}:");
+        for spec in names.iter().filter_map(|name| verb(name.as_bytes())) {
+            line(&mut text, spec.name, spec.summary);
+        }
     }
-    text.push_str("\nFlags of every verb:\n");
+    text.push_str(sections);
+    text.push_str("\nFlags of every command:\n");
     flags(&mut text, COMMON_FLAGS);
-    text.push_str("\n\"paxos help VERB\" shows details.\n\n");
+    text.push('\n');
     text.push_str(CLOSING);
     text
 }
 
-/// One verb.
+/// The help of one command.
 pub fn about(spec: &VerbSpec) -> String {
     let mut text = format!("{}: {}\n\n", spec.name, spec.summary);
     for form in forms(spec) {
-        let (words, redirection) = form.split_once(" <").unwrap_or((&form, ""));
+        // What follows `--` belongs to the child command, and a redirection to the shell.
+        let end = [" -- ", " <", " >"].iter().filter_map(|mark| form.find(mark)).min();
+        let (arguments, rest) = form.split_at(end.unwrap_or(form.len()));
         let flags = if spec.flags.is_empty() { "" } else { " [FLAGS]" };
-        let _ = match redirection {
-            "" => writeln!(text, "  {words}{flags}"),
-            file => writeln!(text, "  {words}{flags} <{file}"),
-        };
+        let _ = writeln!(text, "  {arguments}{flags}{rest}");
     }
     if !spec.details.is_empty() {
         let _ = write!(text, "\n{}\n", spec.details);
@@ -57,7 +87,7 @@ pub fn about(spec: &VerbSpec) -> String {
         text.push_str("\nFlags:\n");
         flags(&mut text, spec.flags);
     }
-    text.push_str("\nFlags of every verb:\n");
+    text.push_str("\nFlags of every command:\n");
     flags(&mut text, COMMON_FLAGS);
     text
 }
@@ -85,4 +115,34 @@ fn line(text: &mut String, name: &str, summary: &str) {
     } else {
         writeln!(text, "  {name}\n  {:NAME_WIDTH$}  {summary}", "")
     };
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::grammar::{VERBS, sort};
+    use super::*;
+
+    #[test]
+    fn every_command_is_in_exactly_one_group() {
+        let mut grouped: Vec<&str> = GROUPS.iter().flat_map(|(_, names)| *names).copied().collect();
+        let mut all: Vec<&str> = VERBS.iter().map(|spec| spec.name).collect();
+        grouped.sort_unstable();
+        all.sort_unstable();
+        assert_eq!(grouped, all);
+    }
+
+    #[test]
+    fn a_flag_takes_effect_where_the_usage_line_shows_it() {
+        for spec in VERBS.iter().filter(|spec| !spec.flags.is_empty()) {
+            let help = about(spec);
+            let usages: Vec<&str> = help.lines().filter(|line| line.contains("[FLAGS]")).collect();
+            assert_eq!(usages.len(), spec.forms.len(), "{help}");
+            for usage in usages {
+                let typed = usage.replace("[FLAGS]", "--help");
+                let arguments = typed.split_whitespace().skip_while(|word| *word != spec.name);
+                let sorted = sort(&arguments.map(Vec::from).collect::<Vec<_>>());
+                assert!(sorted.is_ok_and(|sorted| sorted.has("--help")), "{usage}");
+            }
+        }
+    }
 }

@@ -112,7 +112,7 @@ impl Access {
             | (_, Data(_) | Verb::Recipe(..)) => return Ok(()),
             (_, Verb::Snapshot(SnapshotCommand::Newest | SnapshotCommand::Check { .. })) => "read",
             (_, Verb::Snapshot(_)) => "backup",
-            (_, Verb::Logs(_) | Verb::Trace { .. }) => "admin",
+            (_, Verb::Logs(_) | Verb::Trace { .. } | Verb::TraceKey(_)) => "admin",
             (_, verb) if verb.is_write() && !verb.is_batch() => "admin",
             _ => "read",
         };

@@ -3,7 +3,7 @@
 use super::access::Access;
 use super::executor::{Attempt, Executor, failure, in_time};
 use super::node::Backend;
-use super::protocol::{self, Show, Tape};
+use super::protocol::{Show, Tape};
 use super::recipes::ForClient;
 use super::{data, health, list, settings, snapshot, status};
 use crate::node::observe::recorder::Recorded;
@@ -26,7 +26,6 @@ use crate::wire::client_request::ClientRequest;
 use crate::wire::error::{Code, Failure, REPORT_DEFECT};
 use crate::wire::show::answer::Answer;
 use crate::wire::show::escape::printable;
-use crate::wire::show::trace::TraceReport;
 use crate::wire::words::data_words::DataWords;
 use crate::wire::words::help;
 use crate::wire::words::logs::LogQuery;
@@ -157,6 +156,7 @@ impl<B: Backend> Executor<B> {
             Verb::Metrics(format) => Ok(self.metrics(format)),
             Verb::Logs(query) => self.logs(access, query, deadline).await,
             Verb::Trace { slot } => self.trace(access, slot, deadline).await,
+            Verb::TraceKey(key) => self.trace_key(access, key, deadline).await,
             Verb::Config(verb) => {
                 let (live, turn) = (self.backend().settings(), &self.settings_turn);
                 settings::answer(live, turn, access, verb, deadline).await
@@ -330,27 +330,6 @@ impl<B: Backend> Executor<B> {
         let wanted = |recorded: &(u64, Recorded)| show.wants(&query, recorded);
         let last = tape.last(query.lines, wanted, deadline).await?;
         Ok(Answer::Events(last.iter().map(|recorded| show.event(recorded)).collect()))
-    }
-
-    async fn trace(
-        &self,
-        access: &Access,
-        slot: u64,
-        deadline: Instant,
-    ) -> Result<Answer, Failure> {
-        access.check_admin("read what the nodes recorded")?;
-        let overdue =
-            || RequestError::NoQuorum("the node did not show its recorder in time".to_owned());
-        let traced = in_time(deadline, self.backend().trace(slot, deadline), overdue).await;
-        let traced = traced.map_err(|error| failure(error, Attempt::Other))?;
-        let status = self.backend().status();
-        let report =
-            TraceReport::new(slot, traced.events, (traced.silent, traced.forgotten), status.phase2);
-        if report.is_empty() {
-            Err(protocol::not_traced(&report, &status))
-        } else {
-            Ok(Answer::Trace(Box::new(report)))
-        }
     }
 }
 

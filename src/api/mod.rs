@@ -8,7 +8,7 @@
 //!   `ssh node paxos …`, and [`list`] streams its long answers. [`batch`] and [`rpc`] are many
 //!   requests on one channel, with one [`alarm`]. [`snapshot`] copies the whole store.
 //! * [`recipes`] runs watches and locks for a client. [`refusals`] explains what the store refuses.
-//! * [`top`] runs the live view for a client.
+//! * [`top`] runs the live view for a client. [`trace`] shows how a slot was chosen.
 //! * [`health`] answers supervisors: is the node alive, has it started, does it serve.
 //! * [`http`] is a small server for clients that do not speak SSH, as the kubelet.
 //! * [`local`] has the sockets for root and for the accounts of the host; [`socket`] binds them.
@@ -47,6 +47,7 @@ mod snapshot;
 pub mod socket;
 mod status;
 mod top;
+mod trace;
 
 use crate::telemetry::metrics::{ApiMetrics, Metrics, VerbMetrics};
 use crate::transport::server::session::{Gone, Output};

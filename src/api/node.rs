@@ -12,7 +12,7 @@ use crate::node::runtime::handle::{NodeHandle, Sight, SnapshotStream, Stored, Vi
 use crate::node::state::applied::StoreView;
 use crate::node::state::caller::Caller;
 use crate::node::state::event::{Answered, RequestError};
-use crate::paxos::ballot::NodeId;
+use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::members::change::MemberChange;
 use crate::store::operation::Operation;
 use crate::store::outcome::Outcome;
@@ -120,6 +120,13 @@ pub(crate) trait Backend: Clone + Send + Sync + 'static {
         slot: u64,
         deadline: Instant,
     ) -> impl Future<Output = Result<Traced, RequestError>> + Send;
+
+    /// The slot that produced a recent revision, if this node applied that slot itself.
+    fn find_slot(
+        &self,
+        revision: u64,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<Option<Slot>, RequestError>> + Send;
 
     /// The page of metrics.
     fn metrics(&self) -> String;
@@ -256,6 +263,14 @@ impl Backend for NodeHandle {
         deadline: Instant,
     ) -> impl Future<Output = Result<Traced, RequestError>> + Send {
         NodeHandle::trace(self, slot, deadline)
+    }
+
+    fn find_slot(
+        &self,
+        revision: u64,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<Option<Slot>, RequestError>> + Send {
+        NodeHandle::find_slot(self, revision, deadline)
     }
 
     fn metrics(&self) -> String {

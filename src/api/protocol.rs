@@ -3,13 +3,12 @@
 
 use super::executor::{Attempt, failure, in_time};
 use super::node::Backend;
-use crate::node::observe::recorder::{EVENTS_MAX, Recorded};
+use crate::node::observe::recorder::Recorded;
 use crate::node::observe::status::NodeStatus;
 use crate::node::observe::story;
 use crate::node::state::event::RequestError;
-use crate::wire::error::{Code, Failure};
+use crate::wire::error::Failure;
 use crate::wire::show::event::{Columns, ProtocolEvent};
-use crate::wire::show::trace::TraceReport;
 use crate::wire::words::logs::LogQuery;
 use crate::wire::words::request::Format;
 use std::collections::{BTreeSet, VecDeque};
@@ -125,24 +124,4 @@ impl Show {
     pub(super) fn wants(&self, query: &LogQuery, recorded: &(u64, Recorded)) -> bool {
         query.grep.is_none() || query.wants(&self.line(recorded))
     }
-}
-
-/// The failure for a slot of which nothing is recorded.
-pub(super) fn not_traced(report: &TraceReport, status: &NodeStatus) -> Failure {
-    let (slot, chosen) = (report.slot, status.chosen.0);
-    let silent = if report.silent.is_empty() {
-        String::new()
-    } else {
-        format!(" ({} did not answer)", report.silent.join(", "))
-    };
-    let message = format!("no member recorded anything of slot {slot}{silent}");
-    let hint = if slot > chosen {
-        format!("slots up to {chosen} are chosen so far: name one of those")
-    } else {
-        format!(
-            "the slot is older than what the recorders keep, each node its newest {EVENTS_MAX} \
-             events since it started: name a newer one; slots up to {chosen} are chosen"
-        )
-    };
-    Failure::new(Code::NotFound, message, hint)
 }

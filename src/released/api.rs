@@ -13,7 +13,7 @@ use crate::node::observe::trace::Traced;
 use crate::node::runtime::handle::{NodeHandle, Sight, SnapshotStream, Stored};
 use crate::node::state::caller::Caller;
 use crate::node::state::event::{Answered, RequestError};
-use crate::paxos::ballot::NodeId;
+use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::members::change::MemberChange;
 use crate::released::wire_failure::Failure;
 use crate::store::request::Consistency;
@@ -305,6 +305,10 @@ impl<B: Backend> node::Backend for Adapter<B> {
         deadline: Instant,
     ) -> impl Future<Output = Result<Traced, RequestError>> + Send {
         self.0.trace(slot, deadline)
+    }
+
+    async fn find_slot(&self, _: u64, _: Instant) -> Result<Option<Slot>, RequestError> {
+        Ok(None)
     }
 
     fn metrics(&self) -> String {

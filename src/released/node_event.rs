@@ -172,6 +172,7 @@ impl Event {
                 Self::TakeSnapshot(TakeSnapshot { reply })
             }
             new::Event::Ask(_)
+            | new::Event::FindSlot(..)
             | new::Event::HistoryLimit(_)
             | new::Event::HistoryKeep(_)
             | new::Event::TenantLimits(_)

@@ -42,6 +42,7 @@ mod slow_readers;
 mod terminal;
 mod threads;
 mod top;
+mod trace;
 mod two_sites;
 mod verify;
 mod wall_clock;

@@ -9,7 +9,7 @@ use crate::node::observe::trace::Traced;
 use crate::node::runtime::handle::{SnapshotStream, Stored};
 use crate::node::state::caller::Caller;
 use crate::node::state::event::{Answered, Reply, RequestError};
-use crate::paxos::ballot::NodeId;
+use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::members::change::MemberChange;
 use crate::store::KeyValue;
 use crate::store::operation::Operation;
@@ -145,6 +145,10 @@ impl Backend for Node {
     }
 
     async fn trace(&self, _: u64, _: Instant) -> Result<Traced, RequestError> {
+        unreachable!()
+    }
+
+    async fn find_slot(&self, _: u64, _: Instant) -> Result<Option<Slot>, RequestError> {
         unreachable!()
     }
 

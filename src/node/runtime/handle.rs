@@ -404,6 +404,17 @@ impl NodeHandle {
         answered(answer, Instant::now()).await.unwrap_or_else(|why| Err(why.into()))
     }
 
+    /// The slot that produced a recent revision, if this node applied that slot itself.
+    pub(crate) async fn find_slot(
+        &self,
+        revision: u64,
+        deadline: Instant,
+    ) -> Result<Option<Slot>, RequestError> {
+        let (reply, answer) = channel();
+        self.push(Event::FindSlot(revision, reply))?;
+        answered(answer, deadline).await.unwrap_or_else(|why| Err(why.into()))
+    }
+
     /// How a slot was chosen, as far as the members' recorders tell.
     ///
     /// # Errors

@@ -86,6 +86,7 @@ fn work(event: &Event) -> Work {
         | Event::TakeSnapshot(_)
         | Event::Recall(_)
         | Event::Trace(_)
+        | Event::FindSlot(..)
         | Event::ChangeMembers(_)
         | Event::Transfer(_) => Work::Request,
     }

@@ -11,6 +11,7 @@
 use super::backlog::{Backlog, LargeSlot, Prepared};
 use super::cluster_clock::ClusterClock;
 use super::rebuild_error::RebuildError;
+use super::revision_slots::RevisionSlots;
 use super::world::{SlotTask, World};
 use crate::disk::Log;
 use crate::disk::engine::MemoryEngine;
@@ -82,6 +83,7 @@ pub(crate) struct Foundation {
 /// What the slots so far amount to, and those that come next.
 pub(crate) struct Applied {
     pub(crate) backlog: Backlog,
+    pub(crate) revision_slots: RevisionSlots,
     /// The first slot of the backlog, while another thread applies it.
     large: Option<LargeSlot>,
     /// The highest cluster version that an entry has reported since this process started.
@@ -117,6 +119,7 @@ impl Applied {
         let Foundation { judge, loaded, snapshot_after } = foundation;
         let mut applied = Applied {
             backlog: Backlog::default(),
+            revision_slots: RevisionSlots::default(),
             large: None,
             reported_version: 0,
             shown_version: 0,
@@ -160,6 +163,7 @@ impl Applied {
         (self.store, self.snapshots) = (built.store, built.snapshots);
         (self.time, self.order) = (built.time, built.order);
         self.cluster_version = built.cluster_version;
+        self.revision_slots = built.revision_slots;
         self.is_store_new = true;
         self.publish();
     }
@@ -347,6 +351,7 @@ impl Applied {
             }
         }
         let before = self.store.as_ref().map_or(0, Store::cluster_version);
+        let old_revision = self.store.as_ref().map_or(0, Store::revision);
         let outcome = self.store.as_mut().and_then(|store| match applied {
             Some(applied) => {
                 free_elsewhere(std::mem::replace(store, applied.0));
@@ -359,6 +364,10 @@ impl Applied {
                 outcome
             }
         });
+        let revision = self.store.as_ref().map_or(0, Store::revision);
+        if revision != old_revision {
+            self.revision_slots.record(revision, slot);
+        }
         if let Some(Upkeep::Version(version)) = contents.upkeep {
             self.reported_version = self.reported_version.max(version);
         }

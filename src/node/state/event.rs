@@ -282,6 +282,8 @@ pub enum Event {
     Recall(Recall),
     /// A client asks how a slot was chosen.
     Trace(Trace),
+    /// A client asks which slot produced this revision.
+    FindSlot(u64, Reply<Option<Slot>>),
     /// A member asks what this one recorded, or answers.
     TraceMessage(NodeId, TraceMessage),
     /// Another node says something about snapshots.

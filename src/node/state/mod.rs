@@ -17,6 +17,7 @@ pub(crate) mod own_votes;
 pub(crate) mod peer_health;
 pub(crate) mod probes;
 pub(crate) mod rebuild_error;
+pub(crate) mod revision_slots;
 pub(crate) mod settings;
 pub(crate) mod store_copies;
 pub mod timeouts;

@@ -238,13 +238,15 @@ const LAST_VERBS: &[VerbSpec] = &[
     },
     VerbSpec {
         name: "trace",
-        forms: &["SLOT"],
-        summary: "how a slot was chosen: proposer, votes, and when each node learned it",
-        flags: &[],
-        operands: (1, 1),
-        details: "Needs the right admin. Asks all members for what they recorded and shows it in\n\
-                  order of time, by their clocks. Exit status 3 if no member has a record of\n\
-                  the slot; old records are dropped.",
+        forms: &["SLOT", "--key KEY"],
+        summary: "how a write was chosen: proposer, votes, and when each node learned it",
+        flags: &[option("--key", "KEY", "trace the slot that holds the latest write of this key")],
+        operands: (0, 1),
+        details: "A slot is a position in the replicated log. The node collects the protocol\n\
+                  events of that slot from all members, and sorts them by the members' clocks.\n\
+                  Needs the admin permission. --key also needs a quorum, and a node that is a\n\
+                  learner. Exit status 3 if the key does not exist, or if the events are no\n\
+                  longer in memory.",
     },
     VerbSpec {
         name: "config",

@@ -69,9 +69,7 @@ pub(super) fn parse_verb(spec: &'static VerbSpec, sorted: &Sorted) -> Result<Ver
         "leader" => parse_leader(spec, &sorted.operands)?,
         "metrics" => Verb::Metrics(parse_metrics_format(sorted)?),
         "logs" => Verb::Logs(logs::parse(sorted)?),
-        "trace" => {
-            Verb::Trace { slot: number(operand(0).unwrap_or_default(), "a slot", 1, u64::MAX)? }
-        }
+        "trace" => parse_trace(spec, sorted)?,
         "config" => Verb::Config(parse_config(spec, &sorted.operands)?),
         "snapshot" => Verb::Snapshot(parse_snapshot(spec, sorted)?),
         "version" => parse_version(spec, &sorted.operands)?,
@@ -109,6 +107,17 @@ fn parse_leader(spec: &VerbSpec, operands: &[Vec<u8>]) -> Result<Verb, Failure> 
             )),
         },
         [word, ..] => Err(not_so(spec, word)),
+    }
+}
+
+fn parse_trace(spec: &VerbSpec, sorted: &Sorted) -> Result<Verb, Failure> {
+    match (sorted.operands.first(), sorted.value("--key")) {
+        (Some(slot), None) => Ok(Verb::Trace { slot: number(slot, "a slot", 1, u64::MAX)? }),
+        (None, Some(key)) => Ok(Verb::TraceKey(super::operands::parse_key(key)?)),
+        _ => Err(Failure::usage(
+            "trace needs either a slot number or --key",
+            format!("write {}", grammar::forms(spec).join(" or ")),
+        )),
     }
 }
 

@@ -63,6 +63,7 @@ impl Words {
             Verb::Metrics(MetricsFormat::Prometheus) => self.option("--format", b"prometheus"),
             Verb::Logs(query) => self.logs(query),
             Verb::Trace { slot } => self.word(slot.to_string().as_bytes()),
+            Verb::TraceKey(key) => self.option("--key", key),
             Verb::Transfer { to } => {
                 self.word(b"transfer");
                 if let Some(to) = to {

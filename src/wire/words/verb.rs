@@ -132,6 +132,8 @@ pub(crate) enum Verb {
         /// Which.
         slot: u64,
     },
+    /// How the latest write of this key was chosen.
+    TraceKey(Bytes),
     /// The settings.
     Config(ConfigVerb),
     /// Snapshots of the store.
@@ -187,7 +189,7 @@ impl Verb {
             Verb::Leader | Verb::Transfer { .. } => "leader",
             Verb::Metrics(_) => "metrics",
             Verb::Logs(_) => "logs",
-            Verb::Trace { .. } => "trace",
+            Verb::Trace { .. } | Verb::TraceKey(_) => "trace",
             Verb::Config(_) => "config",
             Verb::Snapshot(_) => "snapshot",
             Verb::Version | Verb::RaiseVersion { .. } => "version",
@@ -211,7 +213,7 @@ impl Verb {
     /// Whether it is about what the cluster keeps, and not about how a node is: for that it is
     /// worth waiting until a node is there.
     pub(crate) fn wants_keys(&self) -> bool {
-        self.is_write() || matches!(self, Verb::Data(_) | Verb::Usage(_))
+        self.is_write() || matches!(self, Verb::Data(_) | Verb::Usage(_) | Verb::TraceKey(_))
     }
 
     /// The verb for a person at a terminal, who is told how to undo the deletion of a range.
@@ -251,7 +253,7 @@ impl Verb {
                 *consistency != Consistency::Local
             }
             Verb::Recipe(..) | Verb::Batch { .. } => false,
-            Verb::Usage(_) => true,
+            Verb::Usage(_) | Verb::TraceKey(_) => true,
             _ => self.is_write(),
         }
     }

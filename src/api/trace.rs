@@ -1,0 +1,108 @@
+//! `paxos trace`: shows how a slot was chosen. The client names the slot, or a key whose latest
+//! write the slot holds. Both forms are for admins only.
+
+use super::access::Access;
+use super::executor::{Attempt, Executor, failure, in_time};
+use super::node::{Backend, Reads};
+use crate::node::observe::recorder::EVENTS_MAX;
+use crate::node::observe::status::{NodeStatus, RoleName};
+use crate::node::state::event::RequestError;
+use crate::node::state::revision_slots::TRACEABLE_WRITES_MAX;
+use crate::store::request::Consistency;
+use crate::wire::error::{Code, Failure};
+use crate::wire::show::answer::{Answer, not_found};
+use crate::wire::show::escape::printable;
+use crate::wire::show::trace::TraceReport;
+use bytes::Bytes;
+use std::time::Instant;
+
+/// What a client without the admin permission is refused.
+const ACTION: &str = "read what the nodes recorded";
+
+impl<B: Backend> Executor<B> {
+    pub(super) async fn trace(
+        &self,
+        access: &Access,
+        slot: u64,
+        deadline: Instant,
+    ) -> Result<Answer, Failure> {
+        access.check_admin(ACTION)?;
+        let traced = in_time(deadline, self.backend().trace(slot, deadline), overdue).await;
+        let traced = traced.map_err(|error| failure(error, Attempt::Other))?;
+        let status = self.backend().status();
+        let report =
+            TraceReport::new(slot, traced.events, (traced.silent, traced.forgotten), status.phase2);
+        if report.is_empty() {
+            Err(not_traced(&report, &status))
+        } else {
+            Ok(Answer::Trace(Box::new(report)))
+        }
+    }
+
+    /// Traces the slot that holds the latest write of `key`.
+    pub(super) async fn trace_key(
+        &self,
+        access: &Access,
+        key: Bytes,
+        deadline: Instant,
+    ) -> Result<Answer, Failure> {
+        // Checked first, so that the error does not reveal whether the key exists.
+        access.check_admin(ACTION)?;
+        let status = self.backend().status();
+        if !status.roles.contains(&RoleName::Learner) {
+            return Err(not_a_learner(&status));
+        }
+        // After a linearizable read, this node has applied every write that was acknowledged.
+        let view = self.view(Consistency::Linearizable, deadline).await?;
+        let record = in_time(deadline, view.get(&key), overdue).await;
+        let record = record.map_err(|error| failure(error, Attempt::Other))?;
+        let revision = record.ok_or_else(|| not_found(&key))?.revision;
+        drop(view);
+        let slot = in_time(deadline, self.backend().find_slot(revision, deadline), overdue).await;
+        let slot = slot.map_err(|error| failure(error, Attempt::Other))?;
+        let slot = slot.ok_or_else(|| unknown_slot(&key, revision, &status))?;
+        self.trace(access, slot.0, deadline).await
+    }
+}
+
+fn overdue() -> RequestError {
+    RequestError::NoQuorum("the node did not show its recorder in time".to_owned())
+}
+
+fn not_a_learner(status: &NodeStatus) -> Failure {
+    let learners = status.members.iter().filter(|it| it.roles.contains(&RoleName::Learner));
+    let names: Vec<&str> = learners.map(|member| member.name.as_str()).collect();
+    let message = format!("{} cannot trace a key, because it stores no data", status.node);
+    let hint = format!("send the command to a learner, with ssh or --to: {}", names.join(","));
+    Failure::new(Code::NotFound, message, hint)
+}
+
+fn unknown_slot(key: &[u8], revision: u64, status: &NodeStatus) -> Failure {
+    let (node, key) = (&status.node, printable(key));
+    let message = format!("{node} does not know which slot wrote \"{key}\" (revision {revision})");
+    let hint = format!(
+        "trace a newer write, or try another learner; a node knows the slots of its last \
+         {TRACEABLE_WRITES_MAX} writes, except for data from a snapshot, a backup or etcd"
+    );
+    Failure::new(Code::NotFound, message, hint)
+}
+
+/// The failure for a slot of which nothing is recorded.
+fn not_traced(report: &TraceReport, status: &NodeStatus) -> Failure {
+    let (slot, chosen) = (report.slot, status.chosen.0);
+    let silent = if report.silent.is_empty() {
+        String::new()
+    } else {
+        format!(" ({} did not answer)", report.silent.join(", "))
+    };
+    let message = format!("no member recorded anything of slot {slot}{silent}");
+    let hint = if slot > chosen {
+        format!("slots up to {chosen} are chosen so far: name one of those")
+    } else {
+        format!(
+            "the slot is older than what the recorders keep, each node its newest {EVENTS_MAX} \
+             events since it started: name a newer one; slots up to {chosen} are chosen"
+        )
+    };
+    Failure::new(Code::NotFound, message, hint)
+}

@@ -1,0 +1,47 @@
+//! Remembers which slot of the log produced each recent revision, for `paxos trace --key`.
+//!
+//! Revisions and slots are counted separately, because many slots change no key. This index is not
+//! replicated state: a node fills it while it applies slots, and snapshots do not contain it.
+
+use crate::paxos::ballot::Slot;
+use std::collections::VecDeque;
+
+/// The index takes at most 512 KiB. Protocol events are kept for about as long, and a slot cannot
+/// be traced without them.
+pub(crate) const TRACEABLE_WRITES_MAX: usize = 32_768;
+
+/// The most recent slots that changed keys, oldest first, each with the resulting revision.
+#[derive(Default)]
+pub(crate) struct RevisionSlots(VecDeque<(u64, Slot)>);
+
+impl RevisionSlots {
+    /// Records that applying `slot` advanced the store to `revision`.
+    pub(super) fn record(&mut self, revision: u64, slot: Slot) {
+        if self.0.len() == TRACEABLE_WRITES_MAX {
+            self.0.pop_front();
+        }
+        self.0.push_back((revision, slot));
+    }
+
+    /// The slot that produced `revision`, unless it is too old or arrived in a snapshot.
+    pub(crate) fn find(&self, revision: u64) -> Option<Slot> {
+        self.0.iter().rfind(|(recorded, _)| *recorded == revision).map(|(_, slot)| *slot)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_recent_recorded_revisions_have_a_slot() {
+        let (mut index, newest) = (RevisionSlots::default(), TRACEABLE_WRITES_MAX as u64);
+        for write in 0..=newest {
+            index.record(2 * write, Slot(3 * write));
+        }
+        assert_eq!(index.find(0), None, "the oldest was dropped");
+        assert_eq!(index.find(2), Some(Slot(3)));
+        assert_eq!(index.find(3), None, "a neighbour's slot would be a wrong result");
+        assert_eq!(index.find(2 * newest), Some(Slot(3 * newest)));
+    }
+}

@@ -36,6 +36,12 @@ another one, and `--cluster NAME` chooses among several |
 command. `ssh` removes quotes: quote twice, or pass the value on standard input with `-`. \
 `--` ends the flags.
 
+A value from standard input ends where the input ends. If the program that writes to the pipe \
+fails, the part that it has written is stored.
+
+The input of `batch` may have a byte-order mark or Windows line endings, and may be in UTF-16. \
+In a file without a byte-order mark, characters of another encoding are stored byte for byte.
+
 ";
 
 const CONTROLLER: &str = "

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Makes a picture of a terminal, as that of `paxos top` in the README.
+"""Makes a picture of a terminal, as that of `paxos top` in the tutorial.
 
     tmux capture-pane -e -p | scripts/screenshot.py > docs/images/top.svg
 """

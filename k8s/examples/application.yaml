@@ -1,9 +1,9 @@
 # An application that keeps a value in the cluster, through the sidecar in its own pod. The Secret
 # holds its credentials:
 #
-#   paxos-ctl keys issue application --role write --valid 90d inventory/kubernetes.yaml
+#   paxos-ctl keys issue application --role write:app/ --valid 90d inventory/kubernetes.yaml
 #   paxos-ctl k8s secret application --apply inventory/kubernetes.yaml
-#   kubectl apply -f k8s/examples/application.yaml
+#   kubectl apply -n paxos -f k8s/examples/application.yaml
 apiVersion: v1
 kind: ServiceAccount
 metadata:

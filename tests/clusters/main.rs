@@ -26,6 +26,7 @@ mod membership;
 #[allow(dead_code, reason = "for the client of etcd that the tests borrow")]
 #[path = "../../src/names/mod.rs"]
 mod names;
+mod pages;
 mod pods;
 mod progress;
 #[allow(dead_code, reason = "tests/sim uses more of it")]

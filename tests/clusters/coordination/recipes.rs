@@ -100,19 +100,3 @@ fn the_recipes_work_as_typed() {
         assert!(sh(cluster, script).expect(0).out().starts_with("imported 1,"));
     }
 }
-
-/// Another test checks that the translation has the same commands.
-#[test]
-fn the_tutorial_follows_a_key_and_registers_as_typed() {
-    let _machine = beside_others();
-    let cluster = &Cluster::found();
-    std::os::unix::fs::symlink(cluster.ssh_config(), cluster.path("F")).unwrap();
-    let section = include_str!("../../../docs/start/tutorial.md")
-        .split("\n## ")
-        .find(|it| it.starts_with("5. "));
-    let blocks =
-        section.unwrap().split("```sh\n").skip(1).map(|it| it.split("```").next().unwrap());
-    let said = sh(cluster, &format!("set -e\n{}", blocks.collect::<String>())).expect(0).out();
-    assert_eq!(fs::read_to_string(cluster.path("greeting.txt")).unwrap(), "hello");
-    assert!(said.contains("services/api\t10.0.0.1:80\ndelete\t"), "{said}");
-}

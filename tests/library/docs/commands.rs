@@ -5,7 +5,7 @@ use clap::error::ErrorKind;
 use paxos_ssh::wire::request;
 
 /// What parts two commands in a line for a shell.
-const BETWEEN: [&str; 6] = ["|", "&&", ";", ">", "<", "||"];
+const BETWEEN: [&str; 8] = ["|", "&", "&&", ";", ">", "2>", "<", "||"];
 
 /// Programs of others. Ours are run by them behind "--"; elsewhere `paxos` is the name of an
 /// object.

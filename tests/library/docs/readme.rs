@@ -17,11 +17,15 @@ pub struct Outline {
 pub fn outline(page: &str) -> Outline {
     let (mut headings, mut links, mut commands) = (Vec::new(), Vec::new(), Vec::new());
     let mut table_rows = Vec::new();
-    let mut in_code = false;
+    let (mut in_code, mut in_diagram) = (false, false);
     for line in page.lines() {
         if line.starts_with("```") {
             in_code = !in_code;
+            in_diagram = line == "```text";
             commands.push(line.to_owned());
+        } else if in_diagram {
+            // The labels are translated, so only the number of lines must agree.
+            commands.push(String::new());
         } else if in_code {
             commands.push(line.split("  #").next().unwrap_or_default().trim_end().to_owned());
         } else {

@@ -1,0 +1,74 @@
+//! Runs the commands of both READMEs and both tutorials as they are printed, and compares their
+//! output with the page.
+//!
+//! No step may depend on typing speed, so the English pages are typed slowly and the Portuguese
+//! pages are pasted. `tests/library/docs` checks that both languages have the same commands.
+
+mod shell;
+mod transcript;
+
+use crate::beside_others;
+use crate::skip::skip;
+use shell::Shell;
+use std::path::Path;
+use std::time::Duration;
+
+/// The pause before each typed command. It is longer than any lease or sleep on the pages.
+const TYPING_TIME: Duration = Duration::from_secs(4);
+
+/// Programs that the pages use, and that the quick start does not require.
+const OPTIONAL_PROGRAMS: [&str; 2] = ["etcdctl", "python3"];
+
+/// A command that contains one of these needs other hosts or Kubernetes. `scripts/testbed` and
+/// `scripts/kubernetes` test those ways to deploy.
+const NOT_LOCAL: [&str; 3] = ["deploy inventory/my.yaml", "inventory/kubernetes.yaml", "kubectl"];
+
+fn follow(page: &str, pause: Duration) {
+    let _machine = beside_others();
+    let text = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(page)).unwrap();
+    let steps = transcript::steps(&text);
+    assert!(steps.len() > 15, "the commands of {page} were not found");
+    let mut shell = Shell::open();
+    for (at, step) in steps.iter().enumerate() {
+        let command = step.command.replace("cargo run --release -- ", "target/release/paxos-ctl ");
+        let program = command.split(' ').next().unwrap();
+        if program == "cargo" || NOT_LOCAL.iter().any(|part| command.contains(part)) {
+            continue;
+        }
+        if OPTIONAL_PROGRAMS.contains(&program) && shell.run(&format!("type {program}")).0 != 0 {
+            skip(&format!("one command needs {program}, which is not installed"));
+            continue;
+        }
+        #[expect(clippy::disallowed_methods, reason = "the reader's delay is what is tested")]
+        std::thread::sleep(pause);
+        let (code, output) = shell.run(&command);
+        println!("$ {command}\n{output}");
+        let is_code_shown = steps.get(at + 1).is_some_and(|next| next.command == "echo $?");
+        assert!(code == 0 || is_code_shown, "{page}: `{command}` exited with {code}:\n{output}");
+        assert!(
+            transcript::matches(&step.output, &output.lines().collect::<Vec<_>>()),
+            "`{command}` printed:\n{output}\nbut {page} shows:\n{}",
+            step.output.join("\n")
+        );
+    }
+}
+
+#[test]
+fn the_readme_works_when_typed() {
+    follow("README.md", TYPING_TIME);
+}
+
+#[test]
+fn the_portuguese_readme_works_when_pasted() {
+    follow("README.pt-BR.md", Duration::ZERO);
+}
+
+#[test]
+fn the_tutorial_works_when_typed() {
+    follow("docs/start/tutorial.md", TYPING_TIME);
+}
+
+#[test]
+fn the_portuguese_tutorial_works_when_pasted() {
+    follow("docs/start/tutorial.pt-BR.md", Duration::ZERO);
+}

@@ -2,7 +2,7 @@
 
 use crate::beside_others;
 use crate::coordination::{sh, with_edge};
-use crate::harness::NODES;
+use crate::harness::{NODES, poll_until};
 
 #[test]
 fn an_admin_traces_the_latest_write_of_a_key_at_any_learner() {
@@ -37,7 +37,7 @@ fn an_admin_traces_the_latest_write_of_a_key_at_any_learner() {
     let slot = slot_of("node3", "k");
     cluster.kill("node3");
     cluster.start("node3");
-    cluster.wait_healthy();
+    poll_until("node3 serves", || (cluster.ssh("node3", "paxos get k").exit() == 0).then_some(()));
     assert_eq!(slot_of("node3", "k"), slot, "the node has replayed its log");
 
     cluster.ssh("node1", "paxos trace --key absent").expect(3);

@@ -326,9 +326,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             Event::TakeSnapshot(taken) => (taken.reply)(Ok(node.applied.snapshot())),
             Event::Recall(recall) => (recall.reply)(Ok(recorder.recall(recall.since))),
             Event::Trace(trace) => self.traces.begin(trace, node, recorder, network),
-            Event::FindSlot(revision, reply) => {
-                reply(Ok(node.applied.revision_slots.find(revision)))
-            }
+            Event::FindSlot(revision, reply) => reply(Ok(node.applied.slot_of(revision))),
             Event::TraceMessage(from, message) => {
                 self.traces.on_message(from, message, node, recorder, network);
             }

@@ -83,7 +83,7 @@ pub(crate) struct Foundation {
 /// What the slots so far amount to, and those that come next.
 pub(crate) struct Applied {
     pub(crate) backlog: Backlog,
-    pub(crate) revision_slots: RevisionSlots,
+    revision_slots: RevisionSlots,
     /// The first slot of the backlog, while another thread applies it.
     large: Option<LargeSlot>,
     /// The highest cluster version that an entry has reported since this process started.
@@ -268,6 +268,11 @@ impl Applied {
         !self.backlog.is_empty() && self.large.as_ref().is_none_or(LargeSlot::is_done)
     }
 
+    /// The slot that produced a recent revision.
+    pub(crate) fn slot_of(&self, revision: u64) -> Option<Slot> {
+        self.revision_slots.find(revision)
+    }
+
     /// Whether another thread has a large slot.
     pub(crate) fn is_paused(&self) -> bool {
         self.large.is_some()
@@ -366,7 +371,7 @@ impl Applied {
         });
         let revision = self.store.as_ref().map_or(0, Store::revision);
         if revision != old_revision {
-            self.revision_slots.record(revision, slot);
+            self.revision_slots.record(revision, slot, operation.and_then(Operation::request));
         }
         if let Some(Upkeep::Version(version)) = contents.upkeep {
             self.reported_version = self.reported_version.max(version);

@@ -4,19 +4,24 @@
 //! replicated state: a node fills it while it applies slots, and snapshots do not contain it.
 
 use crate::paxos::ballot::Slot;
+use crate::store::request::Request;
 use std::collections::VecDeque;
 
-/// The index takes at most 512 KiB. Protocol events are kept for about as long, and a slot cannot
-/// be traced without them.
+/// The index takes at most 512 KiB. A trace also needs the slot's protocol events, and a node
+/// usually drops those sooner.
 pub(crate) const TRACEABLE_WRITES_MAX: usize = 32_768;
 
 /// The most recent slots that changed keys, oldest first, each with the resulting revision.
 #[derive(Default)]
-pub(crate) struct RevisionSlots(VecDeque<(u64, Slot)>);
+pub(super) struct RevisionSlots(VecDeque<(u64, Slot)>);
 
 impl RevisionSlots {
-    /// Records that applying `slot` advanced the store to `revision`.
-    pub(super) fn record(&mut self, revision: u64, slot: Slot) {
+    /// Records that applying `slot`, which holds `request`, advanced the store to `revision`.
+    pub(super) fn record(&mut self, revision: u64, slot: Slot, request: Option<&Request>) {
+        // Imported keys keep etcd's revisions, which may equal those of unrelated earlier writes.
+        if matches!(request, Some(Request::Import(_))) {
+            return self.0.clear();
+        }
         if self.0.len() == TRACEABLE_WRITES_MAX {
             self.0.pop_front();
         }
@@ -24,7 +29,7 @@ impl RevisionSlots {
     }
 
     /// The slot that produced `revision`, unless it is too old or arrived in a snapshot.
-    pub(crate) fn find(&self, revision: u64) -> Option<Slot> {
+    pub(super) fn find(&self, revision: u64) -> Option<Slot> {
         self.0.iter().rfind(|(recorded, _)| *recorded == revision).map(|(_, slot)| *slot)
     }
 }
@@ -37,7 +42,7 @@ mod tests {
     fn only_recent_recorded_revisions_have_a_slot() {
         let (mut index, newest) = (RevisionSlots::default(), TRACEABLE_WRITES_MAX as u64);
         for write in 0..=newest {
-            index.record(2 * write, Slot(3 * write));
+            index.record(2 * write, Slot(3 * write), None);
         }
         assert_eq!(index.find(0), None, "the oldest was dropped");
         assert_eq!(index.find(2), Some(Slot(3)));

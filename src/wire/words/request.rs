@@ -112,7 +112,9 @@ fn parse_leader(spec: &VerbSpec, operands: &[Vec<u8>]) -> Result<Verb, Failure> 
 
 fn parse_trace(spec: &VerbSpec, sorted: &Sorted) -> Result<Verb, Failure> {
     match (sorted.operands.first(), sorted.value("--key")) {
-        (Some(slot), None) => Ok(Verb::Trace { slot: number(slot, "a slot", 1, u64::MAX)? }),
+        (Some(slot), None) if !slot.iter().any(u8::is_ascii_alphabetic) => {
+            Ok(Verb::Trace { slot: number(slot, "a slot", 1, u64::MAX)? })
+        }
         (None, Some(key)) => Ok(Verb::TraceKey(super::operands::parse_key(key)?)),
         _ => Err(Failure::usage(
             "trace needs either a slot number or --key",

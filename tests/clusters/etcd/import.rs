@@ -83,6 +83,20 @@ fn an_etcd_with_tls_is_copied_with_revisions_and_leases() {
 }
 
 #[test]
+fn an_imported_key_is_not_traced_to_an_unrelated_write_with_its_revision() {
+    let _others = beside_others();
+    let cluster = one_node();
+    let sh = |script: &str| run(&mut shell(&cluster, script), b"");
+    let Some(etcd) = Server::etcd(&cluster, "http", &[]) else { return };
+    let url = format!("http://{}", etcd.address);
+    // The first key of an etcd gets revision 2, and so does this deletion.
+    sh("paxos put other 1 && paxos delete other").expect(0);
+    sh(&format!("etcdctl --endpoints {url} put k 1 && paxos import --from-etcd {url}")).expect(0);
+    sh("paxos trace --key k").expect(3);
+    sh("paxos put k 2 && paxos trace --key k").expect(0);
+}
+
+#[test]
 fn hand_made_certificates_and_short_logins_are_no_obstacle_and_users_are_listed() {
     let _others = beside_others();
     let cluster = one_node();

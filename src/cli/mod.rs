@@ -12,6 +12,7 @@
 //! `ssh` uses for its own failures.
 
 mod backups;
+mod command_groups;
 pub mod ctl;
 pub mod daemon;
 pub mod exit;

@@ -3,7 +3,6 @@
 use super::backup::{BackupArgs, RestoreArgs};
 use super::bench::BenchArgs;
 use super::foreign;
-use super::help::with_grouped_commands;
 use super::k8s::K8sVerb;
 use super::logs::LogArgs;
 use super::member_args::MemberArgs;
@@ -11,6 +10,7 @@ use super::recover::RecoverArgs;
 use super::reply::Reply;
 use super::scale::VotersOf;
 use super::words::{Runs, Whole, Words};
+use crate::cli::command_groups::with_grouped_commands;
 use crate::cli::exit;
 use crate::cli::keys::KeysVerb;
 use crate::controller::apply::left_to_kubernetes::Task;
@@ -143,7 +143,7 @@ pub(super) enum ClusterVerb {
     },
     /// Shows the state of the cluster and its nodes; exit 0 healthy, 2 degraded, 69 no quorum
     Status(Whole),
-    /// Checks each role with eight tests; exit 0 if all pass, else 1
+    /// Runs eight checks of the Paxos roles; exit 0 if all pass, else 1
     Verify {
         #[command(flatten)]
         words: Whole,

@@ -7,7 +7,7 @@
 //!
 //! * `arguments` defines the commands, with `words` and `member_args`. `open` loads the inventory,
 //!   and this file dispatches. `foreign` and `other_forms` explain commands and inventory formats
-//!   of other tools. `help` groups the commands by task.
+//!   of other tools.
 //! * One file for each command or group: `backup`, `bench`, `check`, `deploy`, `exec`, `k8s`,
 //!   `life`, `local_inventory` (`init`), `logs`, `plan`, `recover`, `resume`, `scale`, `start`.
 //! * While a command runs, `audit` writes its journal, `progress` reports its steps, and
@@ -21,7 +21,6 @@ mod check;
 pub(crate) mod deploy;
 mod exec;
 mod foreign;
-mod help;
 pub(crate) mod interrupt;
 mod k8s;
 mod life;

@@ -48,7 +48,7 @@ use std::path::{Path, PathBuf};
 const LOCAL_HELP: &str = "
 Run a server:
   node --config FILE [--wait-for-keys]
-                        run a node; with the flag, wait until paxos-ctl deploy has
+                        run a node; with the flag, wait until the controller has
                         delivered its credentials
   sidecar [FLAGS]       connect an application to the cluster (--help lists FLAGS)
 

@@ -5,7 +5,7 @@ use super::grammar::VerbSpec;
 pub(super) const USAGE: VerbSpec = VerbSpec {
     name: "usage",
     forms: &["[PREFIX]"],
-    summary: "keys and bytes for each next part of the names, the largest first",
+    summary: "count the keys and bytes under each prefix, largest first",
     flags: &[],
     operands: (0, 1),
     details: "A part ends with a slash, and the 200 largest are listed. Bytes are those of\n\

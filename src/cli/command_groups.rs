@@ -28,18 +28,19 @@ pub(super) fn with_grouped_commands(program: Command) -> Command {
         }
     }
     template.push_str("\nOptions:\n{options}\n\n");
-    template.push_str("\"{name} help COMMAND\" shows the details and exit codes of a command.\n");
+    template.push_str("\"{name} help COMMAND\" shows the details of a command.\n");
     program.help_template(template)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::arguments::{command, grammar};
     use super::*;
+    use crate::cli::ctl::grammar;
 
     #[test]
     fn the_help_lists_every_command_once() {
-        let (program, help) = (grammar(), command().render_help().to_string());
+        let program = grammar();
+        let help = with_grouped_commands(grammar()).render_help().to_string();
         for name in program.get_subcommands().map(Command::get_name) {
             assert_eq!(help.matches(&format!("\n  {name} ")).count(), 1, "{name}: {help}");
         }

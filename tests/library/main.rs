@@ -25,6 +25,7 @@ mod node;
 mod released_client;
 mod released_paths;
 mod released_types;
+mod released_v0_4;
 mod settings;
 #[path = "../programs/skip.rs"]
 mod skip;

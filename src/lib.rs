@@ -39,7 +39,8 @@
 //! program as a shell expects, and [`names`] looks up hosts. [`advice`] is for hints, and for the
 //! commands in them. `released` keeps the paths, types and functions of released versions. Only
 //! `client::Error`, which is released itself, depends on it. [`tenants`] shares the pools of a node
-//! or a sidecar among its users.
+//! or a sidecar among its users. [`internal`] re-exports private items for tests, benchmarks and
+//! fuzzers, and carries no promise.
 //!
 //! # Arrows
 //!
@@ -155,6 +156,9 @@ pub mod telemetry;
 pub mod transport;
 #[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
 pub mod wire;
+
+#[doc(hidden)]
+pub mod internal;
 
 mod ctrl_c;
 mod etcd;

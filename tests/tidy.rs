@@ -150,6 +150,7 @@ const TABLE: &[(&str, &[&str])] = &[
             "wire",
         ],
     ),
+    ("internal", &["api", "client", "controller", "node", "sidecar", "store", "wire"]),
     ("bin", &["cli"]),
 ];
 

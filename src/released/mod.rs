@@ -20,6 +20,7 @@ pub mod sidecar_calls;
 pub mod sidecar_types;
 mod store_call;
 pub mod store_command;
+pub mod v0_4;
 pub mod wire_answer;
 mod wire_command;
 pub mod wire_failure;

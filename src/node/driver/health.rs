@@ -7,11 +7,13 @@ use crate::node::observe::readiness::Unready;
 use crate::node::observe::report::{self, Identity};
 use crate::node::observe::status::NodeStatus;
 use crate::node::state::line_test::reported;
-use crate::node::state::world::{Peers, World};
+use crate::node::state::peers::Peers;
+use crate::node::state::world::World;
 use crate::paxos::ballot::NodeId;
 use crate::paxos::lanes::BULK_BYTES;
 use crate::telemetry::progress_metrics::ProgressMetrics;
-use crate::wire::peer::condition::{Condition, Report};
+use crate::wire::peer::condition::Condition;
+use crate::wire::peer::envelope::PeerMessage;
 use arc_swap::ArcSwapOption;
 use std::sync::Arc;
 use std::time::Duration;
@@ -73,7 +75,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             && condition.stalled_lanes.contains(&leader)
             && !before.is_some_and(|it| it.stalled_lanes.contains(&leader))
         {
-            self.network.report(&[leader], &Report::Padding(BULK_BYTES));
+            self.network.send(&[leader], PeerMessage::Padding(BULK_BYTES));
         }
         self.network.outlook.told_of_condition(from, condition, now);
     }

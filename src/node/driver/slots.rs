@@ -5,7 +5,8 @@ use crate::disk::Log;
 use crate::node::state::applied::Executed;
 use crate::node::state::backlog::Pacing;
 use crate::node::state::node::Wake;
-use crate::node::state::world::{Peers, World};
+use crate::node::state::peers::Peers;
+use crate::node::state::world::World;
 use crate::store::Store;
 
 impl<L: Log, P: Peers, W: World> Driver<L, P, W> {

@@ -5,7 +5,8 @@ use crate::disk::Log;
 use crate::disk::snapshots::Loaded;
 use crate::node::snapshots::Newest;
 use crate::node::state::applied::free_elsewhere;
-use crate::node::state::world::{Peers, World};
+use crate::node::state::peers::Peers;
+use crate::node::state::world::World;
 use crate::paxos::ballot::NodeId;
 use crate::wire::peer::store_call::StoreCall;
 

@@ -10,7 +10,8 @@
 
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
-use crate::node::state::world::{Peers, World};
+use crate::node::state::peers::Peers;
+use crate::node::state::world::World;
 use crate::paxos::ballot::NodeId;
 use crate::paxos::configuration::{Configuration, Member};
 use crate::transport::peers::PeerAddress;

@@ -13,14 +13,15 @@
 
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
-use crate::node::state::world::{Peers, World};
+use crate::node::state::peers::Peers;
+use crate::node::state::world::World;
 use crate::paxos::ballot::NodeId;
 use crate::paxos::configuration::{Configuration, ConfigurationNumber, Member};
 use crate::paxos::replica::Replica;
 use crate::store::Store;
 use crate::store::versions::SNAPSHOTS_VERSION;
 use crate::transport::peers::PeerAddress;
-use crate::wire::peer::body::PeerMessage;
+use crate::wire::peer::envelope::PeerMessage;
 use crate::wire::peer::member_call::{KnownMembers, MemberAddress, MemberMessage};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

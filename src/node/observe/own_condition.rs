@@ -8,9 +8,11 @@ use super::lag::Lag;
 use super::vitals::Vitals;
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
-use crate::node::state::world::{Peers, World};
+use crate::node::state::peers::Peers;
+use crate::node::state::world::World;
 use crate::paxos::ballot::NodeId;
-use crate::wire::peer::condition::{Condition, Report, STALLED_LANES_MAX};
+use crate::wire::peer::condition::{Condition, STALLED_LANES_MAX};
+use crate::wire::peer::envelope::PeerMessage;
 use std::time::Duration;
 
 /// How often the condition is judged, and told if it has changed.
@@ -84,7 +86,7 @@ impl OwnCondition {
                 let members = replica.configurations().newest().members().iter();
                 to.extend(members.filter(|(_, it)| it.roles.is_client()).map(|(id, _)| *id));
             }
-            network.report(&to, &Report::Condition(condition.clone()));
+            network.send(&to, PeerMessage::Condition(condition.clone()));
             self.told = now;
         }
         (self.condition, self.judged) = (condition, now);

@@ -6,7 +6,8 @@
 use super::lag::{LAGS_AFTER, Lag, newest_chosen, position};
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
-use crate::node::state::world::{Peers, World};
+use crate::node::state::peers::Peers;
+use crate::node::state::world::World;
 use crate::paxos::ballot::Slot;
 use crate::wire::peer::condition::Condition;
 use arc_swap::ArcSwapOption;

@@ -5,7 +5,8 @@ use crate::node::driver::Driver;
 use crate::node::observe::status::{
     MemberStatus, NodeStatus, PeerState, SnapshotStatus, StoreStatus,
 };
-use crate::node::state::world::{Peers, TICK, World};
+use crate::node::state::peers::Peers;
+use crate::node::state::world::{TICK, World};
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::peer_metrics::OnePeer;
 use std::sync::Arc;

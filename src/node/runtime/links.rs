@@ -1,4 +1,4 @@
-//! Between the node and its SSH links: frames become events, messages become frames.
+//! From the SSH links to the node: frames become events.
 //!
 //! Runs on the transport's tasks, so nothing here waits: a message that finds no room in the inbox
 //! is dropped, as if the network had lost it.
@@ -6,33 +6,26 @@
 use super::gossip::GossipInbox;
 use super::inbox::Inbox;
 use crate::node::state::event::Event;
-use crate::node::state::world::Peers;
 use crate::paxos::ballot::NodeId;
-use crate::paxos::lanes::{BULK_BYTES, BulkLane};
-use crate::paxos::message::{Message, Statement};
-use crate::store::answer::Answer;
-use crate::store::request::Response;
+use crate::paxos::lanes::BulkLane;
 use crate::telemetry::metrics::Metrics;
 use crate::transport::Lane;
+use crate::transport::peers::Peers as SshLinks;
 use crate::transport::peers::gossip::GossipArrival;
-use crate::transport::peers::routes::Reach;
-use crate::transport::peers::{PeerAddress, Peers as SshLinks};
 use crate::transport::server::{LinkDown, PeerEvents};
 use crate::wire::frame::{
     CONDITIONS_PROTOCOL, GOSSIP_PROTOCOL, HEADER_BYTES, PROTOCOL_VERSIONS, SITES_PROTOCOL,
 };
-use crate::wire::peer::body::{PeerMessage, decode_peer, encode_peer};
-use crate::wire::peer::condition::{Report, decode_report, encode_report, is_report};
+use crate::wire::peer::envelope::{PeerMessage, decode_peer};
 use crate::wire::peer::member_call::MemberMessage;
-use crate::wire::peer::snapshot_call::SnapshotMessage;
-use crate::wire::peer::store_call::{StoreAnswer, StoreCall};
+use crate::wire::peer::store_call::StoreCall;
 use bytes::Bytes;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use tracing::{info, warn};
 
-/// A question about a few keys of usual length is shorter.
-const SHORT_QUESTION_BYTES: usize = 1024;
+#[doc(hidden)]
+pub use crate::released::v0_4::peers::{Departures, lane};
 
 /// Hands what comes over the links to the node.
 pub struct Arrivals {
@@ -67,7 +60,7 @@ impl Arrivals {
         let _already_attached = self.links.set(links);
     }
 
-    fn protocols(&self) -> MutexGuard<'_, BTreeMap<NodeId, u16>> {
+    pub(super) fn protocols(&self) -> MutexGuard<'_, BTreeMap<NodeId, u16>> {
         self.protocols.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -76,18 +69,27 @@ impl Arrivals {
     }
 
     /// Whether the peer's program knows messages like this one.
-    fn knows(&self, peer: NodeId, message: &PeerMessage) -> bool {
+    pub(super) fn knows(&self, peer: NodeId, message: &PeerMessage) -> bool {
         let least = match message {
             PeerMessage::Members(MemberMessage::Space(_)) => GOSSIP_PROTOCOL,
             // Only the greeting tells which form of a question the peer needs.
             PeerMessage::Call(StoreCall::Ask { .. }) => PROTOCOL_VERSIONS.0,
+            PeerMessage::Condition(_) | PeerMessage::Padding(_) => CONDITIONS_PROTOCOL,
+            PeerMessage::Sites(_) => SITES_PROTOCOL,
             _ => return true,
         };
         self.has_protocol(peer, least)
     }
 
-    fn has_protocol(&self, peer: NodeId, least: u16) -> bool {
+    pub(super) fn has_protocol(&self, peer: NodeId, least: u16) -> bool {
         self.protocols().get(&peer).is_some_and(|spoken| *spoken >= least)
+    }
+
+    /// Adds what has arrived from a peer to the state of the lane towards it.
+    pub(super) fn with_received(&self, peer: NodeId, lane: BulkLane) -> BulkLane {
+        let bytes = self.bulk_bytes().get(&peer).copied().unwrap_or_default();
+        let (received_bytes, is_in_message) = (bytes.received, bytes.unfinished > 0);
+        BulkLane { received_bytes, is_in_message, snapshot_bytes: bytes.of_snapshots, ..lane }
     }
 
     /// What the peer is called, or its id.
@@ -99,11 +101,7 @@ impl Arrivals {
 
 impl PeerEvents for Arrivals {
     fn frame(&self, from: NodeId, lane: Lane, body: Bytes) {
-        let event = if is_report(&body) {
-            decode_report(&body).map(|report| Event::report(from, report))
-        } else {
-            decode_peer(&body).map(|message| Some(Event::message(from, message)))
-        };
+        let event = decode_peer(&body).map(|message| Event::from_peer(from, message));
         if lane == Lane::Bulk
             && let Some(bytes) = self.bulk_bytes().get_mut(&from)
         {
@@ -182,119 +180,13 @@ impl PeerEvents for Arrivals {
     }
 }
 
-/// The node's way to its peers.
-pub struct Departures {
-    /// To all peers.
-    pub links: Arc<SshLinks>,
-    /// Knows which messages a peer can read.
-    pub arrivals: Arc<Arrivals>,
-}
-
-impl Peers for Departures {
-    fn send(&mut self, to: &[NodeId], message: PeerMessage) {
-        // Only calls to a store depend on the protocol, and each goes to one peer.
-        let is_call = matches!(message, PeerMessage::Call(_) | PeerMessage::Answer(_));
-        let protocol = to
-            .first()
-            .filter(|_| is_call)
-            .and_then(|peer| self.arrivals.protocols().get(peer).copied());
-        let body = encode_peer(&message, protocol.unwrap_or(PROTOCOL_VERSIONS.0));
-        let lane = lane(&message, body.len());
-        for peer in to.iter().filter(|peer| self.arrivals.knows(**peer, &message)) {
-            self.links.send(*peer, lane, body.clone());
-        }
-    }
-
-    fn report(&mut self, to: &[NodeId], report: &Report) {
-        let lane = if matches!(report, Report::Padding(_)) { Lane::Bulk } else { Lane::Consensus };
-        let body = encode_report(report);
-        let least =
-            if matches!(report, Report::Sites(_)) { SITES_PROTOCOL } else { CONDITIONS_PROTOCOL };
-        for peer in to.iter().filter(|id| self.arrivals.has_protocol(**id, least)) {
-            self.links.send(*peer, lane, body.clone());
-        }
-    }
-
-    fn takes_reports(&self, peer: NodeId) -> bool {
-        self.arrivals.has_protocol(peer, CONDITIONS_PROTOCOL)
-    }
-
-    fn has_expired_certificate(&self) -> bool {
-        self.links.has_expired_certificate()
-    }
-
-    fn backlogged(&self) -> BTreeSet<NodeId> {
-        self.links.backlogged()
-    }
-
-    fn bulk_lane(&self, peer: NodeId) -> Option<BulkLane> {
-        let bytes = self.arrivals.bulk_bytes().get(&peer).copied().unwrap_or_default();
-        let (received_bytes, is_in_message) = (bytes.received, bytes.unfinished > 0);
-        let (snapshot_bytes, lane) = (bytes.of_snapshots, self.links.bulk_lane(peer)?);
-        Some(BulkLane { received_bytes, is_in_message, snapshot_bytes, ..lane })
-    }
-
-    fn reach(&self, peer: &PeerAddress) -> Option<Reach> {
-        Some(self.links.reach(peer))
-    }
-
-    fn dialled_by(&self, node: NodeId) -> Option<Vec<(NodeId, String)>> {
-        self.links.dialled_by(node)
-    }
-}
-
-/// By which connection a message of this size goes. Chosen entries for a node that lags, what was
-/// read for others and what recorders tell are bulk, and so are large values. Pieces of
-/// snapshots have a lane of their own; everything else is urgent. Messages of different lanes
-/// overtake each other, which the protocol stands.
-pub fn lane(message: &PeerMessage, bytes: usize) -> Lane {
-    match message {
-        PeerMessage::Snapshot(SnapshotMessage::Piece { bytes, .. }) if !bytes.is_empty() => {
-            Lane::Snapshots
-        }
-        _ if bytes > BULK_BYTES && !planted!(ValuesDelayVotes) => Lane::Bulk,
-        // A client chooses their size and number, so they must not wait in front of votes.
-        PeerMessage::Call(StoreCall::Ask { question, .. })
-            if question.request.bytes() > SHORT_QUESTION_BYTES =>
-        {
-            Lane::Bulk
-        }
-        // That to a renewal, or to its check, must not wait behind large answers.
-        PeerMessage::Answer(StoreAnswer::Answered { answer: Answer::Passed { .. }, .. }) => {
-            Lane::Consensus
-        }
-        PeerMessage::Answer(StoreAnswer::Answered {
-            answer: Answer::Response(Response::Lease(lease)),
-            ..
-        }) if lease.keys.is_empty() => Lane::Consensus,
-        PeerMessage::Paxos(Message::Statement(Statement::Fetched { .. }))
-        | PeerMessage::Answer(StoreAnswer::Found { .. } | StoreAnswer::Answered { .. })
-        | PeerMessage::Trace(_)
-        | PeerMessage::Snapshot(_) => Lane::Bulk,
-        PeerMessage::Paxos(_)
-        | PeerMessage::RollbackCheck(_)
-        | PeerMessage::Call(_)
-        | PeerMessage::Answer(_)
-        | PeerMessage::Members(_) => Lane::Consensus,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::super::gossip::GossipTask;
     use super::*;
-    use crate::wire::client_request::{LeaseId, LeaseInfo};
+    use crate::wire::peer::condition::Condition;
     use crate::wire::peer::member_call::MemberSpace;
-
-    #[test]
-    fn the_answer_to_a_renewal_passes_those_to_reads() {
-        let lease = Response::Lease(LeaseInfo::fresh(LeaseId(1), 5));
-        let lanes = [lease, Response::Written { revision: 1 }].map(|response| {
-            let answer = Answer::Response(response);
-            lane(&PeerMessage::Answer(StoreAnswer::Answered { token: 1, answer }), 50)
-        });
-        assert_eq!(lanes, [Lane::Consensus, Lane::Bulk]);
-    }
+    use crate::wire::peer::sites::SiteMessage;
 
     /// They would warn in their logs about each of them.
     #[test]
@@ -309,5 +201,14 @@ mod tests {
         let messages = messages.map(PeerMessage::Members);
         let known = |peer| [0, 1].map(|at: usize| arrivals.knows(NodeId(peer), &messages[at]));
         assert_eq!([1, 2, 3].map(known), [[true, false], [true, false], [true, true]]);
+        arrivals.speaks(NodeId(4), CONDITIONS_PROTOCOL);
+        arrivals.speaks(NodeId(5), SITES_PROTOCOL);
+        for (message, first) in [
+            (PeerMessage::Condition(Condition::default()), 4),
+            (PeerMessage::Padding(1), 4),
+            (PeerMessage::Sites(SiteMessage::Probe(1)), 5),
+        ] {
+            assert_eq!((1..=5).find(|peer| arrivals.knows(NodeId(*peer), &message)), Some(first));
+        }
     }
 }

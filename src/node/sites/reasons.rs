@@ -5,9 +5,10 @@
 
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
-use crate::node::state::world::{Peers, World};
+use crate::node::state::peers::Peers;
+use crate::node::state::world::World;
 use crate::paxos::ballot::NodeId;
-use crate::wire::peer::condition::Report;
+use crate::wire::peer::envelope::PeerMessage;
 use crate::wire::peer::sites::{Placed, Reason, SiteMessage};
 use crate::wire::show::placement::{PlacementReason, PlacementReport};
 use arc_swap::ArcSwapOption;
@@ -102,7 +103,7 @@ impl Reasons {
                     && (replica.is_leading() || (*id == known.leader && known.tells_left > 0))
             };
             let to: Vec<NodeId> = replica.governing().participants().filter(is_told).collect();
-            network.report(&to, &Report::Sites(SiteMessage::Placed(known.placed)));
+            network.send(&to, PeerMessage::Sites(SiteMessage::Placed(known.placed)));
             (known.told, known.tells_left) = (Some(now), known.tells_left.saturating_sub(1));
         }
         if is_older {

@@ -6,12 +6,13 @@
 use crate::node::requests::waiting::Arrived;
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
-use crate::node::state::world::{Peers, World};
+use crate::node::state::peers::Peers;
+use crate::node::state::world::World;
 use crate::paxos::ballot::NodeId;
 use crate::paxos::configuration::Configuration;
 use crate::paxos::message::{Message, Statement};
 use crate::store::versions::SITES_VERSION;
-use crate::wire::peer::condition::Report;
+use crate::wire::peer::envelope::PeerMessage;
 use crate::wire::peer::sites::{Distances, SiteMessage};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -125,7 +126,7 @@ impl Survey {
         self.long_lines = are_lines_long.then_some(now);
         let own = self.own_distances(&asked, arrived, network, now);
         self.add(me, own, now);
-        network.report(&asked, &Report::Sites(SiteMessage::Survey { are_lines_long }));
+        network.send(&asked, PeerMessage::Sites(SiteMessage::Survey { are_lines_long }));
     }
 
     pub(crate) fn on_message(
@@ -143,11 +144,12 @@ impl Survey {
                 let others: Vec<NodeId> =
                     proposers(replica.governing()).filter(|id| *id != node.id()).collect();
                 let own = self.own_distances(&others, arrived, network, now);
-                network.report(&[from], &Report::Sites(SiteMessage::Distances(own)));
-                network.report(&others, &Report::Sites(SiteMessage::Probe(now.as_micros() as u64)));
+                network.send(&[from], PeerMessage::Sites(SiteMessage::Distances(own)));
+                network
+                    .send(&others, PeerMessage::Sites(SiteMessage::Probe(now.as_micros() as u64)));
             }
             SiteMessage::Probe(sent) => {
-                network.report(&[from], &Report::Sites(SiteMessage::Echo(sent)))
+                network.send(&[from], PeerMessage::Sites(SiteMessage::Echo(sent)))
             }
             SiteMessage::Echo(sent) => {
                 network.outlook.echoed(from, Duration::from_micros(sent), now)

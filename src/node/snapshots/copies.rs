@@ -7,8 +7,9 @@
 use super::comparison::Comparison;
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
+use crate::node::state::peers::Peers;
 use crate::node::state::store_copies::copies_needed;
-use crate::node::state::world::{Peers, World};
+use crate::node::state::world::World;
 use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::message::DiskHealth;
 use crate::telemetry::snapshot_metrics::SnapshotMetrics;

@@ -14,11 +14,12 @@ use crate::disk::snapshots::SnapshotPiece;
 use crate::disk::snapshots::reader::lacks_rows;
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
-use crate::node::state::world::{Peers, World};
+use crate::node::state::peers::Peers;
+use crate::node::state::world::World;
 use crate::paxos::ballot::{NodeId, Slot};
 
 use crate::paxos::replica::Replica;
-use crate::wire::peer::body::PeerMessage;
+use crate::wire::peer::envelope::PeerMessage;
 use crate::wire::peer::snapshot_call::SnapshotMessage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -20,8 +20,8 @@ use crate::store::operation::Operation;
 use crate::store::outcome::Outcome;
 use crate::store::request::{Request, Response};
 use crate::wire::error::Failure;
-use crate::wire::peer::body::PeerMessage;
-use crate::wire::peer::condition::{Condition, Report};
+use crate::wire::peer::condition::Condition;
+use crate::wire::peer::envelope::PeerMessage;
 use crate::wire::peer::member_call::{MemberMessage, MembersChanged};
 use crate::wire::peer::sites::SiteMessage;
 use crate::wire::peer::snapshot_call::SnapshotMessage;
@@ -311,9 +311,9 @@ pub enum Event {
 }
 
 impl Event {
-    /// A peer's message has arrived.
-    pub fn message(from: NodeId, message: PeerMessage) -> Event {
-        match message {
+    /// A peer's message has arrived. Padding is no event.
+    pub fn from_peer(from: NodeId, message: PeerMessage) -> Option<Event> {
+        Some(match message {
             PeerMessage::Paxos(message) => Event::Peer(from, message),
             PeerMessage::RollbackCheck(seen) => Event::RollbackCheck(from, seen),
             PeerMessage::Call(call) => Event::StoreCall(from, call),
@@ -321,16 +321,10 @@ impl Event {
             PeerMessage::Trace(message) => Event::TraceMessage(from, message),
             PeerMessage::Snapshot(message) => Event::SnapshotMessage(from, message),
             PeerMessage::Members(message) => Event::Members(from, message),
-        }
-    }
-
-    /// A peer's report has arrived. Padding is no event.
-    pub fn report(from: NodeId, report: Report) -> Option<Event> {
-        match report {
-            Report::Condition(condition) => Some(Event::Condition(from, condition)),
-            Report::Sites(message) => Some(Event::Sites(from, message)),
-            Report::Padding(_) => None,
-        }
+            PeerMessage::Condition(condition) => Event::Condition(from, condition),
+            PeerMessage::Sites(message) => Event::Sites(from, message),
+            PeerMessage::Padding(_) => return None,
+        })
     }
 
     /// Answers a read or a write with this error. Gives back whatever else it is.

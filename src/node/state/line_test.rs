@@ -8,10 +8,12 @@
 
 use super::network::Network;
 use super::node::Node;
-use super::world::{Peers, TICK, World};
+use super::peers::Peers;
+use super::world::{TICK, World};
 use crate::paxos::ballot::NodeId;
 use crate::paxos::lanes::{BULK_BYTES, FASTER_TIMES, Reported};
-use crate::wire::peer::condition::{Condition, Report};
+use crate::wire::peer::condition::Condition;
+use crate::wire::peer::envelope::PeerMessage;
 use std::time::Duration;
 
 /// The last round. Its time is measured to a tick, which tells rates up to 100 MB/s.
@@ -130,7 +132,7 @@ fn begin(
         return None;
     }
     let to: Vec<NodeId> = peers.iter().map(|(id, _)| *id).collect();
-    network.report(&to, &Report::Padding(bytes));
+    network.send(&to, PeerMessage::Padding(bytes));
     Some(Round { bytes, began: node.now(), peers, needed, left_out })
 }
 

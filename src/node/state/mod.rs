@@ -1,6 +1,6 @@
 //! The parts of a node's state that every request touches: the protocol's roles, the store, the log
-//! and the peers. [`event`] lists what can happen to them, and [`world`] what they need from
-//! outside.
+//! and the peers. [`event`] lists what can happen to them, and [`world`] and [`peers`] what they
+//! need from outside.
 
 pub(crate) mod acceptor_log;
 pub(crate) mod applied;
@@ -15,6 +15,7 @@ pub(crate) mod network;
 pub(crate) mod node;
 pub(crate) mod own_votes;
 pub(crate) mod peer_health;
+pub(crate) mod peers;
 pub(crate) mod probes;
 pub(crate) mod rebuild_error;
 pub(crate) mod revision_slots;

@@ -4,9 +4,10 @@
 use super::late_heartbeats::LateHeartbeats;
 use super::node::Node;
 use super::peer_health::{Peer, PeerTable, Silence};
+use super::peers::Peers;
 use super::store_copies::StoreCopies;
 use super::timeouts::{self, Measured, Smoothed};
-use super::world::{Peers, TICK, World};
+use super::world::{TICK, World};
 use crate::config::Timeouts;
 use crate::node::observe::status::PeerState;
 use crate::paxos::ballot::NodeId;
@@ -17,8 +18,7 @@ use crate::paxos::rollback::HighestPledge;
 use crate::paxos::timing::{IdleWaits, Timing};
 use crate::transport::peers::PeerAddress;
 use crate::transport::peers::routes::Reach;
-use crate::wire::peer::body::PeerMessage;
-use crate::wire::peer::condition::Report;
+use crate::wire::peer::envelope::PeerMessage;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -58,10 +58,6 @@ impl<P: Peers> Network<P> {
     /// Sends one message to each of `to`.
     pub(crate) fn send(&mut self, to: &[NodeId], message: PeerMessage) {
         self.links.send(to, message);
-    }
-
-    pub(crate) fn report(&mut self, to: &[NodeId], report: &Report) {
-        self.links.report(to, report);
     }
 
     pub(crate) fn takes_reports(&self, peer: NodeId) -> bool {

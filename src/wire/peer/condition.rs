@@ -3,12 +3,13 @@
 //! It goes only to peers whose greeting names protocol 4.
 
 use super::message::{disk_kind, disk_of};
-use super::sites::{FIRST_KIND, LAST_KIND, SiteMessage, decode_sites, encode_sites};
 use crate::paxos::ballot::NodeId;
 use crate::paxos::message::DiskHealth;
 use crate::wire::{DecodeError, decode, encode, split};
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+
+#[doc(hidden)]
+pub use crate::released::v0_4::report::{Report, decode_report, encode_report};
 
 const WHAT: &str = "report of a node's condition";
 
@@ -16,8 +17,8 @@ const WHAT: &str = "report of a node's condition";
 const VERSION: u8 = 1;
 
 /// The kind byte is shared with all other messages between nodes.
-const CONDITION: u8 = 82;
-const PADDING: u8 = 83;
+pub(crate) const CONDITION: u8 = 82;
+pub(crate) const PADDING: u8 = 83;
 
 /// Stalled lanes that one report names: more than a cluster has voters.
 pub(crate) const STALLED_LANES_MAX: usize = 32;
@@ -49,18 +50,6 @@ pub struct Condition {
     pub(crate) line_rate: Option<u64>,
 }
 
-/// A message about the condition of a node or of its lines.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Report {
-    /// It replaces the one before.
-    Condition(Condition),
-    /// So many bytes that test the bulk lane, and mean nothing.
-    Padding(usize),
-    /// About the distances between nodes.
-    Sites(SiteMessage),
-}
-
 /// The fields of [`Condition`], in order.
 #[derive(Serialize, Deserialize)]
 struct WireCondition(
@@ -77,54 +66,40 @@ struct WireCondition(
     Option<u64>,
 );
 
-/// The report as a frame's body.
-pub fn encode_report(report: &Report) -> Bytes {
-    let mut out = Vec::new();
-    match report {
-        Report::Condition(it) => {
-            let fields = WireCondition(
-                disk_kind(it.disk),
-                it.sync_millis,
-                it.held_up_percent,
-                it.lag_seconds,
-                it.is_log_behind,
-                it.receiving_rate,
-                it.stalled_lanes.iter().map(|id| id.0).collect(),
-                it.has_expired_certificate,
-                it.is_stuck,
-                it.has_given_way,
-                it.line_rate,
-            );
-            encode(VERSION, CONDITION, &fields, &mut out);
-        }
-        Report::Sites(message) => encode_sites(VERSION, message, &mut out),
-        Report::Padding(bytes) => {
-            encode(VERSION, PADDING, &(*bytes as u64), &mut out);
-            out.resize(out.len() + bytes, 0);
-        }
-    }
-    Bytes::from(out)
+pub(super) fn encode_condition(it: &Condition, out: &mut Vec<u8>) {
+    let fields = WireCondition(
+        disk_kind(it.disk),
+        it.sync_millis,
+        it.held_up_percent,
+        it.lag_seconds,
+        it.is_log_behind,
+        it.receiving_rate,
+        it.stalled_lanes.iter().map(|id| id.0).collect(),
+        it.has_expired_certificate,
+        it.is_stuck,
+        it.has_given_way,
+        it.line_rate,
+    );
+    encode(VERSION, CONDITION, &fields, out);
 }
 
-/// Whether a frame's body is meant as a report.
-pub(crate) fn is_report(input: &[u8]) -> bool {
-    matches!(input.get(1), Some(&(CONDITION | PADDING | FIRST_KIND..=LAST_KIND)))
+pub(super) fn encode_padding(bytes: usize, out: &mut Vec<u8>) {
+    encode(VERSION, PADDING, &(bytes as u64), out);
+    out.resize(out.len() + bytes, 0);
 }
 
-/// Reads a report back.
-///
-/// # Errors
-/// When the bytes are not a report of a known version.
-pub fn decode_report(input: &Bytes) -> Result<Report, DecodeError> {
-    match split(WHAT, VERSION, input)? {
-        (CONDITION, fields) => {
-            decode::<WireCondition>(WHAT, fields)?.check().map(Report::Condition)
-        }
-        (PADDING, mut rest) => match rmp_serde::from_read::<_, u64>(&mut rest) {
-            Ok(bytes) if bytes == rest.len() as u64 => Ok(Report::Padding(rest.len())),
-            _ => Err(DecodeError::invalid(WHAT, "its padding has another length than it says")),
-        },
-        (kind, fields) => decode_sites(kind, fields).map(Report::Sites),
+/// Reads a message of the kind [`CONDITION`].
+pub(crate) fn decode_condition(input: &[u8]) -> Result<Condition, DecodeError> {
+    let (_, fields) = split(WHAT, VERSION, input)?;
+    decode::<WireCondition>(WHAT, fields)?.check()
+}
+
+/// Reads a message of the kind [`PADDING`], and returns the length of the padding.
+pub(crate) fn decode_padding(input: &[u8]) -> Result<usize, DecodeError> {
+    let (_, mut rest) = split(WHAT, VERSION, input)?;
+    match rmp_serde::from_read::<_, u64>(&mut rest) {
+        Ok(bytes) if bytes == rest.len() as u64 => Ok(rest.len()),
+        _ => Err(DecodeError::invalid(WHAT, "its padding has another length than it says")),
     }
 }
 
@@ -152,6 +127,8 @@ impl WireCondition {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::wire::frame::CONDITIONS_PROTOCOL;
+    use crate::wire::peer::envelope::{PeerMessage, decode_peer, encode_peer};
 
     #[test]
     fn a_report_keeps_its_layout() {
@@ -168,18 +145,18 @@ mod tests {
             has_given_way: false,
             line_rate: Some(5),
         };
-        let layouts: [(Report, &[u8]); 2] = [
+        let layouts: [(PeerMessage, &[u8]); 2] = [
             (
-                Report::Condition(condition),
+                PeerMessage::Condition(condition),
                 b"\x01\x52\x9b\x02\x5a\x50\x07\xc3\xc0\x91\x03\xc2\xc3\xc2\x05",
             ),
-            (Report::Padding(3), b"\x01\x53\x03\0\0\0"),
+            (PeerMessage::Padding(3), b"\x01\x53\x03\0\0\0"),
         ];
         for (report, layout) in layouts {
-            let bytes = encode_report(&report);
-            assert!(bytes == layout && is_report(&bytes), "{bytes:?}");
-            assert_eq!(decode_report(&bytes), Ok(report));
-            assert!(decode_report(&bytes.slice(..bytes.len() - 1)).is_err());
+            let bytes = encode_peer(&report, CONDITIONS_PROTOCOL);
+            assert_eq!(bytes, layout);
+            assert_eq!(decode_peer(&bytes), Ok(report));
+            assert!(decode_peer(&bytes.slice(..bytes.len() - 1)).is_err());
         }
     }
 }

@@ -4,11 +4,14 @@
 
 use crate::paxos::ballot::{Ballot, NodeId};
 use crate::wire::log::entry::WireBallot;
-use crate::wire::{DecodeError, decode, encode};
+use crate::wire::{DecodeError, decode, encode, split};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 const WHAT: &str = "message about sites";
+
+/// The one layout there is so far.
+const VERSION: u8 = 1;
 
 /// The kind byte is shared with all other messages between nodes.
 pub(super) const FIRST_KIND: u8 = SURVEY;
@@ -79,14 +82,14 @@ fn time(micros: u32) -> Duration {
     Duration::from_micros(micros.into())
 }
 
-pub(super) fn encode_sites(version: u8, message: &SiteMessage, out: &mut Vec<u8>) {
+pub(super) fn encode_sites(message: &SiteMessage, out: &mut Vec<u8>) {
     match message {
-        SiteMessage::Survey { are_lines_long } => encode(version, SURVEY, are_lines_long, out),
-        SiteMessage::Probe(sent) => encode(version, PROBE, sent, out),
-        SiteMessage::Echo(sent) => encode(version, ECHO, sent, out),
+        SiteMessage::Survey { are_lines_long } => encode(VERSION, SURVEY, are_lines_long, out),
+        SiteMessage::Probe(sent) => encode(VERSION, PROBE, sent, out),
+        SiteMessage::Echo(sent) => encode(VERSION, ECHO, sent, out),
         SiteMessage::Distances(it) => {
             let times: Vec<_> = it.round_trips.iter().map(|(id, it)| (id.0, micros(*it))).collect();
-            encode(version, DISTANCES, &(times, it.writes, it.reads, it.has_slow_lines), out);
+            encode(VERSION, DISTANCES, &(times, it.writes, it.reads, it.has_slow_lines), out);
         }
         SiteMessage::Placed(it) => {
             let reason = match it.reason {
@@ -96,12 +99,13 @@ pub(super) fn encode_sites(version: u8, message: &SiteMessage, out: &mut Vec<u8>
                     (2, from.0, micros(before), micros(after))
                 }
             };
-            encode(version, PLACED, &(WireBallot::from(it.ballot), reason, it.age_seconds), out);
+            encode(VERSION, PLACED, &(WireBallot::from(it.ballot), reason, it.age_seconds), out);
         }
     }
 }
 
-pub(super) fn decode_sites(kind: u8, fields: &[u8]) -> Result<SiteMessage, DecodeError> {
+pub(crate) fn decode_sites(input: &[u8]) -> Result<SiteMessage, DecodeError> {
+    let (kind, fields) = split(WHAT, VERSION, input)?;
     Ok(match kind {
         SURVEY => SiteMessage::Survey { are_lines_long: decode(WHAT, fields)? },
         PROBE => SiteMessage::Probe(decode(WHAT, fields)?),
@@ -134,7 +138,8 @@ pub(super) fn decode_sites(kind: u8, fields: &[u8]) -> Result<SiteMessage, Decod
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::peer::condition::{Report, decode_report, encode_report, is_report};
+    use crate::wire::frame::SITES_PROTOCOL;
+    use crate::wire::peer::envelope::{PeerMessage, decode_peer, encode_peer};
     use bytes::Bytes;
 
     #[test]
@@ -152,9 +157,9 @@ mod tests {
         ];
         for (message, layout) in layouts {
             let bytes = Bytes::from_static(layout);
-            assert!(is_report(layout) && decode_report(&bytes.slice(..2)).is_err());
-            assert_eq!(encode_report(&Report::Sites(message.clone())), bytes);
-            assert_eq!(decode_report(&bytes), Ok(Report::Sites(message)));
+            assert!(decode_peer(&bytes.slice(..2)).is_err());
+            assert_eq!(encode_peer(&PeerMessage::Sites(message.clone()), SITES_PROTOCOL), bytes);
+            assert_eq!(decode_peer(&bytes), Ok(PeerMessage::Sites(message)));
         }
     }
 }

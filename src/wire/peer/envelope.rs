@@ -1,11 +1,13 @@
 //! The body of a frame of kind message: any message that one node sends to another.
 
+use super::condition::Condition;
 use super::member_call::MemberMessage;
 use super::message::{decode_message, encode_message};
+use super::sites::SiteMessage;
 use super::snapshot_call::SnapshotMessage;
 use super::store_call::{Either, StoreAnswer, StoreCall};
 use super::trace_call::TraceMessage;
-use super::{member_call, rollback, snapshot_call, store_call, trace_call};
+use super::{condition, member_call, rollback, sites, snapshot_call, store_call, trace_call};
 use crate::paxos::message::Message;
 use crate::paxos::rollback::HighestPledge;
 use crate::wire::DecodeError;
@@ -28,6 +30,12 @@ pub enum PeerMessage {
     Snapshot(SnapshotMessage),
     /// About the members.
     Members(MemberMessage),
+    /// The sender's own faults. It replaces the sender's previous report.
+    Condition(Condition),
+    /// This many meaningless bytes, which test the bulk lane.
+    Padding(usize),
+    /// About the distances between nodes.
+    Sites(SiteMessage),
 }
 
 /// The message as a frame's body, for a peer that speaks this protocol.
@@ -41,6 +49,9 @@ pub fn encode_peer(message: &PeerMessage, protocol: u16) -> Bytes {
         PeerMessage::Trace(message) => trace_call::encode_trace(message, &mut out),
         PeerMessage::Snapshot(message) => snapshot_call::encode_snapshot(message, &mut out),
         PeerMessage::Members(message) => member_call::encode_members(message, &mut out),
+        PeerMessage::Condition(report) => condition::encode_condition(report, &mut out),
+        PeerMessage::Padding(bytes) => condition::encode_padding(*bytes, &mut out),
+        PeerMessage::Sites(message) => sites::encode_sites(message, &mut out),
     }
     Bytes::from(out)
 }
@@ -68,6 +79,13 @@ pub fn decode_peer(input: &Bytes) -> Result<PeerMessage, DecodeError> {
         }
         Some(&rollback::KIND) => {
             rollback::decode_rollback_check(input).map(PeerMessage::RollbackCheck)
+        }
+        Some(&condition::CONDITION) => {
+            condition::decode_condition(input).map(PeerMessage::Condition)
+        }
+        Some(&condition::PADDING) => condition::decode_padding(input).map(PeerMessage::Padding),
+        Some(sites::FIRST_KIND..=sites::LAST_KIND) => {
+            sites::decode_sites(input).map(PeerMessage::Sites)
         }
         _ => decode_message(input).map(PeerMessage::Paxos),
     }

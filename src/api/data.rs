@@ -6,7 +6,7 @@ use super::executor::{Attempt, Executor, failure, in_time};
 use super::list;
 use super::node::Backend;
 use super::refusals::{Subject, refused};
-use crate::node::state::event::RequestError;
+use crate::node::state::events::RequestError;
 use crate::store::outcome::Outcome;
 use crate::store::request::{Effect, Response};
 use crate::wire::client_request::ClientRequest;

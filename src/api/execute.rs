@@ -8,7 +8,7 @@ use super::recipes::ForClient;
 use super::{data, health, list, settings, snapshot, status};
 use crate::node::observe::recorder::Recorded;
 use crate::node::observe::status::NodeStatus;
-use crate::node::state::event::RequestError;
+use crate::node::state::events::RequestError;
 use crate::paxos::ballot::NodeId;
 use crate::paxos::members::change::MemberChange;
 use crate::recipes::command::take;

@@ -9,7 +9,7 @@ use super::node::Backend;
 use super::numbers;
 use super::top::samples::Samples;
 use super::top::views::Views;
-use crate::node::state::event::RequestError;
+use crate::node::state::events::RequestError;
 use crate::telemetry::coordination_metrics::CoordinationMetrics;
 use crate::telemetry::metrics::{Metrics, VerbMetrics};
 use crate::tenants::Resource;
@@ -159,9 +159,8 @@ pub(super) fn failure(error: RequestError, attempt: Attempt) -> Failure {
         RequestError::Busy(text) => {
             Failure::new(Code::Busy, text, "nothing was changed; try again a little later")
         }
-        RequestError::NoSpace(text) => {
-            let parts = RequestError::parts_of_no_space(&text);
-            let (message, hint) = parts.unwrap_or((&text, "delete keys, and try again"));
+        RequestError::NoSpace { message, hint } => {
+            let hint = hint.as_deref().unwrap_or("delete keys, and try again");
             Failure::new(Code::NoSpace, message, hint)
         }
         RequestError::Internal(text) => {

@@ -11,7 +11,7 @@ use crate::node::observe::trace::Traced;
 use crate::node::runtime::handle::{NodeHandle, Sight, SnapshotStream, Stored, ViewOrigin};
 use crate::node::state::applied::StoreView;
 use crate::node::state::caller::Caller;
-use crate::node::state::event::{Answered, RequestError};
+use crate::node::state::events::{Answered, RequestError};
 use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::members::change::MemberChange;
 use crate::store::operation::Operation;
@@ -214,7 +214,7 @@ impl Backend for NodeHandle {
         consistency: Consistency,
         deadline: Instant,
     ) -> impl Future<Output = Result<Sight, RequestError>> + Send {
-        self.sight(consistency == Consistency::Linearizable, deadline)
+        self.store_view(consistency == Consistency::Linearizable, deadline)
     }
 
     fn take_snapshot(
@@ -222,7 +222,7 @@ impl Backend for NodeHandle {
         consistency: Consistency,
         deadline: Instant,
     ) -> impl Future<Output = Result<Option<SnapshotStream>, RequestError>> + Send {
-        NodeHandle::take_snapshot(self, consistency == Consistency::Linearizable, deadline)
+        NodeHandle::snapshot(self, consistency == Consistency::Linearizable, deadline)
     }
 
     fn unready(&self) -> Option<Unready> {
@@ -242,7 +242,7 @@ impl Backend for NodeHandle {
         to: Option<NodeId>,
         deadline: Instant,
     ) -> impl Future<Output = Result<NodeId, RequestError>> + Send {
-        NodeHandle::transfer(self, to, deadline)
+        NodeHandle::transfer_leadership(self, to, deadline)
     }
 
     fn change_members(
@@ -254,7 +254,7 @@ impl Backend for NodeHandle {
     }
 
     fn recall(&self, since: u64) -> impl Future<Output = Result<Recalled, RequestError>> + Send {
-        NodeHandle::recall(self, since)
+        NodeHandle::recorded_events(self, since)
     }
 
     fn trace(
@@ -262,7 +262,7 @@ impl Backend for NodeHandle {
         slot: u64,
         deadline: Instant,
     ) -> impl Future<Output = Result<Traced, RequestError>> + Send {
-        NodeHandle::trace(self, slot, deadline)
+        NodeHandle::trace_slot(self, slot, deadline)
     }
 
     fn find_slot(
@@ -307,7 +307,7 @@ impl Reads for Sight {
                 Ok(view.get(key).map(|stored| Record::new(Bytes::copy_from_slice(key), stored)))
             }
             Sight::Elsewhere(view) => {
-                let mut found = view.look_up(Query::Get { key: key.clone() }).await?;
+                let mut found = view.query(Query::Get { key: key.clone() }).await?;
                 Ok(found.records.pop())
             }
         }
@@ -331,7 +331,7 @@ impl Reads for Sight {
             }
             Sight::Elsewhere(view) => {
                 let (prefix, after) = (prefix.clone(), after.cloned());
-                view.look_up(Query::List { prefix, after, limit: limit as u64, keys_only }).await
+                view.query(Query::List { prefix, after, limit: limit as u64, keys_only }).await
             }
         }
     }

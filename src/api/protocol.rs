@@ -6,7 +6,7 @@ use super::node::Backend;
 use crate::node::observe::recorder::Recorded;
 use crate::node::observe::status::NodeStatus;
 use crate::node::observe::story;
-use crate::node::state::event::RequestError;
+use crate::node::state::events::RequestError;
 use crate::wire::error::Failure;
 use crate::wire::show::event::{Columns, ProtocolEvent};
 use crate::wire::words::logs::LogQuery;

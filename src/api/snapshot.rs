@@ -9,7 +9,7 @@ use super::node::{Backend, Reads};
 use super::{send, status};
 use crate::node::observe::status::NodeStatus;
 use crate::node::runtime::handle::{OldView, SnapshotStream, VIEW_ENDED};
-use crate::node::state::event::RequestError;
+use crate::node::state::events::RequestError;
 use crate::tenants::loans::Loan;
 use crate::transport::server::session::{Gone, Output};
 use crate::wire::error::{Code, Failure};

@@ -6,7 +6,7 @@ use super::executor::{Attempt, Executor, failure, in_time};
 use super::node::{Backend, Reads};
 use crate::node::observe::recorder::EVENTS_MAX;
 use crate::node::observe::status::{NodeStatus, RoleName};
-use crate::node::state::event::RequestError;
+use crate::node::state::events::RequestError;
 use crate::node::state::revision_slots::TRACEABLE_WRITES_MAX;
 use crate::store::request::Consistency;
 use crate::wire::error::{Code, Failure};

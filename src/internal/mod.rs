@@ -9,6 +9,10 @@
 /// From [`crate::node`].
 pub mod node {
     pub use crate::node::runtime::departures::{Departures, lane};
+    pub use crate::node::state::events::{
+        Answered, Asked, ChangeMembers, Event, Lookup, Read, Recall, Reply, RequestError,
+        TakeSnapshot, Trace, Transfer, Write,
+    };
     pub use crate::node::state::peers::Peers;
 }
 

@@ -3,16 +3,17 @@
 use super::node_event::newer_than_adapter;
 use super::settings::live::LiveSettings;
 use super::store_command::{Operation, Outcome};
+use super::v0_4::event::{Answered, RequestError};
+use super::v0_4::handle::{Reads, ViewAdapter};
 use crate::api::access::Access;
-use crate::api::node::{self, Reads};
-use crate::api::server;
+use crate::api::{node, server};
 use crate::config;
 use crate::node::observe::recorder::Recalled;
 use crate::node::observe::status::NodeStatus;
 use crate::node::observe::trace::Traced;
 use crate::node::runtime::handle::{NodeHandle, Sight, SnapshotStream, Stored};
 use crate::node::state::caller::Caller;
-use crate::node::state::event::{Answered, RequestError};
+use crate::node::state::events;
 use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::members::change::MemberChange;
 use crate::released::wire_failure::Failure;
@@ -204,14 +205,14 @@ impl Backend for NodeHandle {
 struct Adapter<B>(B);
 
 impl<B: Backend> node::Backend for Adapter<B> {
-    type View = B::View;
+    type View = ViewAdapter<B::View>;
 
     async fn replicate(
         &self,
         principal: &str,
         operation: operation::Operation,
         deadline: Instant,
-    ) -> Result<outcome::Outcome, RequestError> {
+    ) -> Result<outcome::Outcome, events::RequestError> {
         let operation = Operation::of(operation).ok_or_else(newer_than_adapter)?;
         Ok(self.0.write(principal, operation, None, deadline).await?.read(None))
     }
@@ -221,7 +222,7 @@ impl<B: Backend> node::Backend for Adapter<B> {
         caller: &Caller,
         ClientRequest { request, request_id }: ClientRequest,
         deadline: Instant,
-        reply: impl FnOnce(Result<outcome::Outcome, RequestError>) + Send + 'static,
+        reply: impl FnOnce(Result<outcome::Outcome, events::RequestError>) + Send + 'static,
     ) {
         let Some(operation) = Operation::of(operation::Operation::Request(request.clone())) else {
             return reply(Err(newer_than_adapter()));
@@ -229,7 +230,7 @@ impl<B: Backend> node::Backend for Adapter<B> {
         let (node, principal) = (self.0.clone(), Arc::clone(caller.user()));
         tokio::spawn(async move {
             let outcome = node.write(&principal, operation, request_id, deadline).await;
-            reply(outcome.map(|outcome| outcome.read(Some(&request))));
+            reply(outcome.map(|outcome| outcome.read(Some(&request))).map_err(Into::into));
         });
     }
 
@@ -238,7 +239,7 @@ impl<B: Backend> node::Backend for Adapter<B> {
         _caller: &Caller,
         _asked: ClientRequest,
         _deadline: Instant,
-        reply: impl FnOnce(Result<Answered, RequestError>) + Send + 'static,
+        reply: impl FnOnce(Result<Answered, events::RequestError>) + Send + 'static,
     ) {
         reply(Err(newer_than_adapter()));
     }
@@ -259,55 +260,51 @@ impl<B: Backend> node::Backend for Adapter<B> {
         tokio::spawn(async move { reply(reading.await) });
     }
 
-    fn view(
+    async fn view(
         &self,
         consistency: Consistency,
         deadline: Instant,
-    ) -> impl Future<Output = Result<Self::View, RequestError>> + Send {
-        self.0.view(consistency, deadline)
+    ) -> Result<Self::View, events::RequestError> {
+        Ok(ViewAdapter(self.0.view(consistency, deadline).await?))
     }
 
-    fn take_snapshot(
+    async fn take_snapshot(
         &self,
         consistency: Consistency,
         deadline: Instant,
-    ) -> impl Future<Output = Result<Option<SnapshotStream>, RequestError>> + Send {
-        self.0.take_snapshot(consistency, deadline)
+    ) -> Result<Option<SnapshotStream>, events::RequestError> {
+        Ok(self.0.take_snapshot(consistency, deadline).await?)
     }
 
     fn status(&self) -> Arc<NodeStatus> {
         self.0.status()
     }
 
-    fn transfer(
+    async fn transfer(
         &self,
         to: Option<NodeId>,
         deadline: Instant,
-    ) -> impl Future<Output = Result<NodeId, RequestError>> + Send {
-        self.0.transfer(to, deadline)
+    ) -> Result<NodeId, events::RequestError> {
+        Ok(self.0.transfer(to, deadline).await?)
     }
 
     async fn change_members(
         &self,
         change: MemberChange,
         deadline: Instant,
-    ) -> Result<Result<MembersChanged, error::Failure>, RequestError> {
+    ) -> Result<Result<MembersChanged, error::Failure>, events::RequestError> {
         Ok(self.0.change_members(change, deadline).await?.map_err(|failure| failure.current()))
     }
 
-    fn recall(&self, since: u64) -> impl Future<Output = Result<Recalled, RequestError>> + Send {
-        self.0.recall(since)
+    async fn recall(&self, since: u64) -> Result<Recalled, events::RequestError> {
+        Ok(self.0.recall(since).await?)
     }
 
-    fn trace(
-        &self,
-        slot: u64,
-        deadline: Instant,
-    ) -> impl Future<Output = Result<Traced, RequestError>> + Send {
-        self.0.trace(slot, deadline)
+    async fn trace(&self, slot: u64, deadline: Instant) -> Result<Traced, events::RequestError> {
+        Ok(self.0.trace(slot, deadline).await?)
     }
 
-    async fn find_slot(&self, _: u64, _: Instant) -> Result<Option<Slot>, RequestError> {
+    async fn find_slot(&self, _: u64, _: Instant) -> Result<Option<Slot>, events::RequestError> {
         Ok(None)
     }
 

@@ -36,8 +36,8 @@ pub mod api_paths {
 
     /// What a node is to its clients.
     pub mod backend {
-        pub use crate::api::node::Reads;
         pub use crate::released::api::Backend;
+        pub use crate::released::v0_4::handle::Reads;
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::store_call::{StoreAnswer, StoreCall};
 use super::store_command::{Operation, Outcome};
+use super::v0_4::event::{self as v0_4, adapt};
 use super::wire_failure::{Code, Failure};
 use super::wire_member_call::{MemberMessage, MembersChanged};
 use crate::config::StoreLimit;
@@ -14,7 +15,7 @@ use crate::node::runtime::handle::NodeHandle;
 use crate::node::runtime::inbox::Inbox;
 use crate::node::start::genesis::FoundingError;
 use crate::node::state::caller::Caller;
-use crate::node::state::event as new;
+use crate::node::state::events as new;
 use crate::node::state::peers::Peers;
 use crate::node::state::rebuild_error::RebuildError;
 use crate::node::state::world::World;
@@ -30,7 +31,7 @@ use bytes::Bytes;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-pub use new::{Lookup, Read, Recall, Reply, RequestError, TakeSnapshot, Trace, Transfer};
+pub use v0_4::{Lookup, Read, Recall, Reply, RequestError, TakeSnapshot, Trace, Transfer};
 
 /// A write that a client of this node wants.
 pub struct Write {
@@ -122,11 +123,24 @@ pub struct ChangeMembers {
 
 impl From<Event> for new::Event {
     fn from(event: Event) -> Self {
+        v0_4::Event::from(event).into()
+    }
+}
+
+impl From<Event> for v0_4::Event {
+    fn from(event: Event) -> Self {
         match event {
             Event::Write(Write { principal, operation, request_id, deadline, reply }) => {
                 let (caller, operation) = (Caller::named(&principal), operation.into());
                 let reply: Reply<_> = Box::new(move |outcome| reply(outcome.map(Outcome::from)));
-                Self::Write(new::Write { caller, operation, request_id, deadline, reply })
+                let reply = adapt(reply);
+                Self::Write(v0_4::Write(new::Write {
+                    caller,
+                    operation,
+                    request_id,
+                    deadline,
+                    reply,
+                }))
             }
             Event::Peer(first, second) => Self::Peer(first, second),
             Event::RollbackCheck(first, second) => Self::RollbackCheck(first, second),
@@ -142,7 +156,7 @@ impl From<Event> for new::Event {
                 let reply = Box::new(move |told: Result<Result<_, error::Failure>, _>| {
                     reply(told.map(|changed| changed.map_err(Failure::from)))
                 });
-                Self::ChangeMembers(new::ChangeMembers { change, deadline, reply })
+                Self::ChangeMembers(v0_4::ChangeMembers { change, deadline, reply })
             }
             Event::Members(first, second) => Self::Members(first, second.into()),
             Event::TakeSnapshot(it) => Self::TakeSnapshot(it),
@@ -168,6 +182,7 @@ impl Event {
         Some(match event {
             new::Event::Write(write) => Self::Write(Write::of(write)?),
             new::Event::View(reply) => {
+                let reply: Reply<_> = adapt(reply);
                 let view = |taken: Option<Snapshot>| Some(Arc::new(taken?.store?));
                 let reply: Reply<_> = Box::new(move |taken| reply(taken.map(view)));
                 Self::TakeSnapshot(TakeSnapshot { reply })
@@ -190,20 +205,21 @@ impl Event {
             new::Event::DiskFull(it) => Self::DiskFull(it),
             new::Event::ReadBack(it) => Self::ReadBack(it),
             new::Event::LinkUp(it) => Self::LinkUp(it),
-            new::Event::Read(it) => Self::Read(it),
-            new::Event::Lookup(it) => Self::Lookup(it),
+            new::Event::Read(it) => Self::Read(it.into()),
+            new::Event::Lookup(it) => Self::Lookup(it.into()),
             new::Event::Leave(it) => Self::Leave(it),
-            new::Event::Transfer(it) => Self::Transfer(it),
-            new::Event::ChangeMembers(new::ChangeMembers { change, deadline, reply }) => {
+            new::Event::Transfer(it) => Self::Transfer(it.into()),
+            new::Event::ChangeMembers(asked) => {
+                let v0_4::ChangeMembers { change, deadline, reply } = asked.into();
                 let reply = Box::new(move |told: Result<Result<_, Failure>, _>| {
                     reply(told.map(|changed| changed.map_err(|it| it.current())))
                 });
                 Self::ChangeMembers(ChangeMembers { change, deadline, reply })
             }
             new::Event::Members(first, second) => Self::Members(first, second.into()),
-            new::Event::TakeSnapshot(it) => Self::TakeSnapshot(it),
-            new::Event::Recall(it) => Self::Recall(it),
-            new::Event::Trace(it) => Self::Trace(it),
+            new::Event::TakeSnapshot(it) => Self::TakeSnapshot(it.into()),
+            new::Event::Recall(it) => Self::Recall(it.into()),
+            new::Event::Trace(it) => Self::Trace(it.into()),
             new::Event::TraceMessage(first, second) => Self::TraceMessage(first, second),
             new::Event::SnapshotMessage(first, second) => Self::SnapshotMessage(first, second),
             new::Event::Snapshot(it) => Self::Snapshot(it),
@@ -221,8 +237,9 @@ impl Event {
 }
 
 /// For a request that no released type holds.
-pub(super) fn newer_than_adapter() -> RequestError {
-    RequestError::Internal("this node does not know the request; nothing was applied".to_owned())
+pub(super) fn newer_than_adapter() -> new::RequestError {
+    let why = "this node does not know the request; nothing was applied";
+    new::RequestError::Internal(why.to_owned())
 }
 
 impl Write {
@@ -233,6 +250,7 @@ impl Write {
             reply(Err(newer_than_adapter()));
             return None;
         };
+        let reply: Reply<_> = adapt(reply);
         let read = move |outcome: Outcome| outcome.read(request.as_ref());
         let reply: Reply<_> = Box::new(move |outcome| reply(outcome.map(read)));
         Some(Write { principal: caller.user().to_string(), operation, request_id, deadline, reply })
@@ -292,7 +310,7 @@ impl NodeHandle {
         request_id: Option<String>,
         deadline: Instant,
     ) -> Result<Outcome, RequestError> {
-        self.replicate(principal, operation.into(), request_id, deadline).await.map(Outcome::from)
+        Ok(self.replicate(principal, operation.into(), request_id, deadline).await?.into())
     }
 }
 

@@ -8,7 +8,7 @@ use crate::node::observe::status::NodeStatus;
 use crate::node::observe::trace::Traced;
 use crate::node::runtime::handle::{SnapshotStream, Stored};
 use crate::node::state::caller::Caller;
-use crate::node::state::event::{Answered, Reply, RequestError};
+use crate::node::state::events::{Answered, Reply, RequestError};
 use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::members::change::MemberChange;
 use crate::store::KeyValue;

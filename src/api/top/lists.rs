@@ -7,7 +7,7 @@ use crate::api::executor::{Attempt, Executor, failure, in_time};
 use crate::api::node::{Backend, Reads};
 use crate::api::protocol::Show;
 use crate::node::state::applied::StoreView;
-use crate::node::state::event::RequestError;
+use crate::node::state::events::RequestError;
 use crate::store::events::Position;
 use crate::store::history::lookback::Lookback;
 use crate::store::leases::LeaseInfo;

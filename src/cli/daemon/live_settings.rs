@@ -8,7 +8,7 @@ use crate::node::runtime::clock::SystemWorld;
 use crate::node::runtime::departures::Departures;
 use crate::node::runtime::handle::NodeHandle;
 use crate::node::runtime::runner::Runner;
-use crate::node::state::event::Event;
+use crate::node::state::events::Event;
 use crate::node::state::settings::transport;
 use crate::telemetry::logging::LogFilter;
 use crate::telemetry::{log_file, log_lines};

@@ -15,7 +15,7 @@ use crate::node::runtime::inbox::Inbox;
 use crate::node::start::genesis::{self, GENESIS_FILE, may_pass};
 use crate::node::start::restored::SNAPSHOTS;
 use crate::node::start::unsafe_recovery;
-use crate::node::state::event::Event;
+use crate::node::state::events::Event;
 use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::configuration::Configuration;
 use crate::paxos::record::Recovered;

@@ -137,7 +137,7 @@ async fn transfer_leadership(handle: &NodeHandle) {
     if status.members.len() < 2 {
         return;
     }
-    match handle.transfer(None, Instant::now() + TRANSFER_MAX).await {
+    match handle.transfer_leadership(None, Instant::now() + TRANSFER_MAX).await {
         Ok(leader) => info!(%leader, "leadership handed over"),
         Err(error) => warn!(%error, "stops while it leads"),
     }

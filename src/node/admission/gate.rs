@@ -7,7 +7,7 @@ use crate::disk::engine::MemoryEngine;
 use crate::node::requests::questions::Ticket;
 use crate::node::requests::waiting::{WRITES_WAITING_MAX, overloaded};
 use crate::node::state::caller::Caller;
-use crate::node::state::event::{RequestError, Write};
+use crate::node::state::events::{RequestError, Write};
 use crate::store::Store;
 use crate::store::cost::COMPARED_ROWS_MAX;
 use crate::store::range::KeyRange;

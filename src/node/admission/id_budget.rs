@@ -19,7 +19,7 @@
 
 use super::ledger::Ledger;
 use crate::disk::engine::MemoryEngine;
-use crate::node::state::event::RequestError;
+use crate::node::state::events::RequestError;
 use crate::paxos::ballot::ClusterTime;
 use crate::store::Store;
 use crate::store::request::Request;

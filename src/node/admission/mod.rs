@@ -45,7 +45,7 @@ mod tenants;
 use crate::config::StoreLimit;
 use crate::disk::engine::MemoryEngine;
 use crate::node::requests::waiting::Requests;
-use crate::node::state::event::{RequestError, Write};
+use crate::node::state::events::{RequestError, Write};
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
 use crate::node::state::peer_health::PeerTable;

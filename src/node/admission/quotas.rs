@@ -5,7 +5,7 @@
 
 use crate::disk::engine::MemoryEngine;
 use crate::node::state::caller::Caller;
-use crate::node::state::event::RequestError;
+use crate::node::state::events::RequestError;
 use crate::store::Store;
 use crate::store::prefixes::Prefixes;
 use crate::store::request::{Part, Request};

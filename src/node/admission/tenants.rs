@@ -6,7 +6,7 @@ use super::ledger::LockRow;
 use super::{Admission, EXCESS_PART, Tightest, growth, is_nearly_full};
 use crate::disk::engine::MemoryEngine;
 use crate::node::requests::job::Job;
-use crate::node::state::event::RequestError;
+use crate::node::state::events::RequestError;
 use crate::node::state::node::Node;
 use crate::node::state::peer_health::PeerTable;
 use crate::node::state::world::World;

@@ -1,6 +1,6 @@
 //! The driver: owns a node's whole state and carries out what the core decides.
 //!
-//! One thread calls [`Driver::take_in`] for each event of a batch and [`Driver::finish`] once at
+//! One thread calls [`Driver::step`] for each event of a batch and [`Driver::finish`] once at
 //! its end; nothing here waits for anything. The same code runs in production and in simulation:
 //! disk, peers, clock and randomness come in as types. It must never send a pledge before the log
 //! is durable that far, apply a slot twice or out of order, or answer a write before its slot was
@@ -44,7 +44,7 @@ pub use crate::node::start::parts::Parts;
 use crate::node::state::acceptor_log::AcceptorLog;
 use crate::node::state::applied::Foundation;
 pub use crate::node::state::applied::{Judge, StoreView};
-use crate::node::state::event::{Event, RequestError};
+use crate::node::state::events::{Event, RequestError};
 use crate::node::state::line_test::LineTest;
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
@@ -270,7 +270,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     }
 
     /// Takes in one event. Its consequences leave with [`Driver::finish`] at the latest.
-    pub fn take_in(&mut self, event: Event) {
+    pub fn step(&mut self, event: Event) {
         let now = self.now();
         let Some(event) = self.unless_refused(event, now) else { return };
         let is_request = matches!(event, Event::Write(_) | Event::Read(_));

@@ -6,7 +6,7 @@ use crate::node::requests::compaction::HistoryBudget;
 use crate::node::requests::job::Job;
 use crate::node::requests::questions::{Next, needs_check};
 use crate::node::requests::upkeep::Needs;
-use crate::node::state::event::Asked;
+use crate::node::state::events::Asked;
 use crate::node::state::peers::Peers;
 use crate::node::state::world::World;
 use crate::store::request::Request;

@@ -4,7 +4,7 @@ use super::Driver;
 use crate::disk::Log;
 use crate::node::observe::faults::Evidence;
 use crate::node::sites::reasons::shown;
-use crate::node::state::event::Transfer;
+use crate::node::state::events::Transfer;
 use crate::node::state::peers::Peers;
 use crate::node::state::world::World;
 use crate::paxos::ballot::NodeId;

@@ -6,7 +6,7 @@ use crate::disk::Log;
 use crate::node::requests::job::Job;
 use crate::node::requests::questions::needs_check;
 use crate::node::requests::write_window::Demand;
-use crate::node::state::event::{RequestError, Write};
+use crate::node::state::events::{RequestError, Write};
 use crate::node::state::peers::Peers;
 use crate::node::state::world::World;
 use crate::store::answer::Answer;
@@ -76,8 +76,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         let is_understood = self.node.applied.cluster_version() >= TENANTS_VERSION;
         match self.admission.verdict(&job, &self.node, &self.network.outlook) {
             Ok(()) => self.ask_store(job),
-            Err(RequestError::NoSpace(why)) if is_understood => {
-                (job.reply)(Ok(Answer::NoSpace(why)))
+            Err(error @ RequestError::NoSpace { .. }) if is_understood => {
+                (job.reply)(Ok(Answer::NoSpace(error.to_string())))
             }
             Err(error) => (job.reply)(Err(RequestError::Busy(error.to_string()))),
         }

@@ -17,7 +17,7 @@ pub mod contacts;
 
 use crate::node::requests::removal::RemovedIds;
 use crate::node::requests::table::{Table, Waits};
-use crate::node::state::event::{ChangeMembers, RequestError};
+use crate::node::state::events::{ChangeMembers, RequestError};
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
 use crate::node::state::peers::Peers;

@@ -5,7 +5,7 @@
 use super::recorder::Recorder;
 use super::story;
 use crate::node::requests::table::{Table, Waits};
-use crate::node::state::event::{RequestError, Trace};
+use crate::node::state::events::{RequestError, Trace};
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
 use crate::node::state::peers::Peers;

@@ -12,7 +12,7 @@ use crate::disk::engine::MemoryEngine;
 use crate::disk::engine::old_views::{OldView, VIEW_ENDED};
 use crate::node::state::applied::StoreView;
 use crate::node::state::caller::Caller;
-use crate::node::state::event::{Read, RequestError};
+use crate::node::state::events::{Read, RequestError};
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
 use crate::node::state::peers::Peers;

@@ -1,7 +1,7 @@
 //! A question to a store, and the client that waits for its answer.
 
 use crate::node::state::caller::Caller;
-use crate::node::state::event::{Answered, Asked, Reply, RequestError};
+use crate::node::state::events::{Answered, Asked, Reply, RequestError};
 use crate::store::answer::{Answer, Purpose, Question};
 use crate::store::leases::holders::Insight;
 use crate::store::request::Request;

@@ -5,7 +5,7 @@
 //! repeated, because a message may be lost, or the successor may not be linked yet.
 
 use super::table::{Table, Waits};
-use crate::node::state::event::{RequestError, Transfer};
+use crate::node::state::events::{RequestError, Transfer};
 use crate::node::state::node::Node;
 use crate::node::state::world::World;
 use crate::paxos::ballot::NodeId;

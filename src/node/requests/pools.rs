@@ -1,7 +1,7 @@
 //! The pools in which the requests at a node take their places.
 
 use crate::node::state::caller::Caller;
-use crate::node::state::event::RequestError;
+use crate::node::state::events::RequestError;
 use crate::store::request::{Effect, Request};
 use crate::tenants::Resource;
 use crate::tenants::activity::{Held, Holding};

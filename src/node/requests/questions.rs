@@ -16,7 +16,7 @@ use super::upstream::Upstream;
 use super::waiting::Requests;
 use super::watches::Watches;
 use crate::node::state::caller::Caller;
-use crate::node::state::event::{Answered, Asked, Read, Reply, RequestError, Write};
+use crate::node::state::events::{Answered, Asked, Read, Reply, RequestError, Write};
 use crate::node::state::node::Node;
 use crate::node::state::world::World;
 use crate::store::answer::{Answer, Purpose};
@@ -147,7 +147,7 @@ impl Check {
     fn on_answer(self, stage: Stage, answer: Result<Answer, RequestError>) {
         match (stage, answer) {
             (_, Err(error)) => self.fail(error),
-            (_, Ok(Answer::NoSpace(why))) => self.fail(RequestError::NoSpace(why)),
+            (_, Ok(Answer::NoSpace(why))) => self.fail(RequestError::parse_no_space(&why)),
             (Stage::Verdict, Ok(Answer::Passed { cluster_version })) => {
                 self.mailbox.push(Next::Version(cluster_version));
                 self.pass();
@@ -272,7 +272,7 @@ impl Questions {
         let mailbox = self.mailbox.clone();
         let reply = Box::new(move |answer: Result<Answer, RequestError>| {
             let verdict = match answer {
-                Ok(Answer::NoSpace(why)) => Err(RequestError::NoSpace(why)),
+                Ok(Answer::NoSpace(why)) => Err(RequestError::parse_no_space(&why)),
                 other => other.map(drop),
             };
             mailbox.push(Next::Verdict(ticket, verdict));

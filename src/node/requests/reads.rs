@@ -9,7 +9,7 @@ use super::waiting::READS_WAITING_MAX;
 use crate::disk::engine::old_views::{OldView, VIEW_ENDED};
 use crate::node::state::applied::StoreView;
 use crate::node::state::caller::Caller;
-use crate::node::state::event::RequestError;
+use crate::node::state::events::RequestError;
 use crate::node::state::node::Node;
 use crate::node::state::world::World;
 use crate::paxos::depths::Depth;

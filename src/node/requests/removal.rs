@@ -5,7 +5,7 @@
 //! before they try another one. A write that was already forwarded must never be reported as not
 //! applied. A node that restarts reads from its log that it is no member.
 
-use crate::node::state::event::RequestError;
+use crate::node::state::events::RequestError;
 use crate::node::state::node::Node;
 use crate::node::state::world::World;
 use crate::paxos::ballot::NodeId;

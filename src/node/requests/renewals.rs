@@ -12,7 +12,7 @@ use super::job::Job;
 use super::pools::RENEWALS_MAX;
 use crate::disk::engine::MemoryEngine;
 use crate::node::state::caller::Caller;
-use crate::node::state::event::{Reply, RequestError};
+use crate::node::state::events::{Reply, RequestError};
 use crate::node::state::node::Node;
 use crate::node::state::world::World;
 use crate::paxos::ballot::{Ballot, NodeId};

@@ -6,7 +6,7 @@ use super::session::NodeSession;
 use super::waiting::{Requests, overloaded};
 use super::write_window::Demand;
 use crate::node::state::applied::Applied;
-use crate::node::state::event::{Reply, RequestError, Write};
+use crate::node::state::events::{Reply, RequestError, Write};
 use crate::node::state::node::Node;
 use crate::node::state::peer_health::PeerTable;
 use crate::node::state::world::World;

@@ -16,7 +16,7 @@ use super::submit::Handout;
 use super::table::{Table, Waits};
 use super::waiting::READS_WAITING_MAX;
 use crate::node::state::caller::Caller;
-use crate::node::state::event::{Lookup, Reply, RequestError};
+use crate::node::state::events::{Lookup, Reply, RequestError};
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
 use crate::node::state::peers::Peers;

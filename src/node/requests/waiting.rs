@@ -12,7 +12,7 @@ use super::pools;
 use super::table::{Table, Waits};
 use super::write_window::{Demand, WriteWindow};
 use crate::node::state::caller::Caller;
-use crate::node::state::event::{Read, RequestError, Write};
+use crate::node::state::events::{Read, RequestError, Write};
 use crate::node::state::world::TICK;
 use crate::paxos::ballot::Slot;
 use crate::paxos::depths::Depth;

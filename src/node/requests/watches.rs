@@ -11,7 +11,7 @@ use super::pools::WATCHES_MAX;
 use super::watch_index::Span;
 use super::watch_matcher::{Budget, Hit, Matcher, TURN_WORK, WATCH_WORK};
 use crate::disk::engine::MemoryEngine;
-use crate::node::state::event::{Answered, Reply, RequestError};
+use crate::node::state::events::{Answered, Reply, RequestError};
 use crate::paxos::depths::Depth;
 use crate::store::Store;
 use crate::store::events::{Events, Poll, Position, Reading, key_work};

@@ -26,7 +26,7 @@ use crate::node::requests::pools::{Places, Pools};
 use crate::node::requests::upstream::list_lost;
 use crate::node::state::applied::StoreView;
 use crate::node::state::caller::Caller;
-use crate::node::state::event::{
+use crate::node::state::events::{
     Answered, Asked, ChangeMembers, Event, Lookup, Read, Recall, Reply, RequestError, TakeSnapshot,
     Trace, Transfer, Write,
 };
@@ -279,7 +279,7 @@ impl NodeHandle {
     ///
     /// # Errors
     /// When no quorum confirmed that in time.
-    pub async fn sight(
+    pub(crate) async fn store_view(
         &self,
         linearizable: bool,
         deadline: Instant,
@@ -305,12 +305,12 @@ impl NodeHandle {
         }))
     }
 
-    /// A snapshot of this node's store, as new as [`NodeHandle::sight`] would show it; none on a
+    /// A snapshot of this node's store, as new as [`NodeHandle::store_view`] would show it; none on a
     /// node that keeps no store.
     ///
     /// # Errors
     /// When no quorum confirmed in time that it is new, or the node has too much to do, or stopped.
-    pub async fn take_snapshot(
+    pub(crate) async fn snapshot(
         &self,
         linearizable: bool,
         deadline: Instant,
@@ -361,7 +361,7 @@ impl NodeHandle {
     ///
     /// # Errors
     /// When it did not move before the deadline.
-    pub async fn transfer(
+    pub(crate) async fn transfer_leadership(
         &self,
         to: Option<NodeId>,
         deadline: Instant,
@@ -397,7 +397,7 @@ impl NodeHandle {
     ///
     /// # Errors
     /// When the node has too much to do, or stopped.
-    pub async fn recall(&self, since: u64) -> Result<Recalled, RequestError> {
+    pub(crate) async fn recorded_events(&self, since: u64) -> Result<Recalled, RequestError> {
         let (reply, answer) = channel();
         self.push(Event::Recall(Recall { since, reply }))?;
         // The node's thread answers at its next turn.
@@ -419,7 +419,11 @@ impl NodeHandle {
     ///
     /// # Errors
     /// When the node has too much to do, or stopped.
-    pub async fn trace(&self, slot: u64, deadline: Instant) -> Result<Traced, RequestError> {
+    pub(crate) async fn trace_slot(
+        &self,
+        slot: u64,
+        deadline: Instant,
+    ) -> Result<Traced, RequestError> {
         let (reply, answer) = channel();
         let by = self.on_node_clock(deadline);
         self.push(Event::Trace(Trace { slot: Slot(slot), deadline: by, reply }))?;
@@ -481,7 +485,7 @@ const PAGE_WAIT_MAX: Duration = Duration::from_secs(5);
 impl Borrowed {
     /// # Errors
     /// When no node with a store answered in time.
-    pub async fn look_up(&self, query: Query) -> Result<Found, RequestError> {
+    pub(crate) async fn query(&self, query: Query) -> Result<Found, RequestError> {
         let (reply, answer) = channel();
         let page = self.page.load(Ordering::Relaxed);
         let deadline = if page > 0 { Instant::now() + PAGE_WAIT_MAX } else { self.deadline };

@@ -10,7 +10,7 @@
 //! is handed back to be answered `busy`. Nothing that the disk or the clock says is ever dropped,
 //! and there is never more of it than the driver caused.
 
-use crate::node::state::event::{Asked, Event, RequestError};
+use crate::node::state::events::{Asked, Event, RequestError};
 use crate::store::request::Request;
 use crate::transport::client_threads::wake_after_turn;
 use std::collections::VecDeque;

@@ -6,7 +6,7 @@
 use super::inbox::Inbox;
 use crate::node::observe::status::NodeStatus;
 use crate::node::state::applied::StoreView;
-use crate::node::state::event::{Event, Lookup, Read, Reply, RequestError};
+use crate::node::state::events::{Event, Lookup, Read, Reply, RequestError};
 use crate::store::KeyValue;
 use crate::store::request::Consistency;
 use crate::wire::peer::store_call::{Found, Query};

@@ -5,7 +5,7 @@
 
 use super::gossip::GossipInbox;
 use super::inbox::Inbox;
-use crate::node::state::event::Event;
+use crate::node::state::events::Event;
 use crate::paxos::ballot::NodeId;
 use crate::paxos::lanes::BulkLane;
 use crate::telemetry::metrics::Metrics;

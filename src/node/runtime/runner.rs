@@ -7,7 +7,7 @@ use crate::node::driver::Driver;
 use crate::node::observe::report::Identity;
 use crate::node::observe::status::{NODE_LOOP, NodeStatus};
 use crate::node::observe::story::step_down_reason;
-use crate::node::state::event::Event;
+use crate::node::state::events::Event;
 use crate::node::state::peers::Peers;
 use crate::node::state::world::{TICK, World};
 use crate::paxos::effects::Note;
@@ -149,7 +149,7 @@ impl<L: Log, P: Peers, W: World> Runner<L, P, W> {
             for event in batch.drain(..) {
                 self.beat.goes_on(work(&event));
                 is_idle &= is_heartbeat(&event);
-                self.driver.take_in(event);
+                self.driver.step(event);
             }
             self.beat.goes_on(Work::Answering);
             self.driver.finish();
@@ -182,7 +182,7 @@ impl<L: Log, P: Peers, W: World> Runner<L, P, W> {
             if *next_tick > now {
                 return ticked;
             }
-            self.driver.take_in(Event::Tick);
+            self.driver.step(Event::Tick);
             *next_tick += TICK;
             ticked = true;
         }

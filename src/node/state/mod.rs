@@ -1,5 +1,5 @@
 //! The parts of a node's state that every request touches: the protocol's roles, the store, the log
-//! and the peers. [`event`] lists what can happen to them, and [`world`] and [`peers`] what they
+//! and the peers. [`events`] lists what can happen to them, and [`world`] and [`peers`] what they
 //! need from outside.
 
 pub(crate) mod acceptor_log;
@@ -8,7 +8,7 @@ pub mod backlog;
 pub mod caller;
 mod cluster_clock;
 mod distance;
-pub mod event;
+pub(crate) mod events;
 mod late_heartbeats;
 pub(crate) mod line_test;
 pub(crate) mod network;
@@ -24,3 +24,6 @@ pub(crate) mod store_copies;
 pub mod timeouts;
 mod value;
 pub mod world;
+
+#[doc(hidden)]
+pub use crate::released::v0_4::event;

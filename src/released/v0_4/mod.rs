@@ -3,5 +3,6 @@
 
 pub mod body;
 pub mod event;
+pub mod handle;
 pub mod peers;
 pub mod report;

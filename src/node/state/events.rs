@@ -47,24 +47,33 @@ pub enum RequestError {
     /// There is more to do than the limits allow; it was certainly not applied.
     Busy(String),
     /// It adds data, and there is no space for more; it was certainly not applied.
-    NoSpace(String),
+    NoSpace {
+        /// What is full.
+        message: String,
+        /// How to free space, if that is known.
+        hint: Option<String>,
+    },
     /// A defect; it may have been applied.
     Internal(String),
 }
 
 impl RequestError {
-    /// Ends the message in the text of `NoSpace`, which is released and has no field for the hint.
+    /// Ends the message of `NoSpace`. Other nodes look for it to find where the hint begins.
     const NOT_WRITTEN: &str = "; nothing was written";
 
     pub(crate) fn no_space(what: &str, hint: &str) -> RequestError {
-        RequestError::NoSpace(format!("no data can be added: {what}{}; {hint}", Self::NOT_WRITTEN))
+        let message = format!("no data can be added: {what}{}", Self::NOT_WRITTEN);
+        RequestError::NoSpace { message, hint: Some(hint.to_owned()).filter(|it| !it.is_empty()) }
     }
 
-    /// The message and the hint that [`RequestError::no_space`] joined.
-    pub(crate) fn parts_of_no_space(text: &str) -> Option<(&str, &str)> {
-        let (message, hint) =
-            text.split_at(text.find(Self::NOT_WRITTEN)? + Self::NOT_WRITTEN.len());
-        Some((message, hint.strip_prefix("; ").filter(|hint| !hint.is_empty())?))
+    /// Reads a `NoSpace` from another node. The wire format has one string for message and hint,
+    /// which is what `Display` writes.
+    pub(crate) fn parse_no_space(text: &str) -> RequestError {
+        let end =
+            text.find(Self::NOT_WRITTEN).map_or(text.len(), |at| at + Self::NOT_WRITTEN.len());
+        let hint = text[end..].strip_prefix("; ").filter(|hint| !hint.is_empty());
+        let message = if hint.is_some() { &text[..end] } else { text };
+        RequestError::NoSpace { message: message.to_owned(), hint: hint.map(str::to_owned) }
     }
 
     /// No majority says which of two stores is right.
@@ -106,8 +115,9 @@ impl fmt::Display for RequestError {
             RequestError::NoQuorum(text)
             | RequestError::UnknownOutcome(text)
             | RequestError::Busy(text)
-            | RequestError::NoSpace(text)
+            | RequestError::NoSpace { message: text, hint: None }
             | RequestError::Internal(text) => f.write_str(text),
+            RequestError::NoSpace { message, hint: Some(hint) } => write!(f, "{message}; {hint}"),
         }
     }
 }
@@ -117,13 +127,15 @@ impl std::error::Error for RequestError {}
 /// A write that a client of this node wants.
 pub struct Write {
     /// Its user's name scopes the request id.
-    pub(crate) caller: Caller,
-    pub(crate) operation: Operation,
+    pub caller: Caller,
+    /// What is asked.
+    pub operation: Operation,
     /// A name under which a retry by hand finds the first outcome.
-    pub(crate) request_id: Option<String>,
+    pub request_id: Option<String>,
     /// On the node's clock.
-    pub(crate) deadline: Duration,
-    pub(crate) reply: Reply<Outcome>,
+    pub deadline: Duration,
+    /// Receives the outcome.
+    pub reply: Reply<Outcome>,
 }
 
 impl Write {
@@ -226,7 +238,6 @@ pub struct Trace {
 }
 
 /// What the driver takes in.
-#[non_exhaustive]
 pub enum Event {
     /// A peer, authenticated by its certificate, said something.
     Peer(NodeId, Message<Bytes>),
@@ -338,5 +349,21 @@ impl Event {
             _ => return Some(self),
         }
         None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_space_keeps_its_text_between_nodes() {
+        let error = RequestError::no_space("a; b", "c; d");
+        let text = "no data can be added: a; b; nothing was written; c; d";
+        assert_eq!(error.to_string(), text);
+        assert_eq!(RequestError::parse_no_space(text), error);
+        for end in 0..text.len() {
+            assert_eq!(RequestError::parse_no_space(&text[..end]).to_string(), text[..end]);
+        }
     }
 }

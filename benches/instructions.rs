@@ -63,8 +63,8 @@ const LOG_LINES: usize = 30;
 /// Work that grows with time and not with the requests: ticks, and the reading back of the log.
 /// In full, for callgrind missed one of two patterns that began with the same wildcard.
 const TICKS: [&str; 3] = [
-    "paxos_ssh::node::runtime::runner::Runner<L,P,W>::tick",
-    "paxos_ssh::node::runtime::runner::Runner<L,P,W>::publish",
+    "paxos_ssh::node::runtime::event_loop::Runner<L,P,W>::tick",
+    "paxos_ssh::node::runtime::event_loop::Runner<L,P,W>::publish",
     "paxos_ssh::disk::log::reader::Reader::scrub",
 ];
 

@@ -6,8 +6,8 @@ use super::node::Backend;
 use super::protocol::{Show, Tape};
 use super::recipes::ForClient;
 use super::{data, health, list, settings, snapshot, status};
+use crate::node::observe::node_status::NodeStatus;
 use crate::node::observe::recorder::Recorded;
-use crate::node::observe::status::NodeStatus;
 use crate::node::state::events::RequestError;
 use crate::paxos::ballot::NodeId;
 use crate::paxos::members::change::MemberChange;
@@ -128,20 +128,20 @@ impl<B: Backend> Executor<B> {
     ) -> Result<Answer, Failure> {
         match verb {
             Verb::Status => {
-                let report = Box::new(status::report(&self.backend().status()));
+                let status = self.backend().status();
+                let report = Box::new(status::report(&status));
                 let backup = Some(self.last_backup.report());
                 let is_admin = matches!(access.caller().insight(), Insight::Admin);
                 Ok(Answer::Status(
                     report,
                     status::coordination(&self.coordination, is_admin),
                     backup,
-                    self.backend().placement().map(Box::new),
+                    status.placement.clone().map(Box::new),
                 ))
             }
             Verb::Health => Ok(Answer::Health(status::health_report(&self.backend().status()))),
             Verb::Probe(probe) => {
-                let node = self.backend();
-                Ok(Answer::Probed(health::report(probe, &node.status(), node.unready())))
+                Ok(Answer::Probed(health::report(probe, &self.backend().status())))
             }
             Verb::Members => Ok(Answer::Members(status::members(&self.backend().status()))),
             Verb::Usage(prefix) => {

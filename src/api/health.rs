@@ -12,8 +12,9 @@
 //! longer than a moment. So it comes at once while the node is flooded, its disk hangs, or there is
 //! no leader.
 
+use crate::node::observe::node_status::NodeStatus;
 use crate::node::observe::readiness::Unready;
-use crate::node::observe::status::{Health as Word, NODE_LOOP, NodeStatus, RUNTIME_LOOP, RoleName};
+use crate::node::observe::status::{Health as Word, NODE_LOOP, RUNTIME_LOOP, RoleName};
 use crate::node::runtime::handle::NodeHandle;
 use crate::paxos::message::DiskHealth;
 use crate::wire::show::probe::{Check, Probe, ProbeReport};
@@ -55,7 +56,7 @@ impl Health {
     pub fn report(&self, probe: Probe) -> ProbeReport {
         let waiting = "waiting for paxos-ctl deploy";
         let check = match (&**self.stage.load(), probe) {
-            (Stage::Runs(node), _) => return report(probe, &node.status(), node.unready()),
+            (Stage::Runs(node), _) => return report(probe, &node.node_status()),
             (_, Probe::Live) => Check::new("loops", None),
             (Stage::WaitsForKeys(missing), Probe::Startup) => {
                 Check { why: format!("{waiting}: {missing}"), ..Check::new("keys", None) }
@@ -70,7 +71,7 @@ impl Health {
 }
 
 /// The answer of a node that runs.
-pub(super) fn report(probe: Probe, status: &NodeStatus, unready: Option<Unready>) -> ProbeReport {
+pub(super) fn report(probe: Probe, status: &NodeStatus) -> ProbeReport {
     let checks = match probe {
         Probe::Live => vec![loops(status)],
         Probe::Startup => vec![Check::new("log", None)],
@@ -79,8 +80,8 @@ pub(super) fn report(probe: Probe, status: &NodeStatus, unready: Option<Unready>
             loops(status),
             disk(status),
             space(status),
-            caught_up(status, unready),
-            leader(status, unready),
+            caught_up(status),
+            leader(status),
             vote(status),
         ],
     };
@@ -120,10 +121,10 @@ fn space(status: &NodeStatus) -> Check {
 }
 
 /// Only a node that has a store, or builds one, is behind; the others ask one that has a store.
-fn caught_up(status: &NodeStatus, unready: Option<Unready>) -> Check {
+fn caught_up(status: &NodeStatus) -> Check {
     let is_learner = status.revision.is_some() || status.roles.contains(&RoleName::Learner);
     let lag = if is_learner { status.lag() } else { 0 };
-    let problem = match (&status.snapshots.transfer, unready) {
+    let problem = match (&status.snapshots.transfer, status.unready) {
         _ if lag > LAG_MAX => Some(format!("{lag} slots behind the other nodes")),
         (Some(transfer), _) => Some(format!("this node gets a snapshot from {}", transfer.from)),
         (None, Some(behind @ Unready::Behind(_))) => Some(behind.to_string()),
@@ -136,8 +137,8 @@ fn caught_up(status: &NodeStatus, unready: Option<Unready>) -> Check {
     Check::new("caught_up", problem)
 }
 
-fn leader(status: &NodeStatus, unready: Option<Unready>) -> Check {
-    if let Some(cause @ (Unready::Stuck | Unready::LeaderStuck | Unready::NoStore)) = unready
+fn leader(status: &NodeStatus) -> Check {
+    if let Some(cause @ (Unready::Stuck | Unready::LeaderStuck | Unready::NoStore)) = status.unready
         && status.health != Word::NoQuorum
     {
         return Check::new("leader", Some(cause.to_string()));
@@ -177,11 +178,7 @@ mod tests {
     }
 
     fn failed(probe: Probe, status: &NodeStatus) -> Vec<String> {
-        failed_with(probe, status, None)
-    }
-
-    fn failed_with(probe: Probe, status: &NodeStatus, unready: Option<Unready>) -> Vec<String> {
-        let checks = report(probe, status, unready).checks.into_iter();
+        let checks = report(probe, status).checks.into_iter();
         checks.filter(|check| !check.passed).map(|check| check.name).collect()
     }
 
@@ -220,8 +217,9 @@ mod tests {
             (Unready::Behind(7), "caught_up"),
             (Unready::Stuck, "leader"),
         ] {
-            assert_eq!(failed_with(Probe::Ready, &status, Some(unready)), [check]);
-            assert_eq!(failed_with(Probe::Live, &status, Some(unready)), [""; 0]);
+            let status = NodeStatus { unready: Some(unready), ..status.clone() };
+            assert_eq!(failed(Probe::Ready, &status), [check]);
+            assert_eq!(failed(Probe::Live, &status), [""; 0]);
         }
         let (from, slot) = ("node2".to_owned(), status.chosen);
         status.snapshots.transfer =

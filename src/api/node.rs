@@ -4,9 +4,8 @@
 //! without a quorum, or full.
 
 use crate::config::live::LiveSettings;
-use crate::node::observe::readiness::Unready;
+use crate::node::observe::node_status::NodeStatus;
 use crate::node::observe::recorder::Recalled;
-use crate::node::observe::status::NodeStatus;
 use crate::node::observe::trace::Traced;
 use crate::node::runtime::handle::{NodeHandle, Sight, SnapshotStream, Stored, ViewOrigin};
 use crate::node::state::applied::StoreView;
@@ -22,7 +21,6 @@ use crate::wire::error::Failure;
 use crate::wire::peer::member_call::MembersChanged;
 use crate::wire::peer::store_call::{Found, Query};
 use crate::wire::show::answer::Record;
-use crate::wire::show::placement::PlacementReport;
 use crate::wire::words::request::Consistency;
 use bytes::Bytes;
 use std::future::Future;
@@ -86,16 +84,6 @@ pub(crate) trait Backend: Clone + Send + Sync + 'static {
 
     /// What the node knows of itself and the others.
     fn status(&self) -> Arc<NodeStatus>;
-
-    /// Why reads would fail although a leader is known.
-    fn unready(&self) -> Option<Unready> {
-        None
-    }
-
-    /// Why the leader is where it is.
-    fn placement(&self) -> Option<PlacementReport> {
-        None
-    }
 
     /// Hands leadership to that node, or to the best-placed one; answers which node leads.
     fn transfer(
@@ -225,16 +213,8 @@ impl Backend for NodeHandle {
         NodeHandle::snapshot(self, consistency == Consistency::Linearizable, deadline)
     }
 
-    fn unready(&self) -> Option<Unready> {
-        NodeHandle::unready(self)
-    }
-
-    fn placement(&self) -> Option<PlacementReport> {
-        NodeHandle::placement(self)
-    }
-
     fn status(&self) -> Arc<NodeStatus> {
-        NodeHandle::status(self)
+        NodeHandle::node_status(self)
     }
 
     fn transfer(

@@ -3,8 +3,8 @@
 
 use super::executor::{Attempt, failure, in_time};
 use super::node::Backend;
+use crate::node::observe::node_status::NodeStatus;
 use crate::node::observe::recorder::Recorded;
-use crate::node::observe::status::NodeStatus;
 use crate::node::observe::story;
 use crate::node::state::events::RequestError;
 use crate::wire::error::Failure;

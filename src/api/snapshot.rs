@@ -7,7 +7,7 @@ use super::access::Access;
 use super::executor::{Attempt, COPIES_MAX, Executor, failure, in_time};
 use super::node::{Backend, Reads};
 use super::{send, status};
-use crate::node::observe::status::NodeStatus;
+use crate::node::observe::node_status::NodeStatus;
 use crate::node::runtime::handle::{OldView, SnapshotStream, VIEW_ENDED};
 use crate::node::state::events::RequestError;
 use crate::tenants::loans::Loan;

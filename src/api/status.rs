@@ -1,7 +1,8 @@
 //! What the node knows, put into the fields that `paxos status` shows.
 
+use crate::node::observe::node_status::NodeStatus;
 use crate::node::observe::status::{
-    AutopilotStatus, Gossiped, Health, MemberStatus, NodeState, NodeStatus, PeerState, RoleName,
+    AutopilotStatus, Gossiped, Health, MemberStatus, NodeState, PeerState, RoleName,
     SnapshotStatus, TransferStatus,
 };
 use crate::telemetry::coordination_metrics::CoordinationMetrics;

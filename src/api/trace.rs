@@ -4,8 +4,9 @@
 use super::access::Access;
 use super::executor::{Attempt, Executor, failure, in_time};
 use super::node::{Backend, Reads};
+use crate::node::observe::node_status::NodeStatus;
 use crate::node::observe::recorder::EVENTS_MAX;
-use crate::node::observe::status::{NodeStatus, RoleName};
+use crate::node::observe::status::RoleName;
 use crate::node::state::events::RequestError;
 use crate::node::state::revision_slots::TRACEABLE_WRITES_MAX;
 use crate::store::request::Consistency;

@@ -8,7 +8,9 @@
 
 /// From [`crate::node`].
 pub mod node {
+    pub use crate::node::observe::node_status::NodeStatus;
     pub use crate::node::runtime::departures::{Departures, lane};
+    pub use crate::node::runtime::event_loop::Runner;
     pub use crate::node::state::events::{
         Answered, Asked, ChangeMembers, Event, Lookup, Read, Recall, Reply, RequestError,
         TakeSnapshot, Trace, Transfer, Write,

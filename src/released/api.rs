@@ -8,6 +8,7 @@ use super::v0_4::handle::{Reads, ViewAdapter};
 use crate::api::access::Access;
 use crate::api::{node, server};
 use crate::config;
+use crate::node::observe::node_status;
 use crate::node::observe::recorder::Recalled;
 use crate::node::observe::status::NodeStatus;
 use crate::node::observe::trace::Traced;
@@ -276,8 +277,8 @@ impl<B: Backend> node::Backend for Adapter<B> {
         Ok(self.0.take_snapshot(consistency, deadline).await?)
     }
 
-    fn status(&self) -> Arc<NodeStatus> {
-        self.0.status()
+    fn status(&self) -> Arc<node_status::NodeStatus> {
+        Arc::new(self.0.status().today())
     }
 
     async fn transfer(

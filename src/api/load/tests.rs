@@ -3,8 +3,8 @@
 use crate::api::node::{Backend, Reads};
 use crate::api::server::Api;
 use crate::config::live::LiveSettings;
+use crate::node::observe::node_status::NodeStatus;
 use crate::node::observe::recorder::Recalled;
-use crate::node::observe::status::NodeStatus;
 use crate::node::observe::trace::Traced;
 use crate::node::runtime::handle::{SnapshotStream, Stored};
 use crate::node::state::caller::Caller;

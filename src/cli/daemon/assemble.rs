@@ -12,11 +12,12 @@ use crate::node::members::contacts::Contacts;
 use crate::node::observe::report::Identity;
 use crate::node::runtime::clock::SystemWorld;
 use crate::node::runtime::departures::Departures;
+use crate::node::runtime::event_loop::Runner;
 use crate::node::runtime::gossip::GossipTask;
 use crate::node::runtime::handle::NodeHandle;
 use crate::node::runtime::linking::keep_links;
 use crate::node::runtime::links::Arrivals;
-use crate::node::runtime::runner::{self, Runner};
+use crate::node::runtime::runner;
 use crate::node::snapshots::schedule::SNAPSHOT_AFTER;
 use crate::node::state::settings::transport;
 use crate::paxos::ballot::{ClusterId, NodeId};
@@ -171,18 +172,17 @@ pub(super) async fn assemble(
     let driver = rebuild(parts, &progress)?;
     follow_published(driver.bundles(), &keyring);
     let identity = identity(settings, cluster_id);
-    let status = Arc::new(ArcSwap::from_pointee(driver.status(&identity)));
-    let handle = NodeHandle::new(
+    let status = Arc::new(ArcSwap::from_pointee(driver.node_status(&identity)));
+    let handle = NodeHandle::for_node(
         Arc::clone(&inbox),
         driver.views(),
-        Arc::clone(&status),
+        Arc::clone(&status) as _,
         Arc::clone(&metrics),
         watchdog.clone(),
         world.started(),
     )
     .with_keyring(Arc::clone(&keyring))
     .with_http(http)
-    .with_verdicts(driver.unready(), driver.placement())
     .with_gossip(gossip.view());
     let (log_path, samples) = (settings.data_dir.join("paxos.log"), Some(links.sample_links()));
     let api = Arc::new(Api::with_peers(handle.clone(), Arc::clone(&metrics), log_path, samples));

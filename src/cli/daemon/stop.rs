@@ -130,7 +130,7 @@ fn end_process(exit: u8) {
 
 /// A leader that stops transfers leadership first, so that clients do not wait for an election.
 async fn transfer_leadership(handle: &NodeHandle) {
-    let status = handle.status();
+    let status = handle.node_status();
     if status.leader.as_ref().is_none_or(|(leader, _)| *leader != status.id) {
         return;
     }

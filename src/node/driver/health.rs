@@ -3,9 +3,8 @@
 use super::Driver;
 use crate::disk::Log;
 use crate::node::observe::faults::Evidence;
-use crate::node::observe::readiness::Unready;
+use crate::node::observe::node_status::NodeStatus;
 use crate::node::observe::report::{self, Identity};
-use crate::node::observe::status::NodeStatus;
 use crate::node::state::line_test::reported;
 use crate::node::state::peers::Peers;
 use crate::node::state::world::World;
@@ -14,20 +13,19 @@ use crate::paxos::lanes::BULK_BYTES;
 use crate::telemetry::progress_metrics::ProgressMetrics;
 use crate::wire::peer::condition::Condition;
 use crate::wire::peer::envelope::PeerMessage;
-use arc_swap::ArcSwapOption;
-use std::sync::Arc;
 use std::time::Duration;
 
 impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// Everything `paxos status` shows.
-    pub fn status(&self, identity: &Identity) -> NodeStatus {
+    pub fn node_status(&self, identity: &Identity) -> NodeStatus {
         let mut status =
             report::status(identity, &self.evidence(), &self.snapshots, &self.admission);
         if self.log.lacks_inodes() {
             status.ails("its file system has no free inodes", "delete files on it: see `df -i`");
         }
         let (durable, autopilot) = (self.log.durable_slot(), self.autopilot.status(self.now()));
-        NodeStatus { durable, autopilot, ..status }
+        let (unready, placement) = (self.readiness.verdict(), self.reasons.report.clone());
+        NodeStatus { durable, autopilot, unready, placement, ..status }
     }
 
     fn evidence(&self) -> Evidence<'_, W, P> {
@@ -35,15 +33,17 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         Evidence { node, network, lag, own: condition.get() }
     }
 
-    /// Why reads would fail here, for other threads.
-    pub(crate) fn unready(&self) -> Arc<ArcSwapOption<Unready>> {
-        self.readiness.published()
+    /// Whether a status is current in the parts that can change while only heartbeats arrive.
+    pub(crate) fn is_shown_by(&self, status: &NodeStatus) -> bool {
+        status.applied == self.applied()
+            && status.unready == self.readiness.verdict()
+            && status.placement == self.reasons.report
     }
 
-    /// Whether nothing of that kind keeps reads from being served.
+    /// Whether reads would be served here, provided that a leader is known.
     #[doc(hidden)]
     pub fn keeps_up(&self) -> bool {
-        self.unready().load().is_none()
+        self.readiness.verdict().is_none()
     }
 
     /// Brings that up to date.

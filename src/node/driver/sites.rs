@@ -9,23 +9,15 @@ use crate::node::state::peers::Peers;
 use crate::node::state::world::World;
 use crate::paxos::ballot::NodeId;
 use crate::wire::peer::sites::SiteMessage;
-use crate::wire::show::placement::PlacementReport;
-use arc_swap::ArcSwapOption;
-use std::sync::Arc;
 
 /// A move is given up after so many election timeouts: time for all repetitions of the request.
 const MOVE_ELECTIONS: u32 = 16;
 
 impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
-    /// Why the leader is where it is, for other threads.
-    pub(crate) fn placement(&self) -> Arc<ArcSwapOption<PlacementReport>> {
-        Arc::clone(&self.reasons.published)
-    }
-
-    /// The same as the status says it.
+    /// Why the leader is where it is, in the words of the status.
     #[doc(hidden)]
     pub fn placement_text(&self) -> Option<String> {
-        self.placement().load().as_ref().map(ToString::to_string)
+        self.reasons.report.as_ref().map(ToString::to_string)
     }
 
     pub(super) fn on_sites(&mut self, from: NodeId, message: SiteMessage) {

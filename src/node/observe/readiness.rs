@@ -10,9 +10,7 @@ use crate::node::state::peers::Peers;
 use crate::node::state::world::World;
 use crate::paxos::ballot::Slot;
 use crate::wire::peer::condition::Condition;
-use arc_swap::ArcSwapOption;
 use std::fmt;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// A node is unready when it has been [`LAGS_AFTER`] behind for this long.
@@ -20,7 +18,7 @@ const LATE_FOR: Duration = Duration::from_secs(2);
 
 /// Why reads would fail at a node that knows a leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Unready {
+pub enum Unready {
     /// It has not caught up since it started.
     Starting,
     /// It lacks a slot that was chosen so many seconds ago.
@@ -47,7 +45,7 @@ impl fmt::Display for Unready {
     }
 }
 
-/// How far this node is behind, and the verdict for other threads.
+/// How far this node is behind, and whether it is ready.
 pub(crate) struct Readiness {
     /// How long ago this node learned of the oldest chosen slot that it lacks.
     behind: Duration,
@@ -57,7 +55,6 @@ pub(crate) struct Readiness {
     /// Since when it is [`LAGS_AFTER`] behind.
     late_since: Option<Duration>,
     verdict: Option<Unready>,
-    published: Arc<ArcSwapOption<Unready>>,
 }
 
 impl Readiness {
@@ -68,13 +65,11 @@ impl Readiness {
             has_caught_up: false,
             late_since: None,
             verdict: Some(Unready::Starting),
-            published: Arc::new(ArcSwapOption::from_pointee(Unready::Starting)),
         }
     }
 
-    /// Where other threads read the verdict.
-    pub(crate) fn published(&self) -> Arc<ArcSwapOption<Unready>> {
-        Arc::clone(&self.published)
+    pub(crate) fn verdict(&self) -> Option<Unready> {
+        self.verdict
     }
 
     pub(crate) fn tick(
@@ -94,10 +89,7 @@ impl Readiness {
         };
         self.behind = lag.age(reached, now);
         self.follow(now, reached, newest, status.leader.is_some());
-        let verdict = obstacle(node, network).or_else(|| self.judge(now));
-        if std::mem::replace(&mut self.verdict, verdict) != verdict {
-            self.published.store(verdict.map(Arc::new));
-        }
+        self.verdict = obstacle(node, network).or_else(|| self.judge(now));
     }
 
     fn follow(&mut self, now: Duration, reached: Slot, newest: Slot, has_leader: bool) {

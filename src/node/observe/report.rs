@@ -1,9 +1,10 @@
 //! Builds a node's status from local knowledge alone.
 
 use super::faults::{Evidence, Fault};
+use super::node_status::{NodeStatus, join};
 use super::status::{
-    Health, MemberStatus, NodeState, NodeStatus, PeerState, RoleName, SnapshotStatus, StoreStatus,
-    TransferStatus, join,
+    Health, MemberStatus, NodeState, PeerState, RoleName, SnapshotStatus, StoreStatus,
+    TransferStatus,
 };
 use crate::node::admission::Admission;
 use crate::node::snapshots::NodeSnapshots;

@@ -2,9 +2,8 @@
 
 use crate::disk::Log;
 use crate::node::driver::Driver;
-use crate::node::observe::status::{
-    MemberStatus, NodeStatus, PeerState, SnapshotStatus, StoreStatus,
-};
+use crate::node::observe::node_status::NodeStatus;
+use crate::node::observe::status::{MemberStatus, PeerState, SnapshotStatus, StoreStatus};
 use crate::node::state::peers::Peers;
 use crate::node::state::world::{TICK, World};
 use crate::telemetry::metrics::Metrics;

@@ -2,7 +2,7 @@
 //! what comes out.
 //!
 //! The node's thread has no part in it. The task reads the status that this thread publishes, and
-//! publishes what it learned as one value, from which [`NodeHandle::status`] takes it.
+//! publishes what it learned as one value, from which [`NodeHandle::node_status`] takes it.
 //!
 //! What arrives goes through a short queue. When the queue is full, or the task has taken as many
 //! messages as it may in a round, more are dropped: a flood costs the node no more than that.
@@ -12,7 +12,8 @@ use crate::gossip::ROUND_SECONDS;
 use crate::gossip::exchange::{Gossip, Seen};
 use crate::gossip::message::GossipMessage;
 use crate::gossip::record::{ADDRESS_BYTES_MAX, Report, State};
-use crate::node::observe::status::{Gossiped, NodeStatus, PeerState, RoleName};
+use crate::node::observe::node_status::NodeStatus;
+use crate::node::observe::status::{Gossiped, PeerState, RoleName};
 use crate::paxos::ballot::NodeId;
 use crate::telemetry::gossip_metrics::{GossipMetrics, STATES};
 use crate::transport::peers::PeerAddress;
@@ -99,7 +100,7 @@ impl GossipTask {
         let GossipTask { inbox, mut arrivals, view } = self;
         let started = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let started = u64::try_from(started.as_millis()).unwrap_or(u64::MAX);
-        let core = Gossip::new(node.status().id, started, rand::random());
+        let core = Gossip::new(node.node_status().id, started, rand::random());
         let mut exchanges = Exchanges { core, inbox, view, node, links, listening };
         // Nodes that were started together take their turns one after the other.
         tokio::time::sleep(ROUND.mul_f64(rand::random())).await;
@@ -132,7 +133,7 @@ struct Exchanges {
 
 impl Exchanges {
     fn round(&mut self) {
-        let status = self.node.status();
+        let status = self.node.node_status();
         let votes = |roles: &[RoleName]| roles.contains(&RoleName::Acceptor);
         let members = status.members.iter().map(|member| (member.id, votes(&member.roles)));
         self.core.set_members(members.collect());

@@ -18,9 +18,9 @@ use crate::config::live::LiveSettings;
 pub use crate::disk::engine::old_views::ViewOrigin;
 pub(crate) use crate::disk::engine::old_views::{OldView, VIEW_ENDED};
 pub use crate::disk::snapshots::backup::SnapshotStream;
-use crate::node::observe::readiness::Unready;
+use crate::node::observe::node_status::{NodeStatus, StatusCell};
 use crate::node::observe::recorder::Recalled;
-use crate::node::observe::status::{HttpStatus, NodeStatus};
+use crate::node::observe::status::HttpStatus;
 use crate::node::observe::trace::Traced;
 use crate::node::requests::pools::{Places, Pools};
 use crate::node::requests::upstream::list_lost;
@@ -42,8 +42,7 @@ use crate::wire::client_request::ClientRequest;
 use crate::wire::error::Failure;
 use crate::wire::peer::member_call::MembersChanged;
 use crate::wire::peer::store_call::{Found, Query};
-use crate::wire::show::placement::PlacementReport;
-use arc_swap::{ArcSwap, ArcSwapOption};
+use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -61,7 +60,7 @@ pub struct NodeHandle {
     views: Arc<ArcSwapOption<StoreView>>,
     reads: Arc<KeyReads>,
     pools: Arc<Pools>,
-    status: Arc<ArcSwap<NodeStatus>>,
+    status: Arc<dyn StatusCell>,
     metrics: Arc<Metrics>,
     watchdog: Watchdog,
     /// When the node's clock read zero.
@@ -70,18 +69,16 @@ pub struct NodeHandle {
     stopping: Arc<AtomicBool>,
     http: Arc<ArcSwapOption<HttpStatus>>,
     gossip: Arc<GossipView>,
-    unready: Arc<ArcSwapOption<Unready>>,
-    placement: Arc<ArcSwapOption<PlacementReport>>,
     settings: Arc<OnceLock<Arc<LiveSettings>>>,
 }
 
 impl NodeHandle {
     /// A handle to the node that reads this inbox and publishes there; `started` is when its clock
     /// read zero.
-    pub fn new(
+    pub fn for_node(
         inbox: Arc<Inbox>,
         views: Arc<ArcSwapOption<StoreView>>,
-        status: Arc<ArcSwap<NodeStatus>>,
+        status: Arc<dyn StatusCell>,
         metrics: Arc<Metrics>,
         watchdog: Watchdog,
         started: Instant,
@@ -100,8 +97,6 @@ impl NodeHandle {
             stopping: Arc::default(),
             http: Arc::default(),
             gossip: Arc::default(),
-            unready: Arc::default(),
-            placement: Arc::default(),
             settings: Arc::default(),
         }
     }
@@ -119,24 +114,6 @@ impl NodeHandle {
     /// With what gossip brings, which the status is to tell as well.
     pub fn with_gossip(self, gossip: Arc<GossipView>) -> NodeHandle {
         NodeHandle { gossip, ..self }
-    }
-
-    /// With the driver's verdict on reads, and its reason for the leader's place.
-    pub(crate) fn with_verdicts(
-        self,
-        unready: Arc<ArcSwapOption<Unready>>,
-        placement: Arc<ArcSwapOption<PlacementReport>>,
-    ) -> NodeHandle {
-        NodeHandle { unready, placement, ..self }
-    }
-
-    pub(crate) fn placement(&self) -> Option<PlacementReport> {
-        self.placement.load().as_deref().cloned()
-    }
-
-    /// Why reads would fail although a leader is known.
-    pub(crate) fn unready(&self) -> Option<Unready> {
-        self.unready.load().as_deref().copied()
     }
 
     /// From now on the status says that the node stops.
@@ -305,8 +282,8 @@ impl NodeHandle {
         }))
     }
 
-    /// A snapshot of this node's store, as new as [`NodeHandle::store_view`] would show it; none on a
-    /// node that keeps no store.
+    /// A snapshot of this node's store, as new as [`NodeHandle::store_view`] would show it; none on
+    /// a node that keeps no store.
     ///
     /// # Errors
     /// When no quorum confirmed in time that it is new, or the node has too much to do, or stopped.
@@ -337,8 +314,8 @@ impl NodeHandle {
 
     /// What the node knows of itself and the others, and which loops of its process stand still.
     /// Answers when the node's thread does not: with what it published last, and how old that is.
-    pub fn status(&self) -> Arc<NodeStatus> {
-        let published = self.status.load();
+    pub(crate) fn node_status(&self) -> Arc<NodeStatus> {
+        let published = self.status.latest();
         let now = self.started.elapsed();
         let mut status = NodeStatus::clone(&published).seen(now, self.watchdog.stalls());
         status.stopping = self.stopping.load(Ordering::Relaxed);

@@ -4,13 +4,13 @@
 //! local one that found the view withdrawn. A node without a store passes both on.
 
 use super::inbox::Inbox;
-use crate::node::observe::status::NodeStatus;
+use crate::node::observe::node_status::StatusCell;
 use crate::node::state::applied::StoreView;
 use crate::node::state::events::{Event, Lookup, Read, Reply, RequestError};
 use crate::store::KeyValue;
 use crate::store::request::Consistency;
 use crate::wire::peer::store_call::{Found, Query};
-use arc_swap::{ArcSwap, ArcSwapOption};
+use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,7 +23,7 @@ pub(crate) type Stored = Result<Option<KeyValue>, RequestError>;
 pub(super) struct KeyReads {
     inbox: Arc<Inbox>,
     views: Arc<ArcSwapOption<StoreView>>,
-    status: Arc<ArcSwap<NodeStatus>>,
+    status: Arc<dyn StatusCell>,
     tokens: AtomicU64,
 }
 
@@ -31,14 +31,14 @@ impl KeyReads {
     pub(super) fn new(
         inbox: Arc<Inbox>,
         views: Arc<ArcSwapOption<StoreView>>,
-        status: Arc<ArcSwap<NodeStatus>>,
+        status: Arc<dyn StatusCell>,
     ) -> KeyReads {
         KeyReads { inbox, views, status, tokens: AtomicU64::new(0) }
     }
 
     /// Whether this node keeps a store. The view is withdrawn while the driver applies slots.
     pub(super) fn has_store(&self) -> bool {
-        self.views.load().is_some() || self.status.load().revision.is_some()
+        self.views.load().is_some() || self.status.latest().revision.is_some()
     }
 
     /// Names a look-up at another node.

@@ -1,11 +1,12 @@
 //! The tasks around the driver, and their queues: the only asynchronous code of a node's state.
 //!
-//! [`runner`] feeds the driver from the [`inbox`]. Clients hold a [`handle`], [`links`] turns
+//! [`event_loop`] feeds the driver from the [`inbox`]. Clients hold a [`handle`], [`links`] turns
 //! frames into events, [`departures`] turns messages into frames, and [`gossip`] has a task of its
 //! own. The simulator replaces all of them.
 
 pub mod clock;
 pub(crate) mod departures;
+pub(crate) mod event_loop;
 mod gauges;
 pub(crate) mod gentle;
 pub mod gossip;

@@ -11,8 +11,6 @@ use crate::paxos::ballot::NodeId;
 use crate::wire::peer::envelope::PeerMessage;
 use crate::wire::peer::sites::{Placed, Reason, SiteMessage};
 use crate::wire::show::placement::{PlacementReason, PlacementReport};
-use arc_swap::ArcSwapOption;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// Between two moves, or attempts at one. Each holds writes up for a few round trips.
@@ -38,7 +36,8 @@ pub(crate) struct Reasons {
     known: Option<Known>,
     /// No move before this time, whichever node leads by then.
     rests_until: Duration,
-    pub(crate) published: Arc<ArcSwapOption<PlacementReport>>,
+    /// What the status shows.
+    pub(crate) report: Option<PlacementReport>,
 }
 
 impl Reasons {
@@ -69,7 +68,7 @@ impl Reasons {
         }
         let tells_left = if from == node.id() { TELLS_MAX } else { 0 };
         self.known = Some(Known { placed, leader, heard: now, told: None, tells_left });
-        self.publish(node);
+        self.update_report(node);
     }
 
     /// A leader keeps its reason through a new ballot of its own, as after a change of members.
@@ -84,7 +83,7 @@ impl Reasons {
         };
         if !holds {
             self.known = None;
-            self.published.store(None);
+            self.report = None;
         }
     }
 
@@ -107,15 +106,15 @@ impl Reasons {
             (known.told, known.tells_left) = (Some(now), known.tells_left.saturating_sub(1));
         }
         if is_older {
-            self.publish(node);
+            self.update_report(node);
         }
     }
 
-    fn publish(&self, node: &Node<impl World>) {
+    fn update_report(&mut self, node: &Node<impl World>) {
         let Some(Known { placed, leader, .. }) = &self.known else { return };
         let (leader, age_seconds) = (node.name(*leader), placed.age_seconds);
         let reason = shown(placed.reason, node);
-        self.published.store(Some(Arc::new(PlacementReport { leader, age_seconds, reason })));
+        self.report = Some(PlacementReport { leader, age_seconds, reason });
     }
 }
 

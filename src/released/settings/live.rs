@@ -108,10 +108,11 @@ impl NodeHandle {
 impl NodeStatus {
     /// Adds problems with the settings.
     pub fn with_settings(self, settings: &Standing) -> NodeStatus {
-        self.with_settings_problems(&live::Standing {
+        let settings = live::Standing {
             loaded: settings.loaded.today(),
             waiting: today(&settings.waiting),
             refused: settings.refused.clone(),
-        })
+        };
+        self.today().with_settings_problems(&settings).into()
     }
 }

@@ -6,3 +6,4 @@ pub mod event;
 pub mod handle;
 pub mod peers;
 pub mod report;
+pub mod status;

@@ -6,7 +6,7 @@ use std::fmt;
 
 /// A part of the status, unless the leader came by an election or an ordinary hand-over.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct PlacementReport {
+pub struct PlacementReport {
     pub(crate) leader: String,
     pub(crate) age_seconds: u32,
     #[serde(flatten)]

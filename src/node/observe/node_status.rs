@@ -1,0 +1,413 @@
+//! A node's status: one value, published whole, readable without waiting for the node's loop.
+//!
+//! Made from local knowledge alone, so that it answers when there is no quorum, no leader and no
+//! peer.
+
+use super::readiness::Unready;
+use super::status::{
+    AutopilotStatus, Gossiped, Health, HttpStatus, MemberStatus, NODE_LOOP, NodeState, PeerState,
+    RoleName, SnapshotStatus, StoreStatus,
+};
+use crate::config::{QuorumSizes, live};
+use crate::disk::LOG_WRITER_LOOP;
+use crate::paxos::ballot::{Ballot, ClusterId, NodeId, Slot};
+use crate::paxos::message::DiskHealth;
+use crate::telemetry::watchdog::Stall;
+use crate::transport::pki::keyring::Standing;
+use crate::wire::build::Build;
+use crate::wire::show::placement::PlacementReport;
+use arc_swap::ArcSwap;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Everything that `paxos status` shows.
+#[derive(Debug, Clone)]
+pub struct NodeStatus {
+    /// The cluster's name.
+    pub cluster: String,
+    /// The cluster's identity; none on a node that was never given a genesis.
+    pub cluster_id: Option<ClusterId>,
+    /// This node's name.
+    pub node: String,
+    /// This node's id.
+    pub id: NodeId,
+    /// This node's roles.
+    pub roles: Vec<RoleName>,
+    /// What it is doing.
+    pub state: NodeState,
+    /// The leader, as far as it knows.
+    pub leader: Option<(NodeId, String)>,
+    /// The highest ballot that it promised or leads under.
+    pub ballot: Ballot,
+    /// The end of the chosen prefix.
+    pub chosen: Slot,
+    /// The last slot applied to the store.
+    pub applied: Slot,
+    /// The log durably holds everything up to here, all of it chosen.
+    pub durable: Slot,
+    /// The store's revision; none on a node that keeps no store.
+    pub revision: Option<u64>,
+    /// Phase-1 quorum size.
+    pub phase1: usize,
+    /// Phase-2 quorum size.
+    pub phase2: usize,
+    /// How many acceptors there are.
+    pub acceptors: usize,
+    /// How many of them this node reaches, itself included.
+    pub reachable: usize,
+    /// Names of acceptors that have no vote: their logs are lost or outdated.
+    pub voteless: Vec<String>,
+    /// Every member, itself included, by id.
+    pub members: Vec<MemberStatus>,
+    /// The gossiped state of the members without a vote. Added when the status is read, not by the
+    /// node's thread.
+    pub gossip: Arc<BTreeMap<NodeId, Gossiped>>,
+    /// Whether this node's disk accepts the log's writes.
+    pub disk: DiskHealth,
+    /// Its snapshots.
+    pub snapshots: SnapshotStatus,
+    /// The memory of its store; none on a node that keeps none.
+    pub store: Option<StoreStatus>,
+    /// Why writes that add data are refused; none while they are not.
+    pub no_space: Option<String>,
+    /// Its autopilot; none while that is off.
+    pub autopilot: Option<AutopilotStatus>,
+    /// Whether the node was asked to stop. Added when the status is read, not by the node's thread.
+    pub stopping: bool,
+    /// Where health and metrics are served over HTTP; none if nowhere. Added as `stopping` is.
+    pub http: Option<HttpStatus>,
+    /// Why reads would fail here although a leader is known.
+    pub unready: Option<Unready>,
+    /// Why the leader is where it is, if it was moved there on purpose.
+    pub placement: Option<PlacementReport>,
+    /// The overall health.
+    pub health: Health,
+    /// Whether something is wrong with this node itself, and not only with others.
+    pub is_ailing: bool,
+    /// Why it is not healthy; empty when it is.
+    pub why: String,
+    /// What to do about it; empty when there is nothing to do.
+    pub next: String,
+    /// Since this process started.
+    pub uptime: Duration,
+    /// How long ago the node's thread published this: a tick or two, and longer where there are
+    /// hundreds of members or that thread is stuck.
+    pub age: Duration,
+    /// The process's stalled loops. Added when the status is read, not by the node's thread.
+    pub stalled: Vec<Stall>,
+    /// The certificates and the active trust bundle. Added when the status is read, not by the
+    /// node's thread.
+    pub keys: Option<Standing>,
+    /// The program's version.
+    pub version: &'static str,
+    /// The version that the cluster is at; none on a node that keeps no store.
+    pub cluster_version: Option<u16>,
+}
+
+/// A certificate with less time left indicates a problem: certificates are renewed much earlier.
+const CERTIFICATE_LEFT_MIN_SECONDS: i64 = 7 * 24 * 3600;
+
+impl NodeStatus {
+    /// The status of a node that knows only its name.
+    pub fn blank(cluster: &str, node: &str, id: NodeId, uptime: Duration) -> NodeStatus {
+        NodeStatus {
+            cluster: cluster.to_owned(),
+            cluster_id: None,
+            node: node.to_owned(),
+            id,
+            roles: Vec::new(),
+            state: NodeState::Client,
+            leader: None,
+            ballot: Ballot::ZERO,
+            chosen: Slot(0),
+            applied: Slot(0),
+            durable: Slot(0),
+            revision: None,
+            phase1: 0,
+            phase2: 0,
+            acceptors: 0,
+            reachable: 0,
+            voteless: Vec::new(),
+            members: Vec::new(),
+            gossip: Arc::default(),
+            disk: DiskHealth::Healthy,
+            snapshots: SnapshotStatus::default(),
+            store: None,
+            no_space: None,
+            autopilot: None,
+            stopping: false,
+            http: None,
+            unready: None,
+            placement: None,
+            health: Health::NoQuorum,
+            is_ailing: false,
+            why: String::new(),
+            next: String::new(),
+            uptime,
+            age: Duration::ZERO,
+            stalled: Vec::new(),
+            keys: None,
+            version: &Build::own().version,
+            cluster_version: None,
+        }
+    }
+
+    /// Whether the log waits for a write that the disk does not finish. A full disk may hang, too.
+    pub fn disk_hangs(&self) -> bool {
+        let is_log = |stall: &Stall| stall.name == LOG_WRITER_LOOP;
+        self.disk == DiskHealth::Stalled || self.stalled.iter().any(is_log)
+    }
+
+    /// A member's liveness: from this node's link to it, or from gossip if there is no link.
+    pub fn state_of(&self, member: &MemberStatus) -> PeerState {
+        match (member.state, self.gossip.get(&member.id)) {
+            (PeerState::Unknown, Some(gossiped)) => gossiped.state,
+            (state, _) => state,
+        }
+    }
+
+    /// The health of this node alone: other nodes that are missing do not count, as long as it
+    /// serves.
+    pub fn own_health(&self) -> Health {
+        match self.health {
+            Health::NoQuorum => Health::NoQuorum,
+            Health::Healthy | Health::Degraded if self.is_ailing => Health::Degraded,
+            Health::Healthy | Health::Degraded => Health::Healthy,
+        }
+    }
+
+    /// Slots that are known to be chosen in the cluster and that this node has not applied.
+    pub fn lag(&self) -> u64 {
+        let known = self.members.iter().filter_map(|member| member.chosen);
+        let newest = known.chain([self.chosen]).max().unwrap_or(self.chosen);
+        newest.0.saturating_sub(self.applied.0)
+    }
+
+    /// The status at `now`, on the node's clock, with these stalled loops. Called outside the
+    /// node's thread, which may be one of them.
+    pub fn seen(mut self, now: Duration, stalled: Vec<Stall>) -> NodeStatus {
+        self.age = now.saturating_sub(self.uptime);
+        self.uptime = self.uptime.max(now);
+        for stall in &stalled {
+            let (name, seconds) = (&stall.name, stall.lasts.as_secs_f64());
+            let mut why = format!(
+                "the loop {name} has been blocked for {seconds:.1} s, {}",
+                stall.work.describe()
+            );
+            if *name == NODE_LOOP {
+                let age = self.age.as_secs_f64();
+                why.push_str(&format!("; the data about the cluster is {age:.1} s old"));
+            }
+            self.ails(&why, stall.next);
+        }
+        self.stalled = stalled;
+        self
+    }
+
+    /// Adds the node's certificates and its active trust bundle.
+    pub fn with_keys(mut self, keys: Standing) -> NodeStatus {
+        if let Some(problem) = &keys.problem {
+            let why = format!("the credentials on disk are not in use: {problem}");
+            self.ails(&why, "have the cluster's own delivered: `paxos-ctl keys resume`");
+        }
+        let left = keys.host.remaining_seconds.min(keys.peer.remaining_seconds);
+        if left < CERTIFICATE_LEFT_MIN_SECONDS {
+            let hours = left.unsigned_abs() / 3600;
+            let why = if left > 0 {
+                format!("a certificate of this node runs out in {hours} hours")
+            } else {
+                format!("a certificate of this node ran out {hours} hours ago")
+            };
+            self.ails(&why, &format!("renew it: `paxos-ctl keys renew {}`", self.node));
+        }
+        self.keys = Some(keys);
+        self
+    }
+
+    /// Adds problems with the settings.
+    pub(crate) fn with_settings_problems(mut self, settings: &live::Standing) -> NodeStatus {
+        if let Some(mistake) = &settings.refused {
+            let why = format!("the settings were refused, those before are in force: {mistake}");
+            self.ails(&why, "mend the file; \"paxos config diff\" names every mistake");
+        }
+        let QuorumSizes { phase1, phase2 } = settings.loaded.settings.quorum;
+        let is_other = (phase1, phase2) != (self.phase1, self.phase2);
+        if phase1 > 0 && self.acceptors > 0 && is_other {
+            let why = format!(
+                "the settings have quorums of {phase1} and {phase2}; those of the log, {} and {}, \
+                 are in force",
+                self.phase1, self.phase2
+            );
+            self.ails(&why, "correct quorum in the settings file, or remove it");
+        }
+        self
+    }
+
+    /// Adds another problem and its hint, without hiding a worse one.
+    pub(crate) fn ails(&mut self, why: &str, next: &str) {
+        self.is_ailing = true;
+        if self.health == Health::Healthy {
+            self.health = Health::Degraded;
+        }
+        join(&mut self.why, why);
+        join(&mut self.next, next);
+    }
+}
+
+/// Where the node's thread publishes its status, and other threads read it without a lock.
+pub trait StatusCell: Send + Sync {
+    /// The status that was published last.
+    fn latest(&self) -> Arc<NodeStatus>;
+    /// Replaces the status.
+    fn publish(&self, status: NodeStatus);
+}
+
+impl StatusCell for ArcSwap<NodeStatus> {
+    fn latest(&self) -> Arc<NodeStatus> {
+        self.load_full()
+    }
+
+    fn publish(&self, status: NodeStatus) {
+        self.store(Arc::new(status));
+    }
+}
+
+/// Adds one more clause.
+pub(crate) fn join(text: &mut String, more: &str) {
+    if !text.is_empty() {
+        text.push_str("; ");
+    }
+    text.push_str(more);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::gossip::record::{Record, Report, Stamp};
+    use crate::telemetry::watchdog::Work;
+
+    fn status(health: Health, why: &str, next: &str) -> NodeStatus {
+        NodeStatus {
+            health,
+            why: why.into(),
+            next: next.into(),
+            ..NodeStatus::blank("local", "node1", NodeId(1), Duration::from_secs(100))
+        }
+    }
+
+    fn stall(name: &str, work: Work) -> Stall {
+        Stall { name: name.into(), lasts: Duration::from_millis(7_250), work, next: "look at it" }
+    }
+
+    #[test]
+    fn gossip_decides_a_members_state_only_without_a_link() {
+        let (address, program, applied) = (String::new(), String::new(), None);
+        let report = Report { health: Health::Healthy, address, program, applied };
+        let stamp = Stamp { incarnation: 1, version: 1 };
+        let record = Arc::new(Record { id: NodeId(2), stamp, report });
+        let gossiped = Gossiped { record, state: PeerState::Suspect, age: Duration::ZERO };
+        let mut status = status(Health::Healthy, "", "");
+        status.gossip = Arc::new(BTreeMap::from([(NodeId(2), gossiped)]));
+        let state = |id, state| {
+            status.state_of(&MemberStatus {
+                name: String::new(),
+                id: NodeId(id),
+                roles: Vec::new(),
+                address: String::new(),
+                state,
+                round_trip: None,
+                chosen: None,
+                applied: None,
+                last_heard: None,
+                error: None,
+            })
+        };
+        assert_eq!(state(2, PeerState::Unknown), PeerState::Suspect);
+        assert_eq!(state(2, PeerState::Up), PeerState::Up);
+        assert_eq!(state(3, PeerState::Unknown), PeerState::Unknown);
+    }
+
+    #[test]
+    fn a_stalled_loop_is_reported_beside_other_problems() {
+        let now = Duration::from_millis(100_010);
+        let well = status(Health::Healthy, "", "").seen(now, Vec::new());
+        assert_eq!((well.health, well.age), (Health::Healthy, Duration::from_millis(10)));
+        assert!(well.why.is_empty() && well.next.is_empty());
+
+        let disk = || vec![stall("log-writer", Work::Syncing)];
+        let ill = status(Health::Healthy, "", "").seen(now, disk());
+        assert_eq!((ill.health, ill.stalled), (Health::Degraded, disk()));
+        assert_eq!(
+            ill.why,
+            "the loop log-writer has been blocked for 7.2 s, making the log durable"
+        );
+        assert_eq!(ill.next, "look at it");
+
+        let missing = status(Health::Degraded, "node2 is missing", "start node2");
+        assert_eq!((well.own_health(), missing.own_health()), (Health::Healthy, Health::Healthy));
+        assert_eq!(missing.seen(now, disk()).own_health(), Health::Degraded);
+
+        let lost = status(Health::NoQuorum, "no leader", "start node2").seen(now, disk());
+        assert_eq!((lost.health, lost.own_health()), (Health::NoQuorum, Health::NoQuorum));
+        assert!(lost.why.starts_with("no leader; the loop log-writer"), "{}", lost.why);
+        assert_eq!(lost.next, "start node2; look at it");
+    }
+
+    #[test]
+    fn inactive_keys_and_expiring_certificates_are_reported() {
+        use crate::transport::pki::keyring::CertificateLife;
+        let standing = |remaining_seconds, problem: Option<&str>| {
+            let life = CertificateLife { serial: 1, remaining_seconds };
+            let problem = problem.map(str::to_owned);
+            Standing { epoch: 2, revocations: 1, host: life, peer: life, problem, in_log: None }
+        };
+        let with = |keys| status(Health::Healthy, "", "").with_keys(keys);
+        let day = 24 * 3600;
+        let well = with(standing(80 * day, None));
+        assert_eq!((well.health, well.why.as_str()), (Health::Healthy, ""));
+        let late = with(standing(2 * day, None));
+        assert_eq!(late.health, Health::Degraded);
+        assert_eq!(late.why, "a certificate of this node runs out in 48 hours");
+        assert_eq!(late.next, "renew it: `paxos-ctl keys renew node1`");
+        let over = with(standing(-3 * 3600, None));
+        assert_eq!(over.why, "a certificate of this node ran out 3 hours ago");
+        let old = with(standing(80 * day, Some("it is older")));
+        assert_eq!(old.health, Health::Degraded);
+        assert_eq!(old.why, "the credentials on disk are not in use: it is older");
+        let lost = status(Health::NoQuorum, "no leader", "").with_keys(standing(day, None));
+        assert_eq!(lost.health, Health::NoQuorum);
+        assert!(lost.why.starts_with("no leader; a certificate"), "{}", lost.why);
+    }
+
+    #[test]
+    fn quorum_sizes_that_differ_from_the_log_are_reported() {
+        use crate::config::{Environment, Loaded};
+        let with = |quorum: &str| {
+            let needed = "cluster: c\nnode: n1\nid: 1\nlisten: ['127.0.0.1:1']\ndata_dir: /d\n";
+            let text = format!("{needed}{quorum}");
+            let loaded = Loaded::parse(text.as_bytes(), &Environment::default()).unwrap();
+            let settings = live::Standing { loaded, waiting: Vec::new(), refused: None };
+            let formed = status(Health::Healthy, "", "");
+            NodeStatus { acceptors: 3, phase1: 2, phase2: 2, ..formed }
+                .with_settings_problems(&settings)
+        };
+        assert_eq!(with("").health, Health::Healthy);
+        assert_eq!(with("quorum: {phase1: 2, phase2: 2}\n").health, Health::Healthy);
+        let other = with("quorum: {phase1: 3, phase2: 1}\n");
+        assert_eq!(other.health, Health::Degraded);
+        assert_eq!(
+            other.why,
+            "the settings have quorums of 3 and 1; those of the log, 2 and 2, are in force"
+        );
+    }
+
+    #[test]
+    fn a_status_of_a_stuck_node_says_how_old_it_is() {
+        let now = Duration::from_secs(107);
+        let stuck = vec![stall(NODE_LOOP, Work::Message)];
+        let seen = status(Health::Healthy, "", "").seen(now, stuck);
+        assert_eq!((seen.age, seen.uptime), (Duration::from_secs(7), now));
+        assert!(seen.why.ends_with("; the data about the cluster is 7.0 s old"), "{}", seen.why);
+    }
+}

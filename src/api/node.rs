@@ -28,7 +28,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 /// A node.
-pub(crate) trait Backend: Clone + Send + Sync + 'static {
+pub trait Backend: Clone + Send + Sync + 'static {
     /// A picture of the store.
     type View: Reads;
 

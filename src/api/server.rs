@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 /// Answers the sessions of clients.
 #[derive(Debug)]
-pub(crate) struct Api<B> {
+pub struct Api<B> {
     executor: Arc<Executor<B>>,
     metrics: Arc<Metrics>,
 }
@@ -26,7 +26,7 @@ impl<B> Clone for Api<B> {
 
 impl<B: Backend> Api<B> {
     /// Answers from `backend`; `log_path` is the node's own log, for `paxos logs`.
-    pub(crate) fn new(backend: B, metrics: Arc<Metrics>, log_path: PathBuf) -> Api<B> {
+    pub fn new(backend: B, metrics: Arc<Metrics>, log_path: PathBuf) -> Api<B> {
         Api::with_peers(backend, metrics, log_path, None)
     }
 
@@ -48,7 +48,7 @@ impl<B: Backend> Api<B> {
     }
 
     /// Answers one session, to its end.
-    pub(crate) async fn serve(&self, session: ExecSession) {
+    pub async fn serve(&self, session: ExecSession) {
         self.serve_as(Access::of(&session.principal), session).await;
     }
 

@@ -31,6 +31,7 @@ mod login;
 pub(crate) mod members;
 mod proxy_jump;
 pub mod rpc;
+pub(crate) mod rpc_error;
 mod session;
 mod slow_renewals;
 pub mod ssh_config;

@@ -7,6 +7,7 @@
 //! been heard.
 
 use super::endpoint::{StreamInput, StreamOutput};
+use super::rpc_error::RpcError;
 use crate::transport::client::{
     ChannelEvent, ChannelReceiver, ChannelSender, Connection, DirectChannel,
 };
@@ -25,7 +26,6 @@ use std::future::{Future, poll_fn};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
-use thiserror::Error;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
@@ -47,20 +47,6 @@ const REQUEST_BYTES: usize = 192;
 /// covers the way there and back, is not there. Giving up a little early is harmless: the outcome
 /// is unknown then too.
 const GRACE: Duration = Duration::from_millis(500);
-
-/// Why a call has no answer of the cluster.
-#[derive(Debug, Clone, PartialEq, Eq, Error)]
-pub(crate) enum RpcError {
-    /// The cluster answered no.
-    #[error("{} ({})", .0.message, .0.code.name())]
-    Failed(Failure),
-    /// The channel broke, or the node fell silent; the call may have been heard.
-    #[error("the node may have received the call, but did not answer: {0}")]
-    Lost(String),
-    /// The channel was broken already; the call was never heard.
-    #[error("the call was not sent: {0}")]
-    NotSent(String),
-}
 
 /// Where frames go.
 pub trait Sends: Send + 'static {

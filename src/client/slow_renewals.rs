@@ -4,7 +4,8 @@
 //! slow, so that the next one takes as long again. So the first attempt goes on, and the first
 //! success counts: a holder counts from a time before all of them.
 
-use super::rpc::{RpcClient, RpcError};
+use super::rpc::RpcClient;
+use super::rpc_error::RpcError;
 use crate::transport::client::Connection;
 use crate::wire::client_request::{ClientRequest, Response};
 use crate::wire::error::{Code, Failure};

@@ -5,20 +5,13 @@
 //!
 //! Every other public path is kept for ever once it is released. So if a test needs a private item,
 //! declare the item `pub` in a private module, and re-export it here.
+//! A private function of a public module or type gets a thin wrapper here instead.
 
-/// From [`crate::node`].
-pub mod node {
-    pub use crate::node::observe::node_status::NodeStatus;
-    pub use crate::node::runtime::departures::{Departures, lane};
-    pub use crate::node::runtime::event_loop::Runner;
-    pub use crate::node::state::events::{
-        Answered, Asked, ChangeMembers, Event, Lookup, Read, Recall, Reply, RequestError,
-        TakeSnapshot, Trace, Transfer, Write,
-    };
-    pub use crate::node::state::peers::Peers;
-}
+#![allow(clippy::missing_errors_doc, reason = "the functions that these wrap list their errors")]
 
-/// From [`crate::wire`].
-pub mod wire {
-    pub use crate::wire::peer::envelope::{PeerMessage, decode_peer, encode_peer};
-}
+pub mod api;
+pub mod client;
+pub mod controller;
+pub mod node;
+pub mod store;
+pub mod wire;

@@ -1,7 +1,7 @@
 //! `client::rpc::CallError` as it was released.
 
 use super::wire_failure::Failure;
-use crate::client::rpc::RpcError;
+use crate::client::rpc_error::RpcError;
 use thiserror::Error;
 
 /// Why a call has no answer of the cluster.

@@ -14,40 +14,47 @@ use bytes::Bytes;
 
 /// One request as the log carries it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Command {
+pub struct Command {
     /// [`SessionId::NONE`] for opening one.
-    pub(crate) session: SessionId,
+    pub session: SessionId,
     /// Names the request within its session; unique, and issued in rising order.
-    pub(crate) sequence: u64,
+    pub sequence: u64,
     /// The outcomes of all sequence numbers below this one have been seen.
-    pub(crate) acknowledged_below: u64,
+    pub acknowledged_below: u64,
     /// The owner of the session: usually the node that took the request.
-    pub(crate) principal: String,
+    pub principal: String,
     /// The client that asked. The log carries its name from cluster version 4 on, and from version
     /// 5 on its scope if the request is about leases.
-    pub(crate) requester: Option<Requester>,
+    pub requester: Option<Requester>,
     /// Outlives the session, so that a retry at any node finds the first outcome.
-    pub(crate) request_id: Option<String>,
-    pub(crate) operation: Operation,
+    pub request_id: Option<String>,
+    /// What is asked.
+    pub operation: Operation,
 }
 
 /// What a command asks.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Operation {
+pub enum Operation {
+    /// A client's write.
     Request(Request),
     /// The same principal and nonce again finds the same session.
     OpenSession {
+        /// Drawn at random by the node that opens the session.
         nonce: u128,
     },
+    /// Ends the command's session and forgets its outcomes.
     CloseSession,
     /// The cluster version rises by one at a time; for any other number nothing happens.
     RaiseVersion {
+        /// The new version.
         to: u16,
     },
     /// Each node verifies the trust bundle by itself: it may be old, or signed with any key. So the
     /// store keeps the last ones, and not those with the highest epoch, which a forger could claim.
     PublishBundle {
+        /// The epoch that the bundle claims.
         epoch: u64,
+        /// The bundle as it is stored on disk.
         signed: Bytes,
     },
     /// Takes the place of a forwarded write whose request id has no room. It uses up the write's

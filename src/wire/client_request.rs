@@ -35,9 +35,11 @@ pub(crate) use crate::store::versions::{IMPORT_SOURCES_VERSION, IMPORT_STEPS_VER
 
 /// A request, and the id under which a write can be repeated.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct ClientRequest {
-    pub(crate) request: Request,
-    pub(crate) request_id: Option<String>,
+pub struct ClientRequest {
+    /// What is asked.
+    pub request: Request,
+    /// A retry with the same id gets the outcome of the first attempt.
+    pub request_id: Option<String>,
 }
 
 impl From<Request> for ClientRequest {

@@ -156,23 +156,26 @@ pub(crate) fn role_names(RoleSet { proposer, acceptor, learner }: RoleSet) -> Ve
 
 /// All that an inventory says. It is read once for each command.
 #[derive(Debug, Clone)]
-pub(crate) struct Desired {
+pub struct Desired {
+    /// The machines and their roles.
     pub topology: Topology,
-    pub sidecars: Vec<SidecarSpec>,
-    pub logins: Logins,
+    pub(crate) sidecars: Vec<SidecarSpec>,
+    pub(crate) logins: Logins,
     /// People and applications with plain keys.
     pub people: Vec<PlainKey>,
 }
 
 /// The part of it that every command gets: the machines and their roles, without any rights.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Topology {
+pub struct Topology {
     /// The inventory's file, for messages.
     pub file: PathBuf,
+    /// The cluster's name.
     pub cluster: String,
     /// In the order of the file; at least one.
     pub nodes: Vec<NodeSpec>,
-    pub sidecars: Vec<SidecarHost>,
+    pub(crate) sidecars: Vec<SidecarHost>,
+    /// The quorums among its acceptors.
     pub quorums: QuorumSystem,
     /// The sizes for phase 1 and 2, as far as they are written there.
     pub sizes: [Option<u64>; 2],
@@ -182,7 +185,7 @@ pub(crate) struct Topology {
 
 impl Topology {
     #[cfg(test)]
-    pub fn of(text: &str) -> Result<Topology, String> {
+    pub(crate) fn of(text: &str) -> Result<Topology, String> {
         let sources = Sources { file: "i.yaml".into(), text: text.into(), ..Sources::default() };
         let desired = Desired::from_sources(&sources, Path::new("/state"));
         desired.map(|desired| desired.topology).map_err(|error| error.to_string())
@@ -194,6 +197,7 @@ impl Topology {
         self.nodes.iter().any(|node| node.groups.iter().any(is_one))
     }
 
+    /// The node with this name.
     pub fn node(&self, name: &str) -> Option<&NodeSpec> {
         self.nodes.iter().find(|node| node.name == name)
     }

@@ -37,7 +37,7 @@ struct SettingsText<'a> {
 ///
 /// # Errors
 /// When a path is no text, in the words of the serialiser.
-pub(crate) fn settings_text(
+pub fn settings_text(
     topology: &Topology,
     state: Option<&ClusterState>,
     node: &NodeSpec,

@@ -281,7 +281,7 @@ impl ClusterState {
 
     /// Forms a cluster of the inventory's nodes. `draw` gives random numbers. Nothing is written
     /// yet.
-    pub(crate) fn founded(
+    pub fn founded(
         topology: &Topology,
         cluster_id: ClusterId,
         mut draw: impl FnMut() -> u64,

@@ -72,7 +72,7 @@ impl Inbox {
     }
 
     /// From the node's own disk or clock, or about something that the node itself began.
-    pub(crate) fn push_news(&self, event: Event) {
+    pub fn push_news(&self, event: Event) {
         let mut lanes = self.lock();
         lanes.own.push_back(event);
         wake(lanes);

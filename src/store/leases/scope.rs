@@ -55,7 +55,7 @@ impl Scope {
 
 /// The client of a request, as far as the store needs to know it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Requester {
+pub struct Requester {
     pub(crate) user: Arc<str>,
     /// The keys that it may write; none if it may write all.
     pub(crate) scope: Option<Scope>,

@@ -13,7 +13,7 @@ pub(crate) mod workload;
 use crate::controller::desired::tuning::put;
 use crate::controller::desired::{NodeSpec, Topology};
 pub use secret::ApplicationSecret;
-pub(crate) use secret::secret_for;
+pub use secret::secret_for;
 use serde_json::{Map, Value, json};
 pub use workload::Misfit;
 use workload::Workload;
@@ -41,7 +41,7 @@ const SETTINGS: &str = "config.yaml";
 ///
 /// # Errors
 /// When one StatefulSet cannot run the inventory's nodes.
-pub(crate) fn manifests(topology: &Topology, image: Option<&str>) -> Result<Vec<Value>, Misfit> {
+pub fn manifests(topology: &Topology, image: Option<&str>) -> Result<Vec<Value>, Misfit> {
     let workload = Workload::of(topology)?;
     let named = |mut object: Value, name: &str| {
         object["metadata"]["name"] = json!(name);

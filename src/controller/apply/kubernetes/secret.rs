@@ -21,7 +21,7 @@ pub const FOLDER: &str = "/etc/paxos-client";
 /// # Errors
 /// When the application has no certificate, or a name that no file of a Secret can have, or its
 /// private key is not in the keys directory.
-pub(crate) fn secret_for(
+pub fn secret_for(
     keys: &ClusterKeys,
     nodes: &[NodeSpec],
     application: &str,

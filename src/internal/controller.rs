@@ -1,0 +1,100 @@
+//! Inventories, what the controller derives from them, and its operations on this machine.
+
+use crate::controller::apply::recover::survivors::{Decision, decide_with};
+use crate::controller::desired::state_directory;
+use crate::controller::facts::cluster::{Cluster, Say};
+use crate::controller::host::NodePaths;
+use crate::controller::host::agent::local::LocalHost;
+use crate::controller::host::interface::Host;
+use crate::controller::host::remains::Remains;
+use crate::controller::keys::signers::nobody;
+use crate::controller::keys::{ClusterKeys, KeyFile, KeysError};
+use crate::controller::tools::check::preflight;
+use crate::wire::error::Failure;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+pub use crate::controller::apply::kubernetes::{manifests, secret_for, yaml};
+pub use crate::controller::apply::recover::survivors::ranking;
+pub use crate::controller::apply::rotation::schedule;
+pub use crate::controller::desired::groups::Sources;
+pub use crate::controller::desired::problem::InventoryError;
+pub use crate::controller::desired::tuning::Tuning;
+pub use crate::controller::desired::{Desired, NodeSpec, PlainKey, Topology, files, groups};
+pub use crate::controller::facts::observe::membership;
+pub use crate::controller::facts::settings_file::settings_text;
+pub use crate::controller::facts::state::ClusterState;
+pub use crate::controller::tools::bench::{latencies, loops};
+pub use crate::controller::tools::check::report::{Grade, Report, Row};
+pub use crate::controller::tools::verify;
+
+impl Topology {
+    /// Reads an inventory and the variable files next to it.
+    pub fn load(file: &Path) -> Result<Topology, InventoryError> {
+        let sources = files::gather(file).map_err(|it| InventoryError { problems: vec![*it] })?;
+        Topology::from_sources(&sources, &state_directory())
+    }
+
+    /// See [`Desired::from_sources`].
+    pub fn from_sources(sources: &Sources, state_home: &Path) -> Result<Topology, InventoryError> {
+        Ok(Desired::from_sources(sources, state_home)?.topology)
+    }
+
+    /// The hosts that a pattern of `--limit` selects.
+    pub fn matching(&self, pattern: &str) -> Result<BTreeSet<String>, Failure> {
+        self.hosts_matching(&self.sidecars, pattern)
+    }
+}
+
+/// The certificates and the trust bundle that a node receives.
+pub fn credentials(keys: &ClusterKeys, node: &str) -> Result<Vec<KeyFile>, KeysError> {
+    keys.credentials(node)
+}
+
+/// The key's line in a node's file `people`.
+pub fn people_line(key: &PlainKey) -> Result<String, String> {
+    key.line()
+}
+
+/// Decides on a recovery in which no survivor is given a new role.
+pub fn decide(
+    state: &ClusterState,
+    survivors: &BTreeMap<String, Remains>,
+    from: &str,
+    lost: &[String],
+) -> Result<Decision, String> {
+    decide_with(state, survivors, from, lost, &Default::default())
+}
+
+/// Runs `paxos-ctl check` for nodes on this machine, which would get the executable `tool`.
+pub fn check_locally(
+    topology: Topology,
+    keys_dir: PathBuf,
+    tool: PathBuf,
+    say: Say<'_>,
+) -> Result<Report, Failure> {
+    let (file, host) = (topology.file.clone(), local_host());
+    let cluster =
+        Cluster { topology, file, keys_dir, tool, binary: None, backup: None, host, ask: nobody };
+    preflight::check(&cluster, say)
+}
+
+fn local_host() -> Arc<dyn Host> {
+    Arc::new(LocalHost::default())
+}
+
+/// Creates the key of a local node unless it has one, and returns the public key.
+pub fn ensure_local_key(paths: &NodePaths, comment: &str) -> Result<String, Failure> {
+    Ok(local_host().ensure_node_key(paths, comment)?)
+}
+
+/// Writes a file into the directory of a local node.
+pub fn write_local(paths: &NodePaths, name: &str, mode: u32, bytes: &[u8]) -> Result<(), Failure> {
+    Ok(local_host().receive(paths, name, mode, bytes)?)
+}
+
+/// Stops and removes a local node. Returns the files that were left.
+pub fn remove_local(paths: &NodePaths) -> Result<Vec<PathBuf>, Failure> {
+    Ok(local_host().remove(paths)?)
+}

@@ -1,0 +1,29 @@
+//! The driver's events, peers and status.
+
+use crate::node::start::genesis::FoundingError;
+use crate::node::state::caller::Caller;
+use crate::wire::error::Code;
+
+pub use crate::node::observe::node_status::NodeStatus;
+pub use crate::node::runtime::departures::{Departures, lane};
+pub use crate::node::runtime::event_loop::Runner;
+pub use crate::node::state::events::{
+    Answered, Asked, ChangeMembers, Event, Lookup, Read, Recall, Reply, RequestError, TakeSnapshot,
+    Trace, Transfer, Write,
+};
+pub use crate::node::state::peers::Peers;
+
+/// A caller with this user name who may write all keys.
+pub fn caller(user: &str) -> Caller {
+    Caller::named(user)
+}
+
+/// The caller's user name.
+pub fn user_of(caller: &Caller) -> &str {
+    caller.user()
+}
+
+/// The code with which a node exits after this error.
+pub fn failure_code(error: &FoundingError) -> Code {
+    error.failure_code()
+}

@@ -1,0 +1,42 @@
+//! Commands, and how a store applies them.
+
+use crate::paxos::ballot::{ClusterTime, Slot};
+use crate::store::Store;
+use crate::store::command::Condition;
+use crate::store::engine::Engine;
+use crate::store::machine::Contents;
+use crate::store::outcome::Outcome;
+use crate::store::outcome::code::OutcomeCode;
+use crate::store::request::Request;
+use crate::store::txn::Attach;
+use crate::store::versions::NEWEST;
+use bytes::Bytes;
+
+pub use crate::store::operation::{Command, Operation};
+
+impl Operation {
+    /// A put without a lease.
+    pub fn put(key: Bytes, value: Bytes, condition: Condition) -> Operation {
+        Operation::Request(Request::Put { key, value, condition, lease: Attach::None })
+    }
+
+    /// The deletion of one key.
+    pub fn delete(key: Bytes, condition: Condition) -> Operation {
+        Operation::Request(Request::Delete { key, condition })
+    }
+}
+
+/// Applies the next slot, which holds this command and nothing else.
+pub fn apply<E: Engine>(
+    store: &mut Store<E>,
+    slot: Slot,
+    stamp: ClusterTime,
+    command: Option<Command>,
+) -> Option<Outcome> {
+    store.apply_slot(slot, stamp, &Contents { command, ..Contents::default() })
+}
+
+/// The outcome as nodes store and send it at the newest cluster version.
+pub fn outcome_code(outcome: Outcome) -> OutcomeCode {
+    OutcomeCode::of(outcome, NEWEST)
+}

@@ -76,7 +76,7 @@ impl Tape {
             for recorded in recorded {
                 // Lines for people show no numbers.
                 let name = |id: NodeId| id.to_string();
-                let mut event = story::told((0, recorded), machine, name);
+                let mut event = story::to_event((0, recorded), machine, name);
                 event.at = Moment::since_epoch(Duration::from_micros(micros));
                 push(lines, event.to_line(columns));
             }

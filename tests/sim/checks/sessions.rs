@@ -10,7 +10,7 @@
 use super::violated;
 use bytes::Bytes;
 use paxos_ssh::node::driver::StoreView;
-use paxos_ssh::store::command::Outcome;
+use paxos_ssh::store::outcome::Outcome;
 
 /// See the module's documentation.
 #[derive(Default)]

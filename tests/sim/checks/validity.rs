@@ -6,12 +6,12 @@
 
 use super::{digest, violated};
 use bytes::Bytes;
+use paxos_ssh::internal::store::Operation;
+use paxos_ssh::internal::wire::decode_command;
 use paxos_ssh::paxos::ballot::Slot;
 use paxos_ssh::paxos::message::{Entry, Payload};
-use paxos_ssh::store::command::Operation;
 use paxos_ssh::store::request::Request;
-use paxos_ssh::wire::command::decode_command;
-use paxos_ssh::wire::log::command::{refuses_request_id, request_in};
+use paxos_ssh::wire::log::command::refuses_request_id;
 use paxos_ssh::wire::log::marks::{decode_upkeep, renewed_leases, split_mark};
 use std::collections::{BTreeSet, HashSet};
 
@@ -20,11 +20,20 @@ use std::collections::{BTreeSet, HashSet};
 pub struct Validity {
     /// Digests, for many large values are refused and never stored.
     asked: HashSet<u64>,
-    requested: HashSet<u64>,
     /// Slots that opened a session, as learned by any node.
     sessions: BTreeSet<Slot>,
     /// The last slot that was checked. `agreement.rs` shows that other nodes learn the same.
     checked: Slot,
+}
+
+fn fingerprint(operation: &Operation) -> u64 {
+    match operation {
+        // Formatting large values would slow the simulation down.
+        Operation::Request(Request::Put { key, value, condition, lease }) => {
+            digest(&(key, value, condition, format!("{lease:?}")))
+        }
+        other => digest(&format!("{other:?}")),
+    }
 }
 
 impl Validity {
@@ -35,12 +44,12 @@ impl Validity {
 
     /// A client asks for this.
     pub fn asked(&mut self, operation: &Operation) {
-        self.asked.insert(digest(operation));
+        self.asked.insert(fingerprint(operation));
     }
 
-    /// The same for a request of cluster version 4.
+    /// The same for a request.
     pub fn requested(&mut self, request: &Request) {
-        self.requested.insert(digest(&format!("{request:?}")));
+        self.asked(&Operation::Request(request.clone()));
     }
 
     /// A node learned that the slot holds this.
@@ -63,16 +72,12 @@ impl Validity {
             return;
         }
         let Ok(command) = decode_command(bytes) else {
-            let request = request_in(bytes).map(|request| format!("{request:?}"));
-            if !request.as_ref().is_some_and(|request| self.requested.contains(&digest(request))) {
-                violated("validity", &format!("slot {slot} holds {request:?}; nobody asked that"));
-            }
-            return;
+            violated("validity", &format!("slot {slot} holds no command: {bytes:?}"));
         };
         let made_by_node = matches!(command.operation, Operation::OpenSession { .. });
         if made_by_node {
             self.sessions.insert(slot);
-        } else if !self.asked.contains(&digest(&command.operation)) {
+        } else if !self.asked.contains(&fingerprint(&command.operation)) {
             let what = format!("slot {slot} holds {:?}; nobody asked that", command.operation);
             violated("validity", &what);
         }

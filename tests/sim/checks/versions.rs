@@ -4,10 +4,10 @@
 
 use super::{Machine, violated};
 use bytes::Bytes;
+use paxos_ssh::internal::store::Operation;
+use paxos_ssh::internal::wire::decode_command;
 use paxos_ssh::paxos::ballot::Slot;
 use paxos_ssh::paxos::message::{Entry, Payload};
-use paxos_ssh::store::command::Operation;
-use paxos_ssh::wire::command::decode_command;
 use paxos_ssh::wire::log::marks::split_mark;
 
 /// The first cluster version with budgets, holders of leases and a limit of the history in the log.

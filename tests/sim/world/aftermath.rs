@@ -9,10 +9,10 @@ use crate::world::requests::{Pending, TIMEOUT, put};
 use paxos_ssh::client::{Attach, Compare, KeyRange, Op, Relation, Target, Txn};
 use paxos_ssh::disk::Log;
 use paxos_ssh::disk::log::writer::Step;
-use paxos_ssh::node::state::event::Answered;
+use paxos_ssh::internal::node::Answered;
 use paxos_ssh::paxos::record::Record;
-use paxos_ssh::store::command::Outcome;
 use paxos_ssh::store::cost::LARGE_WORK;
+use paxos_ssh::store::outcome::Outcome;
 use paxos_ssh::store::request::{Request, Response};
 use std::path::Path;
 use std::time::Duration;
@@ -152,7 +152,7 @@ impl World {
 
     fn rot(&mut self, machine: Machine) {
         let before = self.applied(machine);
-        if !matches!(self.write_at(machine, put("last", LAST)), Ok(Outcome::Put { .. })) {
+        if !matches!(self.write_at(machine, put("last", LAST)), Ok(Outcome::Written { .. })) {
             return;
         }
         self.rest(LOGGED_WITHIN);

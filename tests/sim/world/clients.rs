@@ -13,10 +13,12 @@ use crate::world::node::SimNode;
 use crate::world::{Action, World};
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
+use paxos_ssh::internal::node::{Event, Lookup, Read, Reply, RequestError, Write, caller};
+use paxos_ssh::internal::store::Operation;
 use paxos_ssh::node::driver::StoreView;
-use paxos_ssh::node::event::{Event, Write};
-use paxos_ssh::node::state::event::{Lookup, Read, Reply, RequestError};
-use paxos_ssh::store::command::{Condition, Operation, Outcome, VALUE_BYTES_MAX};
+use paxos_ssh::store::command::{Condition, VALUE_BYTES_MAX};
+use paxos_ssh::store::outcome::Outcome;
+use paxos_ssh::store::request::Request as StoreRequest;
 use paxos_ssh::wire::peer::store_call::{Found, Query};
 use paxos_ssh::wire::show::answer::Record;
 use std::collections::BTreeMap;
@@ -80,7 +82,7 @@ impl<T: Send + 'static> Answer<T> {
     fn look(&self) -> Told<T> {
         match self.0.lock().unwrap().take() {
             Some(Ok(answer)) => Told::Answer(answer),
-            Some(Err(RequestError::NoSpace(_))) => Told::Full,
+            Some(Err(RequestError::NoSpace { .. })) => Told::Full,
             Some(Err(RequestError::Busy(why))) if why.contains("store_bytes_max") => Told::Full,
             Some(Err(RequestError::NoQuorum(_) | RequestError::Busy(_))) => Told::Refused,
             Some(Err(RequestError::UnknownOutcome(_) | RequestError::Internal(_))) => Told::Unknown,
@@ -218,7 +220,8 @@ impl Waiting {
     fn value_bytes(&self) -> u64 {
         match self {
             Waiting::Write {
-                request: Request { operation: Operation::Put { value, .. }, .. },
+                request:
+                    Request { operation: Operation::Request(StoreRequest::Put { value, .. }), .. },
                 ..
             } => value.len() as u64,
             _ => 0,
@@ -461,12 +464,15 @@ impl World {
     fn answered(&mut self, client: &mut Client, request: Request, outcome: &Outcome) {
         let may_fail = |condition: &Condition| *condition != Condition::Always;
         let revision = match (outcome, &request.operation) {
-            (Outcome::Put { revision }, Operation::Put { .. })
-            | (Outcome::Deleted { revision }, Operation::Delete { .. }) => Some(*revision),
-            (Outcome::NotFound, Operation::Delete { .. }) => None,
+            (Outcome::Written { revision }, Operation::Request(StoreRequest::Put { .. }))
+            | (Outcome::Deleted { revision }, Operation::Request(StoreRequest::Delete { .. })) => {
+                Some(*revision)
+            }
+            (Outcome::NotFound, Operation::Request(StoreRequest::Delete { .. })) => None,
             (
                 Outcome::ConditionFailed { .. },
-                Operation::Put { condition, .. } | Operation::Delete { condition, .. },
+                Operation::Request(StoreRequest::Put { condition, .. })
+                | Operation::Request(StoreRequest::Delete { condition, .. }),
             ) if may_fail(condition) => None,
             (other, asked) => violated("sessions", &format!("{asked:?} was answered {other:?}")),
         };
@@ -504,9 +510,9 @@ impl World {
             return;
         }
         let key = Bytes::from_static(b"nobody's");
-        let other = Operation::Delete { key, condition: Condition::Always };
+        let other = Operation::delete(key, Condition::Always);
         let (operation, known) = match self.random.below(1_000) {
-            0..80 => (request.operation.clone(), outcome.clone()),
+            0..80 => (request.operation.clone(), *outcome),
             80..100 => (other, Outcome::RequestIdReused),
             _ => return,
         };
@@ -580,7 +586,7 @@ impl World {
         Request {
             key: key.clone(),
             value: number,
-            operation: Operation::Put { key, value, condition },
+            operation: Operation::put(key, value, condition),
             request_id: self.random.per_mille(500).then(|| format!("id{number}")),
             register: None,
             perhaps: false,
@@ -594,7 +600,7 @@ impl World {
         let register = self.random.below(REGISTERS);
         let key = register_key(register);
         let value = value_of(number, self.shape.large_every);
-        let put = |condition| Operation::Put { key: key.clone(), value, condition };
+        let put = |condition| Operation::put(key.clone(), value, condition);
         let seen = client.seen.get(&register).copied().flatten();
         let holds = seen.map(|(held, _)| held);
         let condition = match seen {
@@ -603,7 +609,7 @@ impl World {
             Some((_, since)) if self.random.per_mille(500) => Condition::Revision(since),
             Some((held, _)) => Condition::Value(value_of(held, self.shape.large_every)),
         };
-        let delete = |condition| Operation::Delete { key: key.clone(), condition };
+        let delete = |condition| Operation::delete(key.clone(), condition);
         let (operation, asked) = match self.random.below(8) {
             0..4 => (put(Condition::Always), linearizable::Operation::Write(number)),
             4..6 => {
@@ -634,15 +640,15 @@ impl World {
         self.checks.validity.asked(&request.operation);
         let (answer, reply) = Answer::new();
         let write = Write {
-            principal: format!("client{id}"),
+            caller: caller(&format!("client{id}")),
             operation: request.operation.clone(),
             request_id: request.request_id.clone(),
             deadline: self.deadline(machine),
             reply,
         };
         self.event(machine, Event::Write(write));
-        if let Some(Err(RequestError::NoSpace(why))) = &*answer.0.lock().unwrap()
-            && why.contains("store_bytes_max")
+        if let Some(Err(error @ RequestError::NoSpace { .. })) = &*answer.0.lock().unwrap()
+            && error.to_string().contains("store_bytes_max")
         {
             self.check_full(machine);
         }

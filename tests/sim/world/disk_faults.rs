@@ -10,7 +10,7 @@ use crate::world::node::StartError;
 use crate::world::{Action, World};
 use paxos_ssh::disk::log::writer::Step;
 use paxos_ssh::disk::{LAZY_SYNC, LogError, LogEvent};
-use paxos_ssh::node::event::Event;
+use paxos_ssh::internal::node::Event;
 use paxos_ssh::paxos::ballot::VoterGeneration;
 use paxos_ssh::paxos::record::Record;
 use std::sync::atomic::Ordering;

@@ -4,8 +4,8 @@
 use crate::checks::Machine;
 use crate::world::requests::{Pending, put};
 use crate::world::{Action, World};
-use paxos_ssh::node::state::event::{Event, TakeSnapshot};
-use paxos_ssh::store::command::Outcome;
+use paxos_ssh::internal::node::{Event, TakeSnapshot};
+use paxos_ssh::store::outcome::Outcome;
 use paxos_ssh::wire::peer::member_call::MemberMessage;
 use std::time::Duration;
 
@@ -106,7 +106,7 @@ impl World {
                 self.after(micros, Action::Episode(Step::AwaitAnswer { old, new, write }));
             }
             Step::AwaitAnswer { old, new, write } => {
-                if let Some(Ok(Outcome::Put { revision })) = write.take() {
+                if let Some(Ok(Outcome::Written { revision })) = write.take() {
                     self.checks.acknowledged.changed(revision);
                 }
                 self.crash_successor(new);

@@ -5,8 +5,7 @@
 use crate::checks::Machine;
 use crate::world::network::{Link, Partition};
 use crate::world::{Action, World};
-use paxos_ssh::node::event::Event;
-use paxos_ssh::node::state::event::Transfer;
+use paxos_ssh::internal::node::{Event, Transfer};
 use paxos_ssh::paxos::ballot::NodeId;
 
 /// A kind of fault. Loss, delay, doubling, reordering and drifting clocks are not among them: they

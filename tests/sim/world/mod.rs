@@ -42,21 +42,18 @@ use crate::world::requests::Pending;
 use crate::world::shape::Shape;
 use bytes::Bytes;
 use paxos_ssh::config::StoreLimit;
+use paxos_ssh::internal::node::{Event, Recall, lane};
+use paxos_ssh::internal::wire::{PeerMessage, decode_peer, encode_peer};
 use paxos_ssh::node::observe::recorder::Recalled;
-use paxos_ssh::node::runtime::links::lane;
-use paxos_ssh::node::state::event::Event;
-use paxos_ssh::node::state::event::Recall;
 use paxos_ssh::node::state::world::TICK;
 use paxos_ssh::paxos::ballot::{Ballot, ClusterId, NodeId, ProposerId, Slot, VoterGeneration};
 use paxos_ssh::paxos::configuration::{Configuration, ConfigurationNumber, Genesis, Member, Roles};
 use paxos_ssh::paxos::effects::Note;
 use paxos_ssh::paxos::quorum::QuorumSystem;
 use paxos_ssh::paxos::record::Record;
-use paxos_ssh::store::command::Outcome;
+use paxos_ssh::store::outcome::Outcome;
 use paxos_ssh::transport::Lane;
 use paxos_ssh::wire::frame::{GOSSIP_PROTOCOL, PROTOCOL_VERSIONS};
-use paxos_ssh::wire::peer::body::{PeerMessage, decode_peer, encode_peer};
-use paxos_ssh::wire::peer::condition::Report;
 use paxos_ssh::wire::show::event::Columns;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -104,7 +101,7 @@ pub enum Action {
     },
     Report {
         link: Link,
-        report: Report,
+        report: PeerMessage,
     },
     Write {
         machine: Machine,
@@ -836,13 +833,12 @@ impl World {
         if self.tape.wants_steps() {
             self.note(&format!("{from} -> {machine} {message:?}"));
         }
-        self.event(machine, Event::message(from, message));
+        self.event(machine, Event::from_peer(from, message).expect("padding is not delivered"));
     }
 
     /// Hands an event to a process and carries on what comes of it. For one that is stopped or
     /// busy it waits.
-    pub fn event(&mut self, machine: Machine, event: impl Into<Event>) {
-        let event = event.into();
+    pub fn event(&mut self, machine: Machine, event: Event) {
         if !self.is_up(machine) {
             return;
         }
@@ -855,7 +851,7 @@ impl World {
             }
             return;
         }
-        self.hand(machine, &Input::of(&event), |driver| driver.take_in(event));
+        self.hand(machine, &Input::of(&event), |driver| driver.step(event));
     }
 
     /// Gives a process that is awake something to take in.
@@ -1010,7 +1006,7 @@ impl World {
                     *slot.lock().unwrap() = told;
                 }
             });
-            driver.take_in(Event::Recall(Recall { since: *since, reply }));
+            driver.step(Event::Recall(Recall { since: *since, reply }));
             let recalled = std::mem::take(&mut *recalled.lock().unwrap());
             if recalled.events.is_empty() {
                 return;

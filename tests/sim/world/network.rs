@@ -1,6 +1,6 @@
 //! The network: loses, delays, doubles, reorders, holds back and cuts, in one direction at a time.
 //!
-//! It stands for the contract of `node::world::Peers`: messages may be lost, doubled and reordered,
+//! It stands for the contract of the trait `Peers`: messages may be lost, doubled and reordered,
 //! but not invented. What is cut is lost; what is stalled waits, and comes in a burst.
 //!
 //! A link may carry only so many bytes in a second. Its two lanes are connections of their own over
@@ -24,13 +24,13 @@
 //!   both ends do not hear each other, and must not take leadership from each other for ever.
 
 use crate::random::Random;
+use paxos_ssh::internal::wire::PeerMessage;
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::paxos::lanes::BulkLane;
 use paxos_ssh::paxos::message::Message;
 use paxos_ssh::paxos::message::Statement::Fetched;
 use paxos_ssh::transport::Lane;
 use paxos_ssh::transport::settings::{Settings, WINDOW_BYTES};
-use paxos_ssh::wire::peer::body::PeerMessage;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A direction of a connection: from, to.

@@ -11,8 +11,10 @@ use paxos_ssh::disk::snapshots::thread;
 use paxos_ssh::disk::snapshots::worker::SnapshotWorker;
 use paxos_ssh::disk::snapshots::{Loaded, NoSnapshots, Snapshots};
 use paxos_ssh::disk::{Log, LogError, LogOwner, watched};
+use paxos_ssh::internal::node::Peers;
+use paxos_ssh::internal::wire::PeerMessage;
 use paxos_ssh::node::driver::{Driver, Parts, RebuildError};
-use paxos_ssh::node::state::world::{Peers, SlotTask, World};
+use paxos_ssh::node::state::world::{SlotTask, World};
 use paxos_ssh::paxos::ballot::{NodeId, Slot, VoterGeneration};
 use paxos_ssh::paxos::lanes::BulkLane;
 use paxos_ssh::paxos::record::{Record, Recovered};
@@ -20,8 +22,6 @@ use paxos_ssh::telemetry::metrics::{ConsensusMetrics, LogMetrics};
 use paxos_ssh::telemetry::watchdog::Watchdog;
 use paxos_ssh::transport::peers::PeerAddress;
 use paxos_ssh::transport::peers::routes::Reach;
-use paxos_ssh::wire::peer::body::PeerMessage;
-use paxos_ssh::wire::peer::condition::Report;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -42,16 +42,27 @@ pub struct SimPeers(Outbox, Arc<Clocks>, bool);
 
 impl Peers for SimPeers {
     fn send(&mut self, to: &[NodeId], message: PeerMessage) {
-        self.0.lock().unwrap().push((to.to_vec(), message));
-    }
-
-    fn report(&mut self, to: &[NodeId], report: &Report) {
-        let to = to.iter().filter(|peer| self.takes_reports(**peer));
-        self.1.reports.lock().unwrap().extend(to.map(|peer| (*peer, report.clone())));
+        if matches!(
+            message,
+            PeerMessage::Condition(_) | PeerMessage::Padding(_) | PeerMessage::Sites(_)
+        ) {
+            let to = to.iter().filter(|peer| self.takes_reports(**peer));
+            self.1.reports.lock().unwrap().extend(to.map(|peer| (*peer, message.clone())));
+        } else {
+            self.0.lock().unwrap().push((to.to_vec(), message));
+        }
     }
 
     fn takes_reports(&self, _: NodeId) -> bool {
         self.2
+    }
+
+    fn has_expired_certificate(&self) -> bool {
+        false
+    }
+
+    fn dialled_by(&self, _: NodeId) -> Option<Vec<(NodeId, String)>> {
+        None
     }
 
     fn reach(&self, peer: &PeerAddress) -> Option<Reach> {
@@ -82,7 +93,7 @@ pub struct Clocks {
     /// As the world sets them before each tick, where lines have a rate.
     pub lanes: Mutex<BTreeMap<NodeId, BulkLane>>,
     /// Reports that the world has not taken yet.
-    pub reports: Mutex<Vec<(NodeId, Report)>>,
+    pub reports: Mutex<Vec<(NodeId, PeerMessage)>>,
 }
 
 impl Clocks {

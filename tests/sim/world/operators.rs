@@ -4,12 +4,11 @@
 use crate::checks::Machine;
 use crate::world::shape::Changes;
 use crate::world::{Action, World};
-use paxos_ssh::node::event::ChangeMembers;
-use paxos_ssh::node::event::Event;
+use paxos_ssh::internal::node::{ChangeMembers, Event};
+use paxos_ssh::internal::store::Operation;
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::paxos::members::change::{MemberChange, RoleSet};
 use paxos_ssh::store::Store;
-use paxos_ssh::store::command::Operation;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 

@@ -3,11 +3,13 @@
 use crate::checks::Machine;
 use crate::world::World;
 use bytes::Bytes;
-use paxos_ssh::node::event::{Event, Write};
+use paxos_ssh::internal::node::{
+    Event, NodeStatus, Read, Reply, RequestError, Transfer, Write, caller,
+};
+use paxos_ssh::internal::store::Operation;
 use paxos_ssh::node::observe::report::Identity;
-use paxos_ssh::node::observe::status::NodeStatus;
-use paxos_ssh::node::state::event::{Read, Reply, RequestError, Transfer};
-use paxos_ssh::store::command::{Condition, Operation, Outcome};
+use paxos_ssh::store::command::Condition;
+use paxos_ssh::store::outcome::Outcome;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -43,7 +45,7 @@ impl<T: Send + 'static> Pending<T> {
 }
 
 pub fn put(key: impl Into<Bytes>, value: impl Into<Bytes>) -> Operation {
-    Operation::Put { key: key.into(), value: value.into(), condition: Condition::Always }
+    Operation::put(key.into(), value.into(), Condition::Always)
 }
 
 impl World {
@@ -67,8 +69,8 @@ impl World {
     ) -> Pending<Outcome> {
         self.checks.validity.asked(&operation);
         let (pending, reply) = Pending::new();
-        let (principal, deadline) = ("client".to_owned(), self.in_time(to, timeout));
-        self.event(to, Event::Write(Write { principal, operation, request_id, deadline, reply }));
+        let (caller, deadline) = (caller("client"), self.in_time(to, timeout));
+        self.event(to, Event::Write(Write { caller, operation, request_id, deadline, reply }));
         pending
     }
 
@@ -102,7 +104,7 @@ impl World {
         let node = self.nodes.get(&machine)?;
         let (cluster, name) = ("sim".to_owned(), machine.to_string());
         let identity = Identity { cluster, cluster_id: None, node: name, id: node.id };
-        Some(node.driver.as_ref()?.status(&identity))
+        Some(node.driver.as_ref()?.node_status(&identity))
     }
 
     /// Whether the leader's status, or the node's own, says that it is behind.

@@ -4,7 +4,7 @@
 use crate::checks::Machine;
 use crate::world::node::Offloaded;
 use crate::world::{Action, World};
-use paxos_ssh::node::state::event::Event;
+use paxos_ssh::internal::node::Event;
 use paxos_ssh::node::state::world::AppliedSlot;
 
 /// A shorter turn blocks nothing: it is lost among the delays of messages.

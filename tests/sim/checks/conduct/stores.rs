@@ -2,11 +2,11 @@
 
 use super::{Input, Step};
 use crate::world::shape::COORDINATION;
+use paxos_ssh::internal::wire::PeerMessage;
 use paxos_ssh::node::observe::report::Identity;
 use paxos_ssh::node::observe::status::Health;
 use paxos_ssh::paxos::ballot::{NodeId, Slot};
 use paxos_ssh::paxos::record::Record;
-use paxos_ssh::wire::peer::body::PeerMessage;
 use paxos_ssh::wire::peer::snapshot_call::SnapshotMessage;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -82,7 +82,7 @@ impl Stores {
         {
             let identity =
                 Identity { cluster: String::new(), cluster_id: None, node: id.to_string(), id };
-            if driver.status(&identity).health == Health::Healthy {
+            if driver.node_status(&identity).health == Health::Healthy {
                 step.breaks("calls itself healthy, and its store is seconds behind");
             }
         }

@@ -34,7 +34,7 @@ fn watch(seed: u64, tape: &Tape) {
         for node in world.nodes.values() {
             let (cluster, name) = ("sim".to_owned(), format!("node{}", node.id.0));
             let identity = Identity { cluster, cluster_id: None, node: name, id: node.id };
-            let status = node.driver.as_ref().expect("it runs").status(&identity);
+            let status = node.driver.as_ref().expect("it runs").node_status(&identity);
             assert_eq!(status.health, Health::Healthy, "{}: {}", status.node, status.why);
             let silent = status.members.iter().find(|member| member.state != PeerState::Up);
             assert!(silent.is_none(), "{} sees {silent:?}", status.node);

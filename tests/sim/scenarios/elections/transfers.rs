@@ -4,8 +4,7 @@ use crate::tape::Tape;
 use crate::world::World;
 use crate::world::requests::Pending;
 use crate::world::shape::Shape;
-use paxos_ssh::node::event::Event;
-use paxos_ssh::node::state::event::Transfer;
+use paxos_ssh::internal::node::{Event, Transfer};
 use paxos_ssh::paxos::ballot::NodeId;
 use std::time::Duration;
 

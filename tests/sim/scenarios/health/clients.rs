@@ -3,11 +3,10 @@
 use crate::world::World;
 use crate::world::requests::{Pending, TIMEOUT, put};
 use paxos_ssh::client::LeaseId;
-use paxos_ssh::node::event::Event;
+use paxos_ssh::internal::node::{Answered, Event, Read};
 use paxos_ssh::node::state::caller::Caller;
-use paxos_ssh::node::state::event::{Answered, Read};
 use paxos_ssh::paxos::ballot::NodeId;
-use paxos_ssh::store::command::Outcome;
+use paxos_ssh::store::outcome::Outcome;
 use paxos_ssh::store::request::{Request, Response};
 use std::time::Duration;
 

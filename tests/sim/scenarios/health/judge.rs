@@ -15,7 +15,7 @@ use bytes::Bytes;
 use paxos_ssh::node::observe::status::Health;
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::paxos::message::DiskHealth;
-use paxos_ssh::store::command::Outcome;
+use paxos_ssh::store::outcome::Outcome;
 use std::time::Duration;
 
 /// 1 Gbit/s.

@@ -8,7 +8,7 @@ use crate::world::World;
 use crate::world::requests::{Pending, TIMEOUT, put};
 use bytes::Bytes;
 use paxos_ssh::paxos::ballot::NodeId;
-use paxos_ssh::store::command::Outcome;
+use paxos_ssh::store::outcome::Outcome;
 use std::time::Duration;
 
 const LOOK_EVERY: Duration = Duration::from_millis(20);

@@ -20,13 +20,10 @@ use crate::world::node::SimNode;
 use crate::world::shape::Shape;
 use bytes::Bytes;
 use paxos_ssh::controller::host::remains::Remains;
-use paxos_ssh::controller::inventory::Inventory;
-use paxos_ssh::controller::inventory::groups::Sources;
-use paxos_ssh::controller::recover::survivors::{decide, ranking};
-use paxos_ssh::controller::state::ClusterState;
 use paxos_ssh::disk::log::writer::{Step, Writer};
 use paxos_ssh::disk::log::{DiskLog, LogSettings, open_stepped};
 use paxos_ssh::disk::{Log, LogOwner, watched};
+use paxos_ssh::internal::controller::{ClusterState, Sources, Topology, decide, ranking};
 use paxos_ssh::paxos::ballot::{ClusterId, NodeId, Slot, VoterGeneration};
 use paxos_ssh::paxos::members::unsafe_recovery::{known_chosen, recovery_records};
 use paxos_ssh::paxos::message::{Entry, Payload};
@@ -127,10 +124,10 @@ fn state(world: &World) -> ClusterState {
         text += &format!("    {}: {{paxos_id: {}, paxos_port: {}}}\n", name(*id), id.0, id.0);
     }
     let sources = Sources { file: "i.yaml".into(), text, ..Sources::default() };
-    let inventory = Inventory::from_sources(&sources, Path::new("/state")).expect("it is right");
+    let inventory = Topology::from_sources(&sources, Path::new("/state")).expect("it is right");
     let mut voters = world.nodes.values().filter_map(|node| node.generation);
     let cluster = world.genesis.as_ref().map_or(ClusterId(0), |genesis| genesis.cluster);
-    ClusterState::form(&inventory, cluster, || {
+    ClusterState::founded(&inventory, cluster, || {
         voters.next().map_or(0, |VoterGeneration(life)| life)
     })
 }

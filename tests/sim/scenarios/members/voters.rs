@@ -8,10 +8,10 @@ use crate::tape::Tape;
 use crate::world::World;
 use crate::world::node::LOG;
 use crate::world::shape::{Mix, Shape};
-use paxos_ssh::node::event::Event;
+use paxos_ssh::internal::node::Event;
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::paxos::members::change::{MemberChange, RoleSet};
-use paxos_ssh::wire::member_call::MemberMessage;
+use paxos_ssh::wire::peer::member_call::MemberMessage;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 

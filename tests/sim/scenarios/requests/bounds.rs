@@ -3,8 +3,7 @@
 use crate::tape::Tape;
 use crate::world::World;
 use crate::world::shape::Shape;
-use paxos_ssh::node::event::Event;
-use paxos_ssh::node::state::event::{RequestError, Transfer};
+use paxos_ssh::internal::node::{Event, RequestError, Transfer};
 use paxos_ssh::paxos::ballot::NodeId;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -13,11 +13,11 @@ use crate::tape::Tape;
 use crate::world::World;
 use crate::world::shape::{Mix, Shape};
 use bytes::Bytes;
-use paxos_ssh::node::event::{Event, Write};
-use paxos_ssh::node::state::event::{Lookup, Read, RequestError};
+use paxos_ssh::internal::node::{Event, Lookup, Read, RequestError, Write, caller};
+use paxos_ssh::internal::store::Operation;
 use paxos_ssh::paxos::ballot::NodeId;
-use paxos_ssh::store::command::Outcome;
-use paxos_ssh::store::command::{Condition, Operation};
+use paxos_ssh::store::command::Condition;
+use paxos_ssh::store::outcome::Outcome;
 use paxos_ssh::wire::peer::store_call::Query;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -58,11 +58,11 @@ pub fn rest(world: &mut World, length: Duration) {
 pub fn write(world: &mut World, at: NodeId, number: u64) {
     let key = Bytes::from(format!("lost{number}"));
     let value = Bytes::from_static(b"value");
-    let operation = Operation::Put { key, value, condition: Condition::Always };
+    let operation = Operation::put(key, value, Condition::Always);
     world.checks.validity.asked(&operation);
     let deadline = world.deadline(at);
-    let (principal, reply) = ("client".to_owned(), Box::new(|_| ()));
-    let write = Write { principal, operation, request_id: None, deadline, reply };
+    let (caller, reply) = (caller("client"), Box::new(|_| ()));
+    let write = Write { caller, operation, request_id: None, deadline, reply };
     world.event(at, Event::Write(write));
 }
 
@@ -163,12 +163,12 @@ fn wait_too_long(seed: u64, hears: bool, tape: &Tape) {
         let answer = Written::default();
         let slot = Arc::clone(&answer);
         let (key, value) = (Bytes::from(name.to_owned()), Bytes::from_static(b"value"));
-        let operation = Operation::Put { key, value, condition: Condition::Always };
+        let operation = Operation::put(key, value, Condition::Always);
         world.checks.validity.asked(&operation);
         let deadline = world.nodes[&alone].driver.as_ref().expect("it runs").now() + PATIENCE;
         let reply = Box::new(move |told| *slot.lock().unwrap() = Some(told));
-        let principal = "client".to_owned();
-        let write = Write { principal, operation, request_id, deadline, reply };
+        let caller = caller("client");
+        let write = Write { caller, operation, request_id, deadline, reply };
         world.event(alone, Event::Write(write));
         answer
     };

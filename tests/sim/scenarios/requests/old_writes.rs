@@ -7,7 +7,7 @@ use crate::tape::Tape;
 use crate::world::World;
 use crate::world::requests::put;
 use crate::world::shape::Shape;
-use paxos_ssh::node::state::event::RequestError;
+use paxos_ssh::internal::node::RequestError;
 use paxos_ssh::paxos::ballot::NodeId;
 use std::time::Duration;
 

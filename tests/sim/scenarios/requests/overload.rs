@@ -10,10 +10,10 @@ use crate::world::World;
 use crate::world::requests::{Pending, TIMEOUT, put};
 use crate::world::shape::{BULKY_SEGMENT_BYTES, Shape, Speed};
 use bytes::Bytes;
-use paxos_ssh::node::state::event::RequestError;
+use paxos_ssh::internal::node::RequestError;
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::paxos::members::change::MemberChange;
-use paxos_ssh::store::command::Outcome;
+use paxos_ssh::store::outcome::Outcome;
 use std::time::Duration;
 
 /// Of the writes that are chosen, so many in a hundred must be acknowledged.

@@ -14,10 +14,11 @@ use crate::tape::Tape;
 use crate::world::World;
 use crate::world::shape::Shape;
 use bytes::Bytes;
-use paxos_ssh::node::event::{Event, Write};
-use paxos_ssh::node::state::event::RequestError;
+use paxos_ssh::internal::node::{Event, RequestError, Write, caller};
+use paxos_ssh::internal::store::Operation;
 use paxos_ssh::store::KeyValue;
-use paxos_ssh::store::command::{Condition, Operation, Outcome};
+use paxos_ssh::store::command::Condition;
+use paxos_ssh::store::outcome::Outcome;
 use paxos_ssh::store::sessions::{REQUEST_ID_PROPOSED_MAX, REQUEST_IDS_MAX, TIMED_IDS_VERSION};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -41,7 +42,7 @@ type Answer = Arc<Mutex<Option<Result<Outcome, RequestError>>>>;
 
 fn put(key: &'static [u8]) -> Operation {
     let (key, value) = (Bytes::from_static(key), Bytes::from_static(b"v"));
-    Operation::Put { key, value, condition: Condition::Always }
+    Operation::put(key, value, Condition::Always)
 }
 
 /// Sends a write to a node.
@@ -51,7 +52,7 @@ fn send(world: &mut World, to: Machine, id: Option<String>, operation: Operation
     let told = Arc::clone(&answer);
     let driver = world.nodes[&to].driver.as_ref().expect("the node runs");
     let write = Write {
-        principal: "client".to_owned(),
+        caller: caller("client"),
         operation,
         request_id: id,
         deadline: driver.now() + PATIENCE,
@@ -120,7 +121,7 @@ fn repeat_late(seed: u64, tape: &Tape) -> Duration {
 
     let again = send(&mut world, stays.expect("three nodes"), id, put(KEY));
     let again = outcomes(&mut world, &[again]).remove(0);
-    let known = Outcome::Put { revision: first.mod_revision };
+    let known = Outcome::Written { revision: first.mod_revision };
     world.checks.sessions.told(&Bytes::from_static(KEY), &known, &again);
     if found(&world, leader) != Some(first) {
         violated("sessions", "a write was executed again under its request id");

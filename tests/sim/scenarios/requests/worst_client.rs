@@ -16,7 +16,7 @@ use crate::world::coordination::worst::{
 use crate::world::requests::Pending;
 use crate::world::shape::{BULKY_SEGMENT_BYTES, Load, Mix, NEWEST, Shape, Speed};
 use paxos_ssh::client::{Attach, KeyRange, LeaseId, Op};
-use paxos_ssh::node::state::event::Answered;
+use paxos_ssh::internal::node::Answered;
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::store::cost::LARGE_WORK;
 use paxos_ssh::store::request::{Request, Response};

@@ -8,7 +8,7 @@ use crate::world::requests::{Pending, TIMEOUT, put};
 use crate::world::shape::{BULKY_SEGMENT_BYTES, Mix, Shape};
 use paxos_ssh::config::autopilot::AutopilotSettings;
 use paxos_ssh::config::leader::LeaderSettings;
-use paxos_ssh::node::state::event::{Event, Transfer};
+use paxos_ssh::internal::node::{Event, Transfer};
 use std::time::Duration;
 
 const SEEDS: u64 = 3;

@@ -13,9 +13,10 @@ use crate::world::faults::Kind;
 use crate::world::requests::TIMEOUT;
 use bytes::Bytes;
 use paxos_ssh::disk::snapshots::{Loaded, StoreView};
+use paxos_ssh::internal::store::Operation;
 use paxos_ssh::paxos::ballot::Slot;
 use paxos_ssh::paxos::members::change::{MemberChange, RoleSet};
-use paxos_ssh::store::command::{Condition, Operation};
+use paxos_ssh::store::command::Condition;
 use paxos_ssh::store::engine::{Batch, Change, Engine, ReadEngine, Space};
 use std::collections::BTreeSet;
 
@@ -63,7 +64,7 @@ impl World {
 
     pub fn write_balance(&mut self, machine: Machine) {
         let value = Bytes::from_static(SOUND);
-        let operation = Operation::Put { key: KEY, value, condition: Condition::Absent };
+        let operation = Operation::put(KEY, value, Condition::Absent);
         if self.is_up(machine) {
             self.send_write(machine, operation, None, TIMEOUT);
         }

@@ -8,9 +8,11 @@ use crate::tape::Tape;
 use crate::world::World;
 use crate::world::shape::Shape;
 use bytes::Bytes;
-use paxos_ssh::node::state::event::RequestError;
+use paxos_ssh::internal::node::RequestError;
+use paxos_ssh::internal::store::Operation;
 use paxos_ssh::paxos::ballot::NodeId;
-use paxos_ssh::store::command::{Condition, Operation, Outcome};
+use paxos_ssh::store::command::Condition;
+use paxos_ssh::store::outcome::Outcome;
 use std::time::Duration;
 
 const SEEDS: u64 = 10;
@@ -41,7 +43,7 @@ fn key(number: usize) -> Bytes {
 
 fn put(number: usize) -> Operation {
     let value = Bytes::from(vec![number as u8; VALUE_BYTES]);
-    Operation::Put { key: key(number), value, condition: Condition::Always }
+    Operation::put(key(number), value, Condition::Always)
 }
 
 /// What a node says that is wrong.
@@ -54,8 +56,8 @@ fn why(world: &World, at: NodeId) -> String {
 fn fill(world: &mut World) -> usize {
     for number in 0..VALUES_MAX {
         match world.write_at(NODES[number % NODES.len()], put(number)) {
-            Ok(Outcome::Put { .. }) => {}
-            Err(RequestError::NoSpace(_)) => return number,
+            Ok(Outcome::Written { .. }) => {}
+            Err(RequestError::NoSpace { .. }) => return number,
             other => panic!("[liveness] {other:?}: {:?}", world.statuses()),
         }
     }
@@ -69,7 +71,7 @@ fn schedule(seed: u64, tape: &Tape) {
     let mut written = 0;
     while world.stats.snapshots < NODES.len() as u64 {
         let outcome = world.write_at(NODES[0], put(written));
-        assert!(matches!(outcome, Ok(Outcome::Put { .. })), "{outcome:?}");
+        assert!(matches!(outcome, Ok(Outcome::Written { .. })), "{outcome:?}");
         written += 1;
     }
     NODES.iter().for_each(|id| world.nodes[id].disk.set_room(Some(ROOM)));
@@ -78,13 +80,13 @@ fn schedule(seed: u64, tape: &Tape) {
     for (at, node) in NODES.into_iter().enumerate() {
         for number in 0..DELETIONS {
             let key = key(at * DELETIONS + number);
-            let delete = Operation::Delete { key, condition: Condition::Always };
+            let delete = Operation::delete(key, Condition::Always);
             let outcome = world.write_at(node, delete);
             assert!(matches!(outcome, Ok(Outcome::Deleted { .. })), "[space] {outcome:?}");
         }
         assert_eq!(world.read_at(node), Ok(()));
         let refused = world.write_at(node, put(written));
-        assert!(matches!(refused, Err(RequestError::NoSpace(_))), "[space] {refused:?}");
+        assert!(matches!(refused, Err(RequestError::NoSpace { .. })), "[space] {refused:?}");
         let why = why(&world, node);
         assert!(why.contains("was not written") && why.contains("no data can be added"), "{why}");
     }
@@ -96,7 +98,7 @@ fn schedule(seed: u64, tape: &Tape) {
     assert!(recovered, "[liveness] there is room, and {}", why(&world, NODES[0]));
     for number in 0..VALUES_MAX {
         let outcome = world.write_at(NODES[number % NODES.len()], put(number));
-        assert!(matches!(outcome, Ok(Outcome::Put { .. })), "[space] {outcome:?}");
+        assert!(matches!(outcome, Ok(Outcome::Written { .. })), "[space] {outcome:?}");
         if world.stats.snapshots >= before + NODES.len() as u64 {
             return world.heal_and_check();
         }

@@ -16,11 +16,12 @@ use crate::tape::Tape;
 use crate::world::World;
 use crate::world::shape::{Mix, Shape};
 use bytes::Bytes;
-use paxos_ssh::node::event::{Event, Write};
+use paxos_ssh::internal::node::{Event, Write, caller};
+use paxos_ssh::internal::store::Operation;
 use paxos_ssh::node::observe::report::Identity;
 use paxos_ssh::paxos::ballot::{NodeId, Slot};
 use paxos_ssh::paxos::members::change::{MemberChange, RoleSet};
-use paxos_ssh::store::command::{Condition, Operation};
+use paxos_ssh::store::command::Condition;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -117,7 +118,7 @@ fn is_receiving(world: &World, machine: NodeId) -> bool {
     let (cluster, node) = ("sim".to_owned(), machine.to_string());
     let identity = Identity { cluster, cluster_id: None, node, id: machine };
     let driver = world.nodes[&machine].driver.as_ref();
-    driver.is_some_and(|driver| driver.status(&identity).snapshots.transfer.is_some())
+    driver.is_some_and(|driver| driver.node_status(&identity).snapshots.transfer.is_some())
 }
 
 /// The node receives nothing while its write is executed, and until the logs drop the entry.
@@ -133,18 +134,15 @@ fn a_waiting_write_runs_once(seed: u64, tape: &Tape) {
     for other in cluster.others() {
         cluster.world.network.cut((other, laggard));
     }
-    let operation = Operation::Put {
-        key: Bytes::from_static(KEY),
-        value: Bytes::from_static(b"value"),
-        condition: Condition::Always,
-    };
+    let operation =
+        Operation::put(Bytes::from_static(KEY), Bytes::from_static(b"value"), Condition::Always);
     cluster.world.checks.validity.asked(&operation);
     let answer = Arc::new(Mutex::new(None));
     let told = Arc::clone(&answer);
     let deadline = cluster.world.deadline(laggard) + 2 * DONE_WITHIN;
     let reply = Box::new(move |outcome| *told.lock().unwrap() = Some(outcome));
-    let principal = "client".to_owned();
-    let write = Write { principal, operation, request_id: None, deadline, reply };
+    let caller = caller("client");
+    let write = Write { caller, operation, request_id: None, deadline, reply };
     cluster.world.event(laggard, Event::Write(write));
     cluster.rest(MOMENT);
     cluster.write_until_truncated(seen);

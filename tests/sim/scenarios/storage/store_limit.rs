@@ -10,8 +10,8 @@ use crate::world::World;
 use crate::world::requests::{TIMEOUT, put};
 use crate::world::shape::Mix;
 use crate::world::shape::Shape;
-use paxos_ssh::node::state::event::RequestError;
-use paxos_ssh::store::command::Outcome;
+use paxos_ssh::internal::node::RequestError;
+use paxos_ssh::store::outcome::Outcome;
 use paxos_ssh::store::sessions::REQUEST_ID_KEPT_MIN;
 use std::time::Duration;
 
@@ -63,11 +63,11 @@ pub fn the_leader_holds_back_the_ids_of_a_node_without_a_store() {
     let mut world = World::new(0, shape, &Tape::off());
     let leader = world.run_until_raised();
     let client = *world.nodes.keys().last().expect("there are two");
-    let is_taken = |id: &u64| matches!(write(&mut world, client, *id), Ok(Outcome::Put { .. }));
+    let is_taken = |id: &u64| matches!(write(&mut world, client, *id), Ok(Outcome::Written { .. }));
     let taken = (0..IDS).take_while(is_taken).count();
     check_memory(&world);
     assert_eq!(write(&mut world, client, IDS), Ok(Outcome::RequestIdsFull));
-    assert_eq!(write(&mut world, client, 0), Ok(Outcome::Put { revision: 1 }), "a repetition");
+    assert_eq!(write(&mut world, client, 0), Ok(Outcome::Written { revision: 1 }), "a repetition");
     assert!(taken > 0 && world.write_at(leader, put("key", "value")).is_ok());
 }
 

@@ -27,7 +27,7 @@ mod workload;
 use faults::Pauses;
 use harness::Cluster;
 use measure::{FILLING, To, connect, fill, from_environment, measure, pids};
-use paxos_ssh::controller::bench::load::Kind;
+use paxos_ssh::internal::controller::loops::Kind;
 use paxos_ssh::wire::words::request::Consistency;
 use std::time::{Duration, Instant};
 use workload::Workload;

@@ -17,7 +17,8 @@ use futures::StreamExt;
 use harness::{ALL_ROLES, Cluster, Quorums, free_port, inventory};
 use measure::{To, VALUE, connect, from_environment, of_process, pids, processor_time};
 use paxos_ssh::client::rpc::RpcClient;
-use paxos_ssh::wire::rpc::Call;
+use paxos_ssh::internal::client::Submit;
+use paxos_ssh::internal::wire::ClientRequest;
 use paxos_ssh::wire::words::request::Consistency;
 use russh::keys::PublicKey;
 use russh::keys::ssh_key::public::{Ed25519PublicKey, KeyData};
@@ -145,8 +146,10 @@ async fn serve(variables: &str, tenants: u64, puts: u64, report: &str) -> Cost {
         let channel = connection.subsystem(&format!("paxos-rpc-2-for write t{tenant}")).await;
         let channel = channel.expect("the channel opens");
         let client = RpcClient::start(channel.sender, channel.receiver);
-        let put = |at| Call::put(Bytes::from(format!("t{tenant}/{at}")), Bytes::from_static(VALUE));
-        let calls = (0..puts).map(|at| client.call(put(at), TIMEOUT));
+        let put = |at| {
+            ClientRequest::put(Bytes::from(format!("t{tenant}/{at}")), Bytes::from_static(VALUE))
+        };
+        let calls = (0..puts).map(|at| client.submit(put(at), TIMEOUT));
         futures::future::try_join_all(calls).await.expect("the puts are within the limits");
     };
     futures::stream::iter(0..tenants).for_each_concurrent(CHANNELS, write).await;

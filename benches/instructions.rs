@@ -29,7 +29,7 @@ use grpc::{EtcdClient, Tls, as_sidecar};
 use harness::{ALL_ROLES, Cluster, Guarded, NODES, Quorums};
 use harness::{free_port, inventory, poll_until, poll_within, run};
 use measure::{KEYS, To, connect, fill};
-use paxos_ssh::controller::bench::load::{Client, Kind};
+use paxos_ssh::internal::controller::loops::{Client, Kind};
 use paxos_ssh::wire::words::request::Consistency;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs;

@@ -21,7 +21,7 @@ mod relay;
 
 use harness::{ALL_ROLES, Cluster, NODES, Quorums, free_port, inventory};
 use measure::{NodeClient, To, connect, fill_keys, from_environment, measure_keys, pids};
-use paxos_ssh::controller::bench::load::Kind;
+use paxos_ssh::internal::controller::loops::Kind;
 use paxos_ssh::wire::words::request::Consistency;
 use relay::Relay;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};

@@ -10,14 +10,16 @@ use paxos_ssh::disk::engine::MemoryEngine;
 use paxos_ssh::disk::files::Kernel;
 use paxos_ssh::disk::snapshots::thread::open_stepped;
 use paxos_ssh::disk::snapshots::{Snapshot, SnapshotEvent, SnapshotHead, Snapshots};
+use paxos_ssh::internal::store::{Command, Operation, apply};
+use paxos_ssh::internal::wire::{decode_command, encode_command};
 use paxos_ssh::paxos::ballot::*;
 use paxos_ssh::paxos::configuration::*;
 use paxos_ssh::paxos::quorum::QuorumSystem;
 use paxos_ssh::paxos::snapshot::SnapshotPoint;
 use paxos_ssh::store::Store;
-use paxos_ssh::store::command::*;
+use paxos_ssh::store::command::{Condition, SessionId};
 use paxos_ssh::store::engine::Engine;
-use paxos_ssh::wire::command::{decode_command, encode_command};
+use paxos_ssh::store::outcome::Outcome;
 use std::collections::BTreeMap;
 use std::hint::black_box;
 use std::sync::Arc;
@@ -50,8 +52,9 @@ fn put(session: SessionId, sequence: u64, number: u64) -> Bytes {
         sequence,
         acknowledged_below: sequence.saturating_sub(IN_FLIGHT),
         principal: "bench".into(),
+        requester: None,
         request_id: None,
-        operation: Operation::Put { key: key(number), value, condition },
+        operation: Operation::put(key(number), value, condition),
     })
 }
 
@@ -62,10 +65,12 @@ fn measure<E: Engine>(name: &str, engine: E, keys: u64) -> Store<E> {
         sequence: 0,
         acknowledged_below: 0,
         principal: "bench".into(),
+        requester: None,
         request_id: None,
         operation: Operation::OpenSession { nonce: 1 },
     };
-    let opened = store.apply(store.applied().next(), ClusterTime(1), Some(&open));
+    let slot = store.applied().next();
+    let opened = apply(&mut store, slot, ClusterTime(1), Some(open));
     let Some(Outcome::SessionOpened(session)) = opened else {
         panic!("the session did not open: {opened:?}");
     };
@@ -82,7 +87,7 @@ fn measure<E: Engine>(name: &str, engine: E, keys: u64) -> Store<E> {
             for bytes in &commands {
                 let command = decode_command(bytes).expect("it was encoded just now");
                 let slot = store.applied().next();
-                black_box(store.apply(slot, ClusterTime(slot.0), Some(&command)));
+                black_box(apply(&mut store, slot, ClusterTime(slot.0), Some(command)));
             }
             view = store.view();
             spent += processor_time() - start;

@@ -8,8 +8,8 @@
 use crate::harness::{Cluster, run};
 use crate::measure::{VALUE, key};
 use bytes::{BufMut, Bytes, BytesMut};
-use paxos_ssh::controller::bench::load::{Client, Kind};
-use paxos_ssh::wire::failure::{Code, Failure};
+use paxos_ssh::internal::controller::loops::{Client, Kind};
+use paxos_ssh::wire::error::{Code, Failure};
 use std::io;
 use std::path::PathBuf;
 use std::process::Command;

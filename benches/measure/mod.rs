@@ -3,13 +3,14 @@
 
 use crate::harness::Cluster;
 use bytes::Bytes;
-use paxos_ssh::client::rpc::{CallError, RpcClient};
+use paxos_ssh::client::rpc::RpcClient;
 use paxos_ssh::client::ssh_config::SshConfig;
-use paxos_ssh::controller::bench::load::{Client, Kind, Load, closed_loop};
+use paxos_ssh::internal::client::{RpcError, Submit};
+use paxos_ssh::internal::controller::loops::{Client, Kind, Load, closed_loop};
+use paxos_ssh::internal::wire::ClientRequest;
 use paxos_ssh::transport::client::{self, Connection};
 use paxos_ssh::transport::settings::Settings;
-use paxos_ssh::wire::failure::{Code, Failure};
-use paxos_ssh::wire::rpc::Call;
+use paxos_ssh::wire::error::{Code, Failure};
 use paxos_ssh::wire::words::request::Consistency;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -80,12 +81,12 @@ impl Client for NodeClient {
     async fn request(&mut self, kind: Kind, number: u64) -> Result<(), Failure> {
         let key = Bytes::from(key(number));
         let call = match kind {
-            Kind::Put => Call::put(key, self.value.clone()),
-            Kind::Get => Call::Get { key, consistency: self.consistency },
+            Kind::Put => ClientRequest::put(key, self.value.clone()),
+            Kind::Get => ClientRequest::get(key, self.consistency),
         };
-        match self.client.call(call, TIMEOUT).await {
+        match self.client.submit(call, TIMEOUT).await {
             Ok(_) => Ok(()),
-            Err(CallError::Failed(failure)) => Err(failure),
+            Err(RpcError::Failed(failure)) => Err(failure),
             Err(lost) => Err(Failure::new(Code::Internal, lost.to_string(), "see the nodes' logs")),
         }
     }

@@ -3,8 +3,8 @@
 use crate::harness::Cluster;
 use crate::measure::VALUE;
 use paxos_ssh::client::{Client, KeyRange, Op, Txn, Watch};
-use paxos_ssh::controller::bench::load::{self, Kind};
-use paxos_ssh::wire::failure::Failure;
+use paxos_ssh::internal::controller::loops::{self, Kind};
+use paxos_ssh::wire::error::Failure;
 use std::sync::Arc;
 use tokio::sync::Barrier;
 
@@ -32,7 +32,7 @@ pub async fn open(cluster: &Cluster, count: usize) -> Vec<Watcher> {
     watchers
 }
 
-impl load::Client for Watcher {
+impl loops::Client for Watcher {
     async fn request(&mut self, _: Kind, _: u64) -> Result<(), Failure> {
         if self.all.wait().await.is_leader() {
             let then = (0..PAGE_EVENTS).map(|nth| Op::put(format!("{PREFIX}{nth}"), VALUE));

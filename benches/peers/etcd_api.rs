@@ -7,7 +7,7 @@ use super::processes::{Peer, member};
 use crate::grpc::{EtcdClient, Tls, as_sidecar};
 use crate::harness::{Cluster, free_port, poll_until};
 use crate::measure::{FILLING, fill, measure, pids};
-use paxos_ssh::controller::bench::load::{Client, Kind};
+use paxos_ssh::internal::controller::loops::{Client, Kind};
 use rustix::process::{Pid, Signal, kill_process};
 use std::net::TcpStream;
 use std::os::unix::process::CommandExt;

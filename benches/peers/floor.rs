@@ -9,8 +9,8 @@
 use super::processes::{Member, Peer, member};
 use crate::harness::{Cluster, free_port};
 use crate::measure::VALUE;
-use paxos_ssh::controller::bench::load::{Client, Kind};
-use paxos_ssh::wire::failure::Failure;
+use paxos_ssh::internal::controller::loops::{Client, Kind};
+use paxos_ssh::wire::error::Failure;
 use russh::keys::PublicKeyOrCertificate;
 use russh::keys::ssh_key::private::Ed25519Keypair;
 use russh::server::{Auth, ChannelOpenHandle, Handle, Msg, Session};

@@ -39,7 +39,7 @@ use floor::FloorClient;
 use grpc::EtcdClient;
 use harness::Cluster;
 use measure::{FILLING, Row, To, connect, fill, from_environment, measure, pids, with_range};
-use paxos_ssh::controller::bench::load::{Client, Kind};
+use paxos_ssh::internal::controller::loops::{Client, Kind};
 use paxos_ssh::wire::words::request::Consistency;
 use pipeline::Shared;
 use processes::Peer;

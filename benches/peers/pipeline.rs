@@ -1,8 +1,8 @@
 //! One connection that many tasks share, for the clients of etcd and ZooKeeper. All puts that wait
 //! leave in one write.
 
-use paxos_ssh::controller::bench::load::{Client, Kind};
-use paxos_ssh::wire::failure::{Code, Failure};
+use paxos_ssh::internal::controller::loops::{Client, Kind};
+use paxos_ssh::wire::error::{Code, Failure};
 use std::collections::{HashMap, VecDeque};
 use std::io;
 use tokio::sync::{mpsc, oneshot};

@@ -4,8 +4,8 @@ use crate::harness::{Cluster, PATIENCE};
 use bytes::Bytes;
 use paxos_ssh::client::cluster::Cluster as Client;
 use paxos_ssh::client::ssh_config::{Node, SshConfig};
-use paxos_ssh::store::command::Condition;
-use paxos_ssh::wire::rpc::Call;
+use paxos_ssh::internal::client::Submit;
+use paxos_ssh::internal::wire::ClientRequest;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
@@ -53,10 +53,10 @@ impl Load {
     fn put(&self, number: u64) -> impl Future<Output = Duration> + use<> {
         let key = Bytes::from(key(number * STRIDE % self.keys));
         let (client, value) = (Arc::clone(&self.client), Bytes::from_static(VALUE));
-        let put = Call::Put { key, value, condition: Condition::Always, request_id: None };
+        let put = ClientRequest::put(key, value);
         let begun = Instant::now();
         async move {
-            client.call(put, PATIENCE).await.expect("the write is acknowledged");
+            client.submit(put, PATIENCE).await.expect("the write is acknowledged");
             begun.elapsed()
         }
     }

@@ -178,7 +178,6 @@ pub(super) fn operation_digest(operation: &Operation) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::command::Operation;
     use bytes::Bytes;
 
     fn digest(changes: &[(&'static [u8], Option<&'static [u8]>)]) -> u64 {
@@ -207,12 +206,12 @@ mod tests {
     }
 
     fn put(key: &'static str, value: &'static str, condition: Condition) -> Operation {
-        Operation::Put { key: key.into(), value: value.into(), condition }
+        Operation::put(key.into(), value.into(), condition)
     }
 
     #[test]
     fn every_part_of_an_operation_counts() {
-        let delete = |condition| Operation::Delete { key: "k".into(), condition };
+        let delete = |condition| Operation::delete("k".into(), condition);
         let all = [
             put("k", "v", Condition::Always),
             put("k", "w", Condition::Always),
@@ -236,7 +235,7 @@ mod tests {
             Operation::OpenSession { nonce: 0 },
             Operation::OpenSession { nonce: 1 },
         ];
-        let all = all.map(|operation| operation_digest(&operation.into()));
+        let all = all.map(|operation| operation_digest(&operation));
         for (index, one) in all.iter().enumerate() {
             assert!(!all[index + 1..].contains(one), "{index} collides");
         }
@@ -246,7 +245,7 @@ mod tests {
     #[test]
     fn the_digest_of_an_operation_is_fixed() {
         let operation = put("key", "a longer value", Condition::Revision(7));
-        assert_eq!(operation_digest(&operation.into()), 18_178_891_319_093_031_423);
+        assert_eq!(operation_digest(&operation), 18_178_891_319_093_031_423);
     }
 
     /// Nodes of different versions compare digests, so the function may never change.

@@ -11,10 +11,10 @@ use super::harness::{Cluster, PATIENCE};
 use bytes::Bytes;
 use paxos_ssh::client::cluster::Cluster as Client;
 use paxos_ssh::client::ssh_config::{Node, SshConfig};
-use paxos_ssh::store::command::Condition;
-use paxos_ssh::wire::failure::Code;
-use paxos_ssh::wire::rpc::{Call, Reply};
-use paxos_ssh::wire::words::request::Consistency;
+use paxos_ssh::internal::client::Submit;
+use paxos_ssh::internal::wire::ClientRequest;
+use paxos_ssh::store::request::{Request, Response, Scan};
+use paxos_ssh::wire::error::Code;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -184,14 +184,9 @@ impl Writer {
 
 async fn write(client: &Client<Node>, key: String, request_id: Option<String>) -> Write {
     let begun = Instant::now();
-    let put = Call::Put {
-        key: Bytes::from(key.clone()),
-        value: value_of(&key),
-        condition: Condition::Always,
-        request_id,
-    };
-    let told = match client.call(put, TIMEOUT).await {
-        Ok(Reply::Written { revision }) => Told::Done(revision),
+    let put = ClientRequest::put(Bytes::from(key.clone()), value_of(&key)).with_id(request_id);
+    let told = match client.submit(put, TIMEOUT).await {
+        Ok(Response::Written { revision }) => Told::Done(revision),
         Ok(other) => Told::Nonsense(format!("{other:?}")),
         Err(failure) => match failure.code {
             Code::UnknownOutcome => Told::Unknown,
@@ -232,15 +227,12 @@ pub fn stored_under(
     let mut all = BTreeMap::new();
     let mut after = None;
     loop {
-        let list = Call::List {
-            prefix: Bytes::from_static(prefix.as_bytes()),
-            after: after.take(),
-            limit: Some(PAGE),
-            keys_only: false,
-            consistency: Consistency::Linearizable,
-        };
-        let page = match runtime.block_on(client.call(list, PATIENCE)) {
-            Ok(Reply::Listed(page)) => page,
+        let mut scan = Scan::default();
+        scan.prefix = Bytes::from_static(prefix.as_bytes());
+        (scan.after, scan.limit) = (after.take(), Some(PAGE));
+        let list = Request::List(scan).into();
+        let page = match runtime.block_on(client.submit(list, PATIENCE)) {
+            Ok(Response::Listed(page)) => page,
             other => panic!("{node} does not list its keys: {other:?}"),
         };
         after = page.items.last().map(|record| record.key.clone());

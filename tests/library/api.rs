@@ -4,16 +4,17 @@
 
 use crate::backend::{Fake, Mood};
 use bytes::{Bytes, BytesMut};
+use paxos_ssh::internal::wire::{ClientRequest, decode_response, encode_request};
 use paxos_ssh::node::observe::recorder::{Detail, Peers, Recorded};
 use paxos_ssh::node::observe::status::Health;
 use paxos_ssh::paxos::ballot::{NodeId, ProposalNumber, Slot};
-use paxos_ssh::store::command::Condition;
+use paxos_ssh::store::KeyValue;
+use paxos_ssh::store::request::Response;
 use paxos_ssh::transport::pki::identity::Principal;
 use paxos_ssh::transport::pki::rights::Rights;
 use paxos_ssh::transport::server::session::{Attachment, ExecRequest, ExecSession, OutputEvent};
-use paxos_ssh::wire::failure::Code;
+use paxos_ssh::wire::error::Code;
 use paxos_ssh::wire::frame::{FrameDecoder, FrameKind, put_frame};
-use paxos_ssh::wire::rpc::{self, Call, Reply, Request};
 use paxos_ssh::wire::show::event::{Direction, Moment, ProtocolEvent, What};
 use paxos_ssh::wire::show::report::JsonId;
 use paxos_ssh::wire::words::request::Consistency;
@@ -757,9 +758,9 @@ async fn a_batch_of_many_lines_and_a_slow_reader() {
     serving.await.unwrap();
 }
 
-fn rpc_frame(id: u64, call: Call) -> Bytes {
+fn rpc_frame(id: u64, call: ClientRequest) -> Bytes {
     let mut body = Vec::new();
-    rpc::encode_request(&Request { id, timeout: Duration::from_secs(5), call }, &mut body);
+    encode_request(id, Duration::from_secs(5), &call, &mut body);
     let mut out = BytesMut::new();
     put_frame(&mut out, FrameKind::Request, &body);
     out.freeze()
@@ -768,27 +769,22 @@ fn rpc_frame(id: u64, call: Call) -> Bytes {
 fn rpc_put(id: u64, key: &str) -> Bytes {
     rpc_frame(
         id,
-        Call::Put {
-            key: Bytes::copy_from_slice(key.as_bytes()),
-            value: Bytes::from_static(b"v"),
-            condition: Condition::Always,
-            request_id: None,
-        },
+        ClientRequest::put(Bytes::copy_from_slice(key.as_bytes()), Bytes::from_static(b"v")),
     )
 }
 
 fn rpc_get(id: u64, key: &str) -> Bytes {
     let key = Bytes::copy_from_slice(key.as_bytes());
-    rpc_frame(id, Call::Get { key, consistency: Consistency::Linearizable })
+    rpc_frame(id, ClientRequest::get(key, Consistency::Linearizable))
 }
 
-fn rpc_answers(bytes: &[u8]) -> Vec<(u64, Result<Reply, paxos_ssh::wire::failure::Failure>)> {
+fn rpc_answers(bytes: &[u8]) -> Vec<(u64, Result<Response, paxos_ssh::wire::error::Failure>)> {
     let mut decoder = FrameDecoder::new();
     let mut input = bytes;
     let mut answers = Vec::new();
     while let Some(frame) = decoder.next(&mut input).unwrap() {
         assert_eq!(frame.kind, FrameKind::Answer);
-        answers.push(rpc::decode_answer(&frame.body).unwrap());
+        answers.push(decode_response(&frame.body).unwrap());
     }
     answers
 }
@@ -829,7 +825,7 @@ async fn programs_have_many_requests_under_way() {
     let mut ids: Vec<u64> = answers.iter().map(|(id, _)| *id).collect();
     ids.sort_unstable();
     assert_eq!(ids, (2..=5000).collect::<Vec<_>>(), "all but the one that is held");
-    assert!(answers.iter().all(|(_, answer)| matches!(answer, Ok(Reply::Written { .. }))));
+    assert!(answers.iter().all(|(_, answer)| matches!(answer, Ok(Response::Written { .. }))));
     assert!((2..=1024).contains(&fake.running_most()), "{}", fake.running_most());
     fake.gate.add_permits(1);
     far.push(&rpc_get(6000, "k7")).await;
@@ -838,7 +834,7 @@ async fn programs_have_many_requests_under_way() {
     let rest = rpc_answers(&got.out);
     assert_eq!((got.exit, rest.len()), (0, 2));
     assert!(rest.iter().any(|(id, answer)| *id == 6000
-        && matches!(answer, Ok(Reply::Value { value, .. }) if value == "v")));
+        && matches!(answer, Ok(Response::Value(KeyValue { value, .. })) if value == "v")));
 }
 
 #[tokio::test]

@@ -2,29 +2,34 @@
 //! quorum, to be full, or to hold a write back until it is let go.
 
 use bytes::Bytes;
-use paxos_ssh::api::Api;
-use paxos_ssh::api::backend::{Backend, Reads};
 use paxos_ssh::config::autopilot::AutopilotMode;
+use paxos_ssh::config::live::LiveSettings;
+use paxos_ssh::internal::api::{Api, Backend, Reads};
+use paxos_ssh::internal::node::{Answered, NodeStatus, RequestError, user_of};
+use paxos_ssh::internal::store::Operation;
+use paxos_ssh::internal::wire::ClientRequest;
 use paxos_ssh::node::observe::recorder::{Recalled, Recorded};
 use paxos_ssh::node::observe::status::{
-    AutopilotStatus, Health, MemberStatus, NodeState, NodeStatus, PeerState, RoleName,
-    SnapshotStatus,
+    AutopilotStatus, Health, MemberStatus, NodeState, PeerState, RoleName, SnapshotStatus,
 };
 use paxos_ssh::node::observe::trace::Traced;
 use paxos_ssh::node::runtime::handle::SnapshotStream;
-use paxos_ssh::node::state::event::RequestError;
+use paxos_ssh::node::state::caller::Caller;
 use paxos_ssh::paxos::ballot::{Ballot, ClusterId, Incarnation, NodeId, ProposalNumber, Slot};
 use paxos_ssh::paxos::configuration::ConfigurationNumber;
 use paxos_ssh::paxos::members::change::MemberChange;
 use paxos_ssh::paxos::message::DiskHealth;
-use paxos_ssh::store::command::{Condition, Operation, Outcome};
+use paxos_ssh::store::KeyValue;
+use paxos_ssh::store::command::Condition;
+use paxos_ssh::store::outcome::Outcome;
+use paxos_ssh::store::request::Request;
 use paxos_ssh::telemetry::metrics::Metrics;
 use paxos_ssh::transport::pki::keyring::SignedBundle;
-use paxos_ssh::wire::failure::Failure;
+use paxos_ssh::wire::error::Failure;
 use paxos_ssh::wire::peer::member_call::MembersChanged;
+use paxos_ssh::wire::peer::store_call::Found;
 use paxos_ssh::wire::show::answer::Record;
 use paxos_ssh::wire::show::event::ProtocolEvent;
-use paxos_ssh::wire::store_call::Found;
 use paxos_ssh::wire::words::request::Consistency;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -170,6 +175,41 @@ impl Fake {
         self.inner.lock().unwrap().changes.clone()
     }
 
+    async fn write(
+        &self,
+        principal: &str,
+        operation: Operation,
+        request_id: Option<String>,
+    ) -> Result<Outcome, RequestError> {
+        {
+            let mut inner = self.inner.lock().unwrap();
+            inner.proposed += 1;
+            inner.running += 1;
+            inner.running_most = inner.running_most.max(inner.running);
+        }
+        let held = match &operation {
+            Operation::Request(Request::Put { key, .. }) => key.starts_with(b"held"),
+            _ => false,
+        };
+        if held {
+            self.gate.acquire().await.unwrap().forget();
+        } else {
+            // Others get their turn, as with a real node.
+            tokio::task::yield_now().await;
+        }
+        self.refuse().await?;
+        let mut inner = self.inner.lock().unwrap();
+        inner.running -= 1;
+        let id = request_id.map(|id| (principal.to_owned(), id));
+        if let Some((first, outcome)) = id.as_ref().and_then(|id| inner.outcomes.get(id)) {
+            let same = *first == operation;
+            return Ok(if same { *outcome } else { Outcome::RequestIdReused });
+        }
+        let outcome = inner.apply(operation.clone());
+        inner.outcomes.extend(id.map(|id| (id, (operation, outcome))));
+        Ok(outcome)
+    }
+
     async fn refuse(&self) -> Result<(), RequestError> {
         let mood = self.inner.lock().unwrap().mood;
         match mood {
@@ -215,18 +255,22 @@ impl Inner {
 
     fn apply(&mut self, operation: Operation) -> Outcome {
         match operation {
-            Operation::Put { key, value, condition } => match self.holds(&key, &condition) {
-                Ok(()) => Outcome::Put { revision: self.put(key, value) },
-                Err(outcome) => outcome,
-            },
-            Operation::Delete { key, condition } => match self.holds(&key, &condition) {
-                Ok(()) if self.keys.remove(&key).is_none() => Outcome::NotFound,
-                Ok(()) => {
-                    self.revision += 1;
-                    Outcome::Deleted { revision: self.revision }
+            Operation::Request(Request::Put { key, value, condition, .. }) => {
+                match self.holds(&key, &condition) {
+                    Ok(()) => Outcome::Written { revision: self.put(key, value) },
+                    Err(outcome) => outcome,
                 }
-                Err(outcome) => outcome,
-            },
+            }
+            Operation::Request(Request::Delete { key, condition }) => {
+                match self.holds(&key, &condition) {
+                    Ok(()) if self.keys.remove(&key).is_none() => Outcome::NotFound,
+                    Ok(()) => {
+                        self.revision += 1;
+                        Outcome::Deleted { revision: self.revision }
+                    }
+                    Err(outcome) => outcome,
+                }
+            }
             Operation::RaiseVersion { to } => Outcome::ClusterVersion(to),
             Operation::PublishBundle { epoch, .. } => Outcome::BundleEpoch(epoch),
             other => panic!("no client asks for {other:?}"),
@@ -237,37 +281,56 @@ impl Inner {
 impl Backend for Fake {
     type View = View;
 
-    async fn write(
+    async fn replicate(
         &self,
         principal: &str,
         operation: Operation,
-        request_id: Option<String>,
         _deadline: Instant,
     ) -> Result<Outcome, RequestError> {
-        {
-            let mut inner = self.inner.lock().unwrap();
-            inner.proposed += 1;
-            inner.running += 1;
-            inner.running_most = inner.running_most.max(inner.running);
-        }
-        let held = matches!(&operation, Operation::Put { key, .. } if key.starts_with(b"held"));
-        if held {
-            self.gate.acquire().await.unwrap().forget();
-        } else {
-            // Others get their turn, as with a real node.
-            tokio::task::yield_now().await;
-        }
-        self.refuse().await?;
-        let mut inner = self.inner.lock().unwrap();
-        inner.running -= 1;
-        let id = request_id.map(|id| (principal.to_owned(), id));
-        if let Some((first, outcome)) = id.as_ref().and_then(|id| inner.outcomes.get(id)) {
-            let same = *first == operation;
-            return Ok(if same { outcome.clone() } else { Outcome::RequestIdReused });
-        }
-        let outcome = inner.apply(operation.clone());
-        inner.outcomes.extend(id.map(|id| (id, (operation, outcome.clone()))));
-        Ok(outcome)
+        self.write(principal, operation, None).await
+    }
+
+    fn start_write(
+        &self,
+        caller: &Caller,
+        asked: ClientRequest,
+        _deadline: Instant,
+        reply: impl FnOnce(Result<Outcome, RequestError>) + Send + 'static,
+    ) {
+        let (node, caller) = (self.clone(), caller.clone());
+        let operation = Operation::Request(asked.request);
+        tokio::spawn(async move {
+            reply(node.write(user_of(&caller), operation, asked.request_id).await);
+        });
+    }
+
+    fn start_request(
+        &self,
+        _caller: &Caller,
+        _asked: ClientRequest,
+        _deadline: Instant,
+        reply: impl FnOnce(Result<Answered, RequestError>) + Send + 'static,
+    ) {
+        reply(Err(RequestError::Internal("the fake node only has plain keys".into())));
+    }
+
+    fn start_read(
+        &self,
+        _caller: &Caller,
+        key: Bytes,
+        consistency: Consistency,
+        deadline: Instant,
+        reply: impl FnOnce(Result<Option<KeyValue>, RequestError>) + Send + 'static,
+    ) {
+        let node = self.clone();
+        tokio::spawn(async move {
+            let view = node.view(consistency, deadline).await;
+            reply(view.map(|mut view| view.keys.remove(&key).map(KeyValue::from)));
+        });
+    }
+
+    fn settings(&self) -> Option<Arc<LiveSettings>> {
+        None
     }
 
     fn bundle(&self) -> Option<Arc<SignedBundle>> {
@@ -333,6 +396,8 @@ impl Backend for Fake {
             }),
             stopping: false,
             http: None,
+            unready: None,
+            placement: None,
             health,
             is_ailing: false,
             why: "node3 cannot be reached".into(),
@@ -393,6 +458,10 @@ impl Backend for Fake {
         events.retain(|event| event.covers(slot));
         let forgotten = vec!["node4".to_owned()];
         Ok(Traced { events, silent: vec!["node3".to_owned()], forgotten })
+    }
+
+    async fn find_slot(&self, _: u64, _: Instant) -> Result<Option<Slot>, RequestError> {
+        Ok(None)
     }
 
     fn metrics(&self) -> String {

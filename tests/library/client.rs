@@ -5,13 +5,15 @@
 use crate::backend::{Fake, Mood};
 use bytes::Bytes;
 use paxos_ssh::client::cluster::{Cluster, Open, Opens};
-use paxos_ssh::client::rpc::{CallError, Receives, RpcClient, Sends};
-use paxos_ssh::store::command::Condition;
+use paxos_ssh::client::rpc::{Receives, RpcClient, Sends};
+use paxos_ssh::internal::client::{RpcError, Submit};
+use paxos_ssh::internal::wire::ClientRequest;
+use paxos_ssh::store::KeyValue;
+use paxos_ssh::store::request::Response;
 use paxos_ssh::transport::client::ChannelEvent;
 use paxos_ssh::transport::pki::identity::Principal;
 use paxos_ssh::transport::server::session::{ExecRequest, ExecSession, OutputEvent};
-use paxos_ssh::wire::failure::Code;
-use paxos_ssh::wire::rpc::{Call, Reply};
+use paxos_ssh::wire::error::Code;
 use paxos_ssh::wire::words::request::Consistency;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -115,18 +117,17 @@ impl Opens for Node {
     }
 }
 
-fn put(key: &str, value: &str, request_id: Option<&str>) -> Call {
-    Call::Put {
-        key: Bytes::copy_from_slice(key.as_bytes()),
-        value: Bytes::copy_from_slice(value.as_bytes()),
-        condition: Condition::Always,
-        request_id: request_id.map(str::to_owned),
-    }
+fn put(key: &str, value: &str, request_id: Option<&str>) -> ClientRequest {
+    ClientRequest::put(
+        Bytes::copy_from_slice(key.as_bytes()),
+        Bytes::copy_from_slice(value.as_bytes()),
+    )
+    .with_id(request_id.map(str::to_owned))
 }
 
-fn get(key: &str) -> Call {
+fn get(key: &str) -> ClientRequest {
     let key = Bytes::copy_from_slice(key.as_bytes());
-    Call::Get { key, consistency: Consistency::Linearizable }
+    ClientRequest::get(key, Consistency::Linearizable)
 }
 
 #[tokio::test]
@@ -135,15 +136,15 @@ async fn many_calls_share_a_channel() {
     let client = connect(&fake, CancellationToken::new());
     let calls = (0..3000).map(|n| {
         let client = client.clone();
-        tokio::spawn(async move { client.call(put(&format!("k{n}"), "v", None), TIMEOUT).await })
+        tokio::spawn(async move { client.submit(put(&format!("k{n}"), "v", None), TIMEOUT).await })
     });
     let calls: Vec<_> = calls.collect();
     for call in calls {
-        assert!(matches!(call.await.unwrap(), Ok(Reply::Written { .. })));
+        assert!(matches!(call.await.unwrap(), Ok(Response::Written { .. })));
     }
     assert_eq!(fake.proposed(), 3000);
-    let missing = client.call(get("missing"), TIMEOUT).await;
-    assert!(matches!(missing, Err(CallError::Failed(failure)) if failure.code == Code::NotFound));
+    let missing = client.submit(get("missing"), TIMEOUT).await;
+    assert!(matches!(missing, Err(RpcError::Failed(failure)) if failure.code == Code::NotFound));
 }
 
 #[tokio::test]
@@ -153,15 +154,15 @@ async fn a_broken_channel_ends_every_call_and_takes_no_more() {
     let client = connect(&fake, cut.clone());
     let waiting = {
         let client = client.clone();
-        tokio::spawn(async move { client.call(put("held", "v", None), TIMEOUT).await })
+        tokio::spawn(async move { client.submit(put("held", "v", None), TIMEOUT).await })
     };
     while fake.proposed() == 0 {
         tokio::task::yield_now().await;
     }
     cut.cancel();
-    assert!(matches!(waiting.await.unwrap(), Err(CallError::Lost(_))));
+    assert!(matches!(waiting.await.unwrap(), Err(RpcError::Lost(_))));
     assert!(!client.is_open());
-    assert!(matches!(client.call(get("k"), TIMEOUT).await, Err(CallError::NotSent(_))));
+    assert!(matches!(client.submit(get("k"), TIMEOUT).await, Err(RpcError::NotSent(_))));
 }
 
 #[tokio::test]
@@ -169,8 +170,8 @@ async fn a_silent_node_is_given_up() {
     let fake = Fake::new();
     fake.mood(Mood::Silent);
     let client = connect(&fake, CancellationToken::new());
-    let call = client.call(put("k", "v", None), Duration::from_millis(1)).await;
-    assert!(matches!(call, Err(CallError::Lost(_))), "{call:?}");
+    let call = client.submit(put("k", "v", None), Duration::from_millis(1)).await;
+    assert!(matches!(call, Err(RpcError::Lost(_))), "{call:?}");
 }
 
 #[tokio::test]
@@ -178,13 +179,14 @@ async fn calls_go_on_at_another_node() {
     let fake = Fake::new();
     let (one, two) = (Node::new("one", &fake), Node::new("two", &fake));
     let cluster = Cluster::new(vec![one.clone(), two.clone()]);
-    cluster.call(put("k", "1", None), TIMEOUT).await.unwrap();
+    cluster.submit(put("k", "1", None), TIMEOUT).await.unwrap();
     one.stop();
-    let Reply::Value { value, .. } = cluster.call(get("k"), TIMEOUT).await.unwrap() else {
+    let Response::Value(KeyValue { value, .. }) = cluster.submit(get("k"), TIMEOUT).await.unwrap()
+    else {
         panic!("no value")
     };
     assert_eq!(value, "1");
-    cluster.call(put("k", "2", None), TIMEOUT).await.unwrap();
+    cluster.submit(put("k", "2", None), TIMEOUT).await.unwrap();
     assert_eq!((one.opened.load(Ordering::Relaxed), two.opened.load(Ordering::Relaxed)), (1, 1));
 }
 
@@ -195,7 +197,7 @@ async fn a_write_that_may_have_been_applied_is_not_sent_again() {
     let cluster = Arc::new(Cluster::new(vec![one.clone(), two]));
     let writing = {
         let cluster = cluster.clone();
-        tokio::spawn(async move { cluster.call(put("held", "v", None), TIMEOUT).await })
+        tokio::spawn(async move { cluster.submit(put("held", "v", None), TIMEOUT).await })
     };
     while fake.proposed() == 0 {
         tokio::task::yield_now().await;
@@ -213,14 +215,14 @@ async fn a_write_with_a_request_id_is_sent_again_and_applied_once() {
     let cluster = Arc::new(Cluster::new(vec![one.clone(), two]));
     let writing = {
         let cluster = cluster.clone();
-        tokio::spawn(async move { cluster.call(put("held", "v", Some("r1")), TIMEOUT).await })
+        tokio::spawn(async move { cluster.submit(put("held", "v", Some("r1")), TIMEOUT).await })
     };
     while fake.proposed() == 0 {
         tokio::task::yield_now().await;
     }
     one.stop();
     fake.gate.add_permits(2);
-    assert_eq!(writing.await.unwrap(), Ok(Reply::Written { revision: 1 }));
+    assert_eq!(writing.await.unwrap(), Ok(Response::Written { revision: 1 }));
 }
 
 #[tokio::test]
@@ -228,12 +230,13 @@ async fn a_call_that_was_not_applied_is_retried_until_the_deadline() {
     let fake = Fake::new();
     fake.mood(Mood::NoQuorum);
     let cluster = Arc::new(Cluster::new(vec![Node::new("one", &fake), Node::new("two", &fake)]));
-    let failure = cluster.call(put("k", "v", None), Duration::from_millis(300)).await.unwrap_err();
+    let failure =
+        cluster.submit(put("k", "v", None), Duration::from_millis(300)).await.unwrap_err();
     assert_eq!(failure.code, Code::NoQuorum);
     assert!(fake.proposed() > 1, "it was not tried again");
     let writing = {
         let cluster = cluster.clone();
-        tokio::spawn(async move { cluster.call(put("k", "v", None), TIMEOUT).await })
+        tokio::spawn(async move { cluster.submit(put("k", "v", None), TIMEOUT).await })
     };
     let before = fake.proposed();
     while fake.proposed() == before {
@@ -250,7 +253,8 @@ async fn with_every_node_gone_nothing_was_applied() {
     one.stop();
     two.stop();
     let cluster = Cluster::new(vec![one, two]);
-    let failure = cluster.call(put("k", "v", None), Duration::from_millis(100)).await.unwrap_err();
+    let failure =
+        cluster.submit(put("k", "v", None), Duration::from_millis(100)).await.unwrap_err();
     assert_eq!((failure.code, fake.proposed()), (Code::NoQuorum, 0));
     assert!(failure.message.contains("connection refused"), "{}", failure.message);
 }
@@ -291,11 +295,11 @@ async fn a_call_near_its_deadline_begins_no_handshake() {
     let enough = Duration::from_millis(500);
     let gone = Gone::default();
     let cluster = Cluster::new(vec![gone.clone()]);
-    let failure = cluster.call(get("key"), enough * 4).await.unwrap_err();
+    let failure = cluster.submit(get("key"), enough * 4).await.unwrap_err();
     assert!(failure.message.contains("connection refused"), "{}", failure.message);
     let limits = std::mem::take(&mut *gone.0.lock().unwrap());
     assert!(limits.len() > 1 && limits.iter().all(|limit| *limit >= enough), "{limits:?}");
-    let failure = cluster.call(get("key"), enough / 10).await.unwrap_err();
+    let failure = cluster.submit(get("key"), enough / 10).await.unwrap_err();
     assert!(failure.message.contains("connection refused"), "{}", failure.message);
     assert!(!gone.0.lock().unwrap().is_empty());
 }
@@ -304,7 +308,7 @@ async fn a_call_near_its_deadline_begins_no_handshake() {
 async fn callers_that_queue_for_a_connection_keep_their_deadlines() {
     let cluster = Cluster::new(vec![Tarpit]);
     let timeout = Duration::from_millis(500);
-    let calls = (0..20).map(|_| cluster.call(get("key"), timeout));
+    let calls = (0..20).map(|_| cluster.submit(get("key"), timeout));
     let limit = timeout * 4;
     let all = tokio::time::timeout(limit, futures::future::join_all(calls)).await;
     let all = all.expect("they wait for one another");
@@ -330,11 +334,11 @@ impl Opens for Distant {
 async fn calls_that_are_not_polled_while_they_connect_hold_up_no_other() {
     let node = Node::new("one", &Fake::new());
     let cluster = Cluster::new(vec![Distant(node.clone())]);
-    let mut parked = [(); 2].map(|()| Box::pin(cluster.call(get("key"), TIMEOUT)));
+    let mut parked = [(); 2].map(|()| Box::pin(cluster.submit(get("key"), TIMEOUT)));
     for call in &mut parked {
         assert!(futures::poll!(call).is_pending());
     }
-    cluster.call(put("key", "value", None), TIMEOUT).await.unwrap();
+    cluster.submit(put("key", "value", None), TIMEOUT).await.unwrap();
     for call in parked {
         call.await.unwrap();
     }
@@ -346,8 +350,8 @@ async fn calls_that_are_not_polled_while_they_connect_hold_up_no_other() {
 async fn calls_that_are_not_polled_while_they_queue_hold_up_no_other() {
     let client = connect(&Fake::new(), CancellationToken::new());
     let mut parked: Vec<_> =
-        (0..3000).map(|_| Box::pin(client.call(get("key"), TIMEOUT))).collect();
+        (0..3000).map(|_| Box::pin(client.submit(get("key"), TIMEOUT))).collect();
     let mut context = std::task::Context::from_waker(std::task::Waker::noop());
     assert!(parked.iter_mut().all(|call| call.as_mut().poll(&mut context).is_pending()));
-    client.call(put("other", "value", None), TIMEOUT).await.unwrap();
+    client.submit(put("other", "value", None), TIMEOUT).await.unwrap();
 }

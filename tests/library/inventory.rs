@@ -5,20 +5,21 @@ mod options;
 mod saved;
 mod tuning;
 
-use paxos_ssh::controller::inventory::groups::Sources;
-use paxos_ssh::controller::inventory::problem::InventoryError;
-use paxos_ssh::controller::inventory::{Connection, Inventory};
-use paxos_ssh::controller::plan::{Facts, NodeFacts, plan};
-use paxos_ssh::controller::state::ClusterState;
+use paxos_ssh::controller::host::connection::Connection;
+use paxos_ssh::internal::controller::{ClusterState, Desired, InventoryError, Sources, Topology};
 use paxos_ssh::paxos::ballot::ClusterId;
-use paxos_ssh::wire::failure::{Code, Failure};
+use paxos_ssh::wire::error::{Code, Failure};
 use paxos_ssh::wire::log::genesis::decode_genesis;
 use std::path::Path;
 
-fn load(text: &str) -> Result<Inventory, InventoryError> {
+fn load(text: &str) -> Result<Topology, InventoryError> {
+    Ok(desired(text)?.topology)
+}
+
+fn desired(text: &str) -> Result<Desired, InventoryError> {
     let sources =
         Sources { file: "inventory/i.yaml".into(), text: text.to_owned(), ..Sources::default() };
-    Inventory::from_sources(&sources, Path::new("/state"))
+    Desired::from_sources(&sources, Path::new("/state"))
 }
 
 /// Three local nodes, with lines put in before the hosts and after each of them.
@@ -40,7 +41,7 @@ fn three(vars: &str, hosts: [&str; 3]) -> String {
 #[test]
 fn three_nodes_of_all_roles() {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("inventory/local.yaml");
-    let inventory = Inventory::load(&file).expect("the project's own inventory is right");
+    let inventory = Topology::load(&file).expect("the project's own inventory is right");
     assert_eq!(inventory.cluster, "local");
     let nodes: Vec<_> = inventory.nodes.iter().map(|n| (&*n.name, n.id.0, n.address())).collect();
     let expected: Vec<_> = [(1, "node1"), (2, "node2"), (3, "node3")]
@@ -57,9 +58,9 @@ fn three_nodes_of_all_roles() {
     assert_eq!((inventory.quorums.phase1(), inventory.quorums.phase2()), (2, 2));
 }
 
-fn shipped(name: &str) -> Inventory {
+fn shipped(name: &str) -> Topology {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("inventory").join(name);
-    Inventory::load(&file).unwrap_or_else(|error| panic!("{name}: {error}"))
+    Topology::load(&file).unwrap_or_else(|error| panic!("{name}: {error}"))
 }
 
 #[test]
@@ -109,7 +110,7 @@ fn nine_nodes_with_a_role_each_and_the_genesis_made_of_them() {
     assert_eq!((quorums.acceptors(), quorums.phase1(), quorums.phase2()), (3, 2, 2));
 
     let mut drawn = 0;
-    let state = ClusterState::form(&inventory, ClusterId(1), || {
+    let state = ClusterState::founded(&inventory, ClusterId(1), || {
         drawn += 1;
         drawn
     });
@@ -143,16 +144,6 @@ fn three_hosts_over_ssh_are_all_needed_to_form_a_cluster() {
         assert!(node.zone.is_some());
     }
     assert_eq!((inventory.quorums.phase1(), inventory.quorums.phase2()), (2, 2));
-    assert!(plan(&inventory, &Facts::default()).stopper().is_none());
-    let out_of_reach = Some(("it is down".to_owned(), "start it".to_owned()));
-    let facts = NodeFacts { out_of_reach, ..NodeFacts::default() };
-    let facts = Facts { nodes: [("node2".to_owned(), facts)].into(), ..Facts::default() };
-    let plan = plan(&inventory, &facts);
-    assert!(plan.steps.is_empty(), "a cluster is not formed without its founders");
-    let stopper = plan.stopper().expect("a host is missing");
-    assert_eq!(stopper.node(), Some("node2"));
-    assert!(stopper.to_string().ends_with("is unreachable: it is down"), "{stopper}");
-    assert_eq!(stopper.hint(), "start it");
 }
 
 #[test]
@@ -375,15 +366,15 @@ fn files_beside_the_inventory_count_and_are_named() {
     let file = write("i.yaml", "all:\n  hosts:\n    a:\n    b:\n      paxos_id: 2\n");
     write("group_vars/all.yml", "paxos_cluster: c\nansible_connection: local\n");
     let host_file = write("host_vars/a.yaml", "# about a\npaxos_id: 2\npaxos_port: 1\n");
-    let error = Inventory::load(&file).unwrap_err();
+    let error = Topology::load(&file).unwrap_err();
     assert!(error.to_string().contains("both have paxos_id 2"), "{error}");
     std::fs::write(&host_file, "paxos_id: 1\npaxos_port: none\n").unwrap();
-    let error = Inventory::load(&file).unwrap_err();
+    let error = Topology::load(&file).unwrap_err();
     assert_eq!((&error.problems[0].file, error.problems[0].line), (&host_file, 2), "{error}");
     std::fs::write(&host_file, "paxos_id: 1\npaxos_port: 99\n").unwrap();
-    let inventory = Inventory::load(&file).unwrap();
+    let inventory = Topology::load(&file).unwrap();
     assert_eq!(inventory.node("a").unwrap().address(), "127.0.0.1:99");
-    let error = Inventory::load(&folder.path().join("none.yaml")).unwrap_err();
+    let error = Topology::load(&folder.path().join("none.yaml")).unwrap_err();
     assert!(error.to_string().contains("cannot read"), "{error}");
 }
 
@@ -395,11 +386,11 @@ fn people_with_plain_keys_are_one_list_for_the_cluster() {
     let people = format!(
         "    paxos_people:\n      backup: {{rights: \"read, write:/b/\", key: \"{KEY} at home\"}}\n"
     );
-    let inventory = load(&three(&people, ["", "", ""])).unwrap();
+    let inventory = desired(&three(&people, ["", "", ""])).unwrap();
     let backup = &inventory.people[0];
     assert_eq!((&*backup.name, &*backup.rights), ("backup", "read, write:/b/"));
     assert_eq!(backup.key, format!("{KEY} at home"));
-    assert_eq!(load(&three("", ["", "", ""])).unwrap().people, []);
+    assert_eq!(desired(&three("", ["", "", ""])).unwrap().people, []);
 
     let list = |entry: &str| format!("    paxos_people:\n      {entry}\n");
     let table = [

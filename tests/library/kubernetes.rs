@@ -6,11 +6,9 @@ mod rules;
 
 use crate::skip::skip;
 use paxos_ssh::config::{DEFINITIONS, Environment, Loaded};
-use paxos_ssh::controller::inventory::Inventory;
-use paxos_ssh::controller::inventory::groups::Sources;
 use paxos_ssh::controller::keys::issuer::Issuer;
 use paxos_ssh::controller::keys::signers::nobody;
-use paxos_ssh::controller::kubernetes::{manifests, secret, yaml};
+use paxos_ssh::internal::controller::{Sources, Topology, manifests, secret_for, yaml};
 use paxos_ssh::transport::pki::certify::PersonGrant;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
@@ -57,9 +55,9 @@ fn demand_none(name: &str, objects: &[Value]) {
     assert!(rules::pods(objects).next().is_some(), "{name} has no pods");
 }
 
-fn inventory(text: &str) -> Inventory {
+fn inventory(text: &str) -> Topology {
     let sources = Sources { file: "i.yaml".into(), text: text.to_owned(), ..Sources::default() };
-    Inventory::from_sources(&sources, Path::new("/state")).expect("the inventory is right")
+    Topology::from_sources(&sources, Path::new("/state")).expect("the inventory is right")
 }
 
 /// Objects by kind and name, without what may differ between equal manifests: the namespace, the
@@ -193,14 +191,14 @@ fn the_renewal_works_on_the_example_inventory() {
     let objects = parsed(&read(&root().join("k8s/examples/renewal.yaml")));
     let map = objects.iter().find(|object| object["kind"] == "ConfigMap").unwrap();
     let own = inventory(rules::text(map, "/data/inventory.yaml"));
-    let example = Inventory::load(&root().join("inventory/kubernetes.yaml")).unwrap();
+    let example = Topology::load(&root().join("inventory/kubernetes.yaml")).unwrap();
     assert_eq!((own.cluster, own.nodes), (example.cluster, example.nodes));
 }
 
 /// Kubernetes reads YAML 1.1, in which these names would be booleans or numbers.
 #[test]
 fn rendered_names_stay_text_in_yaml_1_1() {
-    use paxos_ssh::controller::kubernetes::{manifests, yaml};
+    use paxos_ssh::internal::controller::{manifests, yaml};
     for (name, namespace) in [("no", "on"), ("y", "1e3"), ("off", "010"), ("null", "n")] {
         let text = format!(
             "all:\n  vars:\n    paxos_cluster: '{name}'\n    \
@@ -252,7 +250,7 @@ fn the_chart_knows_exactly_the_settings_of_a_node() {
 
 #[test]
 fn the_example_inventory_gives_the_base() {
-    let inventory = Inventory::load(&root().join("inventory/kubernetes.yaml")).unwrap();
+    let inventory = Topology::load(&root().join("inventory/kubernetes.yaml")).unwrap();
     let objects = manifests(&inventory, None).unwrap();
     assert_eq!(comparable(&objects), comparable(&self::objects("k8s/base")));
     assert!(objects.iter().all(|object| object["metadata"]["namespace"] == "paxos"));
@@ -322,10 +320,10 @@ fn an_inventory_that_does_not_fit_is_refused() {
 fn a_secret_has_what_an_application_in_a_pod_needs() {
     let folder = tempfile::tempdir().unwrap();
     let issuer = Issuer::open_or_init(&folder.path().join("keys"), "kubernetes", nobody).unwrap();
-    let nodes = Inventory::load(&root().join("inventory/kubernetes.yaml")).unwrap().nodes;
-    let missing = secret(issuer.keys(), &nodes, "shop", "paxos-client").unwrap_err();
+    let nodes = Topology::load(&root().join("inventory/kubernetes.yaml")).unwrap().nodes;
+    let missing = secret_for(issuer.keys(), &nodes, "shop", "paxos-client").unwrap_err();
     assert!(missing.hint.contains("keys issue shop"), "{missing:?}");
-    let unnamed = secret(issuer.keys(), &nodes, "me@shop", "paxos-client").unwrap_err();
+    let unnamed = secret_for(issuer.keys(), &nodes, "me@shop", "paxos-client").unwrap_err();
     assert!(unnamed.message.contains("cannot be named"), "{unnamed:?}");
     let grant = PersonGrant {
         name: "shop".to_owned(),
@@ -335,7 +333,7 @@ fn a_secret_has_what_an_application_in_a_pod_needs() {
     };
     issuer.issue(&grant, Duration::from_secs(3600), None, SystemTime::now()).unwrap();
     issuer.write_ssh_config(&[]).unwrap();
-    let secret = secret(issuer.keys(), &nodes, "shop", "paxos-client").unwrap();
+    let secret = secret_for(issuer.keys(), &nodes, "shop", "paxos-client").unwrap();
     let files = secret["stringData"].as_object().unwrap();
     let names: Vec<&String> = files.keys().collect();
     assert_eq!(names, ["known_hosts", "shop", "shop-cert.pub", "ssh_config"]);

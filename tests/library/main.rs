@@ -12,6 +12,7 @@ mod consensus;
 mod controller;
 mod disk_fixture;
 mod docs;
+mod fakes;
 mod first_release;
 mod fuzz_inputs;
 mod golden;

@@ -5,6 +5,7 @@
 //! the header, so samples leave it out.
 
 use crate::disk_fixture::SMALL;
+use crate::fakes::{FakePeers, FakeWorld};
 use paxos_ssh::config::TimeoutBounds;
 use paxos_ssh::disk::files::Kernel;
 use paxos_ssh::disk::log::writer::{Step, Writer};
@@ -16,14 +17,12 @@ use paxos_ssh::node::event::{Event, Write};
 use paxos_ssh::node::state::caller::Caller;
 use paxos_ssh::node::state::event::Answered;
 use paxos_ssh::node::state::event::{Asked, Reply, RequestError};
-use paxos_ssh::node::state::world::{TICK, World};
-use paxos_ssh::node::world::Peers;
+use paxos_ssh::node::state::world::TICK;
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::store::command::{Condition, Operation, Outcome};
 use paxos_ssh::store::request::{Request, Response};
 use paxos_ssh::telemetry::metrics::{ConsensusMetrics, LogMetrics};
 use paxos_ssh::telemetry::watchdog::Watchdog;
-use paxos_ssh::wire::peer::PeerMessage;
 use std::fs;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -75,34 +74,11 @@ pub(crate) fn with_pattern(sample: &[u8]) -> Vec<u8> {
     segment
 }
 
-/// A clock that the test turns.
-#[derive(Clone, Default)]
-pub(crate) struct Clock(Arc<Mutex<(Duration, u64)>>);
-
-impl World for Clock {
-    fn now(&self) -> Duration {
-        self.0.lock().unwrap().0
-    }
-
-    fn random(&mut self) -> u64 {
-        let mut state = self.0.lock().unwrap();
-        state.1 += 1;
-        state.1
-    }
-}
-
-/// The node is alone.
-pub(crate) struct Nobody;
-
-impl Peers for Nobody {
-    fn send(&mut self, _to: &[NodeId], _message: PeerMessage) {}
-}
-
 /// `node1` of a cluster, in which it votes alone.
 pub(crate) struct StoredNode {
-    pub(crate) driver: Driver<DiskLog, Nobody, Clock>,
+    pub(crate) driver: Driver<DiskLog, FakePeers, FakeWorld>,
     writer: Writer,
-    clock: Clock,
+    clock: FakeWorld,
 }
 
 impl StoredNode {
@@ -119,13 +95,13 @@ impl StoredNode {
         let opened = thread::open_stepped(&store, cluster_id, true, kernel);
         let (snapshots, _worker) = opened.expect("the snapshots can be read");
         let loaded = snapshots.load_newest(recovered.chosen).expect("the snapshot is in order");
-        let clock = Clock::default();
+        let clock = FakeWorld::default();
         let parts = Parts {
             id: NodeId(1),
             cluster: cluster.to_owned(),
             log,
             recovered,
-            peers: Nobody,
+            peers: FakePeers::default(),
             world: clock.clone(),
             bounds: TimeoutBounds { min: Duration::from_millis(250), max: Duration::from_secs(2) },
             metrics: ConsensusMetrics::default(),
@@ -140,13 +116,13 @@ impl StoredNode {
 
     /// Draws other numbers from now on, so that its session is not that of an earlier life.
     pub(crate) fn with_new_session(self) -> StoredNode {
-        self.clock.0.lock().unwrap().1 += 1 << 48;
+        self.clock.skip_random(1 << 48);
         self
     }
 
     /// Time passes, and the disk does what it was asked to.
     fn tick(&mut self) {
-        self.clock.0.lock().unwrap().0 += TICK;
+        self.clock.advance(TICK);
         self.driver.handle(Event::Tick);
         self.driver.finish();
         loop {

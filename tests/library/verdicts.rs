@@ -5,10 +5,12 @@
 //! it, so it can also do what no real node can be made to: tell clients "Not the leader", lead
 //! without votes, agree with nobody.
 
-use paxos_ssh::controller::observe::membership::{MemberRoles, Membership};
-use paxos_ssh::controller::verify::transfer::Timed;
-use paxos_ssh::controller::verify::verdict::{Check, NodeCommand, Verdict, report};
-use paxos_ssh::controller::verify::{Ask, Interrupted, Meanwhile, Nodes, Pace, Stream, verify};
+use paxos_ssh::internal::controller::membership::{MemberRoles, Membership};
+use paxos_ssh::internal::controller::verify::transfer::Timed;
+use paxos_ssh::internal::controller::verify::verdict::{Check, NodeCommand, Verdict, report};
+use paxos_ssh::internal::controller::verify::{
+    Ask, Interrupted, Meanwhile, Nodes, Pace, Stream, verify,
+};
 use serde_json::{Value, json};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -2,17 +2,11 @@
 //! that starts programs there.
 
 use crate::harness::{free_port, poll_until};
-use paxos_ssh::controller::agent::local::LocalHost;
-use paxos_ssh::controller::check::report::{Grade, Row};
-use paxos_ssh::controller::cluster::Cluster;
-use paxos_ssh::controller::inventory::Inventory;
-use paxos_ssh::controller::inventory::groups::Sources;
-use paxos_ssh::controller::keys::signers::nobody;
+use paxos_ssh::internal::controller::{Grade, Row, Sources, Topology, check_locally};
 use std::fs;
 use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::sync::Arc;
 
 #[test]
 fn the_plan_is_shown_before_confirmation_and_marked_as_a_plan() {
@@ -51,17 +45,8 @@ fn a_check_finds_a_port_that_is_taken_and_leaves_nothing_behind() {
          n1: {{paxos_id: 1, paxos_port: {first}}}\n    n2: {{paxos_id: 2, paxos_port: {second}}}\n"
     );
     let sources = Sources { file: "i.yaml".into(), text, ..Sources::default() };
-    let inventory = Inventory::from_sources(&sources, &folder.path().join("state")).unwrap();
-    let cluster = Cluster {
-        inventory,
-        file: "i.yaml".into(),
-        keys_dir: folder.path().join("keys"),
-        tool: PathBuf::from("/bin/true"),
-        binary: None,
-        backup: None,
-        host: Arc::new(LocalHost::default()),
-        ask: nobody,
-    };
+    let inventory = Topology::from_sources(&sources, &folder.path().join("state")).unwrap();
+    let (keys, tool) = (folder.path().join("keys"), PathBuf::from("/bin/true"));
     let verdict = |rows: &[Row], node: &str, check: &str| {
         let mut rows = rows.iter().filter(|row| row.node == node && row.check == check);
         rows.next().map(|row| (row.verdict, row.detail.clone()))
@@ -71,7 +56,7 @@ fn a_check_finds_a_port_that_is_taken_and_leaves_nothing_behind() {
         said.push(text.to_owned());
         Ok(())
     };
-    let report = cluster.check(&mut say).unwrap();
+    let report = check_locally(inventory.clone(), keys.clone(), tool.clone(), &mut say).unwrap();
     assert_eq!(said, ["look at 2 hosts", "log in from each to each of 2 nodes"]);
     for node in ["n1", "n2"] {
         for check in ["reach", "program", "directory", "port", "cluster", "clock", "link"] {
@@ -83,7 +68,7 @@ fn a_check_finds_a_port_that_is_taken_and_leaves_nothing_behind() {
     // A process that another test starts holds the socket, too, until its program begins.
     let bind = || TcpListener::bind(("127.0.0.1", second)).ok();
     let taken = poll_until("the test listener is gone", bind);
-    let report = cluster.check(&mut |_text| Ok(())).unwrap();
+    let report = check_locally(inventory, keys, tool, &mut |_text| Ok(())).unwrap();
     assert!(!report.ok);
     let (grade, detail) = verdict(&report.rows, "n2", "port").unwrap();
     assert_eq!(grade, Grade::Fail);

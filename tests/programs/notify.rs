@@ -2,14 +2,12 @@
 //! once it listens, with nobody to agree with; and that it ends. And with which exit status a start
 //! ends that may succeed later, for two of them keep it from being started again.
 
-use paxos_ssh::controller::agent::local::LocalHost;
-use paxos_ssh::controller::host::{Host, NodePaths};
-use paxos_ssh::controller::inventory::Inventory;
-use paxos_ssh::controller::inventory::groups::Sources;
+use paxos_ssh::controller::host::NodePaths;
 use paxos_ssh::controller::keys::issuer::Issuer;
 use paxos_ssh::controller::keys::signers::nobody;
-use paxos_ssh::controller::settings_file::settings_text;
-use paxos_ssh::controller::state::ClusterState;
+use paxos_ssh::internal::controller::{
+    ClusterState, Sources, Topology, credentials, ensure_local_key, settings_text, write_local,
+};
 use rustix::fs::{FlockOperation, flock};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::{DirBuilder, File};
@@ -46,24 +44,24 @@ pub(crate) fn first_of_three(folder: &Path) -> PathBuf {
                      n3: {paxos_id: 3, paxos_port: 3}\n";
     let sources =
         Sources { file: "i.yaml".into(), text: inventory.to_owned(), ..Sources::default() };
-    let inventory = Inventory::from_sources(&sources, folder).unwrap();
+    let inventory = Topology::from_sources(&sources, folder).unwrap();
     let issuer = Issuer::open_or_init(&folder.join("keys"), "c", nobody).unwrap();
     let node = &inventory.nodes[0];
     let place = NodePaths::of(node);
-    let host: &dyn Host = &LocalHost::default();
-    let line = host.ensure_node_key(&place, "n1").unwrap();
+    let line = ensure_local_key(&place, "n1").unwrap();
     issuer.ensure_node("n1", node.id, &line, SystemTime::now()).unwrap();
-    for file in issuer.keys().node_files("n1", &[]).unwrap() {
+    write_local(&place, "keys/people", 0o644, b"").unwrap();
+    for file in credentials(issuer.keys(), "n1").unwrap() {
         let name = format!("keys/{}", file.name);
-        host.receive(&place, &name, file.mode, file.text.as_bytes()).unwrap();
+        write_local(&place, &name, file.mode, file.text.as_bytes()).unwrap();
     }
-    let state = ClusterState::form(&inventory, issuer.keys().cluster_id(), || 7);
+    let state = ClusterState::founded(&inventory, issuer.keys().cluster_id(), || 7);
     let genesis = state.genesis_file("n1").unwrap();
-    host.receive(&place, "genesis.yaml", 0o600, genesis.as_bytes()).unwrap();
+    write_local(&place, "genesis.yaml", 0o600, genesis.as_bytes()).unwrap();
     let settings = settings_text(&inventory, Some(&state), node).unwrap();
     let anywhere = settings.replace("127.0.0.1:1\n", "127.0.0.1:0\n");
     assert_ne!(settings, anywhere, "no address of its own:\n{settings}");
-    host.receive(&place, "config.yaml", 0o600, anywhere.as_bytes()).unwrap();
+    write_local(&place, "config.yaml", 0o600, anywhere.as_bytes()).unwrap();
     place.directory
 }
 

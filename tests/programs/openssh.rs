@@ -1,7 +1,7 @@
 //! What stock OpenSSH clients do with a node: slow logins, agents, tokens in ssh config.
 
 use crate::transport_fixture::*;
-use paxos_ssh::controller::host::login::Login;
+use paxos_ssh::controller::host::reach::login::Login;
 use paxos_ssh::controller::keys::SshTarget;
 use paxos_ssh::controller::keys::issuer::Issuer;
 use paxos_ssh::controller::keys::signers::nobody;

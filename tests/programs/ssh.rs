@@ -9,8 +9,11 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use paxos_ssh::client::cluster::Cluster;
 use paxos_ssh::client::ssh_config::SshConfig;
+use paxos_ssh::internal::client::Submit;
+use paxos_ssh::internal::wire::ClientRequest;
 use paxos_ssh::paxos::ballot::{ClusterId, NodeId};
 use paxos_ssh::store::command::Condition;
+use paxos_ssh::store::request::Response;
 use paxos_ssh::telemetry::watchdog::Watchdog;
 use paxos_ssh::transport::counters::Counters;
 use paxos_ssh::transport::pki::bundle::{Bundle, Ca, CaRole, CaStage};
@@ -24,8 +27,7 @@ use paxos_ssh::transport::pki::rights::Rights;
 use paxos_ssh::transport::server::{LinkDown, PeerEvents, Server, ServerOptions};
 use paxos_ssh::transport::settings::Settings;
 use paxos_ssh::transport::{Lane, LocalNode};
-use paxos_ssh::wire::failure::Code;
-use paxos_ssh::wire::rpc::{Call, Reply};
+use paxos_ssh::wire::error::Code;
 use russh::keys::PrivateKey;
 use std::fmt::Write as _;
 use std::net::{SocketAddr, TcpListener};
@@ -266,26 +268,16 @@ fn programs_call_over_ssh() {
     let nodes = ["node1", "node2"].map(|name| config.node(name, None).unwrap());
     world.runtime.block_on(async {
         let cluster = Arc::new(Cluster::new(nodes.to_vec()));
-        let put = |n: u32| Call::Put {
-            key: format!("k{n}").into(),
-            value: vec![b'v'; 256].into(),
-            condition: Condition::Always,
-            request_id: None,
-        };
+        let put = |n: u32| ClientRequest::put(format!("k{n}").into(), vec![b'v'; 256].into());
         let calls = (0..500).map(|n| {
             let cluster = Arc::clone(&cluster);
-            tokio::spawn(async move { cluster.call(put(n), Duration::from_secs(20)).await })
+            tokio::spawn(async move { cluster.submit(put(n), Duration::from_secs(20)).await })
         });
         for call in calls.collect::<Vec<_>>() {
-            assert!(matches!(call.await.unwrap(), Ok(Reply::Written { .. })));
+            assert!(matches!(call.await.unwrap(), Ok(Response::Written { .. })));
         }
-        let again = Call::Put {
-            key: "k1".into(),
-            value: Bytes::new(),
-            condition: Condition::Absent,
-            request_id: None,
-        };
-        let failure = cluster.call(again, Duration::from_secs(20)).await.unwrap_err();
+        let again = ClientRequest::put_if("k1".into(), Bytes::new(), Condition::Absent);
+        let failure = cluster.submit(again, Duration::from_secs(20)).await.unwrap_err();
         assert_eq!(failure.code, Code::ConditionFailed);
     });
 }
@@ -301,17 +293,12 @@ fn a_program_that_runs_on_finds_the_keys_that_were_renewed() {
     let nodes = ["node1", "node2"].map(|name| config.node(name, None).unwrap());
     world.runtime.block_on(async {
         let cluster = Cluster::new(nodes.to_vec());
-        let put = || Call::Put {
-            key: "k".into(),
-            value: "v".into(),
-            condition: Condition::Always,
-            request_id: None,
-        };
-        let failure = cluster.call(put(), Duration::from_secs(1)).await.unwrap_err();
+        let put = || ClientRequest::put("k".into(), "v".into());
+        let failure = cluster.submit(put(), Duration::from_secs(1)).await.unwrap_err();
         assert_eq!((failure.code, world.fake.proposed()), (Code::NoQuorum, 0), "{failure:?}");
         world.write_person("alice", &["admin"]);
-        let written = cluster.call(put(), Duration::from_secs(20)).await;
-        assert!(matches!(written, Ok(Reply::Written { .. })), "{written:?}");
+        let written = cluster.submit(put(), Duration::from_secs(20)).await;
+        assert!(matches!(written, Ok(Response::Written { .. })), "{written:?}");
     });
 }
 

@@ -1,8 +1,8 @@
 //! The small supervisor of hosts without one: who is started again, and who is not.
 
-use paxos_ssh::controller::agent::local::LocalHost;
 use paxos_ssh::controller::host::connection::Connection;
-use paxos_ssh::controller::host::{Host, Layout, NodePaths};
+use paxos_ssh::controller::host::{Layout, NodePaths};
+use paxos_ssh::internal::controller::remove_local;
 use std::fs;
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
@@ -132,12 +132,11 @@ fn removing_a_node_also_ends_its_supervisor() {
     command.args(["-c", watch]).arg(&node).arg(&settings);
     command.env("DEAF", deaf).env("PID", place.path("paxos.pid"));
     let mut child = command.stdin(Stdio::null()).spawn().unwrap();
-    let host: &dyn Host = &LocalHost::default();
     let noted = |pid: u32| {
         fs::read_to_string(place.path("paxos.pid")).is_ok_and(|text| text.trim().parse() == Ok(pid))
     };
     wait(|| running(&node).into_iter().find(|pid| noted(*pid)));
-    let removed = host.remove(&place);
+    let removed = remove_local(&place);
     let left = running(&node);
     let _ended_already = child.kill();
     child.wait().unwrap();

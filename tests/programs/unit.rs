@@ -6,7 +6,7 @@
 
 use crate::skip::skip;
 use paxos_ssh::controller::host::unit;
-use paxos_ssh::controller::rotation::schedule::units;
+use paxos_ssh::internal::controller::schedule::units;
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};

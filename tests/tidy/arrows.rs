@@ -15,6 +15,9 @@ pub fn imports(files: &[Source]) -> Vec<Violation> {
         let Some((_, allowed)) = TABLE.iter().find(|(name, _)| *name == folder) else { continue };
         for mention in file.mentions() {
             let Some(target) = own_module(&mention) else { continue };
+            if mention.test && target == "internal" {
+                continue;
+            }
             if target == folder || allowed.contains(&target) || OPEN_TO_ALL.contains(&target) {
                 continue;
             }

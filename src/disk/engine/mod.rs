@@ -251,7 +251,9 @@ mod tests {
     use super::*;
     use crate::paxos::ballot::ClusterTime;
     use crate::store::Store;
-    use crate::store::command::{Command, Condition, Operation, SessionId};
+    use crate::store::command::{Condition, SessionId};
+    use crate::store::machine::Contents;
+    use crate::store::operation::{Command, Operation};
 
     #[test]
     fn a_store_grows_by_the_predicted_amount() {
@@ -261,19 +263,25 @@ mod tests {
             let (session, sequence) = (SessionId(slot.0.min(2) - 1), slot.0);
             let principal = "operator".to_owned();
             let (acknowledged_below, request_id) = (sequence, None);
-            let command =
-                Command { session, sequence, acknowledged_below, principal, request_id, operation };
-            store.apply(slot, ClusterTime(9), Some(&command));
+            let command = Command {
+                session,
+                sequence,
+                acknowledged_below,
+                principal,
+                requester: None,
+                request_id,
+                operation,
+            };
+            let contents = Contents { command: Some(command), ..Contents::default() };
+            store.apply_slot(slot, ClusterTime(9), &contents);
             (store.memory(), [10, 30, 5].map(|bytes| store.growth(b"key", &vec![0; bytes])))
         };
-        let put = |bytes: usize| Operation::Put {
-            key: Bytes::from_static(b"key"),
-            value: vec![1; bytes].into(),
-            condition: Condition::Always,
+        let put = |bytes: usize| {
+            Operation::put(Bytes::from_static(b"key"), vec![1; bytes].into(), Condition::Always)
         };
         apply(Operation::OpenSession { nonce: 7 });
         // From here on each command leaves one outcome, and drops the one before.
-        let delete = || Operation::Delete { key: Bytes::new(), condition: Condition::Always };
+        let delete = || Operation::delete(Bytes::new(), Condition::Always);
         let (empty, growth) = apply(delete());
         let row = |bytes: u64| 3 + 24 + bytes + MemoryEngine::ROW_OVERHEAD;
         assert_eq!(growth, [10, 30, 5].map(row));

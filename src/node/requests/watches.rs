@@ -497,9 +497,9 @@ fn no_leader() -> RequestError {
 mod tests {
     use super::*;
     use crate::paxos::ballot::ClusterTime;
-    use crate::store::command::{Command, Condition, Operation, SessionId};
+    use crate::store::command::{Condition, SessionId};
     use crate::store::machine::Contents;
-    use crate::store::operation;
+    use crate::store::operation::{Command, Operation};
     use crate::store::range::KeyRange;
     use crate::store::request::Request;
     use crate::store::txn::{Op, Txn};
@@ -532,9 +532,17 @@ mod tests {
         fn apply(&mut self, session: SessionId, operation: Operation) {
             let (slot, principal) = (self.store.applied().next(), String::new());
             let (sequence, acknowledged_below, request_id) = (slot.0, slot.0, None);
-            let command =
-                Command { session, sequence, acknowledged_below, principal, request_id, operation };
-            self.store.apply(slot, ClusterTime(0), Some(&command));
+            let command = Command {
+                session,
+                sequence,
+                acknowledged_below,
+                principal,
+                requester: None,
+                request_id,
+                operation,
+            };
+            let contents = Contents { command: Some(command), ..Contents::default() };
+            self.store.apply_slot(slot, ClusterTime(0), &contents);
         }
 
         fn poll(&mut self, watcher: u64, from: Position) {
@@ -556,7 +564,7 @@ mod tests {
             self.now += Duration::from_millis(1);
             if has_write {
                 let (key, value, condition) = ("k".into(), Bytes::new(), Condition::Always);
-                self.apply(SessionId(1), Operation::Put { key, value, condition });
+                self.apply(SessionId(1), Operation::put(key, value, condition));
             }
             self.watches.serve(Some(&self.store), self.now);
             let answers = std::mem::take(&mut *self.answers.lock().unwrap());
@@ -620,14 +628,14 @@ mod tests {
 
         fn write(&mut self, request: Request) {
             let sequence = self.rig.store.applied().next().0;
-            let command = operation::Command {
+            let command = Command {
                 session: SessionId(1),
                 sequence,
                 acknowledged_below: sequence,
                 principal: String::new(),
                 request_id: None,
                 requester: None,
-                operation: operation::Operation::Request(request),
+                operation: Operation::Request(request),
             };
             self.apply(&Contents { command: Some(command), ..Contents::default() });
         }

@@ -212,7 +212,9 @@ mod tests {
     use crate::paxos::ballot::{ClusterId, NodeId, ProposerId, VoterGeneration};
     use crate::paxos::configuration::{Configuration, ConfigurationNumber, Member, Roles};
     use crate::paxos::quorum::QuorumSystem;
-    use crate::store::command::{Command, Operation, SessionId};
+    use crate::store::command::SessionId;
+    use crate::store::machine::Contents;
+    use crate::store::operation::{Command, Operation};
 
     fn genesis() -> Genesis {
         let proposer = Some(ProposerId::new(1).unwrap());
@@ -236,10 +238,12 @@ mod tests {
                 sequence: session,
                 acknowledged_below: 0,
                 principal: "operator".to_owned(),
+                requester: None,
                 request_id: None,
                 operation,
             };
-            store.apply(Slot(session + 1), ClusterTime(9), Some(&command));
+            let contents = Contents { command: Some(command), ..Contents::default() };
+            store.apply_slot(Slot(session + 1), ClusterTime(9), &contents);
         }
         store
     }

@@ -4,9 +4,12 @@ use super::record::Asked;
 use bytes::Bytes;
 use paxos_ssh::client::cluster::Cluster;
 use paxos_ssh::client::ssh_config::{Node, SshConfig};
+use paxos_ssh::internal::client::Submit;
+use paxos_ssh::internal::wire::ClientRequest;
+use paxos_ssh::store::KeyValue;
 use paxos_ssh::store::command::Condition;
-use paxos_ssh::wire::failure::Code;
-use paxos_ssh::wire::rpc::{Call, Reply};
+use paxos_ssh::store::request::Response;
+use paxos_ssh::wire::error::Code;
 use paxos_ssh::wire::words::request::Consistency;
 use std::io::{BufRead, BufReader, Lines, Write};
 use std::path::PathBuf;
@@ -89,11 +92,11 @@ impl Way for Library {
             None => self.connect()?,
         };
         let client = self.client.insert(client);
-        match (self.runtime.block_on(client.call(call(request), TRY_LIMIT)), &request.asked) {
-            (Ok(Reply::Value { value, .. }), Asked::Get { .. }) => {
+        match (self.runtime.block_on(client.submit(call(request), TRY_LIMIT)), &request.asked) {
+            (Ok(Response::Value(KeyValue { value, .. })), Asked::Get { .. }) => {
                 Ok(Asked::Get { found: Some(String::from_utf8_lossy(&value).into_owned()) })
             }
-            (Ok(Reply::Written { .. }), asked) => Ok(told(asked, true)),
+            (Ok(Response::Written { .. }), asked) => Ok(told(asked, true)),
             (Ok(reply), _) => panic!("it was answered with {reply:?}"),
             (Err(failure), Asked::Get { .. }) if failure.code == Code::NotFound => {
                 Ok(Asked::Get { found: None })
@@ -111,16 +114,14 @@ impl Way for Library {
     }
 }
 
-fn call(request: &Request) -> Call {
+fn call(request: &Request) -> ClientRequest {
     let key = Bytes::from(request.key.clone());
-    let put = |value: &String, condition| Call::Put {
-        key: key.clone(),
-        value: Bytes::from(value.clone()),
-        condition,
-        request_id: Some(request.id.clone()),
+    let put = |value: &String, condition| {
+        ClientRequest::put_if(key.clone(), Bytes::from(value.clone()), condition)
+            .with_id(Some(request.id.clone()))
     };
     match &request.asked {
-        Asked::Get { .. } => Call::Get { key, consistency: Consistency::Linearizable },
+        Asked::Get { .. } => ClientRequest::get(key, Consistency::Linearizable),
         Asked::Put { value } => put(value, Condition::Always),
         Asked::PutIf { holds: None, value, .. } => put(value, Condition::Absent),
         Asked::PutIf { holds: Some(holds), value, .. } => {

@@ -8,6 +8,8 @@ use bytes::{Bytes, BytesMut};
 use paxos_ssh::client::rpc::RpcClient;
 use paxos_ssh::client::ssh_config::SshConfig;
 use paxos_ssh::gossip::message::{Digest, GossipMessage};
+use paxos_ssh::internal::client::Submit;
+use paxos_ssh::internal::wire::ClientRequest;
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::store::command::Condition;
 use paxos_ssh::transport::client::{self, ClientIdentity};
@@ -16,7 +18,6 @@ use paxos_ssh::transport::pki::certify::{self, Validity};
 use paxos_ssh::transport::settings::Settings;
 use paxos_ssh::wire::frame::{FrameKind, Hello, PROTOCOL_VERSIONS, encode_hello, put_frame};
 use paxos_ssh::wire::peer::gossip::encode_gossip;
-use paxos_ssh::wire::rpc::Call;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant, SystemTime};
@@ -158,9 +159,9 @@ impl Writers {
                     let key = Bytes::from(format!("gossip/{number}"));
                     let value = Bytes::from_static(&[b'v'; 256]);
                     let condition = Condition::Always;
-                    let put = Call::Put { key, value, condition, request_id: None };
+                    let put = ClientRequest::put_if(key, value, condition);
                     let begun = Instant::now();
-                    client.call(put, TIMEOUT).await.expect("no write fails");
+                    client.submit(put, TIMEOUT).await.expect("no write fails");
                     took.push(begun.elapsed());
                 }
                 took

@@ -11,8 +11,8 @@ use crate::harness::{
 use crate::skip::skip;
 use paxos_ssh::cli::daemon;
 use paxos_ssh::config::Settings;
-use paxos_ssh::controller::state::ClusterState;
 use paxos_ssh::disk::files::Handle;
+use paxos_ssh::internal::controller::ClusterState;
 use rustix::process::Signal;
 use std::fmt::Write as _;
 use std::fs;

@@ -5,6 +5,7 @@
 mod autopilot;
 mod rebuild;
 
+use crate::fakes::{FakePeers, FakeWorld, Sent};
 use bytes::Bytes;
 use paxos_ssh::config::TimeoutBounds;
 use paxos_ssh::disk::files::Kernel;
@@ -13,12 +14,11 @@ use paxos_ssh::disk::snapshots::Loaded;
 use paxos_ssh::disk::snapshots::thread::open_stepped;
 use paxos_ssh::disk::snapshots::worker::SnapshotWorker;
 use paxos_ssh::disk::{Log, LogError, ReadBack};
+use paxos_ssh::internal::node::{ChangeMembers, Event, RequestError, Write, caller};
+use paxos_ssh::internal::store::Operation;
+use paxos_ssh::internal::wire::{decode_peer, encode_peer};
 use paxos_ssh::node::driver::{Driver, Parts};
-use paxos_ssh::node::event::ChangeMembers;
-use paxos_ssh::node::event::{Event, Write};
-use paxos_ssh::node::state::event::RequestError;
 use paxos_ssh::node::state::world::{TICK, World};
-use paxos_ssh::node::world::Peers;
 use paxos_ssh::paxos::ballot::{ClusterId, NodeId, ProposerId, Slot, VoterGeneration};
 use paxos_ssh::paxos::configuration::{Configuration, ConfigurationNumber, Genesis, Member, Roles};
 use paxos_ssh::paxos::effects::LogRead;
@@ -26,12 +26,13 @@ use paxos_ssh::paxos::members::change::{MemberChange, RoleSet};
 use paxos_ssh::paxos::message::Entry;
 use paxos_ssh::paxos::quorum::QuorumSystem;
 use paxos_ssh::paxos::record::{LogPosition, Record};
-use paxos_ssh::store::command::{Condition, Operation, Outcome};
+use paxos_ssh::store::command::Condition;
+use paxos_ssh::store::outcome::Outcome;
 use paxos_ssh::telemetry::metrics::ConsensusMetrics;
-use paxos_ssh::wire::failure::{Code, Failure};
+use paxos_ssh::wire::error::{Code, Failure};
+use paxos_ssh::wire::frame::PROTOCOL_VERSIONS;
 use paxos_ssh::wire::peer::member_call::MembersChanged;
-use paxos_ssh::wire::peer::{PeerMessage, decode_peer, encode_peer};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tempfile::TempDir;
@@ -45,32 +46,6 @@ const TICKS_MAX: usize = 1000;
 const NONE: RoleSet = RoleSet { proposer: false, acceptor: false, learner: false };
 const LEARNER: RoleSet = RoleSet { learner: true, ..NONE };
 const ACCEPTOR: RoleSet = RoleSet { acceptor: true, ..NONE };
-
-#[derive(Clone)]
-struct Clock(Arc<Mutex<(Duration, u64)>>);
-
-impl World for Clock {
-    fn now(&self) -> Duration {
-        self.0.lock().unwrap().0
-    }
-
-    fn random(&mut self) -> u64 {
-        let mut state = self.0.lock().unwrap();
-        state.1 += 1;
-        state.1
-    }
-}
-
-type Wire = Arc<Mutex<VecDeque<(u64, u64, Bytes)>>>;
-
-struct Out(u64, Wire);
-
-impl Peers for Out {
-    fn send(&mut self, to: &[NodeId], message: PeerMessage) {
-        let letters = to.iter().map(|to| (self.0, to.0, encode_peer(&message)));
-        self.1.lock().unwrap().extend(letters);
-    }
-}
 
 /// A log that reads old entries for peers at once.
 struct ReadingLog {
@@ -110,7 +85,7 @@ impl Log for ReadingLog {
 }
 
 struct Process {
-    driver: Driver<ReadingLog, Out, Clock>,
+    driver: Driver<ReadingLog, FakePeers, FakeWorld>,
     durable: LogPosition,
     snapshots: SnapshotWorker,
     metrics: ConsensusMetrics,
@@ -129,9 +104,9 @@ struct Cluster {
     /// Where each node is reached now.
     addresses: BTreeMap<u64, String>,
     links: BTreeSet<(u64, u64)>,
-    wire: Wire,
+    wire: FakePeers,
     reads: Arc<Mutex<Vec<(u64, ReadBack)>>>,
-    clock: Clock,
+    clock: FakeWorld,
     written: u64,
 }
 
@@ -172,11 +147,12 @@ impl Cluster {
             stalled: None,
             addresses: BTreeMap::new(),
             links: BTreeSet::new(),
-            wire: Wire::default(),
+            wire: FakePeers::default(),
             reads: Arc::default(),
-            clock: Clock(Arc::new(Mutex::new((Duration::ZERO, 1000)))),
+            clock: FakeWorld::default(),
             written: 0,
         };
+        cluster.clock.skip_random(1000);
         (1..=3).for_each(|id| cluster.join(id, Some(id)));
         cluster
     }
@@ -222,7 +198,7 @@ impl Cluster {
             cluster: "test".to_owned(),
             log: ReadingLog { log, id, reads },
             recovered,
-            peers: Out(id, Arc::clone(&self.wire)),
+            peers: self.wire.for_sender(NodeId(id)),
             world: self.clock.clone(),
             bounds: TimeoutBounds { min: Duration::from_millis(250), max: Duration::from_secs(1) },
             metrics: metrics.clone(),
@@ -243,7 +219,7 @@ impl Cluster {
 
     fn event(&mut self, id: u64, event: Event) {
         if let Some(process) = self.processes.get_mut(&id) {
-            process.driver.handle(event);
+            process.driver.step(event);
             process.driver.finish();
         }
     }
@@ -296,30 +272,24 @@ impl Cluster {
         }
         let reads = std::mem::take(&mut *self.reads.lock().unwrap());
         reads.into_iter().for_each(|(id, read)| self.event(id, Event::ReadBack(read)));
-        let letters = std::mem::take(&mut *self.wire.lock().unwrap());
+        let letters = self.wire.take();
         goes_on |= !letters.is_empty();
-        for (from, to, body) in letters {
-            if !self.links.contains(&(from, to)) {
-                continue;
+        for Sent { from, to, message } in letters {
+            let (from, body) = (from.unwrap(), encode_peer(&message, PROTOCOL_VERSIONS.1));
+            for NodeId(to) in to {
+                if self.links.contains(&(from.0, to))
+                    && let Some(event) = Event::from_peer(from, decode_peer(&body).unwrap())
+                {
+                    self.event(to, event);
+                }
             }
-            let from = NodeId(from);
-            let event = match decode_peer(&body).unwrap() {
-                PeerMessage::Paxos(message) => Event::Peer(from, message),
-                PeerMessage::RollbackCheck(seen) => Event::RollbackCheck(from, seen),
-                PeerMessage::Call(call) => Event::StoreCall(from, call),
-                PeerMessage::Answer(answer) => Event::StoreAnswer(from, answer),
-                PeerMessage::Trace(message) => Event::TraceMessage(from, message),
-                PeerMessage::Snapshot(message) => Event::SnapshotMessage(from, message),
-                PeerMessage::Members(message) => Event::Members(from, message),
-            };
-            self.event(to, event);
         }
         goes_on
     }
 
     fn pass(&mut self, ticks: usize) {
         for _ in 0..ticks {
-            self.clock.0.lock().unwrap().0 += TICK;
+            self.clock.advance(TICK);
             self.connect();
             let ids: Vec<u64> = self.processes.keys().copied().collect();
             ids.into_iter().for_each(|id| self.event(id, Event::Tick));
@@ -346,7 +316,7 @@ impl Cluster {
         let answer: Answer<Outcome> = Arc::default();
         let told = Arc::clone(&answer);
         let write = Write {
-            principal: "alice".to_owned(),
+            caller: caller("alice"),
             operation,
             request_id: None,
             deadline: self.deadline(),
@@ -367,12 +337,9 @@ impl Cluster {
     #[track_caller]
     fn put(&mut self, at: u64) {
         self.written += 1;
-        let operation = Operation::Put {
-            key: Bytes::from(self.written.to_string()),
-            value: Bytes::new(),
-            condition: Condition::Always,
-        };
-        assert!(matches!(self.write(at, operation), Outcome::Put { .. }));
+        let operation =
+            Operation::put(Bytes::from(self.written.to_string()), Bytes::new(), Condition::Always);
+        assert!(matches!(self.write(at, operation), Outcome::Written { .. }));
     }
 
     /// A client of this node asks for other members.
@@ -519,10 +486,10 @@ fn a_removed_node_turns_its_clients_away() {
     let leader = cluster.leader();
     let removed = leader % 3 + 1;
     cluster.put(removed);
-    let delete = || Operation::Delete { key: Bytes::new(), condition: Condition::Always };
+    let delete = || Operation::delete(Bytes::new(), Condition::Always);
     // The leader never hears of this one.
     let under_way = cluster.begin_write(removed, delete());
-    cluster.wire.lock().unwrap().clear();
+    cluster.wire.take();
     cluster.make(leader, remove(removed));
     cluster.pass(1);
     let answer = cluster.begin_write(removed, delete());

@@ -1,15 +1,16 @@
 //! What a node counts of elections and votes: one node with all roles, for which the test plays the
 //! two others and the clock.
 
+use crate::fakes::{FakePeers, FakeWorld};
 use bytes::Bytes;
 use paxos_ssh::config::TimeoutBounds;
 use paxos_ssh::disk::Log;
 use paxos_ssh::disk::log::memory::{MemoryDisk, MemoryLog};
 use paxos_ssh::disk::snapshots::NoSnapshots;
+use paxos_ssh::internal::node::Event;
+use paxos_ssh::internal::wire::PeerMessage;
 use paxos_ssh::node::driver::{Driver, Parts};
-use paxos_ssh::node::event::Event;
-use paxos_ssh::node::state::world::{TICK, World};
-use paxos_ssh::node::world::Peers;
+use paxos_ssh::node::state::world::TICK;
 use paxos_ssh::paxos::ballot::{
     Ballot, ClusterId, Incarnation, NodeId, ProposalNumber, ProposerId, Slot, VoterGeneration,
 };
@@ -19,8 +20,7 @@ use paxos_ssh::paxos::quorum::QuorumSystem;
 use paxos_ssh::paxos::record::Record;
 use paxos_ssh::telemetry::metrics::ConsensusMetrics;
 use paxos_ssh::telemetry::phase_metrics::CampaignCause;
-use paxos_ssh::wire::peer::PeerMessage;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 const ME: NodeId = NodeId(1);
@@ -37,41 +37,11 @@ const DELAY: Duration = Duration::from_millis(3);
 /// Ticks within which a leader is missed and replaced, many times over.
 const TICKS_MAX: usize = 1000;
 
-#[derive(Clone, Default)]
-struct Clock(Arc<Mutex<(Duration, u64)>>);
-
-impl World for Clock {
-    fn now(&self) -> Duration {
-        self.0.lock().unwrap().0
-    }
-
-    fn random(&mut self) -> u64 {
-        let mut state = self.0.lock().unwrap();
-        state.1 += 1;
-        state.1
-    }
-}
-
-type Sent = Arc<Mutex<Vec<Message<Bytes>>>>;
-
-/// Keeps what is sent to the voter.
-struct Out(Sent);
-
-impl Peers for Out {
-    fn send(&mut self, to: &[NodeId], message: PeerMessage) {
-        if let PeerMessage::Paxos(message) = message
-            && to.contains(&VOTER)
-        {
-            self.0.lock().unwrap().push(message);
-        }
-    }
-}
-
 struct Node {
-    driver: Driver<MemoryLog, Out, Clock>,
+    driver: Driver<MemoryLog, FakePeers, FakeWorld>,
     disk: MemoryDisk,
-    clock: Clock,
-    sent: Sent,
+    clock: FakeWorld,
+    peers: FakePeers,
     numbers: ConsensusMetrics,
 }
 
@@ -128,14 +98,14 @@ impl Node {
         log.append(vec![Record::Genesis { genesis: genesis(), generation }]);
         disk.sync();
         let (log, recovered) = disk.open().unwrap();
-        let (clock, sent) = (Clock::default(), Sent::default());
+        let (clock, peers) = (FakeWorld::default(), FakePeers::default());
         let numbers = ConsensusMetrics::default();
         let parts = Parts {
             id: ME,
             cluster: "test".to_owned(),
             log,
             recovered,
-            peers: Out(Arc::clone(&sent)),
+            peers: peers.clone(),
             world: clock.clone(),
             bounds: TimeoutBounds { min: Duration::from_millis(250), max: Duration::from_secs(1) },
             metrics: numbers.clone(),
@@ -144,16 +114,16 @@ impl Node {
             loaded: None,
             snapshot_after: u64::MAX,
         };
-        Node { driver: Driver::new(parts).unwrap(), disk, clock, sent, numbers }
+        Node { driver: Driver::new(parts).unwrap(), disk, clock, peers, numbers }
     }
 
     /// Something happens, and what it writes is durable at once.
     fn hear(&mut self, event: Event) {
-        self.driver.handle(event);
+        self.driver.step(event);
         self.driver.finish();
         for _ in 0..4 {
             let durable = self.disk.sync();
-            self.driver.handle(Event::Persisted(durable, Duration::ZERO));
+            self.driver.step(Event::Persisted(durable, Duration::ZERO));
             self.driver.finish();
         }
     }
@@ -170,12 +140,15 @@ impl Node {
     /// Lets the voter answer until it is asked no more.
     fn converse(&mut self) {
         loop {
-            let asked = std::mem::take(&mut *self.sent.lock().unwrap());
-            let answers: Vec<_> = asked.into_iter().filter_map(answer).collect();
+            let asked = self.peers.take_each().into_iter().filter_map(|sent| match sent {
+                (VOTER, PeerMessage::Paxos(message)) => Some(message),
+                _ => None,
+            });
+            let answers: Vec<_> = asked.filter_map(answer).collect();
             if answers.is_empty() {
                 return;
             }
-            self.clock.0.lock().unwrap().0 += DELAY;
+            self.clock.advance(DELAY);
             for answer in answers {
                 self.hear(Event::Peer(VOTER, answer));
             }
@@ -195,7 +168,7 @@ impl Node {
                 let after = counted(&self.numbers);
                 return (after.0 - before.0, after.1 - before.1);
             }
-            self.clock.0.lock().unwrap().0 += TICK;
+            self.clock.advance(TICK);
             self.hear(Event::Tick);
             self.converse();
         }

@@ -4,12 +4,12 @@
 
 use super::fields;
 use clap::{Arg, ArgAction, Command};
-use paxos_ssh::wire::answer::Answer;
-use paxos_ssh::wire::answer::render_failure;
-use paxos_ssh::wire::failure::Code;
-use paxos_ssh::wire::request::{self, Format};
-use paxos_ssh::wire::show::answer::{Page, Record};
+use paxos_ssh::internal::wire::{ClientRequest, check_words, render_leader, render_response};
+use paxos_ssh::store::request::{Consistency, Request, Response, Scan};
+use paxos_ssh::wire::error::Code;
+use paxos_ssh::wire::show::answer::{Page, Record, render_failure};
 use paxos_ssh::wire::words::grammar::{COMMON_FLAGS, FlagSpec, VERBS, forms};
+use paxos_ssh::wire::words::request::Format;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
@@ -211,6 +211,7 @@ fn meaning(code: Code) -> &'static str {
         Code::SessionExpired => "the session has expired; not applied",
         Code::BadSettings => "the inventory or the settings are wrong; a failed `check`",
         Code::Interrupted => "you stopped it",
+        other => panic!("the manual does not explain {other:?}"),
     }
 }
 
@@ -221,7 +222,7 @@ fn exit_codes(page: &mut String) {
         2,
         vec![(String::new(), "changes are pending (`plan`, `config diff`); degraded (`status`)")],
     );
-    for code in Code::ALL {
+    for code in Code::GENERAL {
         let name = format!("`{}`", code.name());
         rows.entry(code.exit()).or_default().push((name, meaning(code)));
     }
@@ -252,19 +253,20 @@ fn json(page: &mut String) {
         create_revision: 3,
         version: 2,
     };
-    let written = Answer::Written { key: "k".into(), revision: 7 };
-    let listed = Answer::Listed(Page { revision: 7, items: vec![record.clone()], more: false });
-    let leader = Answer::Leader { name: "node1".to_owned(), id: 1 };
+    let json = |request, response| render_response(request, response, Format::Json);
+    let put = ClientRequest::put("k".into(), "v".into()).request;
+    let get = ClientRequest::get("k".into(), Consistency::Linearizable).request;
+    let listed = Response::Listed(Page { revision: 7, items: vec![record.clone()], more: false });
     let answers = [
-        ("paxos put k v -o json", written),
-        ("paxos get k -o json", Answer::Value { record, raw: false }),
-        ("paxos list -o json", listed),
-        ("paxos leader -o json", leader),
+        ("paxos put k v -o json", json(put, Response::Written { revision: 7 })),
+        ("paxos get k -o json", json(get, Response::Value(record.into()))),
+        ("paxos list -o json", json(Request::List(Scan::default()), listed)),
+        ("paxos leader -o json", render_leader("node1", 1, Format::Json)),
     ];
     for (command, answer) in answers {
-        let _ = write!(page, "$ {command}\n{}", utf8(&answer.render(Format::Json)));
+        let _ = write!(page, "$ {command}\n{}", utf8(&answer));
     }
-    let refused = request::parse(&[b"get".to_vec()]).expect_err("get wants a key");
+    let refused = check_words(&[b"get".to_vec()]).expect_err("get wants a key");
     let refused = render_failure(&refused, Format::Json);
     let _ = write!(page, "$ paxos get -o json\n{}```\n", utf8(&refused));
     for (title, file, name) in [

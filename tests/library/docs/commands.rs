@@ -2,7 +2,7 @@
 
 use super::readme::spans;
 use clap::error::ErrorKind;
-use paxos_ssh::wire::request;
+use paxos_ssh::internal::wire::check_words;
 
 /// What parts two commands in a line for a shell.
 const BETWEEN: [&str; 8] = ["|", "&", "&&", ";", ">", "2>", "<", "||"];
@@ -85,10 +85,8 @@ fn node(words: &[String], whole: bool) -> Option<String> {
     let words = words.iter().take_while(|word| !word.starts_with("<<"));
     let words: Vec<Vec<u8>> =
         words.map(|word| if is_open(word) { "1" } else { word }.into()).collect();
-    let failure = request::parse(&words).err()?;
-    // The words are in order, and the released type cannot hold them.
-    let is_newer = failure.message.contains("newer than the type");
-    (!is_newer && (whole || !failure.message.contains(" misses "))).then_some(failure.message)
+    let failure = check_words(&words).err()?;
+    (whole || !failure.message.contains(" misses ")).then_some(failure.message)
 }
 
 /// The commands that a source file gives to `ctl_hint!` and `paxos_hint!`.

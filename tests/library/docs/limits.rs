@@ -2,17 +2,18 @@
 
 use super::read;
 use paxos_ssh::api::local::CONNECTIONS_MAX;
-use paxos_ssh::controller::inventory::yaml;
+use paxos_ssh::files::yaml;
+use paxos_ssh::internal::wire::{LARGE_VALUE_BYTES_MAX, check_words};
 use paxos_ssh::paxos::ballot::PROPOSERS_PER_COUNTER;
 use paxos_ssh::paxos::members::change::MEMBERS_MAX;
 use paxos_ssh::store::command::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use paxos_ssh::store::cost::{COMPARED_BYTES_MAX, COMPARED_ROWS_MAX, KEPT_BYTES_MAX};
 use paxos_ssh::transport::settings::Settings;
-use paxos_ssh::wire::request::{
-    self, BATCH_WINDOW_MAX, ID_BYTES_MAX, LINE_BYTES_MAX, LIST_ANSWER_BYTES_MAX, LIST_LIMIT_MAX,
+use paxos_ssh::wire::words::logs::LOG_LINES_MAX;
+use paxos_ssh::wire::words::request::{
+    BATCH_WINDOW_MAX, ID_BYTES_MAX, LINE_BYTES_MAX, LIST_ANSWER_BYTES_MAX, LIST_LIMIT_MAX,
     TIMEOUT_MAX,
 };
-use paxos_ssh::wire::words::logs::LOG_LINES_MAX;
 
 /// As people write it: 1,048,576.
 fn grouped(number: usize) -> String {
@@ -73,12 +74,12 @@ fn the_page_has_the_limits_of_the_code() {
 fn a_refusal_names_the_limit() {
     let refused = |line: &str| {
         let words: Vec<Vec<u8>> = line.split(' ').map(|word| word.as_bytes().to_vec()).collect();
-        let failure = request::parse(&words).unwrap_err();
+        let failure = check_words(&words).unwrap_err();
         format!("{} {}", failure.message, failure.hint)
     };
     for (line, limit) in [
         (format!("get {}", "k".repeat(KEY_BYTES_MAX + 1)), KEY_BYTES_MAX),
-        (format!("put k {}", "v".repeat(VALUE_BYTES_MAX + 1)), VALUE_BYTES_MAX),
+        (format!("put k {}", "v".repeat(LARGE_VALUE_BYTES_MAX + 1)), LARGE_VALUE_BYTES_MAX),
         (format!("put k v --request-id {}", "i".repeat(ID_BYTES_MAX + 1)), ID_BYTES_MAX),
         ("batch --window 1025".to_owned(), BATCH_WINDOW_MAX),
         ("list --limit 1000001".to_owned(), LIST_LIMIT_MAX as usize),

@@ -1,12 +1,11 @@
 //! Files of variables beside an inventory, and groups and hosts in all their forms.
 
 use super::load;
-use paxos_ssh::controller::inventory::Inventory;
-use paxos_ssh::controller::inventory::problem::InventoryError;
+use paxos_ssh::internal::controller::{InventoryError, Topology};
 use std::path::Path;
 
 /// Nodes of this machine at the port that each file or group gives them.
-fn inventory(text: &str, files: &[(&str, &str)]) -> Result<Inventory, InventoryError> {
+fn inventory(text: &str, files: &[(&str, &str)]) -> Result<Topology, InventoryError> {
     let folder = tempfile::tempdir().unwrap();
     let write = |name: &str, text: &str| {
         let path = folder.path().join(name);
@@ -15,7 +14,7 @@ fn inventory(text: &str, files: &[(&str, &str)]) -> Result<Inventory, InventoryE
     };
     write("hosts.yml", text);
     files.iter().for_each(|(name, text)| write(name, text));
-    Inventory::load(&folder.path().join("hosts.yml"))
+    Topology::load(&folder.path().join("hosts.yml"))
 }
 
 fn port(text: &str, files: &[(&str, &str)], node: &str) -> u16 {
@@ -91,7 +90,7 @@ fn a_link_to_a_folder_above_ends() {
     std::fs::create_dir_all(&inside).unwrap();
     std::os::unix::fs::symlink(&inside, inside.join("again")).unwrap();
     std::fs::write(folder.path().join("hosts.yml"), ONE).unwrap();
-    let error = Inventory::load(&folder.path().join("hosts.yml")).unwrap_err().to_string();
+    let error = Topology::load(&folder.path().join("hosts.yml")).unwrap_err().to_string();
     assert!(error.contains("more than 16 levels of folders"), "{error}");
 }
 

@@ -2,7 +2,8 @@
 //! line; what is not used does no harm.
 
 use super::load;
-use paxos_ssh::controller::inventory::{Connection, NodeSpec};
+use paxos_ssh::controller::host::connection::Connection;
+use paxos_ssh::internal::controller::NodeSpec;
 use std::path::Path;
 
 /// A host n1 with these variables, each on a line of its own from line 6 on.

@@ -1,7 +1,7 @@
 //! An inventory as people, editors and Windows save it: the same cluster as from the clean file, or
 //! a refusal that names the cause and the line.
 
-use paxos_ssh::controller::inventory::{Inventory, NodeSpec};
+use paxos_ssh::internal::controller::{NodeSpec, Topology};
 use std::path::Path;
 
 const CLEAN: &str = "\
@@ -22,7 +22,7 @@ fn load(name: &str, bytes: &[u8]) -> Result<Vec<NodeSpec>, String> {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join(name);
     std::fs::write(&file, bytes).unwrap();
-    let inventory = Inventory::load(&file);
+    let inventory = Topology::load(&file);
     inventory.map(|inventory| inventory.nodes).map_err(|error| error.to_string())
 }
 
@@ -147,6 +147,6 @@ fn a_path_with_blanks_and_other_scripts_is_read() {
     let file = folder.path().join("Dateien (Kopie 2) 煌沪/in ventory.YAML");
     std::fs::create_dir_all(file.parent().unwrap()).unwrap();
     std::fs::write(&file, CLEAN).unwrap();
-    assert_eq!(Inventory::load(&file).unwrap().nodes.len(), 2);
-    assert!(Inventory::load(Path::new("/")).unwrap_err().to_string().contains("it is a directory"));
+    assert_eq!(Topology::load(&file).unwrap().nodes.len(), 2);
+    assert!(Topology::load(Path::new("/")).unwrap_err().to_string().contains("it is a directory"));
 }

@@ -3,9 +3,8 @@
 use super::{load, three};
 use paxos_ssh::config::autopilot::AutopilotMode;
 use paxos_ssh::config::{Environment, Loaded};
-use paxos_ssh::controller::inventory::tuning::Tuning;
-use paxos_ssh::controller::settings_file::settings_text;
-use paxos_ssh::wire::failure::{Code, Failure};
+use paxos_ssh::internal::controller::{Tuning, settings_text};
+use paxos_ssh::wire::error::{Code, Failure};
 
 #[test]
 fn settings_are_for_all_nodes_or_for_one() {

@@ -1,16 +1,17 @@
 //! The directory of a cluster's keys: made once, taken up after any interruption, and
 //! never mixed up.
 
+use paxos_ssh::controller::host::wait::poll_until;
 use paxos_ssh::controller::keys::issuer::Issuer;
 use paxos_ssh::controller::keys::signers::nobody;
-use paxos_ssh::controller::keys::{ClusterKeys, KeysError, OPERATOR, PlainKey, SshTarget};
-use paxos_ssh::controller::wait::poll_until;
+use paxos_ssh::controller::keys::{ClusterKeys, KeysError, OPERATOR, SshTarget};
+use paxos_ssh::internal::controller::{PlainKey, credentials, people_line};
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::transport::pki::certify::{self, IssueError, PersonGrant};
 use paxos_ssh::transport::pki::identity::{self, NodeKeys, Principal, Trust, TrustError};
 use paxos_ssh::transport::pki::no_follow::Confined;
 use paxos_ssh::transport::pki::node_key;
-use paxos_ssh::wire::failure::Code;
+use paxos_ssh::wire::error::{Code, Failure};
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -111,7 +112,7 @@ fn an_exposed_key_is_refused_and_named() {
     let error = maker.ensure_node("node1", NodeId(1), &node_key(), now()).unwrap_err();
     assert!(matches!(&error, KeysError::Load(TrustError::Exposed { .. })), "{error}");
     assert!(error.to_string().contains("chmod 600"), "{error}");
-    assert_eq!(error.code(), Code::BadSettings);
+    assert_eq!(Failure::from(error).code, Code::BadSettings);
     expose("people/operator");
     assert!(matches!(maker.keys().person(OPERATOR), Err(KeysError::Load(_))));
     assert!(matches!(maker.ensure_operator(now()), Err(KeysError::Load(_))));
@@ -174,7 +175,7 @@ fn two_controllers_do_not_work_at_once() {
     let first = issuer(directory.path());
     let second = Issuer::open_or_init(directory.path(), "local", nobody);
     assert!(matches!(&second, Err(KeysError::Busy { .. })));
-    assert_eq!(second.unwrap_err().code(), Code::Busy);
+    assert_eq!(Failure::from(second.unwrap_err()).code, Code::Busy);
     assert!(ClusterKeys::open(directory.path(), "local").unwrap().is_some(), "reading is free");
     drop(first);
     // A process that another test starts just now has all files open for the moment of its birth.
@@ -197,9 +198,10 @@ fn a_node_takes_what_it_is_given() {
     }
     let bob = certify::new_key("").unwrap();
     let key = certify::public_line(bob.public_key());
-    let people = [PlainKey { name: "bob".to_owned(), rights: "read".to_owned(), key }];
+    let plain = PlainKey { name: "bob".to_owned(), rights: "read".to_owned(), key };
     let node1 = nodes.path().join("node1");
-    for file in maker.keys().node_files("node1", &people).unwrap() {
+    fs::write(node1.join("people"), people_line(&plain).unwrap() + "\n").unwrap();
+    for file in credentials(maker.keys(), "node1").unwrap() {
         fs::write(node1.join(file.name), &file.text).unwrap();
     }
     let keys = NodeKeys::load(&node1).unwrap();
@@ -273,9 +275,6 @@ fn operator_certificates_match_the_request_and_serials_never_repeat() {
 
 #[test]
 fn plain_keys_that_say_more_than_they_should_are_refused() {
-    let directory = tempfile::tempdir().unwrap();
-    let maker = issuer(directory.path());
-    maker.ensure_node("node1", NodeId(1), &node_key(), now()).unwrap();
     let key = node_key();
     let two = format!("{}\neve admin {}", key.trim(), node_key());
     for (name, rights, key) in [
@@ -288,7 +287,6 @@ fn plain_keys_that_say_more_than_they_should_are_refused() {
     ] {
         let plain =
             PlainKey { name: name.to_owned(), rights: rights.to_owned(), key: key.to_owned() };
-        let files = maker.keys().node_files("node1", &[plain]);
-        assert!(matches!(files, Err(KeysError::PlainKey { .. })), "{name} {rights} {key}");
+        assert!(people_line(&plain).is_err(), "{name} {rights} {key}");
     }
 }

@@ -1,6 +1,7 @@
 //! Which writes a node refuses because there is no space for more data. The node is the only
 //! acceptor of its cluster, so whatever it proposes is chosen; the test plays the other member.
 
+use crate::fakes::{FakePeers, FakeWorld};
 use bytes::Bytes;
 use paxos_ssh::config::StoreLimit;
 use paxos_ssh::config::TimeoutBounds;
@@ -8,25 +9,22 @@ use paxos_ssh::disk::Log;
 use paxos_ssh::disk::engine::MemoryEngine;
 use paxos_ssh::disk::log::memory::{MemoryDisk, MemoryLog};
 use paxos_ssh::disk::snapshots::NoSnapshots;
+use paxos_ssh::internal::node::{Event, NodeStatus, RequestError, Write, caller};
+use paxos_ssh::internal::store::{Command, Operation};
+use paxos_ssh::internal::wire::{PeerMessage, encode_command};
 use paxos_ssh::node::driver::{Driver, Parts};
-use paxos_ssh::node::event::{Event, Write};
 use paxos_ssh::node::observe::report::Identity;
-use paxos_ssh::node::observe::status::NodeStatus;
-use paxos_ssh::node::state::event::RequestError;
 use paxos_ssh::node::state::world::{TICK, World};
-use paxos_ssh::node::world::Peers;
 use paxos_ssh::paxos::ballot::{ClusterId, NodeId, ProposerId, VoterGeneration};
 use paxos_ssh::paxos::configuration::{Configuration, ConfigurationNumber, Genesis, Member, Roles};
 use paxos_ssh::paxos::message::{Message, Statement};
 use paxos_ssh::paxos::quorum::QuorumSystem;
 use paxos_ssh::paxos::record::Record;
 use paxos_ssh::store::Store;
-use paxos_ssh::store::command::{Command, Condition, Operation, Outcome, SessionId};
+use paxos_ssh::store::command::{Condition, SessionId};
+use paxos_ssh::store::outcome::Outcome;
 use paxos_ssh::telemetry::metrics::ConsensusMetrics;
-use paxos_ssh::wire::command::encode_command;
-use paxos_ssh::wire::member_call::MemberMessage;
-use paxos_ssh::wire::peer::PeerMessage;
-use paxos_ssh::wire::peer::member_call::MemberSpace;
+use paxos_ssh::wire::peer::member_call::{MemberMessage, MemberSpace};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -38,38 +36,13 @@ const PEER: NodeId = NodeId(2);
 /// Far longer than an election or a write takes.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-#[derive(Clone, Default)]
-struct Clock(Arc<Mutex<(Duration, u64)>>);
-
-impl World for Clock {
-    fn now(&self) -> Duration {
-        self.0.lock().unwrap().0
-    }
-
-    fn random(&mut self) -> u64 {
-        let mut state = self.0.lock().unwrap();
-        state.1 += 1;
-        state.1
-    }
-}
-
-type Sent = Arc<Mutex<Vec<PeerMessage>>>;
-
-struct Out(Sent);
-
-impl Peers for Out {
-    fn send(&mut self, _: &[NodeId], message: PeerMessage) {
-        self.0.lock().unwrap().push(message);
-    }
-}
-
 type Answer = Arc<Mutex<Option<Result<Outcome, RequestError>>>>;
 
 struct Node {
-    driver: Driver<MemoryLog, Out, Clock>,
+    driver: Driver<MemoryLog, FakePeers, FakeWorld>,
     disk: MemoryDisk,
-    clock: Clock,
-    sent: Sent,
+    clock: FakeWorld,
+    peers: FakePeers,
 }
 
 impl Node {
@@ -93,14 +66,14 @@ impl Node {
         log.append(vec![Record::Genesis { genesis, generation: Some(VoterGeneration(1)) }]);
         disk.sync();
         let (log, recovered) = disk.open().unwrap();
-        let (clock, sent) = (Clock::default(), Sent::default());
+        let (clock, peers) = (FakeWorld::default(), FakePeers::default());
         let second = Duration::from_secs(1);
         let driver = Driver::new(Parts {
             id: ME,
             cluster: "test".to_owned(),
             log,
             recovered,
-            peers: Out(Arc::clone(&sent)),
+            peers: peers.clone(),
             world: clock.clone(),
             bounds: TimeoutBounds { min: second / 4, max: second },
             metrics: ConsensusMetrics::default(),
@@ -109,14 +82,14 @@ impl Node {
             loaded: None,
             snapshot_after: u64::MAX,
         });
-        let mut node = Node { driver: driver.unwrap(), disk, clock, sent };
+        let mut node = Node { driver: driver.unwrap(), disk, clock, peers };
         let leads = |node: &Node| node.driver.replica().is_some_and(|it| it.status().chosen.0 > 0);
         assert!(node.pass_until(leads), "it is the only one that can lead");
         node
     }
 
     fn hear(&mut self, event: Event) {
-        self.driver.handle(event);
+        self.driver.step(event);
         self.driver.finish();
     }
 
@@ -124,7 +97,7 @@ impl Node {
     fn pass_until(&mut self, done: impl Fn(&Node) -> bool) -> bool {
         let end = self.clock.now() + PATIENCE;
         while !done(self) && self.clock.now() < end {
-            self.clock.0.lock().unwrap().0 += TICK;
+            self.clock.advance(TICK);
             self.hear(Event::Tick);
             let durable = self.disk.sync();
             self.hear(Event::Persisted(durable, Duration::ZERO));
@@ -140,9 +113,9 @@ impl Node {
     fn begin(&mut self, operation: Operation) -> Answer {
         let answer = Answer::default();
         let told = Arc::clone(&answer);
-        let (principal, deadline) = ("alice".to_owned(), self.clock.now() + PATIENCE);
+        let (caller, deadline) = (caller("alice"), self.clock.now() + PATIENCE);
         let reply = Box::new(move |outcome| *told.lock().unwrap() = Some(outcome));
-        self.hear(Event::Write(Write { principal, operation, request_id: None, deadline, reply }));
+        self.hear(Event::Write(Write { caller, operation, request_id: None, deadline, reply }));
         answer
     }
 
@@ -159,8 +132,8 @@ impl Node {
     /// Why a write of a new key is refused for want of space; none if it is made.
     fn refusal(&mut self, key: &str) -> Option<String> {
         match self.put(key, 100) {
-            Ok(Outcome::Put { .. }) => None,
-            Err(RequestError::NoSpace(why)) => Some(why),
+            Ok(Outcome::Written { .. }) => None,
+            Err(error @ RequestError::NoSpace { .. }) => Some(error.to_string()),
             other => panic!("{other:?}"),
         }
     }
@@ -186,8 +159,7 @@ impl Node {
 
     /// What it told of its space since it was looked at last.
     fn told(&mut self) -> Vec<MemberSpace> {
-        let sent = std::mem::take(&mut *self.sent.lock().unwrap());
-        let told = sent.into_iter().filter_map(|message| match message {
+        let told = self.peers.take().into_iter().filter_map(|sent| match sent.message {
             PeerMessage::Members(MemberMessage::Space(space)) => Some(space),
             _ => None,
         });
@@ -196,17 +168,17 @@ impl Node {
 
     fn status(&self) -> NodeStatus {
         let (cluster, node) = ("test".to_owned(), "n1".to_owned());
-        self.driver.status(&Identity { cluster, cluster_id: None, node, id: ME })
+        self.driver.node_status(&Identity { cluster, cluster_id: None, node, id: ME })
     }
 }
 
 fn put(key: &str, bytes: usize) -> Operation {
     let (key, value) = (Bytes::from(key.to_owned()), Bytes::from(vec![7; bytes]));
-    Operation::Put { key, value, condition: Condition::Always }
+    Operation::put(key, value, Condition::Always)
 }
 
 fn delete(key: &str) -> Operation {
-    Operation::Delete { key: Bytes::from(key.to_owned()), condition: Condition::Always }
+    Operation::delete(Bytes::from(key.to_owned()), Condition::Always)
 }
 
 /// Memory that a key of one byte takes with a value of so many.
@@ -225,7 +197,7 @@ fn a_full_store_takes_deletions_and_then_new_data_again() {
         assert!(why.contains(part), "{why}");
     }
     assert!(node.put("a", 100).is_ok() && node.put("a", 10).is_ok(), "this is no more data");
-    assert!(matches!(node.put("a", 400), Err(RequestError::NoSpace(_))), "and this is");
+    assert!(matches!(node.put("a", 400), Err(RequestError::NoSpace { .. })), "and this is");
     assert!(matches!(node.write(delete("b")), Ok(Outcome::Deleted { .. })));
     assert_eq!(node.refusal("c"), None);
 
@@ -252,7 +224,7 @@ fn a_store_that_was_larger_than_the_default_at_its_start_may_grow() {
     let status = node.status();
     assert_eq!(status.store.map(|store| store.bytes_max), Some(memory + memory / 8));
     assert!(status.why.contains("the store of n1 takes"), "{}", status.why);
-    assert!(matches!(node.put("c", 10_000), Err(RequestError::NoSpace(_))));
+    assert!(matches!(node.put("c", 10_000), Err(RequestError::NoSpace { .. })));
     node.set_limit(memory / 2, false);
     assert!(node.refusal("d").is_some(), "what an operator sets holds");
 }
@@ -266,8 +238,8 @@ fn writes_in_flight_count_towards_the_limit() {
     let second = node.begin(put("c", 1000)).lock().unwrap().take();
     assert!(matches!(second, Some(Err(RequestError::Busy(_)))), "{second:?}");
     node.pass_until(|_| first.lock().unwrap().is_some());
-    assert!(matches!(first.lock().unwrap().take(), Some(Ok(Outcome::Put { .. }))));
-    assert!(matches!(node.put("c", 1000), Err(RequestError::NoSpace(_))));
+    assert!(matches!(first.lock().unwrap().take(), Some(Ok(Outcome::Written { .. }))));
+    assert!(matches!(node.put("c", 1000), Err(RequestError::NoSpace { .. })));
 }
 
 #[test]
@@ -290,7 +262,7 @@ fn the_smallest_limit_counts_while_its_node_is_there() {
     let mut without_store = Node::leading(false);
     without_store.hear_of_space(PEER, memory);
     let refused = without_store.begin(put("a", 1)).lock().unwrap().take();
-    assert!(matches!(refused, Some(Err(RequestError::NoSpace(_)))), "{refused:?}");
+    assert!(matches!(refused, Some(Err(RequestError::NoSpace { .. }))), "{refused:?}");
     assert_eq!(*without_store.begin(delete("a")).lock().unwrap(), None, "it is on its way");
 }
 
@@ -330,6 +302,7 @@ fn a_store_far_above_its_limit_takes_no_forwarded_data() {
                 sequence,
                 acknowledged_below: 0,
                 principal: "bob".to_owned(),
+                requester: None,
                 request_id: None,
                 operation,
             })

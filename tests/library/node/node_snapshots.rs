@@ -5,6 +5,7 @@
 mod rebuild;
 mod views;
 
+use crate::fakes::{FakePeers, FakeWorld};
 use bytes::Bytes;
 use paxos_ssh::config::TimeoutBounds;
 use paxos_ssh::disk::Log;
@@ -13,11 +14,11 @@ use paxos_ssh::disk::log::memory::{MemoryDisk, MemoryLog};
 use paxos_ssh::disk::snapshots::{
     Loaded, PieceWanted, Snapshot, SnapshotEvent, SnapshotHead, SnapshotPiece, Snapshots,
 };
+use paxos_ssh::internal::node::{Event, RequestError, Write, caller};
+use paxos_ssh::internal::store::{Command, Operation, apply};
+use paxos_ssh::internal::wire::{PeerMessage, decode_command, encode_command};
 use paxos_ssh::node::driver::{Driver, Parts, RebuildError};
-use paxos_ssh::node::event::{Event, Write};
 use paxos_ssh::node::observe::report::Identity;
-use paxos_ssh::node::state::event::RequestError;
-use paxos_ssh::node::state::world::Peers;
 use paxos_ssh::node::state::world::{TICK, World};
 use paxos_ssh::paxos::ballot::{
     Ballot, ClusterId, ClusterTime, Incarnation, NodeId, ProposalNumber, ProposerId, Slot,
@@ -26,17 +27,14 @@ use paxos_ssh::paxos::ballot::{
 use paxos_ssh::paxos::configuration::{
     Configuration, ConfigurationNumber, Configurations, Genesis, Member, Roles,
 };
-use paxos_ssh::paxos::lanes::BulkLane;
 use paxos_ssh::paxos::message::{DiskHealth, Entry, Message, Payload, Pledge, Statement};
 use paxos_ssh::paxos::quorum::QuorumSystem;
 use paxos_ssh::paxos::record::Record;
 use paxos_ssh::paxos::snapshot::SnapshotPoint;
 use paxos_ssh::store::Store;
-use paxos_ssh::store::command::{Command, Condition, Operation, Outcome, SessionId};
+use paxos_ssh::store::command::{Condition, SessionId};
+use paxos_ssh::store::outcome::Outcome;
 use paxos_ssh::telemetry::metrics::ConsensusMetrics;
-use paxos_ssh::wire::command::{decode_command, encode_command};
-use paxos_ssh::wire::peer::PeerMessage;
-use paxos_ssh::wire::peer::body;
 use paxos_ssh::wire::peer::snapshot_call::SnapshotMessage;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -54,37 +52,6 @@ const MINUTE: Duration = Duration::from_secs(60);
 
 /// Bytes of entries that a snapshot covers here.
 const SNAPSHOT_AFTER: u64 = 4096;
-
-#[derive(Clone, Default)]
-struct Clock(Arc<Mutex<(Duration, u64)>>);
-
-impl World for Clock {
-    fn now(&self) -> Duration {
-        self.0.lock().unwrap().0
-    }
-
-    fn random(&mut self) -> u64 {
-        let mut state = self.0.lock().unwrap();
-        state.1 += 1;
-        state.1
-    }
-}
-
-type Sent = Arc<Mutex<Vec<(Vec<NodeId>, PeerMessage)>>>;
-
-type Lane = Arc<Mutex<Option<BulkLane>>>;
-
-struct Out(Sent, Lane);
-
-impl Peers for Out {
-    fn send(&mut self, to: &[NodeId], message: body::PeerMessage) {
-        self.0.lock().unwrap().push((to.to_vec(), message.into()));
-    }
-
-    fn bulk_lane(&self, _: NodeId) -> Option<BulkLane> {
-        *self.1.lock().unwrap()
-    }
-}
 
 /// What the node wants of its snapshots; the test does it, or not.
 #[derive(Default)]
@@ -161,6 +128,7 @@ impl Chosen {
             sequence,
             acknowledged_below: sequence,
             principal: "operator".to_owned(),
+            requester: None,
             request_id: None,
             operation,
         };
@@ -191,7 +159,7 @@ impl Chosen {
                 Payload::Command(bytes) => decode_command(bytes).ok(),
                 _ => None,
             };
-            store.apply(Slot(slot), entry.stamp, command.as_ref());
+            apply(&mut store, Slot(slot), entry.stamp, command);
         }
         store
     }
@@ -214,17 +182,16 @@ impl Chosen {
 
 fn put(key: &str) -> Operation {
     let (key, value) = (Bytes::from(key.to_owned()), Bytes::from_static(b"value"));
-    Operation::Put { key, value, condition: Condition::Always }
+    Operation::put(key, value, Condition::Always)
 }
 
 type Answer = Arc<Mutex<Option<Result<Outcome, RequestError>>>>;
 
 struct Node {
-    driver: Driver<MemoryLog, Out, Clock>,
+    driver: Driver<MemoryLog, FakePeers, FakeWorld>,
     disk: MemoryDisk,
-    clock: Clock,
-    sent: Sent,
-    lane: Lane,
+    clock: FakeWorld,
+    peers: FakePeers,
     shelf: Shelf,
 }
 
@@ -241,14 +208,13 @@ impl Node {
 
     fn restart(id: NodeId, disk: MemoryDisk, loaded: Option<Loaded>) -> Result<Node, RebuildError> {
         let (log, recovered) = disk.open().unwrap();
-        let (clock, sent, shelf) = (Clock::default(), Sent::default(), Shelf::default());
-        let lane = Lane::default();
+        let (clock, peers, shelf) = (FakeWorld::default(), FakePeers::default(), Shelf::default());
         let parts = Parts {
             id,
             cluster: "test".to_owned(),
             log,
             recovered,
-            peers: Out(Arc::clone(&sent), Arc::clone(&lane)),
+            peers: peers.clone(),
             world: clock.clone(),
             bounds: TimeoutBounds { min: Duration::from_millis(250), max: SECOND },
             metrics: ConsensusMetrics::default(),
@@ -258,11 +224,11 @@ impl Node {
             snapshot_after: SNAPSHOT_AFTER,
         };
         let driver = Driver::new(parts)?;
-        Ok(Node { driver, disk, clock, sent, lane, shelf })
+        Ok(Node { driver, disk, clock, peers, shelf })
     }
 
     fn hear(&mut self, event: Event) {
-        self.driver.handle(event);
+        self.driver.step(event);
         self.driver.finish();
     }
 
@@ -274,7 +240,7 @@ impl Node {
 
     /// Time passes, with a leader.
     fn pass(&mut self, time: Duration) {
-        self.clock.0.lock().unwrap().0 += time;
+        self.clock.advance(time);
         let number = ProposalNumber::from_raw(100 + LEADER.0);
         let ballot = Ballot { number, incarnation: Incarnation(5) };
         let (chosen, configuration) = (Slot(0), ConfigurationNumber(1));
@@ -287,7 +253,7 @@ impl Node {
     fn lead(&mut self, time: Duration) -> Vec<Payload<Bytes>> {
         let (until, mut proposed) = (self.clock.now() + time, Vec::new());
         while self.clock.now() < until {
-            self.clock.0.lock().unwrap().0 += TICK;
+            self.clock.advance(TICK);
             self.hear(Event::Tick);
             self.sync();
             for (to, message) in self.sent() {
@@ -334,7 +300,7 @@ impl Node {
         let answer = Answer::default();
         let told = Arc::clone(&answer);
         self.hear(Event::Write(Write {
-            principal: "alice".to_owned(),
+            caller: caller("alice"),
             operation: put(key),
             request_id: None,
             deadline: self.clock.now() + 30 * MINUTE,
@@ -344,7 +310,7 @@ impl Node {
     }
 
     fn sent(&mut self) -> Vec<(Vec<NodeId>, PeerMessage)> {
-        std::mem::take(&mut *self.sent.lock().unwrap())
+        self.peers.take().into_iter().map(|sent| (sent.to, sent.message)).collect()
     }
 
     /// The commands that it passed to the leader since it was looked at last.
@@ -408,7 +374,7 @@ impl Node {
 
     fn why(&self) -> String {
         let (cluster, node) = ("test".to_owned(), "n1".to_owned());
-        self.driver.status(&Identity { cluster, cluster_id: None, node, id: ME }).why
+        self.driver.node_status(&Identity { cluster, cluster_id: None, node, id: ME }).why
     }
 }
 
@@ -452,7 +418,7 @@ fn told(answer: &Answer) -> Option<Result<Outcome, RequestError>> {
 }
 
 fn is_done(answer: &Answer) -> bool {
-    matches!(told(answer), Some(Ok(Outcome::Put { .. })))
+    matches!(told(answer), Some(Ok(Outcome::Written { .. })))
 }
 
 fn is_unknown(answer: &Answer) -> bool {
@@ -918,7 +884,7 @@ fn a_piece_is_not_asked_for_again_while_its_bytes_arrive() {
     node.pass(SECOND + TICK);
     assert_eq!(asked(&mut node).len(), 1);
     for _ in 0..10 {
-        node.lane.lock().unwrap().get_or_insert_default().snapshot_bytes += 100_000;
+        node.peers.lane.lock().unwrap().get_or_insert_default().snapshot_bytes += 100_000;
         node.pass(SECOND);
     }
     assert_eq!(asked(&mut node), []);

@@ -1,27 +1,28 @@
 //! A node with a store, by itself, asked by nodes without one: what it answers, what it keeps for
 //! them, and for how long.
 
+use crate::fakes::{FakePeers, FakeWorld};
 use bytes::Bytes;
 use paxos_ssh::config::TimeoutBounds;
 use paxos_ssh::disk::Log;
 use paxos_ssh::disk::log::memory::{MemoryDisk, MemoryLog};
 use paxos_ssh::disk::snapshots::NoSnapshots;
+use paxos_ssh::internal::node::{Event, Write, caller};
+use paxos_ssh::internal::store::{Command, Operation, outcome_code};
+use paxos_ssh::internal::wire::{PeerMessage, encode_command};
 use paxos_ssh::node::driver::{Driver, Parts};
-use paxos_ssh::node::event::{Event, Write};
 use paxos_ssh::node::state::world::{TICK, World};
-use paxos_ssh::node::world::Peers;
 use paxos_ssh::paxos::ballot::{ClusterId, NodeId, ProposerId, VoterGeneration};
 use paxos_ssh::paxos::configuration::{Configuration, ConfigurationNumber, Genesis, Member, Roles};
 use paxos_ssh::paxos::message::{Message, Statement};
 use paxos_ssh::paxos::quorum::QuorumSystem;
 use paxos_ssh::paxos::record::Record;
-use paxos_ssh::store::command::{Command, Condition, Operation, Outcome, SessionId};
+use paxos_ssh::store::command::{Condition, SessionId};
+use paxos_ssh::store::outcome::Outcome;
 use paxos_ssh::store::sessions::SESSION_TTL;
 use paxos_ssh::telemetry::metrics::ConsensusMetrics;
 use paxos_ssh::transport::pki::identity::node_principal;
-use paxos_ssh::wire::command::encode_command;
-use paxos_ssh::wire::peer::PeerMessage;
-use paxos_ssh::wire::store_call::{Found, LISTED_MAX, Query, StoreAnswer, StoreCall};
+use paxos_ssh::wire::peer::store_call::{Found, LISTED_MAX, Query, StoreAnswer, StoreCall};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -33,39 +34,12 @@ const C2: NodeId = NodeId(4);
 
 const SECOND: Duration = Duration::from_secs(1);
 
-#[derive(Clone, Default)]
-struct Clock(Arc<Mutex<(Duration, u64)>>);
-
-impl World for Clock {
-    fn now(&self) -> Duration {
-        self.0.lock().unwrap().0
-    }
-
-    fn random(&mut self) -> u64 {
-        let mut state = self.0.lock().unwrap();
-        state.1 += 1;
-        state.1
-    }
-}
-
-type Answers = Arc<Mutex<Vec<(NodeId, StoreAnswer)>>>;
-
-struct Out(Answers);
-
-impl Peers for Out {
-    fn send(&mut self, to: &[NodeId], message: PeerMessage) {
-        if let PeerMessage::Answer(answer) = message {
-            self.0.lock().unwrap().extend(to.iter().map(|to| (*to, answer.clone())));
-        }
-    }
-}
-
 /// The node under test.
 struct Host {
-    driver: Driver<MemoryLog, Out, Clock>,
+    driver: Driver<MemoryLog, FakePeers, FakeWorld>,
     disk: MemoryDisk,
-    clock: Clock,
-    answers: Answers,
+    clock: FakeWorld,
+    peers: FakePeers,
 }
 
 fn genesis(acceptors: &[NodeId]) -> Genesis {
@@ -91,13 +65,13 @@ impl Host {
         log.append(vec![Record::Genesis { genesis: genesis(acceptors), generation }]);
         disk.sync();
         let (log, recovered) = disk.open().unwrap();
-        let (clock, answers) = (Clock::default(), Answers::default());
+        let (clock, peers) = (FakeWorld::default(), FakePeers::default());
         let parts = Parts {
             id: HOST,
             cluster: "test".to_owned(),
             log,
             recovered,
-            peers: Out(Arc::clone(&answers)),
+            peers: peers.clone(),
             world: clock.clone(),
             bounds: TimeoutBounds { min: Duration::from_millis(250), max: SECOND },
             metrics: ConsensusMetrics::default(),
@@ -107,7 +81,16 @@ impl Host {
             snapshot_after: u64::MAX,
         };
         let driver = Driver::new(parts).unwrap();
-        Host { driver, disk, clock, answers }
+        Host { driver, disk, clock, peers }
+    }
+
+    /// The answers that were sent since the last call, with their receivers.
+    fn answers(&self) -> Vec<(NodeId, StoreAnswer)> {
+        let answer = |(to, message)| match message {
+            PeerMessage::Answer(answer) => Some((to, answer)),
+            _ => None,
+        };
+        self.peers.take_each().into_iter().filter_map(answer).collect()
     }
 
     /// It is the only acceptor, leads, and has so many keys, `k000` and on.
@@ -131,17 +114,17 @@ impl Host {
     }
 
     fn hear(&mut self, event: Event) {
-        self.driver.handle(event);
+        self.driver.step(event);
         self.driver.finish();
         for _ in 0..4 {
             let durable = self.disk.sync();
-            self.driver.handle(Event::Persisted(durable, Duration::ZERO));
+            self.driver.step(Event::Persisted(durable, Duration::ZERO));
             self.driver.finish();
         }
     }
 
     fn pass(&mut self, time: Duration) {
-        self.clock.0.lock().unwrap().0 += time;
+        self.clock.advance(time);
         self.hear(Event::Tick);
     }
 
@@ -149,25 +132,25 @@ impl Host {
         let told = Arc::new(Mutex::new(None));
         let reply = Arc::clone(&told);
         self.hear(Event::Write(Write {
-            principal: "alice".to_owned(),
-            operation: Operation::Put {
-                key: Bytes::from(format!("k{key:03}")),
-                value: Bytes::from_static(b"v"),
-                condition: Condition::Always,
-            },
+            caller: caller("alice"),
+            operation: Operation::put(
+                Bytes::from(format!("k{key:03}")),
+                Bytes::from_static(b"v"),
+                Condition::Always,
+            ),
             request_id: None,
             deadline: self.clock.now() + SECOND,
             reply: Box::new(move |outcome| *reply.lock().unwrap() = Some(outcome)),
         }));
         let told = told.lock().unwrap().take();
-        assert!(matches!(told, Some(Ok(Outcome::Put { .. }))), "{told:?}");
+        assert!(matches!(told, Some(Ok(Outcome::Written { .. }))), "{told:?}");
     }
 
     /// What it answers to the call.
     fn call(&mut self, from: NodeId, call: StoreCall) -> Vec<StoreAnswer> {
-        self.answers.lock().unwrap().clear();
+        self.peers.take();
         self.hear(Event::StoreCall(from, call));
-        let answers = std::mem::take(&mut *self.answers.lock().unwrap());
+        let answers = self.answers();
         answers.into_iter().filter(|(to, _)| *to == from).map(|(_, answer)| answer).collect()
     }
 
@@ -182,11 +165,11 @@ impl Host {
 
     /// A peer passes commands on to the leader.
     fn forward(&mut self, from: NodeId, command: &Command) -> Vec<StoreAnswer> {
-        self.answers.lock().unwrap().clear();
+        self.peers.take();
         let commands = vec![encode_command(command)];
         let forward = Statement::Forward { commands, hops: 0 };
         self.hear(Event::Peer(from, Message::Statement(forward)));
-        let answers = std::mem::take(&mut *self.answers.lock().unwrap());
+        let answers = self.answers();
         answers.into_iter().map(|(_, answer)| answer).collect()
     }
 }
@@ -221,10 +204,10 @@ fn a_look_up_that_is_repeated_waits_once() {
         }
     }
     assert_eq!(host.driver.pending(), 100);
-    host.clock.0.lock().unwrap().0 += 11 * SECOND;
+    host.clock.advance(11 * SECOND);
     host.hear(Event::Tick);
     assert_eq!(host.driver.pending(), 0);
-    assert_eq!(host.answers.lock().unwrap().len(), 100, "each is told once");
+    assert_eq!(host.answers().len(), 100, "each is told once");
     // It may be asked again after that.
     let query = Query::Get { key: Bytes::from_static(b"k") };
     host.call(C1, read(1, 0, query));
@@ -276,6 +259,7 @@ fn outcomes_are_reported_for_the_session_that_the_caller_names() {
         sequence: 0,
         acknowledged_below: 0,
         principal,
+        requester: None,
         request_id: None,
         operation: Operation::OpenSession { nonce },
     };
@@ -287,16 +271,18 @@ fn outcomes_are_reported_for_the_session_that_the_caller_names() {
     };
     assert_ne!(session, SessionId::NONE);
     // It ends, and the command that opened it comes once more.
-    host.clock.0.lock().unwrap().0 += Duration::from_nanos(SESSION_TTL) + SECOND;
+    host.clock.advance(Duration::from_nanos(SESSION_TTL) + SECOND);
     host.put(1);
     host.call(C1, ask(session));
     assert_eq!(host.forward(C1, &open), [], "nobody waits for that session");
     let outcomes = |outcomes| StoreAnswer::Outcomes { nonce, session, outcomes };
     assert_eq!(host.call(C1, ask(session)), [outcomes(Vec::new())]);
-    let operation =
-        Operation::Delete { key: Bytes::from_static(b"k"), condition: Condition::Always };
+    let operation = Operation::delete(Bytes::from_static(b"k"), Condition::Always);
     let command = Command { session, sequence: 1, operation, ..open };
-    assert_eq!(host.forward(C1, &command), [outcomes(vec![(1, Outcome::SessionUnknown)])]);
+    assert_eq!(
+        host.forward(C1, &command),
+        [outcomes(vec![(1, outcome_code(Outcome::SessionUnknown))])]
+    );
 }
 
 #[test]

@@ -2,32 +2,31 @@
 //! node's own thread is the one that hangs, and is told that it is over.
 
 use crate::disk_fixture::{Faults, PATIENCE, SMALL, beat_of, faulty, genesis, owner};
+use crate::fakes::FakePeers;
 use bytes::Bytes;
-use paxos_ssh::api::Api;
 use paxos_ssh::config::TimeoutBounds;
 use paxos_ssh::disk::files::Handle;
 use paxos_ssh::disk::log::memory::{MemoryDisk, MemoryLog};
 use paxos_ssh::disk::log::open_with;
 use paxos_ssh::disk::snapshots::NoSnapshots;
 use paxos_ssh::disk::{Log, LogError};
+use paxos_ssh::internal::api::{Api, Backend};
+use paxos_ssh::internal::node::{Event, RequestError, Runner};
+use paxos_ssh::internal::store::Operation;
 use paxos_ssh::node::driver::{Driver, Parts};
-use paxos_ssh::node::event::Event;
 use paxos_ssh::node::observe::report::Identity;
 use paxos_ssh::node::runtime::clock::SystemWorld;
 use paxos_ssh::node::runtime::handle::NodeHandle;
 use paxos_ssh::node::runtime::inbox::Inbox;
-use paxos_ssh::node::runtime::runner::{self, Runner};
-use paxos_ssh::node::state::event::RequestError;
-use paxos_ssh::node::world::Peers;
+use paxos_ssh::node::runtime::runner;
 use paxos_ssh::paxos::ballot::{NodeId, Slot};
 use paxos_ssh::paxos::message::Entry;
 use paxos_ssh::paxos::record::Record;
-use paxos_ssh::store::command::{Condition, Operation};
+use paxos_ssh::store::command::Condition;
 use paxos_ssh::telemetry::metrics::{LogMetrics, Metrics};
 use paxos_ssh::telemetry::watchdog::{Watchdog, Watched, Watcher, Work};
 use paxos_ssh::transport::pki::identity::Principal;
 use paxos_ssh::transport::server::session::{ExecRequest, ExecSession, OutputEvent};
-use paxos_ssh::wire::peer::PeerMessage;
 use serde_json::Value;
 use std::io;
 use std::net::SocketAddr;
@@ -73,7 +72,7 @@ impl Log for HangingLog {
 
     fn sync(&mut self) {
         self.gate.pass();
-        self.inbox.push_own(Event::Persisted(self.disk.sync(), Duration::ZERO));
+        self.inbox.push_news(Event::Persisted(self.disk.sync(), Duration::ZERO));
     }
 
     fn is_full(&self) -> bool {
@@ -88,12 +87,6 @@ impl Log for HangingLog {
     ) -> Result<Vec<Arc<Entry<Bytes>>>, LogError> {
         self.log.read(first, last, bytes_max)
     }
-}
-
-struct Nobody;
-
-impl Peers for Nobody {
-    fn send(&mut self, _to: &[NodeId], _message: PeerMessage) {}
 }
 
 /// The only member of its cluster, with all its threads.
@@ -126,7 +119,7 @@ impl Node {
             cluster: "test".into(),
             log,
             recovered,
-            peers: Nobody,
+            peers: FakePeers::default(),
             world,
             bounds,
             metrics: metrics.consensus.clone(),
@@ -142,11 +135,11 @@ impl Node {
             node: "node1".into(),
             id: NodeId(1),
         };
-        let status = Arc::new(arc_swap::ArcSwap::from_pointee(driver.status(&identity)));
-        let handle = NodeHandle::new(
+        let status = Arc::new(arc_swap::ArcSwap::from_pointee(driver.node_status(&identity)));
+        let handle = NodeHandle::for_node(
             Arc::clone(&inbox),
             driver.views(),
-            Arc::clone(&status),
+            Arc::clone(&status) as _,
             Arc::clone(&metrics),
             watchdog.clone(),
             world.started(),
@@ -208,7 +201,7 @@ impl Drop for Node {
 
 fn put() -> Operation {
     let (key, value) = (Bytes::from_static(b"key"), Bytes::from_static(b"value"));
-    Operation::Put { key, value, condition: Condition::Always }
+    Operation::put(key, value, Condition::Always)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -222,7 +215,8 @@ async fn a_node_whose_thread_hangs_is_named_in_its_status_and_recovers() {
 
     node.gate.set(true);
     let (handle, deadline) = (node.handle.clone(), Instant::now() + PATIENCE);
-    let writing = tokio::spawn(async move { handle.write("local", put(), None, deadline).await });
+    let writing =
+        tokio::spawn(async move { Backend::replicate(&handle, "local", put(), deadline).await });
     let is_named = |status: &Value| status["stalled"][0]["loop"] == "node";
     let (exit, ill) = node.status("it is named", is_named).await;
     assert_eq!((exit, &ill["health"]), (2, &"degraded".into()));
@@ -243,7 +237,7 @@ async fn a_node_whose_thread_hangs_is_named_in_its_status_and_recovers() {
         assert!(page.lines().any(|shown| shown == line), "{line} is missing in\n{page}");
     }
     // Stopping a leader waits for this, and must not wait for ever.
-    let transfer = node.handle.transfer(None, Instant::now());
+    let transfer = Backend::transfer(&node.handle, None, Instant::now());
     let transferred = tokio::time::timeout(PATIENCE, transfer).await.expect("it hangs, too");
     assert!(matches!(transferred, Err(RequestError::UnknownOutcome(_))), "{transferred:?}");
 

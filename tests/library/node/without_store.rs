@@ -1,18 +1,19 @@
 //! A node without a store, by itself: what it asks of whom, and what it tells its clients. The test
 //! plays the leader and both learners, and says what time it is.
 
+use crate::fakes::{FakePeers, FakeWorld};
 use bytes::Bytes;
 use paxos_ssh::config::TimeoutBounds;
 use paxos_ssh::disk::Log;
 use paxos_ssh::disk::log::memory::{MemoryDisk, MemoryLog};
 use paxos_ssh::disk::snapshots::NoSnapshots;
+use paxos_ssh::internal::node::{Event, Lookup, RequestError, Write, caller};
+use paxos_ssh::internal::store::{Command, Operation, outcome_code};
+use paxos_ssh::internal::wire::{PeerMessage, decode_command};
 use paxos_ssh::node::driver::{Driver, Parts};
-use paxos_ssh::node::event::{Event, Write};
 use paxos_ssh::node::observe::report::Identity;
 use paxos_ssh::node::observe::status::Health;
-use paxos_ssh::node::state::event::{Lookup, RequestError};
 use paxos_ssh::node::state::world::{TICK, World};
-use paxos_ssh::node::world::Peers;
 use paxos_ssh::paxos::ballot::{
     Ballot, ClusterId, Incarnation, NodeId, ProposalNumber, ProposerId, Slot, VoterGeneration,
 };
@@ -20,11 +21,10 @@ use paxos_ssh::paxos::configuration::{Configuration, ConfigurationNumber, Genesi
 use paxos_ssh::paxos::message::{Message, Statement};
 use paxos_ssh::paxos::quorum::QuorumSystem;
 use paxos_ssh::paxos::record::Record;
-use paxos_ssh::store::command::{Command, Condition, Operation, Outcome, SessionId};
+use paxos_ssh::store::command::{Condition, SessionId};
+use paxos_ssh::store::outcome::Outcome;
 use paxos_ssh::telemetry::metrics::ConsensusMetrics;
-use paxos_ssh::wire::command::decode_command;
-use paxos_ssh::wire::peer::PeerMessage;
-use paxos_ssh::wire::store_call::{Found, Query, StoreAnswer, StoreCall};
+use paxos_ssh::wire::peer::store_call::{Found, Query, StoreAnswer, StoreCall};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -39,39 +39,13 @@ const S2: SessionId = SessionId(20);
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-#[derive(Clone, Default)]
-struct Clock(Arc<Mutex<(Duration, u64)>>);
-
-impl World for Clock {
-    fn now(&self) -> Duration {
-        self.0.lock().unwrap().0
-    }
-
-    fn random(&mut self) -> u64 {
-        let mut state = self.0.lock().unwrap();
-        state.1 += 1;
-        state.1
-    }
-}
-
-type Sent = Arc<Mutex<Vec<(NodeId, PeerMessage)>>>;
-
-struct Out(Sent);
-
-impl Peers for Out {
-    fn send(&mut self, to: &[NodeId], message: PeerMessage) {
-        let sent = to.iter().map(|to| (*to, message.clone()));
-        self.0.lock().unwrap().extend(sent);
-    }
-}
-
 type Answer<T> = Arc<Mutex<Option<Result<T, RequestError>>>>;
 
 /// The node under test.
 struct Client {
-    driver: Driver<MemoryLog, Out, Clock>,
-    clock: Clock,
-    sent: Sent,
+    driver: Driver<MemoryLog, FakePeers, FakeWorld>,
+    clock: FakeWorld,
+    peers: FakePeers,
     /// The nonce of the session that it opened last.
     nonce: u128,
 }
@@ -105,13 +79,13 @@ impl Client {
         log.append(vec![Record::Genesis { genesis: genesis(), generation: None }]);
         disk.sync();
         let (log, recovered) = disk.open().unwrap();
-        let (clock, sent) = (Clock::default(), Sent::default());
+        let (clock, peers) = (FakeWorld::default(), FakePeers::default());
         let parts = Parts {
             id: CLIENT,
             cluster: "test".to_owned(),
             log,
             recovered,
-            peers: Out(Arc::clone(&sent)),
+            peers: peers.clone(),
             world: clock.clone(),
             bounds: TimeoutBounds { min: Duration::from_millis(250), max: Duration::from_secs(2) },
             metrics: ConsensusMetrics::default(),
@@ -121,7 +95,7 @@ impl Client {
             snapshot_after: u64::MAX,
         };
         let driver = Driver::new(parts).unwrap();
-        let mut client = Client { driver, clock, sent, nonce: 0 };
+        let mut client = Client { driver, clock, peers, nonce: 0 };
         for learner in learners {
             client.hear(Event::LinkUp(*learner));
         }
@@ -130,13 +104,13 @@ impl Client {
     }
 
     fn hear(&mut self, event: Event) {
-        self.driver.handle(event);
+        self.driver.step(event);
         self.driver.finish();
     }
 
     /// Time passes, with a leader.
     fn pass(&mut self, time: Duration) {
-        self.clock.0.lock().unwrap().0 += time;
+        self.clock.advance(time);
         let ballot =
             Ballot { number: ProposalNumber::from_raw(LEADER.0), incarnation: Incarnation(5) };
         let (chosen, configuration) = (Slot(0), ConfigurationNumber(1));
@@ -147,20 +121,17 @@ impl Client {
 
     /// A tick passes, and the leader says nothing.
     fn pass_in_silence(&mut self) {
-        self.clock.0.lock().unwrap().0 += TICK;
+        self.clock.advance(TICK);
         self.hear(Event::Tick);
     }
 
     fn put(&mut self, deadline: Duration) -> Answer<Outcome> {
         let answer: Answer<Outcome> = Arc::default();
         let told = Arc::clone(&answer);
-        let operation = Operation::Put {
-            key: Bytes::from_static(b"k"),
-            value: Bytes::from_static(b"v"),
-            condition: Condition::Always,
-        };
+        let operation =
+            Operation::put(Bytes::from_static(b"k"), Bytes::from_static(b"v"), Condition::Always);
         self.hear(Event::Write(Write {
-            principal: "alice".to_owned(),
+            caller: caller("alice"),
             operation,
             request_id: None,
             deadline: self.clock.now() + deadline,
@@ -208,7 +179,7 @@ impl Client {
     }
 
     fn sent(&mut self) -> Vec<(NodeId, PeerMessage)> {
-        std::mem::take(&mut *self.sent.lock().unwrap())
+        self.peers.take_each()
     }
 
     /// The commands that it passed to the leader since it was looked at last.
@@ -237,7 +208,8 @@ impl Client {
     }
 
     fn tell(&mut self, from: NodeId, session: SessionId, outcomes: &[(u64, Outcome)]) {
-        let (nonce, outcomes) = (self.nonce, outcomes.to_vec());
+        let codes = outcomes.iter().map(|(sequence, outcome)| (*sequence, outcome_code(*outcome)));
+        let (nonce, outcomes) = (self.nonce, codes.collect());
         let answer = StoreAnswer::Outcomes { nonce, session, outcomes };
         self.hear(Event::StoreAnswer(from, answer));
     }
@@ -265,7 +237,7 @@ fn is_unknown(answer: &Answer<Outcome>) -> bool {
     matches!(told(answer), Some(Err(RequestError::UnknownOutcome(_))))
 }
 
-const DONE: Outcome = Outcome::Put { revision: 1 };
+const DONE: Outcome = Outcome::Written { revision: 1 };
 
 #[test]
 fn a_leader_that_speaks_once_a_second_is_there() {
@@ -277,13 +249,13 @@ fn a_leader_that_speaks_once_a_second_is_there() {
         client.pass(TICK);
         for _ in 1..100 {
             client.pass_in_silence();
-            let status = client.driver.status(&identity);
+            let status = client.driver.node_status(&identity);
             assert_eq!(status.health, Health::Healthy, "{}", status.why);
         }
     }
     assert_eq!(client.driver.timing(), timing, "it waits longer for answers");
     (0..200).for_each(|_| client.pass_in_silence());
-    assert_eq!(client.driver.status(&identity).leader, None);
+    assert_eq!(client.driver.node_status(&identity).leader, None);
 }
 
 #[test]

@@ -12,15 +12,18 @@ use paxos_ssh::disk::snapshots::reader::check;
 use paxos_ssh::disk::snapshots::thread::open_stepped;
 use paxos_ssh::disk::snapshots::{Loaded, Snapshot, SnapshotHead};
 use paxos_ssh::disk::{Log, LogEvent};
+use paxos_ssh::internal::node::failure_code;
+use paxos_ssh::internal::store::{Command, Operation, apply};
 use paxos_ssh::node::start::genesis::{FoundingError, GENESIS_FILE, found};
 use paxos_ssh::paxos::ballot::{ClusterId, NodeId, Slot};
 use paxos_ssh::paxos::record::{Record, Recovered};
 use paxos_ssh::paxos::snapshot::SnapshotPoint;
 use paxos_ssh::store::Store;
-use paxos_ssh::store::command::*;
+use paxos_ssh::store::command::{Condition, SessionId};
+use paxos_ssh::store::outcome::Outcome;
 use paxos_ssh::telemetry::metrics::LogMetrics;
 use paxos_ssh::telemetry::watchdog::Watchdog;
-use paxos_ssh::wire::failure::Code;
+use paxos_ssh::wire::error::Code;
 use paxos_ssh::wire::log::genesis::{BACKUP_FILE, GenesisFile, Restored, encode_genesis};
 use std::fs;
 use std::path::Path;
@@ -35,7 +38,7 @@ fn old_store() -> Store<MemoryEngine> {
     let mut session = SessionId::NONE;
     let put = |key: &'static [u8]| {
         let (key, value) = (Bytes::from_static(key), Bytes::from_static(b"value"));
-        Operation::Put { key, value, condition: Condition::Always }
+        Operation::put(key, value, Condition::Always)
     };
     let operations = [Operation::OpenSession { nonce: 1 }, put(b"a"), put(b"b"), put(b"a")];
     for (slot, operation) in (1..).zip(operations) {
@@ -44,11 +47,13 @@ fn old_store() -> Store<MemoryEngine> {
             sequence: slot,
             acknowledged_below: 0,
             principal: "alice".to_owned(),
+            requester: None,
             request_id: Some(slot.to_string()),
             operation,
         };
         let time = paxos_ssh::paxos::ballot::ClusterTime(slot);
-        if let Some(Outcome::SessionOpened(id)) = store.apply(Slot(slot), time, Some(&command)) {
+        if let Some(Outcome::SessionOpened(id)) = apply(&mut store, Slot(slot), time, Some(command))
+        {
             session = id;
         }
     }
@@ -135,10 +140,12 @@ fn a_node_begins_with_the_keys_of_a_backup_and_nothing_else_of_it() {
         sequence: 9,
         acknowledged_below: 0,
         principal: "alice".to_owned(),
+        requester: None,
         request_id: None,
         operation: Operation::CloseSession,
     };
-    let closed = store.apply(Slot(5), store.time(), Some(&command));
+    let time = store.time();
+    let closed = apply(&mut store, Slot(5), time, Some(command));
     assert_eq!(closed, Some(Outcome::SessionUnknown));
 }
 
@@ -166,7 +173,7 @@ fn a_backup_that_is_damaged_or_another_one_is_refused() {
     let refuses = |code: Code| {
         let (recovered, begun) = begin(here);
         assert!(recovered.genesis.is_none(), "the log began");
-        assert_eq!(begun.unwrap_err().code(), code);
+        assert_eq!(failure_code(&begun.unwrap_err()), code);
     };
     give_genesis(here, &Restored { digest: "0".repeat(16), ..restored.clone() });
     refuses(Code::Corrupt);

@@ -8,12 +8,14 @@ use paxos_ssh::disk::snapshots::reader::{SnapshotError, check};
 use paxos_ssh::disk::snapshots::thread::{DiskSnapshots, open, open_stepped};
 use paxos_ssh::disk::snapshots::worker::SnapshotWorker;
 use paxos_ssh::disk::snapshots::*;
+use paxos_ssh::internal::store::{Command, Operation, apply};
 use paxos_ssh::paxos::ballot::{ClusterId, ClusterTime, NodeId, Slot};
 use paxos_ssh::paxos::record::Record;
 use paxos_ssh::paxos::snapshot::SnapshotPoint;
 use paxos_ssh::store::Store;
 use paxos_ssh::store::bundles::BUNDLES_VERSION;
-use paxos_ssh::store::command::*;
+use paxos_ssh::store::command::{Condition, SessionId};
+use paxos_ssh::store::outcome::Outcome;
 use paxos_ssh::telemetry::watchdog::Watchdog;
 use std::fs;
 use std::io;
@@ -56,18 +58,19 @@ impl Filled {
             sequence: self.sequence,
             acknowledged_below: self.sequence,
             principal: "alice".to_owned(),
+            requester: None,
             request_id: Some(self.sequence.to_string()),
             operation,
         };
         let slot = self.store.applied().next();
-        self.store.apply(slot, ClusterTime(slot.0), Some(&command)).unwrap()
+        apply(&mut self.store, slot, ClusterTime(slot.0), Some(command)).unwrap()
     }
 
     fn put(&mut self, keys: std::ops::Range<u64>, bytes: usize) {
         for key in keys {
             let value = Bytes::from(vec![key as u8; bytes]);
             let key = Bytes::from(format!("key{key}"));
-            self.run(Operation::Put { key, value, condition: Condition::Always });
+            self.run(Operation::put(key, value, Condition::Always));
         }
     }
 

@@ -7,9 +7,9 @@ mod made;
 
 use crate::skip::skip;
 use made::Made;
-use paxos_ssh::controller::inventory::files::gather;
-use paxos_ssh::controller::inventory::groups::{self, Host};
-use paxos_ssh::controller::inventory::yaml::{Form, Value};
+use paxos_ssh::files::yaml::{Form, Value};
+use paxos_ssh::internal::controller::files::gather;
+use paxos_ssh::internal::controller::groups::{self, Host};
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;

@@ -284,10 +284,10 @@ mod tests {
     use super::*;
     use crate::controller::facts::state::RecoveryRecord;
     use crate::controller::plan::planner::tests::three_nodes;
+    use crate::internal::controller::decide;
     use crate::paxos::ballot::{Incarnation, ProposalNumber};
     use crate::paxos::members::unsafe_recovery::known_chosen;
     use crate::paxos::message::Entry;
-    use crate::released::controller::paths::recover::survivors::decide;
     use std::sync::Arc;
 
     fn state() -> ClusterState {

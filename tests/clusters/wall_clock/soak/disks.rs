@@ -7,8 +7,8 @@
 use crate::harness::{Cluster, pause, poll_until};
 use crate::workload;
 use bytes::Bytes;
-use paxos_ssh::store::command::Condition;
-use paxos_ssh::wire::rpc::Call;
+use paxos_ssh::internal::client::Submit;
+use paxos_ssh::internal::wire::ClientRequest;
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
@@ -146,13 +146,11 @@ async fn ballast(client: Client) {
         let client = Arc::clone(&client);
         writers.spawn(async move {
             for _ in 0..BALLAST_BYTES / PIECE_BYTES / PIECES_AT_ONCE {
-                let put = Call::Put {
-                    key: Bytes::from(format!("ballast/{number}")),
-                    value: Bytes::from(vec![b'x'; PIECE_BYTES]),
-                    condition: Condition::Always,
-                    request_id: None,
-                };
-                let _any_outcome = client.call(put, PIECE_TIMEOUT).await;
+                let put = ClientRequest::put(
+                    Bytes::from(format!("ballast/{number}")),
+                    Bytes::from(vec![b'x'; PIECE_BYTES]),
+                );
+                let _any_outcome = client.submit(put, PIECE_TIMEOUT).await;
             }
         });
     }

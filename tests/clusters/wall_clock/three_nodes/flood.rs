@@ -3,13 +3,13 @@
 
 use crate::harness::Cluster;
 use bytes::Bytes;
-use paxos_ssh::client::rpc::{CallError, RpcClient};
+use paxos_ssh::client::rpc::RpcClient;
 use paxos_ssh::client::ssh_config::SshConfig;
-use paxos_ssh::store::command::Condition;
+use paxos_ssh::internal::client::{RpcError, Submit};
+use paxos_ssh::internal::wire::ClientRequest;
 use paxos_ssh::transport::client::{self, Connection};
 use paxos_ssh::transport::settings::Settings;
-use paxos_ssh::wire::failure::Code;
-use paxos_ssh::wire::rpc::Call;
+use paxos_ssh::wire::error::Code;
 use paxos_ssh::wire::words::request::Consistency;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -102,19 +102,19 @@ impl Drop for Flood {
     }
 }
 
-fn call(number: usize) -> Call {
+fn call(number: usize) -> ClientRequest {
     let key = Bytes::from(format!("flood/{number}"));
     if number.is_multiple_of(2) {
         let value = Bytes::from_static(&[b'v'; 256]);
-        Call::Put { key, value, condition: Condition::Always, request_id: None }
+        ClientRequest::put(key, value)
     } else {
-        Call::Get { key, consistency: Consistency::Linearizable }
+        ClientRequest::get(key, Consistency::Linearizable)
     }
 }
 
 struct Caller {
     client: RpcClient,
-    call: Call,
+    call: ClientRequest,
     stop: Arc<AtomicBool>,
     told: Arc<Mutex<Told>>,
     under_way: Arc<AtomicUsize>,
@@ -124,19 +124,19 @@ impl Caller {
     async fn run(self) {
         while !self.stop.load(Ordering::Relaxed) {
             let now = self.under_way.fetch_add(1, Ordering::Relaxed) + 1;
-            let answer = self.client.call(self.call.clone(), TIMEOUT).await;
+            let answer = self.client.submit(self.call.clone(), TIMEOUT).await;
             self.under_way.fetch_sub(1, Ordering::Relaxed);
             let mut told = self.told.lock().expect("no caller panics");
             told.most_under_way = told.most_under_way.max(now);
             match answer {
                 Ok(_) => told.done += 1,
-                Err(CallError::Failed(failure)) => match failure.code {
+                Err(RpcError::Failed(failure)) => match failure.code {
                     // Nothing was written under the key yet.
                     Code::NotFound => told.done += 1,
                     Code::Busy | Code::UnknownOutcome | Code::NoQuorum => told.refused += 1,
                     _ => told.other.push(failure.to_text()),
                 },
-                Err(CallError::Lost(_)) => told.refused += 1,
+                Err(RpcError::Lost(_)) => told.refused += 1,
                 Err(error) => told.other.push(error.to_string()),
             }
         }

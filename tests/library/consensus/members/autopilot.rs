@@ -2,11 +2,10 @@
 
 use super::{Answer, Cluster, LEARNER, add, name, promote};
 use paxos_ssh::config::autopilot::{AutopilotMode, AutopilotSettings};
-use paxos_ssh::node::event::Event;
+use paxos_ssh::internal::node::{Event, Recall};
 use paxos_ssh::node::observe::recorder::Recalled;
 use paxos_ssh::node::observe::report::Identity;
 use paxos_ssh::node::observe::status::AutopilotStatus;
-use paxos_ssh::node::state::event::Recall;
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::paxos::members::change::RoleSet;
 use paxos_ssh::wire::show::event::What;
@@ -40,7 +39,7 @@ impl Cluster {
     fn decision(&self, id: u64) -> Option<AutopilotStatus> {
         let (cluster, node) = ("test".to_owned(), name(id));
         let identity = Identity { cluster, cluster_id: None, node, id: NodeId(id) };
-        self.processes[&id].driver.status(&identity).autopilot
+        self.processes[&id].driver.node_status(&identity).autopilot
     }
 
     /// How many replacements a node recorded.

@@ -4,8 +4,7 @@ use super::{ACCEPTOR, Cluster, LEARNER, NONE, demote, promote};
 use bytes::Bytes;
 use paxos_ssh::disk::snapshots::Loaded;
 use paxos_ssh::disk::snapshots::reader::check;
-use paxos_ssh::node::event::Event;
-use paxos_ssh::node::state::event::Transfer;
+use paxos_ssh::internal::node::{Event, Transfer};
 use paxos_ssh::node::state::world::TICK;
 use paxos_ssh::paxos::ballot::{NodeId, Slot};
 use paxos_ssh::paxos::members::change::MemberChange;
@@ -63,7 +62,7 @@ impl Cluster {
 
     /// A tick, and one step of each message and disk.
     fn step(&mut self) {
-        self.clock.0.lock().unwrap().0 += TICK;
+        self.clock.advance(TICK);
         (1..=3).for_each(|id| self.event(id, Event::Tick));
         self.go_on();
     }

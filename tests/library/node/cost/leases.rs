@@ -81,7 +81,9 @@ fn a_store_that_is_full_of_empty_leases_names_the_command_that_finds_them() {
     (0..2).for_each(|_| node.fill("beat", 300, b"", Attach::Ttl(3_600)));
     node.limit(node.store().memory());
     let refused = node.begin(&admin(), Request::txn(Txn::of(vec![Op::put("new", "")]))).take();
-    let Err(RequestError::NoSpace(text)) = refused else { panic!("{refused:?}") };
+    let Err(RequestError::NoSpace { hint: Some(text), .. }) = refused else {
+        panic!("{refused:?}")
+    };
     assert!(text.ends_with(": `paxos lease prune 3600s --yes`"), "{text}");
     let mut found: Vec<LeaseId> = Vec::new();
     loop {

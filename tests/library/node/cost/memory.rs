@@ -28,7 +28,7 @@ fn a_node_that_replays_its_log_keeps_the_limit_of_the_history() {
     let all: Vec<Pending> = (0..100).map(|_| node.begin(&admin(), again.clone())).collect();
     assert!(all.iter().all(|pending| node.wait_for(pending).is_ok()));
     node.disk.sync();
-    let again = driver_over(&node.disk, &Machine::default());
+    let again = driver_over(&node.disk, &FakeWorld::holding_tasks(), &FakePeers::default());
     let store = again.store().unwrap();
     assert_eq!(store.digest(), node.store().digest());
     assert!(store.history_memory() <= LIMIT / 4 + (3 << 20), "{}", store.history_memory());
@@ -73,7 +73,7 @@ fn a_full_store_takes_no_more_keys_into_a_lease() {
     node.limit(node.store().memory());
     let attach = |at| Op::put_with(format!("k{at:06}"), "v", Attach::Lease(lease));
     let pending = node.begin(&admin(), Request::txn(Txn::of((0..100).map(attach).collect())));
-    assert!(matches!(pending.take(), Err(RequestError::NoSpace(_))));
+    assert!(matches!(pending.take(), Err(RequestError::NoSpace { .. })));
 }
 
 #[test]

@@ -8,6 +8,7 @@ mod shapes;
 mod slots;
 mod tenants;
 
+use crate::fakes::{FakePeers, FakeWorld, Task};
 use bytes::Bytes;
 use paxos_ssh::config::StoreLimit;
 use paxos_ssh::config::TimeoutBounds;
@@ -15,25 +16,21 @@ use paxos_ssh::disk::Log;
 use paxos_ssh::disk::engine::MemoryEngine;
 use paxos_ssh::disk::log::memory::{MemoryDisk, MemoryLog};
 use paxos_ssh::disk::snapshots::NoSnapshots;
+use paxos_ssh::internal::node::{Answered, Asked, Event, RequestError, Write, caller};
+use paxos_ssh::internal::store::Operation;
 use paxos_ssh::node::driver::{Driver, Parts};
-use paxos_ssh::node::event::{Event as Released, Write};
 use paxos_ssh::node::state::caller::Caller;
-use paxos_ssh::node::state::event::{Answered, Asked, Event, RequestError};
-use paxos_ssh::node::state::world::{Peers, TICK, World};
+use paxos_ssh::node::state::world::TICK;
 use paxos_ssh::paxos::ballot::{ClusterId, NodeId, ProposerId, VoterGeneration};
 use paxos_ssh::paxos::configuration::{Configuration, ConfigurationNumber, Genesis, Member, Roles};
-use paxos_ssh::paxos::message::{Message, Payload, Statement};
 use paxos_ssh::paxos::quorum::QuorumSystem;
 use paxos_ssh::paxos::record::Record;
 use paxos_ssh::store::Store;
-use paxos_ssh::store::command::Operation;
 use paxos_ssh::store::outcome::{Outcome, Refusal};
 use paxos_ssh::store::range::{KeyRange, LeaseId};
 use paxos_ssh::store::request::{Request, Response};
 use paxos_ssh::store::txn::{Attach, Compare, Op, Relation, Target, Txn};
 use paxos_ssh::telemetry::metrics::ConsensusMetrics;
-use paxos_ssh::wire::peer::body::PeerMessage;
-use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -44,57 +41,6 @@ const PEER: NodeId = NodeId(2);
 
 /// Far longer than an election or a write takes.
 const PATIENCE: Duration = Duration::from_secs(60);
-
-type Task = Box<dyn FnOnce() + Send>;
-
-#[derive(Default)]
-struct Outside {
-    now: Duration,
-    last_random: u64,
-    /// Work for other threads.
-    tasks: VecDeque<Task>,
-    heartbeats: usize,
-    /// All commands that were proposed.
-    commands: Vec<Bytes>,
-}
-
-#[derive(Clone, Default)]
-struct Machine(Arc<Mutex<Outside>>);
-
-impl World for Machine {
-    fn now(&self) -> Duration {
-        self.0.lock().unwrap().now
-    }
-
-    fn random(&mut self) -> u64 {
-        let mut outside = self.0.lock().unwrap();
-        outside.last_random += 1;
-        outside.last_random
-    }
-
-    fn offload(&self, work: Task) {
-        self.0.lock().unwrap().tasks.push_back(work);
-    }
-}
-
-impl Peers for Machine {
-    fn send(&mut self, _: &[NodeId], message: PeerMessage) {
-        let mut outside = self.0.lock().unwrap();
-        match message {
-            PeerMessage::Paxos(Message::Statement(Statement::Heartbeat { .. })) => {
-                outside.heartbeats += 1
-            }
-            PeerMessage::Paxos(Message::Statement(Statement::Accept { entries, .. })) => {
-                for entry in entries {
-                    if let Payload::Command(command) = &entry.payload {
-                        outside.commands.push(command.clone());
-                    }
-                }
-            }
-            _ => {}
-        }
-    }
-}
 
 /// A request that was handed to the node.
 #[derive(Clone, Default)]
@@ -111,9 +57,10 @@ impl Pending {
 }
 
 struct Node {
-    driver: Driver<MemoryLog, Machine, Machine>,
+    driver: Driver<MemoryLog, FakePeers, FakeWorld>,
     disk: MemoryDisk,
-    machine: Machine,
+    world: FakeWorld,
+    peers: FakePeers,
     /// While false, the work of other threads does not end.
     threads_run: bool,
     /// The most work of one turn, and the most memory of store and history after one.
@@ -121,15 +68,19 @@ struct Node {
     memory_max: u64,
 }
 
-fn driver_over(disk: &MemoryDisk, machine: &Machine) -> Driver<MemoryLog, Machine, Machine> {
+fn driver_over(
+    disk: &MemoryDisk,
+    world: &FakeWorld,
+    peers: &FakePeers,
+) -> Driver<MemoryLog, FakePeers, FakeWorld> {
     let (log, recovered) = disk.open().unwrap();
     let parts = Parts {
         id: ME,
         cluster: "test".to_owned(),
         log,
         recovered,
-        peers: machine.clone(),
-        world: machine.clone(),
+        peers: peers.clone(),
+        world: world.clone(),
         bounds: TimeoutBounds { min: Duration::from_millis(250), max: Duration::from_secs(1) },
         metrics: ConsensusMetrics::default(),
         judge: Box::new(|_, _| None),
@@ -153,20 +104,21 @@ impl Node {
             ([ME, PEER].map(member).into(), QuorumSystem::majority(1).unwrap());
         let configuration = Configuration::new(ConfigurationNumber(1), members, quorums).unwrap();
         let genesis = Genesis { cluster: ClusterId(1), configuration, window: 4096 };
-        let (disk, machine) = (MemoryDisk::new(), Machine::default());
+        let (disk, world, peers) =
+            (MemoryDisk::new(), FakeWorld::holding_tasks(), FakePeers::default());
         let generation = Some(VoterGeneration(1));
         disk.open().unwrap().0.append(vec![Record::Genesis { genesis, generation }]);
         disk.sync();
-        let driver = driver_over(&disk, &machine);
+        let driver = driver_over(&disk, &world, &peers);
         let mut node =
-            Node { driver, disk, machine, threads_run: true, turn_work_max: 0, memory_max: 0 };
+            Node { driver, disk, world, peers, threads_run: true, turn_work_max: 0, memory_max: 0 };
         (2..=version).for_each(|to| node.raise(to));
         node
     }
 
     fn raise(&mut self, to: u16) {
-        self.driver.handle(Released::Write(Write {
-            principal: "operator".to_owned(),
+        self.driver.step(Event::Write(Write {
+            caller: caller("operator"),
             operation: Operation::RaiseVersion { to },
             request_id: None,
             deadline: self.driver.now() + PATIENCE,
@@ -176,7 +128,7 @@ impl Node {
     }
 
     fn limit(&mut self, bytes: u64) {
-        self.driver.take_in(Event::StoreLimit(StoreLimit { bytes, is_default: false }));
+        self.driver.step(Event::StoreLimit(StoreLimit { bytes, is_default: false }));
         self.pass(Duration::from_millis(300));
     }
 
@@ -189,7 +141,7 @@ impl Node {
     }
 
     fn turn(&mut self, event: Event) {
-        self.driver.take_in(event);
+        self.driver.step(event);
         self.driver.finish();
         self.turn_work_max = self.turn_work_max.max(self.driver.turn_work());
         self.memory_max =
@@ -197,16 +149,16 @@ impl Node {
     }
 
     fn next_task(&self) -> Option<Task> {
-        self.machine.0.lock().unwrap().tasks.pop_front()
+        self.world.take_task()
     }
 
     fn tasks(&self) -> usize {
-        self.machine.0.lock().unwrap().tasks.len()
+        self.world.task_count()
     }
 
     /// One tick passes, in which all becomes durable.
     fn tick(&mut self) {
-        self.machine.0.lock().unwrap().now += TICK;
+        self.world.advance(TICK);
         self.turn(Event::Tick);
         let durable = self.disk.sync();
         self.turn(Event::Persisted(durable, Duration::ZERO));
@@ -240,7 +192,7 @@ impl Node {
     ) -> Pending {
         let pending = Pending::default();
         let answer = pending.clone();
-        self.driver.take_in(Event::Ask(Asked {
+        self.driver.step(Event::Ask(Asked {
             caller: caller.clone(),
             request,
             request_id: id.map(str::to_owned),

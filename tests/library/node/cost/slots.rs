@@ -1,7 +1,9 @@
 //! The budget of compares, and slots of any size.
 
 use super::*;
+use paxos_ssh::internal::wire::PeerMessage;
 use paxos_ssh::node::state::backlog::TURN_WORK_MAX;
+use paxos_ssh::paxos::message::{Message, Payload, Statement};
 use paxos_ssh::store::cost::{COMPARED_BYTES_MAX, COMPARED_ROWS_MAX, LARGE_WORK};
 use paxos_ssh::store::outcome::Budget;
 use paxos_ssh::wire::log::marks::split_mark;
@@ -10,6 +12,30 @@ const KEYS: usize = 8_192;
 
 /// Compares that take exactly the budget of rows.
 const COMPARES: usize = COMPARED_ROWS_MAX as usize / KEYS;
+
+/// Removes all messages that the node has sent, and returns its statements.
+fn take_statements(node: &Node) -> impl Iterator<Item = Statement<Bytes>> {
+    node.peers.take().into_iter().filter_map(|sent| match sent.message {
+        PeerMessage::Paxos(Message::Statement(statement)) => Some(statement),
+        _ => None,
+    })
+}
+
+fn take_heartbeats(node: &Node) -> usize {
+    take_statements(node).filter(|it| matches!(it, Statement::Heartbeat { .. })).count()
+}
+
+fn take_commands(node: &Node) -> Vec<Bytes> {
+    let entries = take_statements(node).flat_map(|statement| match statement {
+        Statement::Accept { entries, .. } => entries,
+        _ => Vec::new(),
+    });
+    let commands = entries.filter_map(|entry| match &entry.payload {
+        Payload::Command(command) => Some(command.clone()),
+        _ => None,
+    });
+    commands.collect()
+}
 
 #[test]
 fn compares_have_a_budget_at_both_cluster_versions_and_in_reads() {
@@ -62,11 +88,11 @@ fn a_large_slot_is_applied_beside_the_node_which_leads_on_and_spares_leases() {
         node.threads_run = false;
         let pending = node.begin(&admin(), large(lease));
         node.pass_until(|node| node.tasks() == 1);
-        let heartbeats = std::mem::take(&mut node.machine.0.lock().unwrap().heartbeats);
+        let heartbeats = take_heartbeats(&node);
         let renewal = node.begin(&admin(), Request::RenewLease(short));
         let other = node.begin(&admin(), Request::txn(Txn::of(vec![Op::put("other", "")])));
         node.pass(Duration::from_secs(10));
-        assert!(heartbeats > 0 && node.machine.0.lock().unwrap().heartbeats > 100);
+        assert!(heartbeats > 0 && take_heartbeats(&node) > 100);
         let view = node.driver.views().load_full().expect("readers have a view");
         assert_eq!(view.count(), KEYS as u64, "readers see no part of the slot");
         assert!(!pending.is_answered() && !renewal.is_answered() && !other.is_answered());
@@ -117,7 +143,7 @@ fn no_entry_of_cluster_version_5_is_proposed_below_it() {
         node.put(&app, "app/b", Attach::Ttl(60)).unwrap();
         node.ask(&app, Request::RenewLease(lease)).unwrap();
         node.ask(&app, Request::RevokeLease(lease)).unwrap();
-        node.machine.0.lock().unwrap().commands.iter().filter(|it| is_new(it)).count()
+        take_commands(node).iter().filter(|it| is_new(it)).count()
     };
     assert_eq!(new_entries_of_some_requests(&mut node), 0);
     node.raise(5);

@@ -133,7 +133,7 @@ fn quotas_nest_and_count_the_writes_under_way() {
     let (mut node, user) = (Node::limited_to(64 << 20), admin());
     node.set("quotas: {a/: 1000, a/b/: 100, a/bb/: 0}");
     let refusal = |node: &mut Node, key, bytes| match node.write(&user, put(key, bytes), None) {
-        Err(RequestError::NoSpace(why)) => why,
+        Err(error @ RequestError::NoSpace { .. }) => error.to_string(),
         other => panic!("{other:?}"),
     };
     assert!(refusal(&mut node, "a/b/1", 96).contains("\"a/b/\""));
@@ -158,7 +158,7 @@ fn a_new_quota_counts_many_keys_in_steps_while_they_change() {
     let both = ["a/000000", "a/069999"].map(|key| node.begin(&user, delete(key)));
     assert_eq!(node.served(&both), 2);
     node.pass(SECOND);
-    assert!(matches!(node.write(&user, put("a/x", 18), None), Err(RequestError::NoSpace(_))));
+    assert!(matches!(node.write(&user, put("a/x", 18), None), Err(RequestError::NoSpace { .. })));
     node.ask(&user, put("a/x", 17)).unwrap();
 }
 
@@ -221,7 +221,7 @@ fn the_key_of_a_contender_does_not_grow_into_the_reserve() {
     let (key, value) = (format!("lock/{:x}", id.0).into(), vec![0; 3_000].into());
     let larger =
         Request::Put { key, value, condition: Condition::Always, lease: Attach::Lease(id) };
-    assert!(matches!(node.write(&user, larger, None), Err(RequestError::NoSpace(_))));
+    assert!(matches!(node.write(&user, larger, None), Err(RequestError::NoSpace { .. })));
 }
 
 #[test]
@@ -265,7 +265,7 @@ fn a_refused_contender_leaves_neither_lease_nor_key() {
     assert_eq!(old.write(&caller, contend(1), None).unwrap(), Err(Refusal::Version(5).into()));
     limited.set("quotas: {lock/: 1KiB}");
     limited.write(&caller, put("lock/x", 1_016), None).unwrap().unwrap();
-    assert!(matches!(limited.write(&caller, contend(1), None), Err(RequestError::NoSpace(_))));
+    assert!(matches!(limited.write(&caller, contend(1), None), Err(RequestError::NoSpace { .. })));
     used.write(&caller, put("lock/1", 0), None).unwrap().unwrap();
     assert_eq!(used.write(&caller, contend(1), None).unwrap(), Err(Refusal::LeaseExists.into()));
     for (mut node, keys) in [(old, 0), (limited, 1), (used, 1)] {

@@ -5,12 +5,14 @@ use super::{Chosen, LEADER, ME, Node, PEER, SECOND, WITNESS, is_done, is_unknown
 use bytes::Bytes;
 use paxos_ssh::disk::ReadBack;
 use paxos_ssh::disk::snapshots::{Loaded, SnapshotEvent, SnapshotPiece};
-use paxos_ssh::node::event::Event;
+use paxos_ssh::internal::node::Event;
+use paxos_ssh::internal::store::{Operation, outcome_code};
 use paxos_ssh::node::state::world::TICK;
 use paxos_ssh::paxos::ballot::{ClusterTime, NodeId, Slot};
-use paxos_ssh::store::command::{Operation, Outcome, SessionId};
+use paxos_ssh::store::command::SessionId;
+use paxos_ssh::store::outcome::Outcome;
 use paxos_ssh::wire::peer::snapshot_call::SnapshotMessage;
-use paxos_ssh::wire::store_call::StoreAnswer;
+use paxos_ssh::wire::peer::store_call::StoreAnswer;
 
 /// Where the snapshots are compared. Those of [`Chosen`] have the digest 5.
 const AT: Slot = Slot(2);
@@ -135,7 +137,7 @@ fn an_upstream_that_is_ahead_of_the_new_store_neither_fails_a_write_nor_repeats_
     chosen.execute(&put);
     node.rebuild(&chosen);
     // Much later in the log, a copy of the write found its session gone.
-    node.hear(answer(vec![(put.sequence, Outcome::SessionUnknown)]));
+    node.hear(answer(vec![(put.sequence, outcome_code(Outcome::SessionUnknown))]));
     assert_eq!(node.forwarded(), []);
     node.learn(&chosen, 1);
     assert!(is_done(&write), "{:?}", told(&write));

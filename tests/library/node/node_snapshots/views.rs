@@ -2,11 +2,12 @@
 
 use super::{Chosen, ME, Node, WITNESS};
 use bytes::Bytes;
-use paxos_ssh::node::event::Event;
+use paxos_ssh::internal::node::Event;
+use paxos_ssh::internal::store::Operation;
+use paxos_ssh::internal::wire::PeerMessage;
 use paxos_ssh::node::state::world::TICK;
-use paxos_ssh::store::command::{Condition, Operation};
-use paxos_ssh::wire::peer::PeerMessage;
-use paxos_ssh::wire::store_call::{Query, StoreAnswer, StoreCall};
+use paxos_ssh::store::command::Condition;
+use paxos_ssh::wire::peer::store_call::{Query, StoreAnswer, StoreCall};
 
 /// Keys of a mebibyte each: three such stores are more than views may keep, two are not.
 const KEYS: usize = 20;
@@ -14,7 +15,7 @@ const KEYS: usize = 20;
 fn overwrite(node: &mut Node, chosen: &mut Chosen) {
     for key in 0..KEYS {
         let (key, value) = (Bytes::from(format!("k{key:02}")), Bytes::from(vec![7; 1 << 20]));
-        chosen.run(Operation::Put { key, value, condition: Condition::Always });
+        chosen.run(Operation::put(key, value, Condition::Always));
     }
     node.learn(chosen, 1);
     node.pass(TICK);

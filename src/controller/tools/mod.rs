@@ -5,4 +5,6 @@ pub mod backup;
 pub mod bench;
 pub mod check;
 pub mod status;
+#[cfg(test)]
+mod tests;
 pub mod verify;

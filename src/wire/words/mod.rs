@@ -17,6 +17,8 @@ mod history;
 pub(crate) mod json;
 mod keys;
 pub(crate) mod line;
+#[cfg(test)]
+mod line_tests;
 pub mod logs;
 pub mod member_words;
 pub(crate) mod operands;

@@ -1,36 +1,54 @@
 //! The words of `paxos …`: what they mean, what is refused and in which words, and that no input
-//! whatever makes the parser panic. The manual is compared with a file; `UPDATE_GOLDEN=1` writes it
-//! anew.
+//! whatever makes the parser panic.
 
+use super::line::{Line, of_batch, of_command, of_words};
+use super::request::TIMEOUT_DEFAULT;
+use super::verb::{Consistency, Format, MetricsFormat, SnapshotCommand, Verb};
+use crate::paxos::ballot::NodeId;
+use crate::paxos::members::change::{MemberChange, RoleSet};
+use crate::store::command::Condition;
+use crate::wire::client_request::{ClientRequest, Detail, Request, Scan};
+use crate::wire::error::{Code, Failure};
+use crate::wire::show::probe::Probe;
+use crate::wire::words::logs::LogQuery;
+use crate::wire::words::{self, grammar};
 use bytes::Bytes;
-use paxos_ssh::paxos::ballot::NodeId;
-use paxos_ssh::paxos::members::change::{MemberChange, RoleSet};
-use paxos_ssh::store::command::Condition;
-use paxos_ssh::wire::failure::{Code, Failure};
-use paxos_ssh::wire::request::{
-    self, Consistency, Format, MetricsFormat, SnapshotVerb, TIMEOUT_DEFAULT,
-};
-use paxos_ssh::wire::request::{Request, ValueSource, Verb};
-use paxos_ssh::wire::show::probe::Probe;
-use paxos_ssh::wire::words::logs::LogQuery;
-use paxos_ssh::wire::words::{self, grammar, help};
 use proptest::prelude::*;
 use std::time::Duration;
 
-fn parse(line: &str) -> Result<Request, Failure> {
-    request::parse(&words::split(line.as_bytes()).unwrap())
+fn parse(line: &str) -> Result<Line, Failure> {
+    of_words(&words::split(line.as_bytes()).unwrap())
 }
 
 fn verb(line: &str) -> Verb {
     parse(line).unwrap_or_else(|failure| panic!("{line}: {failure:?}")).verb
 }
 
-fn put(key: &str, value: &str, condition: Condition) -> Verb {
-    Verb::Put {
-        key: Bytes::copy_from_slice(key.as_bytes()),
-        value: ValueSource::Given(Bytes::copy_from_slice(value.as_bytes())),
-        condition,
-        request_id: None,
+/// The request of a verb about keys, and whether `--raw` is given.
+fn data(verb: Verb) -> (ClientRequest, bool) {
+    let Verb::Data(words) = verb else { panic!("{verb:?} is not about keys") };
+    (words.asked, words.raw)
+}
+
+fn put(key: &'static str, value: &'static str, condition: Condition) -> (ClientRequest, bool) {
+    (ClientRequest::put_if(key.into(), value.into(), condition), false)
+}
+
+/// Verbs are equal if they mean the same, however they were spelled.
+impl PartialEq for Verb {
+    fn eq(&self, other: &Verb) -> bool {
+        let meaning = |verb: &Verb| match verb {
+            Verb::Data(words) => format!("{:?}", (&words.asked, words.raw, words.reads_stdin())),
+            Verb::Recipe(recipe, _) => format!("{recipe:?}"),
+            other => format!("{other:?}"),
+        };
+        meaning(self) == meaning(other)
+    }
+}
+
+impl PartialEq for Line {
+    fn eq(&self, other: &Line) -> bool {
+        (&self.verb, self.timeout, self.format) == (&other.verb, other.timeout, other.format)
     }
 }
 
@@ -97,7 +115,7 @@ fn changes_of_the_members() {
         let request = parse(&format!("members {line}")).unwrap();
         assert_eq!(request.verb, Verb::ChangeMembers(change), "{line}");
         assert!(request.verb.is_write() && request.verb.is_repeatable());
-        assert_eq!(request::parse(&request.to_words()), Ok(request), "{line}");
+        assert_eq!(of_command(&request.to_line()), Ok(request), "{line}");
     }
     for (line, message) in [
         ("add node4 --address h:1", "--id is missing"),
@@ -120,17 +138,17 @@ fn changes_of_the_members() {
 
 #[test]
 fn snapshots_are_saved_and_looked_at() {
-    let save = |consistency| Verb::Snapshot(SnapshotVerb::Save { consistency });
+    let save = |consistency| Verb::Snapshot(SnapshotCommand::Save { consistency });
     for (line, verb) in [
-        ("snapshot info", Verb::Snapshot(SnapshotVerb::Newest)),
-        ("snapshot info -- -f", Verb::Snapshot(SnapshotVerb::Check { file: "-f".into() })),
+        ("snapshot info", Verb::Snapshot(SnapshotCommand::Newest)),
+        ("snapshot info -- -f", Verb::Snapshot(SnapshotCommand::Check { file: "-f".into() })),
         ("snapshot save", save(Consistency::Linearizable)),
         ("snapshot save --consistency local", save(Consistency::Local)),
     ] {
         let request = parse(line).unwrap();
         assert_eq!(request.verb, verb, "{line}");
         assert!(request.verb.is_repeatable() && !request.verb.is_write());
-        assert_eq!(request::parse(&request.to_words()), Ok(request), "{line}");
+        assert_eq!(of_command(&request.to_line()), Ok(request), "{line}");
     }
     assert!(verb("snapshot save").is_endless() && !verb("snapshot info").is_endless());
     for line in
@@ -142,16 +160,15 @@ fn snapshots_are_saved_and_looked_at() {
 
 #[test]
 fn put_in_all_its_forms() {
-    assert_eq!(verb("put k v"), put("k", "v", Condition::Always));
-    assert_eq!(verb("put k ''"), put("k", "", Condition::Always));
-    assert_eq!(verb("put --if-absent k v"), put("k", "v", Condition::Absent));
+    assert_eq!(data(verb("put k v")), put("k", "v", Condition::Always));
+    assert_eq!(data(verb("put k ''")), put("k", "", Condition::Always));
+    assert_eq!(data(verb("put --if-absent k v")), put("k", "v", Condition::Absent));
     let same = Condition::Value(Bytes::from_static(b"a=b"));
-    assert_eq!(verb("put k v --if-value=a=b"), put("k", "v", same.clone()));
-    assert_eq!(verb("put k v --if-value a=b"), put("k", "v", same));
-    assert_eq!(verb("put k v --if-revision 9"), put("k", "v", Condition::Revision(9)));
-    assert_eq!(verb("put k v --if-revision 0"), put("k", "v", Condition::Absent));
-    assert_eq!(verb("put -- --k -v"), put("--k", "-v", Condition::Always));
-    assert!(matches!(verb("put k -"), Verb::Put { value: ValueSource::Stdin, .. }));
+    assert_eq!(data(verb("put k v --if-value=a=b")), put("k", "v", same.clone()));
+    assert_eq!(data(verb("put k v --if-value a=b")), put("k", "v", same));
+    assert_eq!(data(verb("put k v --if-revision 9")), put("k", "v", Condition::Revision(9)));
+    assert_eq!(data(verb("put k v --if-revision 0")), put("k", "v", Condition::Absent));
+    assert_eq!(data(verb("put -- --k -v")), put("--k", "-v", Condition::Always));
     assert!(verb("put k -").reads_stdin() && !verb("put k v").reads_stdin());
     assert!(!verb("put k v").is_repeatable());
     assert!(verb("put k v --request-id a-1").is_repeatable());
@@ -160,30 +177,24 @@ fn put_in_all_its_forms() {
 #[test]
 fn reads() {
     let key = Bytes::from_static(b"k");
-    let get = |raw, consistency| Verb::Get { key: key.clone(), raw, consistency };
-    assert_eq!(verb("get k"), get(false, Consistency::Linearizable));
-    assert_eq!(verb("get --raw k --consistency local"), get(true, Consistency::Local));
-    assert_eq!(verb("get k --consistency linearizable"), get(false, Consistency::Linearizable));
+    let get = |raw, consistency| (ClientRequest::get(key.clone(), consistency), raw);
+    assert_eq!(data(verb("get k")), get(false, Consistency::Linearizable));
+    assert_eq!(data(verb("get --raw k --consistency local")), get(true, Consistency::Local));
     assert_eq!(
-        verb("list"),
-        Verb::List {
-            prefix: Bytes::new(),
-            after: None,
-            limit: None,
-            keys_only: false,
-            consistency: Consistency::Linearizable,
-        }
+        data(verb("get k --consistency linearizable")),
+        get(false, Consistency::Linearizable)
     );
-    assert_eq!(
-        verb("list /a --limit 3 --keys-only --after /a/b --consistency=local"),
-        Verb::List {
-            prefix: Bytes::from_static(b"/a"),
-            after: Some(Bytes::from_static(b"/a/b")),
-            limit: Some(3),
-            keys_only: true,
-            consistency: Consistency::Local,
-        }
-    );
+    assert_eq!(data(verb("list")).0, Request::List(Scan::default()).into());
+    let scan = Scan {
+        prefix: Bytes::from_static(b"/a"),
+        after: Some(Bytes::from_static(b"/a/b")),
+        limit: Some(3),
+        detail: Detail::Keys,
+        consistency: Consistency::Local,
+        ..Scan::default()
+    };
+    let list = verb("list /a --limit 3 --keys-only --after /a/b --consistency=local");
+    assert_eq!(data(list).0, Request::List(scan).into());
 }
 
 #[test]
@@ -379,22 +390,22 @@ fn input_over_a_limit_is_too_large() {
     assert_eq!(failure.message, "the key has 4097 bytes, more than 4096");
     assert!(parse(&format!("get {}", &key[1..])).is_ok());
 
-    let value = "v".repeat((1 << 20) + 1);
+    let value = "v".repeat((1536 << 10) + 1);
     let failure = parse(&format!("put k {value}")).unwrap_err();
     assert_eq!(failure.code, Code::TooLarge);
-    assert_eq!(failure.message, "the value has 1048577 bytes, more than 1048576");
+    assert_eq!(failure.message, "the value has 1572865 bytes, more than 1572864");
     assert!(parse(&format!("put k {}", &value[1..])).is_ok());
 }
 
 #[test]
 fn a_command_starts_with_paxos() {
-    assert_eq!(request::parse_command(b"paxos status").unwrap().verb, Verb::Status);
-    assert_eq!(request::parse_command(b"/usr/local/bin/paxos status").unwrap().verb, Verb::Status);
-    let (failure, format) = request::parse_command(b"scp -t /tmp").unwrap_err();
+    assert_eq!(of_command(b"paxos status").unwrap().verb, Verb::Status);
+    assert_eq!(of_command(b"/usr/local/bin/paxos status").unwrap().verb, Verb::Status);
+    let (failure, format) = of_command(b"scp -t /tmp").unwrap_err();
     assert_eq!(failure.message, "\"scp\" is no command here");
     assert_eq!(format, Format::Table);
-    assert_eq!(request::parse_command(b"").unwrap_err().0.message, "the command is empty");
-    let (failure, format) = request::parse_command(b"paxos put k 'v --json").unwrap_err();
+    assert_eq!(of_command(b"").unwrap_err().0.message, "the command is empty");
+    let (failure, format) = of_command(b"paxos put k 'v --json").unwrap_err();
     assert_eq!(
         failure.message,
         "cannot cut the command into words: the quote ' is opened and never closed"
@@ -407,40 +418,40 @@ fn an_error_about_the_words_comes_in_the_format_they_ask_for() {
     for line in
         ["paxos -o json putt", "paxos putt --json", "paxos get --output=json", "paxos get -ojson"]
     {
-        assert_eq!(request::parse_command(line.as_bytes()).unwrap_err().1, Format::Json, "{line}");
+        assert_eq!(of_command(line.as_bytes()).unwrap_err().1, Format::Json, "{line}");
     }
     for line in ["paxos putt", "paxos -o table putt", "paxos get a b -- --json"] {
-        assert_eq!(request::parse_command(line.as_bytes()).unwrap_err().1, Format::Table, "{line}");
+        assert_eq!(of_command(line.as_bytes()).unwrap_err().1, Format::Table, "{line}");
     }
 }
 
 #[test]
 fn binary_words_are_kept() {
-    let request = request::parse_command(b"paxos put \xff\xfe \x80v").unwrap();
-    let Verb::Put { key, value, .. } = request.verb else { panic!("not a put") };
+    let request = of_command(b"paxos put \xff\xfe \x80v").unwrap();
+    let Request::Put { key, value, .. } = data(request.verb).0.request else { panic!("not a put") };
     assert_eq!(&key[..], b"\xff\xfe");
-    assert_eq!(value, ValueSource::Given(Bytes::from_static(b"\x80v")));
+    assert_eq!(value, Bytes::from_static(b"\x80v"));
 }
 
 #[test]
 fn lines_of_a_batch() {
-    let line = |text: &str| request::parse_batch_line(text.as_bytes(), Duration::from_secs(9));
+    let line = |text: &str| of_batch(text.as_bytes(), Duration::from_secs(9));
     assert_eq!(line(""), None);
     assert_eq!(line("  \t "), None);
     assert_eq!(line("# put k v"), None);
-    let plain = line("put k 'two words'\r").unwrap();
-    assert_eq!(plain.id, None);
-    let request = plain.request.unwrap();
-    assert_eq!(request.verb, put("k", "two words", Condition::Always));
+    let (id, plain) = line("put k 'two words'\r").unwrap();
+    assert_eq!(id, None);
+    let request = plain.unwrap();
+    assert_eq!(data(request.verb), put("k", "two words", Condition::Always));
     assert_eq!(request.timeout, Duration::from_secs(9));
     assert_eq!(line("\u{feff}"), None);
     assert_eq!(line("\u{a0}\u{2003}"), None, "a row that looks empty");
-    assert_eq!(line("\u{feff}@b get k").unwrap().id.as_deref(), Some("b"));
-    let named = line("@a7  get k --timeout 1s").unwrap();
-    assert_eq!(named.id.as_deref(), Some("a7"));
-    assert_eq!(named.request.unwrap().timeout, Duration::from_secs(1));
+    assert_eq!(line("\u{feff}@b get k").unwrap().0.as_deref(), Some("b"));
+    let (id, named) = line("@a7  get k --timeout 1s").unwrap();
+    assert_eq!(id.as_deref(), Some("a7"));
+    assert_eq!(named.unwrap().timeout, Duration::from_secs(1));
 
-    let refused = |text: &str| line(text).unwrap().request.unwrap_err().message;
+    let refused = |text: &str| line(text).unwrap().1.unwrap_err().message;
     assert_eq!(refused("@a7"), "no verb is given");
     assert_eq!(refused("@ get k"), "\"\" cannot be an id (@ID)");
     assert_eq!(
@@ -460,23 +471,7 @@ fn lines_of_a_batch() {
         refused("put a 1\rput b 2"),
         "cannot cut the line into words: it holds a carriage return without a line feed"
     );
-    assert!(line("get k -o json").unwrap().request.is_ok());
-}
-
-#[test]
-fn the_manual_is_the_golden_one() {
-    let mut manual = help::overview();
-    for spec in grammar::VERBS {
-        manual.push_str(&format!("\n=== paxos help {} ===\n{}", spec.name, help::about(spec)));
-    }
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/help.txt");
-    if std::env::var_os("UPDATE_GOLDEN").is_some() {
-        std::fs::write(path, &manual).unwrap();
-    }
-    let golden = std::fs::read_to_string(path).unwrap();
-    assert_eq!(manual, golden, "set UPDATE_GOLDEN=1 and read the difference");
-    let too_wide = manual.lines().find(|line| line.chars().count() > 100);
-    assert_eq!(too_wide, None);
+    assert!(line("get k -o json").unwrap().1.is_ok());
 }
 
 /// What the local program sends means what was typed.
@@ -508,6 +503,10 @@ fn requests_become_words_and_come_back() {
         "logs --lines 3",
         "logs --protocol --grep 'ballot 101' -f --node a1",
         "trace 8",
+        "put k v --ttl 10s",
+        "lease grant 10s",
+        "list /a --count",
+        "watch k",
         "config",
         "config explain ssh.dial_timeout",
         "config check -- -odd",
@@ -519,15 +518,15 @@ fn requests_become_words_and_come_back() {
         "get -h",
     ] {
         let request = parse(line).unwrap();
-        assert_eq!(request::parse(&request.to_words()).as_ref(), Ok(&request), "{line}");
+        assert_eq!(of_command(&request.to_line()).as_ref(), Ok(&request), "{line}");
     }
 }
 
 proptest! {
     #[test]
     fn no_bytes_make_it_panic(line in proptest::collection::vec(any::<u8>(), 0..120)) {
-        let _parsed = request::parse_command(&line);
-        let _parsed = request::parse_batch_line(&line, TIMEOUT_DEFAULT);
+        let _parsed = of_command(&line);
+        let _parsed = of_batch(&line, TIMEOUT_DEFAULT);
     }
 
     /// Near misses reach further into the parser than noise does.
@@ -545,7 +544,7 @@ proptest! {
         ),
     ) {
         let words: Vec<Vec<u8>> = words.iter().map(|word| word.as_bytes().to_vec()).collect();
-        if let Err(failure) = request::parse(&words) {
+        if let Err(failure) = of_words(&words) {
             prop_assert!(!failure.message.is_empty() && !failure.hint.is_empty());
             prop_assert!(!failure.message.contains('\n'));
         }

@@ -1,23 +1,27 @@
 //! What the controller does to a machine, short of running anything there: that is in
 //! `tests/programs/controller.rs`, and whole clusters are in `tests/clusters/`.
 
-use paxos_ssh::controller::agent::local::LocalHost;
-use paxos_ssh::controller::cluster::Cluster;
-use paxos_ssh::controller::destroy::destroy;
-use paxos_ssh::controller::gather::facts;
-use paxos_ssh::controller::host::agent_call::{Answer, Call};
-use paxos_ssh::controller::host::{Halted, Host, HostError, HostState, NodePaths};
-use paxos_ssh::controller::inventory::Inventory;
-use paxos_ssh::controller::inventory::groups::Sources;
-use paxos_ssh::controller::keys::issuer::Issuer;
-use paxos_ssh::controller::keys::signers::nobody;
-use paxos_ssh::controller::nodes::{NodeManager, restart};
-use paxos_ssh::controller::plan::FileState;
-use paxos_ssh::controller::state::ClusterState;
-use paxos_ssh::controller::status::status;
-use paxos_ssh::paxos::ballot::ClusterId;
-use paxos_ssh::transport::pki::bundle::CaRole;
-use paxos_ssh::wire::failure::Code;
+use crate::controller::apply::deploy::destroy::destroy_and_report;
+use crate::controller::apply::nodes::{NodeManager, restart_in_turn};
+use crate::controller::desired::Topology;
+use crate::controller::desired::groups::Sources;
+use crate::controller::facts::cluster::Cluster;
+use crate::controller::facts::found::{Facts, MemberOptions, NodeFacts};
+use crate::controller::facts::gather::of_nodes;
+use crate::controller::facts::state::ClusterState;
+use crate::controller::host::agent::local::LocalHost;
+use crate::controller::host::interface::Host;
+use crate::controller::host::protocol::{Answer, Call};
+use crate::controller::host::{Halted, HostError, HostState, NodePaths};
+use crate::controller::keys::issuer::Issuer;
+use crate::controller::keys::signers::nobody;
+use crate::controller::plan::FileState;
+use crate::controller::plan::planner::{plan_nodes, with_new_certificates};
+use crate::controller::tools::status::gather;
+use crate::controller::tools::status::overview::Overview;
+use crate::paxos::ballot::ClusterId;
+use crate::transport::pki::bundle::CaRole;
+use crate::wire::error::{Code, Failure};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -32,7 +36,7 @@ fn cluster(folder: &Path, name: &str) -> Cluster {
     );
     let sources = Sources { file: "i.yaml".into(), text, ..Sources::default() };
     Cluster {
-        inventory: Inventory::from_sources(&sources, &folder.join("state")).unwrap(),
+        topology: Topology::from_sources(&sources, &folder.join("state")).unwrap(),
         file: "i.yaml".into(),
         keys_dir: folder.join("keys"),
         tool: PathBuf::from("/bin/true"),
@@ -83,6 +87,19 @@ fn staged(folder: &Path, stage: Stage) -> Cluster {
     cluster
 }
 
+/// Returns the files that were left.
+fn destroy(cluster: &Cluster, confirm: &str) -> Result<Vec<PathBuf>, Failure> {
+    Ok(destroy_and_report(cluster, confirm, &mut |_| Ok(()))?.files)
+}
+
+fn status(cluster: &Cluster) -> Result<Overview, Failure> {
+    Ok(gather(cluster)?.overview)
+}
+
+fn facts(cluster: &Cluster) -> Result<Facts, Failure> {
+    Ok(with_new_certificates(&cluster.topology, of_nodes(cluster, MemberOptions::default())?))
+}
+
 fn everything_in(directory: &Path) -> Vec<String> {
     let mut names: Vec<String> = fs::read_dir(directory)
         .unwrap()
@@ -102,7 +119,7 @@ fn destroy_leaves_a_directory_alone_that_is_not_the_cluster_s() {
         fs::write(cluster.keys_dir.join(name), "mine").unwrap();
         let data = folder.path().join("state/paxos/fakec/n1");
         fs::create_dir_all(data.join("log")).unwrap();
-        let failure = destroy(&cluster, "fakec", &mut |_| Ok(())).unwrap_err();
+        let failure = destroy(&cluster, "fakec").unwrap_err();
         assert_eq!(failure.code, Code::BadSettings, "{name}: {}", failure.message);
         assert!(failure.hint.contains("--keys-dir"), "{}", failure.hint);
         assert_eq!(fs::read_to_string(cluster.keys_dir.join("precious/file")).unwrap(), "hi");
@@ -117,10 +134,10 @@ fn destroy_refuses_the_keys_of_another_cluster() {
     let cluster = cluster(folder.path(), "one");
     drop(Issuer::open_or_init(&cluster.keys_dir, "two", nobody).unwrap());
     // Even with a state of its own beside them.
-    let state = ClusterState::form(&cluster.inventory, ClusterId(1), || 1);
+    let state = ClusterState::founded(&cluster.topology, ClusterId(1), || 1);
     state.save(&cluster.keys_dir).unwrap();
     let before = everything_in(&cluster.keys_dir);
-    let failure = destroy(&cluster, "one", &mut |_| Ok(())).unwrap_err();
+    let failure = destroy(&cluster, "one").unwrap_err();
     assert!(failure.message.contains("two"), "{}", failure.message);
     assert_eq!(everything_in(&cluster.keys_dir), before);
 }
@@ -135,7 +152,7 @@ fn destroy_removes_what_was_made_and_tells_what_it_left() {
         issuer.begin_rotation(CaRole::Host).unwrap();
         issuer.write_ssh_config(&cluster.ssh_targets()).unwrap();
         drop(issuer);
-        let state = ClusterState::form(&cluster.inventory, ClusterId(1), || 1);
+        let state = ClusterState::founded(&cluster.topology, ClusterId(1), || 1);
         state.save(&cluster.keys_dir).unwrap();
         if forged {
             fs::write(cluster.keys_dir.join("bundle"), "no bundle").unwrap();
@@ -144,14 +161,14 @@ fn destroy_removes_what_was_made_and_tells_what_it_left() {
         fs::create_dir(&thesis).unwrap();
         fs::write(thesis.join("chapter"), "1").unwrap();
         std::os::unix::fs::symlink(&thesis, &link).unwrap();
-        let left = destroy(&cluster, "c", &mut |_| Ok(())).unwrap();
+        let left = destroy(&cluster, "c").unwrap();
         assert_eq!(left, std::slice::from_ref(&thesis), "forged: {forged}");
         assert_eq!(everything_in(&cluster.keys_dir), ["thesis"]);
         assert_eq!(everything_in(&thesis), ["chapter"], "a link is not followed");
-        let again = destroy(&cluster, "c", &mut |_| Ok(())).unwrap();
+        let again = destroy(&cluster, "c").unwrap();
         assert_eq!(again, std::slice::from_ref(&thesis), "twice is fine");
         fs::remove_dir_all(&thesis).unwrap();
-        assert!(destroy(&cluster, "c", &mut |_| Ok(())).unwrap().is_empty());
+        assert!(destroy(&cluster, "c").unwrap().is_empty());
         assert!(!cluster.keys_dir.exists());
     }
 }
@@ -181,8 +198,8 @@ fn a_node_that_ends_at_once_passes_its_own_failure_on() {
     for (last_words, code, message, hint) in table {
         let folder = tempfile::tempdir().unwrap();
         let cluster = staged(folder.path(), Stage { running: None, last_words });
-        let node = cluster.known("n1").unwrap();
-        let failure = NodeManager::new(&cluster).unwrap().wait_answers(&[node]).unwrap_err();
+        let node = cluster.topology.node("n1").unwrap();
+        let failure = NodeManager::of(&cluster).unwrap().wait_for_answers(&[node]).unwrap_err();
         assert_eq!((failure.code, &*failure.message), (code, message));
         assert!(failure.hint.starts_with(hint), "{}", failure.hint);
     }
@@ -212,11 +229,11 @@ fn nodes_that_cannot_be_asked_are_not_said_to_lack_a_quorum() {
 fn a_restart_is_refused_while_no_node_reports_the_members() {
     let folder = tempfile::tempdir().unwrap();
     let cluster = staged(folder.path(), Stage { running: Some(7), last_words: "" });
-    let failure = restart(&cluster, &[], false, &mut |_| Ok(())).unwrap_err();
+    let failure = restart_in_turn(&cluster, &[], false, &mut |_| Ok(())).unwrap_err();
     assert_eq!(failure.code, Code::NoQuorum);
     assert!(failure.message.contains("was not restarted"), "{}", failure.message);
     // What the controller remembers counts, and the inventory does not: n1 is one of two.
-    let mut state = ClusterState::form(&cluster.inventory, ClusterId(1), || 1);
+    let mut state = ClusterState::founded(&cluster.topology, ClusterId(1), || 1);
     let mut second = state.nodes[0].clone();
     (second.name, second.id, second.proposer) = ("n2".to_owned(), 2, Some(2));
     second.address = "127.0.0.1:2".to_owned();
@@ -224,7 +241,7 @@ fn a_restart_is_refused_while_no_node_reports_the_members() {
     let text = serde_saphyr::to_string(&state).unwrap();
     let text = text.replace("phase1: 1", "phase1: 2").replace("phase2: 1", "phase2: 2");
     fs::write(cluster.keys_dir.join("state.yaml"), text).unwrap();
-    let failure = restart(&cluster, &[], false, &mut |_| Ok(())).unwrap_err();
+    let failure = restart_in_turn(&cluster, &[], false, &mut |_| Ok(())).unwrap_err();
     assert!(failure.message.contains("only 0 acceptors answer"), "{}", failure.message);
 }
 
@@ -251,21 +268,22 @@ fn a_lost_key_changes_all_nodes_but_a_lost_log_only_its_own() {
     let text = "all:\n  vars: {paxos_cluster: c, ansible_connection: local}\n  hosts:\n    \
                 n1: {paxos_id: 1, paxos_port: 1}\n    n2: {paxos_id: 2, paxos_port: 2}\n";
     let sources = Sources { file: "i.yaml".into(), text: text.to_owned(), ..Sources::default() };
-    let inventory = Inventory::from_sources(&sources, folder.path()).unwrap();
-    let cluster = Cluster { inventory, ..cluster(folder.path(), "c") };
+    let topology = Topology::from_sources(&sources, folder.path()).unwrap();
+    let cluster = Cluster { topology, ..cluster(folder.path(), "c") };
     let issuer = Issuer::open_or_init(&cluster.keys_dir, "c", nobody).unwrap();
-    for node in &cluster.inventory.nodes {
+    for node in &cluster.topology.nodes {
         let line = cluster.host.ensure_node_key(&NodePaths::of(node), &node.name).unwrap();
         issuer.ensure_node(&node.name, node.id, &line, SystemTime::now()).unwrap();
     }
-    for node in &cluster.inventory.nodes {
-        for file in issuer.keys().node_files(&node.name, &[]).unwrap() {
+    for node in &cluster.topology.nodes {
+        for file in issuer.keys().credentials(&node.name).unwrap() {
             let (name, text) = (format!("keys/{}", file.name), file.text.as_bytes());
             cluster.host.receive(&NodePaths::of(node), &name, file.mode, text).unwrap();
         }
+        cluster.host.receive(&NodePaths::of(node), "keys/people", 0o644, b"").unwrap();
         cluster.host.receive(&NodePaths::of(node), "log/1", 0o600, b"x").unwrap();
     }
-    let mut state = ClusterState::form(&cluster.inventory, ClusterId(1), || 1);
+    let mut state = ClusterState::founded(&cluster.topology, ClusterId(1), || 1);
     state.mark_given("n1");
     state.mark_given("n2");
     state.save(&cluster.keys_dir).unwrap();
@@ -274,9 +292,25 @@ fn a_lost_key_changes_all_nodes_but_a_lost_log_only_its_own() {
         ["n1", "n2"].map(|name| facts.nodes[name].keys)
     };
     assert_eq!(keys(), [FileState::Same, FileState::Same]);
-    let second = NodePaths::of(&cluster.inventory.nodes[1]).directory;
+    let second = NodePaths::of(&cluster.topology.nodes[1]).directory;
     fs::remove_file(second.join("keys/node_key")).unwrap();
     assert_eq!(keys(), [FileState::Differs, FileState::Absent]);
     fs::remove_dir_all(&second).unwrap();
     assert_eq!(keys(), [FileState::Same, FileState::Absent]);
+}
+
+#[test]
+fn a_cluster_is_not_formed_while_a_founder_is_unreachable() {
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("inventory/three-hosts.yaml");
+    let inventory = Topology::load(&file).unwrap();
+    assert!(plan_nodes(&inventory, &Facts::default()).stopper().is_none());
+    let out_of_reach = Some(("it is down".to_owned(), "start it".to_owned()));
+    let facts = NodeFacts { out_of_reach, ..NodeFacts::default() };
+    let facts = Facts { nodes: [("node2".to_owned(), facts)].into(), ..Facts::default() };
+    let plan = plan_nodes(&inventory, &facts);
+    assert!(plan.steps.is_empty(), "a cluster is not formed without its founders");
+    let stopper = plan.stopper().expect("a host is missing");
+    assert_eq!(stopper.node(), Some("node2"));
+    assert!(stopper.to_string().ends_with("is unreachable: it is down"), "{stopper}");
+    assert_eq!(stopper.hint(), "start it");
 }

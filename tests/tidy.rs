@@ -150,7 +150,7 @@ const TABLE: &[(&str, &[&str])] = &[
             "wire",
         ],
     ),
-    ("internal", &["api", "client", "controller", "node", "sidecar", "store", "wire"]),
+    ("internal", &["api", "client", "controller", "node", "paxos", "sidecar", "store", "wire"]),
     ("bin", &["cli"]),
 ];
 
@@ -164,8 +164,32 @@ const CONTROLLER_BANS: &[(&str, &[&str], &str)] = &[
     ("plan", &["Cluster", "ClusterKeys", "Host", "SystemTime", "fs", "thread"], "make it a fact"),
 ];
 
-/// Files that may name released items. The errors of the Rust client hold the released `Failure`.
-const NAMES_RELEASED: &[&str] = &["src/client/error.rs"];
+/// Only files whose paths start like this may use released items.
+const NAMES_RELEASED: &[&str] = &[
+    "src/released/",
+    // The errors of the Rust client hold the released `Failure`.
+    "src/client/error.rs",
+    "tests/library/released_",
+    // The tests of what earlier releases stored, which are never edited, and their fixture.
+    "tests/library/cluster_version_",
+    "tests/library/first_release.rs",
+    "tests/library/stored_node.rs",
+    // Not moved to the current types yet.
+    "fuzz/",
+    "tests/library/fuzz_inputs/",
+    "tests/properties/",
+];
+
+/// Released methods that can be called without naming a frozen type, by their usual receiver.
+const RELEASED_CALLS: &[(&str, &[&str])] = &[
+    ("NodeHandle", &["new", "status"]),
+    ("driver", &["status"]),
+    (
+        "handle",
+        &["change_members", "recall", "sight", "status", "take_snapshot", "trace", "transfer"],
+    ),
+    ("store", &["apply", "outcome"]),
+];
 
 /// Folders whose code must be deterministic, and the container crates that they may still use.
 const PURE: &[(&str, &[&str])] =
@@ -367,7 +391,7 @@ mod arrow_rules {
     }
 
     #[test]
-    fn the_product_names_nothing_released() {
+    fn only_compatibility_code_uses_released_items() {
         demand_none(&released::names(tree()));
     }
 
@@ -381,6 +405,27 @@ mod arrow_rules {
         assert_eq!(offences("use crate::wire::failure::Failure;"), 1);
         assert_eq!(offences("fn f() { crate::released::wire::g() }"), 1);
         assert_eq!(offences("use crate::wire::{Code, error::Failure};"), 0);
+    }
+
+    #[test]
+    fn a_test_that_uses_a_released_item_is_seen() {
+        let host = "pub mod error;\npub use crate::released::wire::*;";
+        let offences = |path: &str, text: &str| {
+            released::names(&[Source::new("src/wire/mod.rs", host), Source::new(path, text)]).len()
+        };
+        for text in [
+            "use paxos_ssh::wire::{error::Code, failure::Failure};",
+            "use paxos_ssh::wire::*;",
+            "use paxos_ssh::wire::{self, error};\nfn f(_: wire::failure::Code) {}",
+            "fn f() { node.driver.status(&identity); }",
+        ] {
+            for path in ["tests/sim/x.rs", "benches/x.rs", "fuzz/checks/x.rs", "examples/x.rs"] {
+                assert_eq!(offences(path, text), 1, "{path}: {text}");
+            }
+            assert_eq!(offences("tests/library/released_x.rs", text), 0, "{text}");
+        }
+        assert_eq!(offences("src/api/x.rs", "#[cfg(test)]\nuse crate::wire::failure;"), 1);
+        assert_eq!(offences("tests/sim/x.rs", "use crate::wire::failure;"), 0);
     }
 
     #[test]

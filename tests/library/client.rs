@@ -12,6 +12,7 @@ use paxos_ssh::store::KeyValue;
 use paxos_ssh::store::request::Response;
 use paxos_ssh::transport::client::ChannelEvent;
 use paxos_ssh::transport::pki::identity::Principal;
+use paxos_ssh::transport::server::Sessions;
 use paxos_ssh::transport::server::session::{ExecRequest, ExecSession, OutputEvent};
 use paxos_ssh::wire::error::Code;
 use paxos_ssh::wire::words::request::Consistency;
@@ -42,11 +43,14 @@ impl Receives for From {
 
 /// A channel to a node in miniature; cancelling `cut` breaks it.
 fn connect(fake: &Fake, cut: CancellationToken) -> RpcClient {
+    connect_to(&fake.api(), cut)
+}
+
+pub(crate) fn connect_to(api: &impl Sessions, cut: CancellationToken) -> RpcClient {
     let nowhere = SocketAddr::from(([0, 0, 0, 0], 0));
     let request = ExecRequest::Subsystem("paxos-rpc".to_owned());
     let (session, mut far) = ExecSession::detached(Principal::Local, nowhere, request);
-    let api = fake.api();
-    tokio::spawn(async move { api.serve(session).await });
+    api.start(session);
     let (to, mut input) = mpsc::channel::<Bytes>(4);
     let (events, from) = mpsc::channel(4);
     tokio::spawn(async move {

@@ -22,6 +22,7 @@ mod keys;
 mod kubernetes;
 mod monitoring;
 mod node;
+mod released_adapters;
 mod released_client;
 mod released_paths;
 mod released_types;

@@ -14,6 +14,30 @@ use std::fmt;
 /// The hint for a formed cluster whose files are lost.
 const GIVE_UP: &str = "to give up the cluster and its data, destroy it first";
 
+/// A property of a member on which the inventory and the cluster can disagree.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Attribute {
+    Id,
+    ProposerId,
+    Address,
+    Proposer,
+    Acceptor,
+    Learner,
+}
+
+impl fmt::Display for Attribute {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Attribute::Id => "paxos_id",
+            Attribute::ProposerId => "paxos_proposer_id",
+            Attribute::Address => "address",
+            Attribute::Proposer => "proposer's role",
+            Attribute::Acceptor => "acceptor's role",
+            Attribute::Learner => "learner's role",
+        })
+    }
+}
+
 /// Something that cannot be done, and why.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Blocker {
@@ -53,7 +77,7 @@ pub enum Blocker {
     /// The inventory names none of these members: no node could be asked to add the others.
     OnlyNewNodes(Vec<String>),
     /// The inventory wants something else of a node than the cluster was formed with.
-    Changed(String, &'static str),
+    Changed(String, Attribute),
     /// The inventory wants other quorum sizes than the cluster was formed with.
     Quorums {
         /// Phase 1 and 2 as formed.
@@ -194,7 +218,7 @@ impl Blocker {
             Blocker::OnlyNewNodes(members) => describe_new_nodes(members),
             Blocker::Changed(node, what) => (
                 format!("the inventory gives {node} another {what} than the cluster knows"),
-                format!("put {what} of {node} back{}", when_it_changes(what)),
+                format!("put {what} of {node} back{}", when_it_changes(*what)),
             ),
             Blocker::Quorums { formed, wanted } => describe_quorums(*formed, *wanted),
             Blocker::Occupied(node, by) => describe_occupied(node, by),
@@ -251,11 +275,13 @@ fn raise_first() -> String {
 }
 
 /// When a value of [`Blocker::Changed`] can be another one.
-fn when_it_changes(what: &str) -> String {
+fn when_it_changes(what: Attribute) -> String {
     match what {
-        "paxos_id" | "paxos_proposer_id" => "; it never changes".to_owned(),
-        "address" => "; it changes only from cluster version 3 on".to_owned(),
-        _ => format!("; or {}, and deploy again", raise_first()),
+        Attribute::Id | Attribute::ProposerId => "; it never changes".to_owned(),
+        Attribute::Address => "; it changes only from cluster version 3 on".to_owned(),
+        Attribute::Proposer | Attribute::Acceptor | Attribute::Learner => {
+            format!("; or {}, and deploy again", raise_first())
+        }
     }
 }
 

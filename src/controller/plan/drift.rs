@@ -8,7 +8,7 @@
 //! From cluster version 3 on a deployment changes the members (see `member_plan`); what is here is
 //! for older clusters, and for what never changes.
 
-use super::blocker::Blocker;
+use super::blocker::{Attribute, Blocker};
 use crate::controller::desired::{NodeSpec, Topology};
 use crate::controller::facts::found::Facts;
 use crate::controller::facts::observe::membership::Membership;
@@ -16,7 +16,7 @@ use crate::controller::facts::state::ClusterState;
 
 /// A difference between the inventory and the cluster for this node that a deployment cannot
 /// resolve.
-pub(crate) fn changed(node: &NodeSpec, facts: &Facts) -> Option<&'static str> {
+pub(crate) fn changed(node: &NodeSpec, facts: &Facts) -> Option<Attribute> {
     let state = facts.state.as_ref()?;
     let known = state.known().members;
     let known = known.iter().find(|member| member.name == node.name)?;
@@ -25,15 +25,15 @@ pub(crate) fn changed(node: &NodeSpec, facts: &Facts) -> Option<&'static str> {
     let proposes = node.proposer.map(|id| u64::from(id.value()));
 
     let mut same = vec![
-        ("paxos_id", node.id.0 == known.id),
-        ("paxos_proposer_id", formed.is_none() || proposes.is_none() || formed == proposes),
-        ("address", facts.members_change() || node.address() == known.address),
+        (Attribute::Id, node.id.0 == known.id),
+        (Attribute::ProposerId, formed.is_none() || proposes.is_none() || formed == proposes),
+        (Attribute::Address, facts.members_change() || node.address() == known.address),
     ];
     if let Some(founder) = founder.filter(|_| !facts.members_change()) {
         same.extend([
-            ("proposer's role", proposes.is_some() == formed.is_some()),
-            ("acceptor's role", node.acceptor == founder.generation.is_some()),
-            ("learner's role", node.learner == founder.learner),
+            (Attribute::Proposer, proposes.is_some() == formed.is_some()),
+            (Attribute::Acceptor, node.acceptor == founder.generation.is_some()),
+            (Attribute::Learner, node.learner == founder.learner),
         ]);
     }
     same.into_iter().find(|(_, same)| !same).map(|(what, _)| what)

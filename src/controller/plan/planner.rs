@@ -190,6 +190,7 @@ pub(crate) mod tests {
     use crate::controller::facts::state::ClusterState;
     use crate::controller::host::found::PortHolder;
     use crate::controller::keys::newer::Newer;
+    use crate::controller::plan::blocker::Attribute;
     use crate::paxos::ballot::ClusterId;
     use crate::wire::build::Build;
 
@@ -480,7 +481,7 @@ pub(crate) mod tests {
                     f.state.as_mut().unwrap().nodes[1].address = "127.0.0.1:9".to_owned();
                     f.version = Some(2);
                 },
-                Blocker::Changed("n2".into(), "address"),
+                Blocker::Changed("n2".into(), Attribute::Address),
                 "put address of n2 back",
             ),
             (
@@ -488,12 +489,12 @@ pub(crate) mod tests {
                     f.state.as_mut().unwrap().nodes[2].learner = false;
                     f.version = Some(2);
                 },
-                Blocker::Changed("n3".into(), "learner's role"),
+                Blocker::Changed("n3".into(), Attribute::Learner),
                 "upgrade --raise",
             ),
             (
                 |f| f.state.as_mut().unwrap().nodes[2].id = 9,
-                Blocker::Changed("n3".into(), "paxos_id"),
+                Blocker::Changed("n3".into(), Attribute::Id),
                 "never changes",
             ),
         ];

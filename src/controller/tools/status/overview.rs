@@ -351,6 +351,7 @@ mod tests {
     use super::*;
     use crate::controller::facts::placement::homes::Location;
     use crate::controller::host::found::{OtherNode, PortHolder};
+    use crate::controller::plan::blocker::Attribute;
     use crate::controller::plan::planner::tests::three_nodes;
     use crate::wire::show::report::tests::sample;
 
@@ -404,7 +405,7 @@ mod tests {
     #[test]
     fn the_advice_is_what_deploy_would_say() {
         let lost = || Blocker::LogLost("n2".to_owned());
-        let changed = Blocker::Changed("n1".to_owned(), "address");
+        let changed = Blocker::Changed("n1".to_owned(), Attribute::Address);
         let damaged =
             Failure::new(crate::wire::error::Code::BadSettings, "it is damaged", "mend it");
         let table = [

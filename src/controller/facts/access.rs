@@ -3,8 +3,9 @@
 use super::state::{ClusterState, STATE};
 use crate::controller::desired::PlainKey;
 use crate::controller::desired::logins::Who;
+use crate::controller::host::error::HostError;
 use crate::controller::host::interface::Host;
-use crate::controller::host::{HostError, HostState, NodePaths, Wanted, names};
+use crate::controller::host::{HostState, NodePaths, Wanted, names};
 use crate::controller::keys::files::read_certificate;
 use crate::controller::keys::newer::file_in;
 use crate::controller::keys::{ClusterKeys, KeysError};

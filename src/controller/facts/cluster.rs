@@ -3,9 +3,10 @@
 use super::observe::client::{Contact, NodeClient};
 use super::state::{Backup, ClusterState};
 use crate::controller::desired::{NodeSpec, Topology};
+use crate::controller::host::error::HostError;
 use crate::controller::host::interface::Host;
 use crate::controller::host::wait::in_parallel;
-use crate::controller::host::{HostError, HostState, NodePaths, Wanted};
+use crate::controller::host::{HostState, NodePaths, Wanted};
 use crate::controller::keys::issuer::Issuer;
 use crate::controller::keys::signers::AskPassphrase;
 use crate::controller::keys::{ClusterKeys, SshTarget};

@@ -4,10 +4,11 @@
 //! put it, which is all that an examination leaves behind. A node's own directory may have another
 //! version already. Then that one answers, for only a deployment replaces it.
 
+use super::NodePaths;
+use super::error::HostError;
 use super::interface::unexpected;
 use super::probed::{Probed, wall_clock};
 use super::protocol::{Answer, Call};
-use super::{HostError, NodePaths};
 
 /// The facts about a host, and when it was asked, by the clock of this machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,10 +30,11 @@ pub enum FailedAt {
     Look,
 }
 
+/// Why a host could not be examined. The released interface to hosts has its own error type.
 #[derive(Debug)]
-pub struct Unexamined {
+pub struct Unexamined<E = HostError> {
     pub failed_at: FailedAt,
-    pub error: HostError,
+    pub error: E,
 }
 
 impl Examined {

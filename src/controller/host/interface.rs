@@ -5,6 +5,7 @@
 //! because it takes long and is too large for a message.
 
 use super::connection::Connection;
+use super::error::HostError;
 use super::examine::{Examined, Unexamined};
 use super::executable::checked;
 use super::lock::{Busy, LockOwner};
@@ -12,7 +13,7 @@ use super::probed::{Dial, Dialled};
 use super::protocol::{Answer, Call};
 use super::remains::Remains;
 use super::sidecar::paths::SidecarPaths;
-use super::{Halt, Halted, HostError, HostState, NodePaths, Wanted, release};
+use super::{Halt, Halted, HostState, NodePaths, Wanted, release};
 use crate::wire::error::REPORT_DEFECT;
 use crate::wire::show::report::StatusReport;
 use std::path::{Path, PathBuf};

@@ -5,7 +5,7 @@
 //! in `agent` and `reach`; nothing here imports them.
 //!
 //! * What a host reports: [`HostState`] with its parts in `found`; `probed`, `examine` and
-//!   [`mount`] for a check; [`remains`] for a recovery.
+//!   [`mount`] for a check; [`remains`] for a recovery; `error` if a call fails.
 //! * Where a node's files are: [`NodePaths`] and [`names`]. [`system`] and [`unit`](mod@unit) are
 //!   the layout with root and systemd, [`pod`] the layout in Kubernetes.
 //! * A node's files and process: [`executable`] compares programs, [`process`] finds the process,
@@ -18,6 +18,7 @@
 
 pub mod agent;
 pub mod connection;
+pub(crate) mod error;
 pub(crate) mod examine;
 pub mod executable;
 pub(crate) mod found;
@@ -47,7 +48,6 @@ pub use crate::released::controller::host::*;
 
 use crate::files::home_path;
 use crate::transport::pki::no_follow::{self, Confined};
-use crate::wire::error::{Code, Failure};
 use connection::Connection;
 use found::{FileState, PortHolder};
 use process::Identity;
@@ -55,7 +55,6 @@ use serde::{Deserialize, Serialize};
 use started::Outdated;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
-use thiserror::Error;
 
 /// Names in a node's data directory.
 pub mod names {
@@ -335,39 +334,7 @@ pub enum Halted {
     StillRunning(u32),
 }
 
-/// Something that a host could not do.
-#[derive(Debug, Error)]
-#[error("{node}: cannot {what}: {reason}")]
-pub struct HostError {
-    /// For which node.
-    pub node: String,
-    /// What was tried.
-    pub what: String,
-    /// What went wrong.
-    pub reason: String,
-    /// What to do.
-    pub hint: String,
-}
-
-impl HostError {
-    pub(crate) fn new(
-        paths: &NodePaths,
-        what: impl Into<String>,
-        reason: impl Into<String>,
-        hint: impl Into<String>,
-    ) -> HostError {
-        let (node, what) = (paths.node.clone(), what.into());
-        HostError { node, what, reason: reason.into(), hint: hint.into() }
-    }
-}
-
 /// The path of a key file, relative to the node's directory.
 pub(crate) fn in_keys(name: &str) -> String {
     format!("{}/{name}", names::KEYS)
-}
-
-impl From<HostError> for Failure {
-    fn from(error: HostError) -> Failure {
-        Failure::new(Code::Internal, error.to_string(), error.hint)
-    }
 }

@@ -280,7 +280,14 @@ pub(crate) enum Answer {
     #[serde(rename = "Err")]
     Refused(Failure),
     /// It could not be done.
-    Failed { what: String, reason: String, hint: String },
+    Failed {
+        what: String,
+        reason: String,
+        hint: String,
+        /// Agents up to 0.4.0 do not send this field.
+        #[serde(default)]
+        is_disk_full: Option<bool>,
+    },
 }
 
 /// All that an agent sends for a call.

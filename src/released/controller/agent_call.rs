@@ -192,13 +192,20 @@ pub enum Answer {
     },
 }
 
-/// The conversions of an enum whose released variants are unchanged.
+/// The conversions of an enum whose released variants are unchanged, except that those after
+/// the semicolon have gained an optional field.
 macro_rules! same_variants {
-    ($name:ident: $($variant:ident $fields:tt,)*) => {
+    (
+        $name:ident: $($variant:ident $fields:tt),*;
+        $($grown:ident { $($old:ident),* } + $new:ident,)*
+    ) => {
         impl $name {
             pub(super) fn of(current: protocol::$name) -> Option<$name> {
                 match current {
                     $(protocol::$name::$variant $fields => Some($name::$variant $fields),)*
+                    $(protocol::$name::$grown { $($old,)* .. } => {
+                        Some($name::$grown { $($old),* })
+                    })*
                     _ => None,
                 }
             }
@@ -206,6 +213,9 @@ macro_rules! same_variants {
             pub(super) fn current(self) -> protocol::$name {
                 match self {
                     $($name::$variant $fields => protocol::$name::$variant $fields,)*
+                    $($name::$grown { $($old),* } => {
+                        protocol::$name::$grown { $($old,)* $new: None }
+                    })*
                 }
             }
         }
@@ -233,7 +243,7 @@ same_variants! { Call:
     Status(a),
     Survey(a),
     NextNodeKey { paths, comment },
-    SettleNodeKey(a),
+    SettleNodeKey(a);
 }
 
 same_variants! { Answer:
@@ -248,6 +258,40 @@ same_variants! { Answer:
     Probed(a),
     Dialled(a),
     Told(a),
-    Surveyed(a),
-    Failed { what, reason, hint },
+    Surveyed(a);
+    Failed { what, reason, hint } + is_disk_full,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::agent_frame::{read_frame, write_frame};
+    use serde::de::DeserializeOwned;
+    use std::io::Read;
+
+    fn sent<T: DeserializeOwned>(answer: &impl Serialize) -> T {
+        let mut frame = Vec::new();
+        write_frame(&mut frame, answer).unwrap();
+        let mut input = &frame[..];
+        read_frame(|bytes| input.read_exact(bytes)).unwrap()
+    }
+
+    #[test]
+    fn a_failure_passes_between_released_and_current_programs() {
+        let paths = NodePaths::in_test("/d".as_ref());
+        for (reason, is_disk_full) in [
+            ("No space left on device (os error 28)", true),
+            ("Disk quota exceeded (os error 122)", true),
+            ("Read-only file system (os error 30)", false),
+        ] {
+            let old = Answer::Failed {
+                what: "write".into(),
+                reason: reason.into(),
+                hint: "retry".into(),
+            };
+            let error = sent::<protocol::Answer>(&old).into_result(&paths).unwrap_err();
+            assert_eq!(error.is_disk_full, is_disk_full, "{reason}");
+            assert_eq!(sent::<Answer>(&protocol::Answer::from(error)), old);
+        }
+    }
 }

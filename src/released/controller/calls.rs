@@ -1,6 +1,7 @@
 //! The controller's functions as they were released: with the released [`Failure`].
 
 use super::cluster::Cluster;
+use super::host_error::HostError;
 use super::inventory::{Inventory, NodeSpec};
 use crate::controller as current;
 use crate::controller::apply::kubernetes::Misfit;
@@ -14,7 +15,7 @@ use crate::controller::host::program::Program;
 use crate::controller::host::reach::bootstrap::Bootstrap;
 use crate::controller::host::reach::connect_error::{ConnectError, SshEnd};
 use crate::controller::host::reach::login::Login;
-use crate::controller::host::{HostError, unit};
+use crate::controller::host::unit;
 use crate::controller::keys::{ClusterKeys, KeysError};
 use crate::controller::plan::blocker::Blocker;
 use crate::controller::plan::{Facts, MemberOptions};

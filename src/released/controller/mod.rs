@@ -3,6 +3,7 @@
 pub mod agent_call;
 mod calls;
 pub mod cluster;
+mod host_error;
 pub mod inventory;
 pub mod keys;
 pub mod operations;
@@ -29,6 +30,7 @@ pub mod paths {
 
 pub mod host {
     pub use super::agent_call;
+    pub use super::host_error::HostError;
     pub use super::operations::{self, Host};
     pub use crate::controller::host::agent::{background, lifecycle, local, systemd};
     pub use crate::controller::host::reach::{

@@ -8,7 +8,7 @@ use super::{Deployer, install_settings};
 use crate::controller::apply::nodes::{NodeManager, takes_part};
 use crate::controller::desired::NodeSpec;
 use crate::controller::facts::cluster::Cluster;
-use crate::controller::host::HostError;
+use crate::controller::host::error::HostError;
 use crate::controller::host::wait::{comes_true, in_parallel};
 use crate::controller::host::{NodePaths, in_keys};
 use crate::controller::plan::step::{Action, Step};

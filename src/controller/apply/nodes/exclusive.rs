@@ -20,10 +20,11 @@
 use crate::controller::facts::cluster::Cluster;
 use crate::controller::facts::journal::whoever_it_is;
 use crate::controller::facts::placement::homes::must_not_be_elsewhere;
+use crate::controller::host::error::HostError;
 use crate::controller::host::interface::Host;
 use crate::controller::host::lock::{Busy, LockOwner, RENEW_EVERY, TTL};
 use crate::controller::host::wait::in_parallel;
-use crate::controller::host::{HostError, HostState, NodePaths};
+use crate::controller::host::{HostState, NodePaths};
 use crate::wire::error::{Code, Failure};
 use rand::RngExt;
 use std::sync::Arc;

@@ -55,10 +55,9 @@ impl NodeManager<'_> {
     fn fault_of_disk(&self, paths: &NodePaths, pid: u32) -> Option<String> {
         let host = (paths.layout != Layout::Image).then_some(&self.cluster.host)?;
         let error = host.receive(paths, names::PID, 0o600, format!("{pid}\n").as_bytes()).err()?;
-        let is_full =
-            ["No space left", "quota exceeded"].iter().any(|it| error.reason.contains(it));
         let found = host.find(paths, &Wanted { executable: Some(&self.cluster.tool), files: &[] });
-        let copes = is_full && found.is_ok_and(|found| found.executable == FileState::Same);
+        let copes =
+            error.is_disk_full && found.is_ok_and(|found| found.executable == FileState::Same);
         (!copes).then(|| format!("cannot {}: {}", error.what, error.reason))
     }
 

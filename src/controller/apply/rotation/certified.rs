@@ -5,7 +5,7 @@ use super::commands::KeyManager;
 use super::delivery::{Missed, resume, unfinished};
 use crate::controller::desired::NodeSpec;
 use crate::controller::facts::cluster::Say;
-use crate::controller::host::HostError;
+use crate::controller::host::error::HostError;
 use crate::controller::host::wait::in_parallel;
 use crate::controller::keys::KeysError;
 use crate::controller::keys::ca_stages::Phase;

@@ -1,11 +1,10 @@
 //! Puts a node's files on this host: its keys, its settings and its executable.
 
 use super::local::failed;
+use crate::controller::host::error::HostError;
 use crate::controller::host::executable::PIECE_BYTES;
 use crate::controller::host::watch::Watched;
-use crate::controller::host::{
-    HostError, Layout, NodePaths, in_keys, mount, names, started, system,
-};
+use crate::controller::host::{Layout, NodePaths, in_keys, mount, names, started, system};
 use crate::files::is_no_room;
 use crate::transport::pki::certify::{self, Certificate};
 use crate::transport::pki::identity::{BUNDLE, HOST_CERTIFICATE, PEER_CERTIFICATE};

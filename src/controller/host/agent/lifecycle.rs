@@ -11,12 +11,12 @@ use super::local::failed;
 use super::ownership::{self, give_back};
 use super::service::{self, Service};
 use super::systemd::{self, Systemd};
+use crate::controller::host::error::HostError;
 use crate::controller::host::process::Identity;
 use crate::controller::host::remove::remove_known;
 use crate::controller::host::wait::poll_until;
 use crate::controller::host::{
-    Halt, Halted, HostError, Layout, NodePaths, names, process, started, system, unit,
-    unless_missing,
+    Halt, Halted, Layout, NodePaths, names, process, started, system, unit, unless_missing,
 };
 use rustix::process::Signal;
 use std::convert::Infallible;

@@ -7,12 +7,14 @@
 use super::ownership::{self, give_back};
 use super::remains::{SURVEY, survey};
 use super::{install, lifecycle, look, probe, test_listener, trial_login};
+use crate::controller::host::error::HostError;
 use crate::controller::host::interface::{FETCH, Host};
 use crate::controller::host::lock::{Busy, LockOwner, Locks};
 use crate::controller::host::protocol::{Answer, Call};
 use crate::controller::host::sidecar::actions;
 use crate::controller::host::watch::Watched;
-use crate::controller::host::{HostError, Layout, NodePaths, names, system};
+use crate::controller::host::{Layout, NodePaths, names, system};
+use crate::files::is_no_room;
 use std::error::Error;
 use std::io;
 use std::path::Path;
@@ -148,13 +150,14 @@ pub(crate) fn failed<T, E: Error + 'static>(
     result.map_err(|error| {
         let first: &dyn Error = &error;
         let causes = std::iter::successors(Some(first), |error| (*error).source());
-        let mut kinds = causes.filter_map(|cause| cause.downcast_ref().map(io::Error::kind));
-        let is_denied = kinds.any(|kind| kind == io::ErrorKind::PermissionDenied);
+        let causes: Vec<&io::Error> = causes.filter_map(|cause| cause.downcast_ref()).collect();
+        let is_denied = causes.iter().any(|cause| cause.kind() == io::ErrorKind::PermissionDenied);
+        let is_disk_full = causes.into_iter().any(is_no_room);
         let denied = is_denied.then(|| ownership::hint(paths)).flatten();
         let hint = denied.unwrap_or_else(|| {
             "check the owner of the directories and the space on the disk, and try again".to_owned()
         });
-        HostError::new(paths, what, error.to_string(), hint)
+        HostError { is_disk_full, ..HostError::new(paths, what, error.to_string(), hint) }
     })
 }
 

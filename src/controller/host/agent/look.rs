@@ -6,13 +6,14 @@ use super::ports::{held, held_elsewhere, missing};
 use super::remains::{SURVEY_VERSION, survey};
 use crate::client::endpoint::NodeEndpoint;
 use crate::config::{Environment, Loaded};
+use crate::controller::host::error::HostError;
 use crate::controller::host::found::FileState;
 use crate::controller::host::node_command::say;
 use crate::controller::host::process::began;
 use crate::controller::host::protocol::Digest;
 use crate::controller::host::started::{self, Outdated, has_log, waits};
 use crate::controller::host::{
-    HostError, HostState, Layout, NodePaths, executable, names, system, unless_missing,
+    HostState, Layout, NodePaths, executable, names, system, unless_missing,
 };
 use crate::telemetry::log_file::{read_end, rotated_names};
 use crate::transport::pki::node_key;

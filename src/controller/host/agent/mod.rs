@@ -29,7 +29,7 @@ pub mod systemd;
 pub(crate) mod test_listener;
 pub(crate) mod trial_login;
 
-use super::HostError;
+use super::error::HostError;
 use super::interface::Host;
 use super::lock::RENEW_EVERY;
 use super::protocol::{Answer, Call, Hello, PROTOCOL, Reply};
@@ -63,10 +63,7 @@ pub fn serve(mut input: impl Read, mut output: impl Write) -> io::Result<()> {
             agent.works.store(true, Ordering::Relaxed);
             let missing_addresses =
                 Reply::asks_for_addresses(&call).map_or_else(Vec::new, look::missing_addresses);
-            let answer = agent.answer(call).unwrap_or_else(|error| {
-                let HostError { node: _, what, reason, hint } = error;
-                Answer::Failed { what, reason, hint }
-            });
+            let answer = agent.answer(call).unwrap_or_else(Answer::from);
             agent.works.store(false, Ordering::Relaxed);
             write_frame(&mut output, &Reply { answer, missing_addresses }.encode())?;
         }

@@ -4,9 +4,10 @@
 //! more rights than the node's: the account that wrote a log can read it. That takes as long as the
 //! node's start would.
 
+use crate::controller::host::error::HostError;
 use crate::controller::host::reach::pipe::{Complaints, Inlet};
 use crate::controller::host::wait::poll_until;
-use crate::controller::host::{HostError, NodePaths, names, system};
+use crate::controller::host::{NodePaths, names, system};
 use crate::wire::agent_frame::read_frame;
 use serde::de::DeserializeOwned;
 use std::io;

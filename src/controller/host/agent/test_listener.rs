@@ -8,8 +8,9 @@
 //! The cost: one thread on each host, and a port that is open for some seconds.
 
 use super::trial_login::event_loop;
+use crate::controller::host::NodePaths;
+use crate::controller::host::error::HostError;
 use crate::controller::host::probed::DIAL_LIMIT;
-use crate::controller::host::{HostError, NodePaths};
 use crate::paxos::ballot::{ClusterId, NodeId};
 use crate::telemetry::watchdog::Watchdog;
 use crate::transport::counters::Counters;

@@ -10,8 +10,9 @@
 //!
 //! The cost: a handshake for each pair of hosts and direction.
 
+use crate::controller::host::error::HostError;
 use crate::controller::host::probed::{DIAL_LIMIT, Dial, Dialled, Outcome};
-use crate::controller::host::{HostError, NodePaths, names};
+use crate::controller::host::{NodePaths, names};
 use crate::transport::client::{ClientIdentity, DialError, Endpoint, HostCheck, PROBE, dial};
 use crate::transport::pki::certify::{self, PrivateKey, PublicKey};
 use crate::transport::pki::identity::NodeKeys;

@@ -3,8 +3,9 @@
 
 use super::child;
 use super::login::{Login, SSH};
+use crate::controller::host::NodePaths;
+use crate::controller::host::error::HostError;
 use crate::controller::host::pod::{KUBECTL, PROGRAM, Pod};
-use crate::controller::host::{HostError, NodePaths};
 use std::io;
 
 /// The hint for a missing `ssh`.

@@ -11,6 +11,7 @@ use super::login::Login;
 use super::remote_process::Destination;
 use super::session::{Session, log_in};
 use crate::controller::host::connection::Connection;
+use crate::controller::host::error::HostError;
 use crate::controller::host::examine::{Examined, FailedAt, Unexamined};
 use crate::controller::host::interface::{FETCH, Host, unexpected};
 use crate::controller::host::lock::LockOwner;
@@ -21,7 +22,7 @@ use crate::controller::host::sidecar::call::{
 use crate::controller::host::sidecar::paths::SidecarPaths;
 use crate::controller::host::wait::poll_until;
 use crate::controller::host::watch::Watched;
-use crate::controller::host::{Halted, HostError, HostState, Layout, NodePaths, release};
+use crate::controller::host::{Halted, HostState, Layout, NodePaths, release};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};

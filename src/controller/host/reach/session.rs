@@ -5,12 +5,13 @@ use super::bootstrap::{Bootstrap, LoginError, unreadable};
 use super::connect_error::ConnectError;
 use super::login::Login;
 use super::remote_process::{Destination, RemoteProcess};
+use crate::controller::host::error::HostError;
 use crate::controller::host::executable::checked;
 use crate::controller::host::protocol::{AGENT, Answer, Call, Hello, PROTOCOL, Reply};
 use crate::controller::host::sidecar::call::Task;
 use crate::controller::host::wait::poll_until;
 use crate::controller::host::watch::Watched;
-use crate::controller::host::{HostError, Layout, NodePaths, system};
+use crate::controller::host::{Layout, NodePaths, system};
 use crate::wire::agent_frame::read_frame;
 use rand::RngExt;
 use std::io;
@@ -165,13 +166,10 @@ impl Session {
             _ => CALL_LIMIT,
         };
         let resolved = agent.home.as_deref().and_then(|home| call.resolved(home));
-        let answer = agent.exchange(resolved.as_ref().unwrap_or(call), limit);
+        let answer: io::Result<Answer> = agent.exchange(resolved.as_ref().unwrap_or(call), limit);
         let (ref paths, what) = call.subject();
         match answer {
-            Ok(Answer::Failed { what, reason, hint }) => {
-                Err(HostError::new(paths, what, reason, crate::advice::decode(&hint)))
-            }
-            Ok(answer) => Ok(Some(Reply::decode(answer))),
+            Ok(answer) => Ok(Some(Reply::decode(answer.into_result(paths)?))),
             Err(error) => {
                 let error = agent.explain(&error).on_host(paths, what);
                 *session = None;

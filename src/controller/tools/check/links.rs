@@ -5,7 +5,7 @@
 
 use super::report::{Grade, Row, span};
 use crate::controller::desired::NodeSpec;
-use crate::controller::host::HostError;
+use crate::controller::host::error::HostError;
 use crate::controller::host::probed::{DIAL_LIMIT, Dialled, Outcome};
 
 /// The results of a host's dials.

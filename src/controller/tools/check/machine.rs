@@ -177,8 +177,9 @@ fn judge_open_files(name: &str, limit: Option<u64>) -> Row {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
+    use crate::controller::host::error::HostError;
     use crate::controller::host::probed::Syncs;
-    use crate::controller::host::{HostError, HostState, NodePaths};
+    use crate::controller::host::{HostState, NodePaths};
     use crate::controller::plan::planner::tests::three_nodes;
     use std::path::PathBuf;
 

@@ -1,6 +1,6 @@
 //! What a check found: a table for people, and the same for programs.
 
-use crate::controller::host::HostError;
+use crate::controller::host::error::HostError;
 use crate::wire::show::report::table;
 use serde::Serialize;
 use std::cmp::Reverse;

@@ -1,0 +1,83 @@
+//! The error of a call to a host, and how an agent sends it to the controller.
+
+use super::NodePaths;
+use super::protocol::Answer;
+use crate::wire::error::{Code, Failure};
+use thiserror::Error;
+
+/// Something that a host could not do.
+#[derive(Debug, Error)]
+#[error("{node}: cannot {what}: {reason}")]
+pub struct HostError {
+    /// For which node.
+    pub node: String,
+    /// What was tried.
+    pub what: String,
+    /// What went wrong.
+    pub reason: String,
+    /// What to do.
+    pub hint: String,
+    /// Whether the cause is a full disk or an exhausted disk quota.
+    pub is_disk_full: bool,
+}
+
+impl HostError {
+    pub(crate) fn new(
+        paths: &NodePaths,
+        what: impl Into<String>,
+        reason: impl Into<String>,
+        hint: impl Into<String>,
+    ) -> HostError {
+        let (node, what) = (paths.node.clone(), what.into());
+        HostError { node, what, reason: reason.into(), hint: hint.into(), is_disk_full: false }
+    }
+}
+
+/// Agents up to 0.4.0 report a full disk only through the operating system's error message.
+pub(crate) fn older_agent_means_full_disk(reason: &str) -> bool {
+    ["No space left", "quota exceeded"].iter().any(|words| reason.contains(words))
+}
+
+impl From<HostError> for Answer {
+    fn from(HostError { node: _, what, reason, hint, is_disk_full }: HostError) -> Answer {
+        Answer::Failed { what, reason, hint, is_disk_full: Some(is_disk_full) }
+    }
+}
+
+impl Answer {
+    /// Turns [`Answer::Failed`] back into the error that the agent had.
+    pub(crate) fn into_result(self, paths: &NodePaths) -> Result<Answer, HostError> {
+        let Answer::Failed { what, reason, hint, is_disk_full } = self else { return Ok(self) };
+        let is_disk_full = is_disk_full.unwrap_or_else(|| older_agent_means_full_disk(&reason));
+        let hint = crate::advice::decode(&hint);
+        Err(HostError { is_disk_full, ..HostError::new(paths, what, reason, hint) })
+    }
+}
+
+impl From<HostError> for Failure {
+    fn from(error: HostError) -> Failure {
+        Failure::new(Code::Internal, error.to_string(), error.hint)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::controller::host::agent::local::failed;
+    use std::io::{self, ErrorKind};
+    use std::path::Path;
+
+    #[test]
+    fn a_full_disk_is_recognised_whatever_the_message_says() {
+        let paths = NodePaths::in_test(Path::new("/d"));
+        for (kind, message, expected) in [
+            (ErrorKind::StorageFull, "other words", true),
+            (ErrorKind::QuotaExceeded, "Quota exceeded", true),
+            (ErrorKind::ReadOnlyFilesystem, "/d/No space left is read-only", false),
+        ] {
+            let error = failed(&paths, "write", Err::<(), _>(io::Error::new(kind, message)));
+            let received = Answer::from(error.unwrap_err()).into_result(&paths).unwrap_err();
+            assert_eq!(received.is_disk_full, expected, "{message}");
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! The error of a host as it was released: only its text shows that a disk is full.
+
+use crate::controller::host::error::{self, older_agent_means_full_disk};
+use crate::controller::host::examine::Unexamined;
+use crate::wire::error::Failure;
+use thiserror::Error;
+
+/// Something that a host could not do.
+#[derive(Debug, Error)]
+#[error("{node}: cannot {what}: {reason}")]
+pub struct HostError {
+    /// For which node.
+    pub node: String,
+    /// What was tried.
+    pub what: String,
+    /// What went wrong.
+    pub reason: String,
+    /// What to do.
+    pub hint: String,
+}
+
+impl HostError {
+    pub(super) fn of(current: error::HostError) -> HostError {
+        let error::HostError { node, what, reason, hint, .. } = current;
+        HostError { node, what, reason, hint }
+    }
+
+    pub(super) fn current(self) -> error::HostError {
+        let HostError { node, what, reason, hint } = self;
+        let is_disk_full = older_agent_means_full_disk(&reason);
+        error::HostError { node, what, reason, hint, is_disk_full }
+    }
+}
+
+impl From<HostError> for Failure {
+    fn from(error: HostError) -> Failure {
+        error.current().into()
+    }
+}
+
+impl Unexamined<HostError> {
+    pub(super) fn of(Unexamined { failed_at, error }: Unexamined) -> Self {
+        Unexamined { failed_at, error: HostError::of(error) }
+    }
+
+    pub(super) fn current(self) -> Unexamined {
+        Unexamined { failed_at: self.failed_at, error: self.error.current() }
+    }
+}

@@ -8,7 +8,7 @@ use crate::controller::desired::sidecars::SidecarSpec;
 use crate::controller::host::executable::hex;
 use crate::controller::host::program::Program;
 use crate::controller::host::release::for_architecture;
-use crate::controller::host::sidecar::call::{Files, Setup, SidecarState, Task};
+use crate::controller::host::sidecar::call::{Files, GROUP_NOTE, Setup, SidecarState, Task};
 use crate::controller::host::sidecar::copies;
 use crate::controller::host::sidecar::copies::password_file;
 use crate::controller::host::sidecar::paths::{
@@ -19,7 +19,6 @@ use crate::controller::host::wait::in_parallel;
 use crate::controller::keys::files::read_certificate;
 use crate::controller::keys::issued::Target;
 use crate::controller::keys::{ClusterKeys, ConfigFiles, DAY, Issuer, KeysError, is_valid_for};
-use crate::etcd::ports::Listen;
 use crate::transport::pki::bundle::CaRole;
 use crate::transport::pki::certify::{self, Certificate, PersonGrant, PublicKey};
 use crate::transport::pki::rights::Rights;
@@ -35,8 +34,6 @@ const LIFETIME: Duration = DAY.saturating_mul(90);
 
 /// It is renewed with less than this left.
 pub(crate) const RENEW_LEFT: Duration = DAY.saturating_mul(30);
-
-pub(crate) const GROUP_NOTE: &str = "# The sockets belong to the group ";
 
 /// Whether a certificate expires soon, or is not of the CA that signs now.
 pub(crate) fn is_due(keys: &ClusterKeys, certificate: &Certificate) -> bool {
@@ -119,7 +116,6 @@ pub(crate) fn setup(paths: &SidecarPaths, spec: &SidecarSpec) -> Setup {
     let mut settings =
         "# Written by paxos-ctl from the inventory; deploy replaces it.\n".to_owned();
     if let Some(group) = &spec.unix_group {
-        // Makes another group a change of the settings, also on a host without a unit.
         settings.push_str(&format!("{GROUP_NOTE}{group}.\n"));
     }
     let mut set = |key: &str, value: &dyn std::fmt::Display| {
@@ -166,38 +162,6 @@ pub(crate) fn setup(paths: &SidecarPaths, spec: &SidecarSpec) -> Setup {
     }
     spec.settings.iter().for_each(|(key, value)| set(key, value));
     Setup { settings, group: spec.unix_group.clone(), needs_token, copies, users }
-}
-
-/// What follows the start of a line in settings that [`setup`] wrote.
-pub(crate) fn value<'a>(settings: &'a str, start: &str) -> Option<&'a str> {
-    settings.lines().find_map(|it| Some(it.strip_prefix(start)?.trim_matches(['"', '.'])))
-}
-
-/// The ports that these settings open to named networks without TLS, and who gets in there.
-pub(crate) fn plain_ports(settings: &str) -> Option<(String, String)> {
-    let value = |start| value(settings, start);
-    let ports = Listen::list(value("etcd_listen: ")?, value("etcd_cert: ").is_some()).ok()?;
-    let plain = Vec::from_iter(ports.iter().filter(|it| !it.is_tls).map(Listen::to_string));
-    let proof = match value("etcd_auth: ") {
-        Some("none") => "without a password",
-        _ => "with passwords in the clear",
-    };
-    let who = format!("open to {}, {proof}", value("etcd_trust_network: ")?);
-    Some((format!("unencrypted port {}", plain.join(",")), who))
-}
-
-/// Whether the program can read these settings.
-pub(crate) fn can_read(program: &Program, settings: &str) -> bool {
-    /// Programs that run this cluster version know several ports, and plain ones.
-    const PORTS_VERSION: u16 = 6;
-    let new = [
-        ("etcd_listen: ", "://"),
-        ("etcd_members: ", "http://"),
-        ("etcd_trust_network: ", ""),
-        ("etcd_client_cert_auth: ", ""),
-    ];
-    program.cluster_versions.1 >= PORTS_VERSION
-        || !new.iter().any(|(key, part)| value(settings, key).is_some_and(|it| it.contains(part)))
 }
 
 /// The source of each copy by its name, and the text of the list of users.

@@ -5,9 +5,8 @@ use super::blocker::Blocker;
 use super::step::{Action, Plan, SidecarAction, Step};
 use crate::controller::desired::sidecars::{SIDECARS, SidecarSpec};
 use crate::controller::facts::found::Facts;
-use crate::controller::facts::sidecar_files::{
-    GROUP_NOTE, SidecarFacts, can_read, plain_ports, setup, value,
-};
+use crate::controller::facts::sidecar_files::{SidecarFacts, setup};
+use crate::controller::facts::sidecar_ports::PortSettings;
 use crate::controller::host::sidecar::copies::{CLIENT_CA, CLIENT_CRL};
 use crate::transport::pki::rights::Rights;
 use crate::wire::build::COORDINATION_VERSION;
@@ -68,9 +67,11 @@ fn deploy(one: &SidecarFacts, spec: &SidecarSpec, plan: &mut Plan) -> Result<(),
     let refuses_keys = found.report.as_ref().is_some_and(|report| report.refuses_keys);
     let installs = certifies || !one.has_files || refuses_keys;
     let settings = found.settings.as_deref().unwrap_or_default();
+    let installed = |users| grants(settings, found.group(), users);
     let users = remaining(&found.users, &setup.users);
-    let at_once = changes(&grants(settings, &found.users), &grants(settings, &users));
-    let mut at_start = changes(&grants(settings, &users), &grants(&setup.settings, &setup.users));
+    let at_once = changes(&installed(&found.users), &installed(&users));
+    let wanted = grants(&setup.settings, setup.group.as_deref(), &setup.users);
+    let mut at_start = changes(&installed(&users), &wanted);
     for copy in
         found.copies.iter().filter(|it| it.differs && [CLIENT_CA, CLIENT_CRL].contains(&&*it.name))
     {
@@ -112,30 +113,32 @@ fn remaining(installed: &Option<String>, wanted: &Option<String>) -> Option<Stri
     installed.as_ref().map(|_| format!("{:#}\n", json!(users)))
 }
 
-/// Who may use a sidecar with these settings and users.
-fn grants(settings: &str, users: &Option<String>) -> Grants {
-    let value = |start| value(settings, start);
-    let proof = if value("token_file: ").is_some() { " with the token" } else { "" };
-    let port = value("etcd_listen: ").filter(|_| users.is_none());
+/// Who may use a sidecar with these settings, this Unix group and these users.
+fn grants(settings: &str, group: Option<&str>, users: &Option<String>) -> Grants {
+    let settings = PortSettings::parse(settings);
+    let plain_ports = settings.plain_ports();
+    let proof = if settings.token_file.is_some() { " with the token" } else { "" };
+    let port = settings.etcd_listen.filter(|_| users.is_none());
     let all = [
         (port.map(|at| format!("clients at {at}{proof}")), "the sidecar's rights"),
-        (value(GROUP_NOTE).map(|group| format!("group {group}")), "the sidecar's rights"),
-        (value("etcd_client_ca: ").map(|_| "clients without a certificate".into()), "refused"),
-        (value("etcd_client_cert_auth: ").map(|_| "logins by certificate".into()), "refused"),
-        (value("etcd_client_crl: ").map(|_| "revoked certificates".into()), "refused"),
+        (group.map(|group| format!("group {group}")), "the sidecar's rights"),
+        (settings.etcd_client_ca.map(|_| "clients without a certificate".into()), "refused"),
+        (settings.etcd_client_cert_auth.map(|_| "logins by certificate".into()), "refused"),
+        (settings.etcd_client_crl.map(|_| "revoked certificates".into()), "refused"),
     ];
     let all = all.into_iter().filter_map(|(who, rights)| Some((who?, rights.to_owned())));
     let users = parse(users).into_iter().filter_map(|(name, user)| {
         let proof = if user.contains_key("password_file") { "" } else { " by certificate" };
         Some((format!("user {name}{proof}"), user.get("rights")?.as_str()?.to_owned()))
     });
-    all.chain(plain_ports(settings)).chain(users).collect()
+    all.chain(plain_ports).chain(users).collect()
 }
 
 const NEWER: &str = "upgrade the cluster first, or give the host a newer program with paxos_binary";
 
 fn too_old(one: &SidecarFacts, settings: &str) -> Option<Failure> {
-    let program = one.program.1.as_ref().ok().filter(|it| !can_read(it, settings))?;
+    let settings = PortSettings::parse(settings);
+    let program = one.program.1.as_ref().ok().filter(|it| !settings.are_supported_by(it))?;
     let why = format!(
         "sidecar {}: program {} is too old for paxos_sidecar_etcd_listen, _trust_network, \
          _client_cert_auth and members at http://",
@@ -168,7 +171,8 @@ fn needs_program(
 fn remove(one: &SidecarFacts, plan: &mut Plan) {
     match &one.found {
         Ok(found) => {
-            let before = grants(found.settings.as_deref().unwrap_or_default(), &found.users);
+            let settings = found.settings.as_deref().unwrap_or_default();
+            let before = grants(settings, found.group(), &found.users);
             plan.steps.push(step(one, SidecarAction::Remove, changes(&before, &Grants::new())));
         }
         Err(Failure { message, .. }) => plan.notes.push(format!(

@@ -106,10 +106,12 @@ fn look(paths: &SidecarPaths, setup: Option<&Setup>) -> io::Result<SidecarState>
         found.files.extend(read(name)?.map(|text| (name.to_owned(), text)));
     }
     (found.settings, found.users) = (read(paths::SETTINGS)?, read(copies::USERS)?);
+    found.group_record = read(paths::GROUP_RECORD)?.and_then(|it| serde_json::from_str(&it).ok());
     let Some(setup) = setup else { return Ok(found) };
     // These are written while the sidecar is stopped, so a running one uses them.
     let has_setup = (found.settings.as_ref(), &found.users)
         == (Some(&setup.settings), &setup.users)
+        && found.group() == setup.group.as_deref()
         && recorded == setup.copies
         && found.copies.iter().all(|copy| !copy.differs && copy.fault.is_none())
         && (!setup.needs_token || paths.file(paths::TOKEN).try_exists()?)
@@ -206,4 +208,45 @@ fn remove(paths: &SidecarPaths) -> io::Result<SidecarState> {
         let _not_empty = directory.parent().map(fs::remove_dir);
     }
     Ok(SidecarState { left, ..SidecarState::default() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_group_is_read_from_a_comment_only_after_an_older_agent() {
+        let folder = tempfile::tempdir().unwrap();
+        let directory = folder.path().join("sidecar");
+        fs::create_dir(&directory).unwrap();
+        let paths = SidecarPaths {
+            name: "h".into(),
+            cluster: "c".into(),
+            directory: Some(directory.clone()),
+            supervised: false,
+        };
+        let group = || look(&paths, None).unwrap().group().map(str::to_owned);
+        let older_agent_writes = |text| fs::write(paths.file(paths::SETTINGS), text).unwrap();
+
+        older_agent_writes("# The sockets belong to the group ops.\n");
+        assert_eq!(group().as_deref(), Some("ops"));
+
+        let setup = Setup {
+            settings: "# Any other comment.\n".into(),
+            group: Some("web".into()),
+            needs_token: false,
+            copies: Default::default(),
+            users: None,
+        };
+        service::write_settings(&Confined::open_own(&directory).unwrap(), &setup).unwrap();
+        assert_eq!(group().as_deref(), Some("web"));
+
+        older_agent_writes("# The sockets belong to the group db.\n");
+        assert_eq!(group().as_deref(), Some("db"));
+        older_agent_writes("");
+        assert_eq!(group(), None);
+
+        remove_known(Confined::open(&directory), &[paths::SETTINGS]).unwrap();
+        assert!(!directory.exists(), "the record was left behind");
+    }
 }

@@ -17,6 +17,10 @@ pub(crate) const AGENT: &str = "become-sidecar-agent";
 /// The hidden word that makes the program a sidecar under our own supervisor.
 pub(crate) const SUPERVISED_SIDECAR: &str = "become-sidecar";
 
+/// Starts a comment in the settings file. Programs up to 0.4.0 know the group only from this
+/// comment, and restart a sidecar whose file differs from theirs, so it is still written.
+pub(crate) const GROUP_NOTE: &str = "# The sockets belong to the group ";
+
 /// Texts by the names of their files.
 pub(crate) type Files = BTreeMap<String, String>;
 
@@ -68,6 +72,16 @@ pub(crate) struct Setup {
     pub(crate) users: Option<String>,
 }
 
+/// The group with which the agent started a sidecar.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct GroupRecord {
+    /// As in [`Setup`].
+    pub(crate) group: Option<String>,
+    /// The settings of that start. An older agent replaces the settings file and leaves this
+    /// record, which then no longer applies.
+    pub(crate) settings: String,
+}
+
 /// What is on the host. An action fills in only the fields that it is about.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -85,6 +99,8 @@ pub(crate) struct SidecarState {
     pub(crate) settings: Option<String>,
     pub(crate) users: Option<String>,
     pub(crate) copies: Vec<CopyState>,
+    /// Programs up to 0.4.0 neither write nor report it. Use [`SidecarState::group`].
+    pub(crate) group_record: Option<GroupRecord>,
     /// None if it does not answer.
     pub(crate) report: Option<Report>,
     /// The `uname -m` of a host over ssh.
@@ -108,6 +124,15 @@ pub(crate) struct CopyState {
 }
 
 impl SidecarState {
+    /// The group of the sockets and the token, if not the sidecar's own.
+    pub(crate) fn group(&self) -> Option<&str> {
+        let settings = self.settings.as_ref()?;
+        match &self.group_record {
+            Some(record) if record.settings == *settings => record.group.as_deref(),
+            _ => settings.lines().find_map(|line| line.strip_prefix(GROUP_NOTE)?.strip_suffix('.')),
+        }
+    }
+
     /// The sources that cannot be used, as one failure of the sidecar on this host.
     pub(crate) fn fault(&self, name: &str) -> Option<Failure> {
         let faults = BTreeSet::from_iter(self.copies.iter().filter_map(|it| it.fault.as_deref()));

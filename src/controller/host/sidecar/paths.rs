@@ -15,6 +15,9 @@ use std::path::{Path, PathBuf};
 pub(crate) const ACCOUNT: &str = "paxos-sidecar";
 
 pub(crate) const SETTINGS: &str = "sidecar.yaml";
+/// Holds a [`GroupRecord`](super::call::GroupRecord). Every release removes a file with such a name
+/// together with the settings.
+pub(crate) const GROUP_RECORD: &str = ".sidecar.yaml.group";
 pub(crate) const SSH_CONFIG: &str = "ssh_config";
 pub(crate) const KNOWN_HOSTS: &str = "known_hosts";
 pub(crate) const KEY: &str = "key";

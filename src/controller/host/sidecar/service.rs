@@ -1,8 +1,8 @@
 //! A sidecar as a service of this host: its account, token, unit and command line.
 
-use super::call::{SUPERVISED_SIDECAR, Setup};
+use super::call::{GroupRecord, SUPERVISED_SIDECAR, Setup};
 use super::copies;
-use super::paths::{ACCOUNT, LOG, PID, SETTINGS, SidecarPaths, TOKEN};
+use super::paths::{ACCOUNT, GROUP_RECORD, LOG, PID, SETTINGS, SidecarPaths, TOKEN};
 use crate::controller::host::agent::background::Daemon;
 use crate::controller::host::agent::service::{self, Service};
 use crate::controller::host::agent::systemd::Systemd;
@@ -70,8 +70,14 @@ pub(crate) fn restart(paths: &SidecarPaths, setup: &Setup) -> io::Result<()> {
         fs::set_permissions(paths.file(TOKEN), fs::Permissions::from_mode(0o640))?;
     }
     copies::replace(paths, setup, &contents)?;
-    directory.write(SETTINGS, setup.settings.as_bytes(), 0o644)?;
+    write_settings(&directory, setup)?;
     service::start(&sidecar).map(drop)
+}
+
+pub(super) fn write_settings(directory: &Confined, setup: &Setup) -> io::Result<()> {
+    let record = GroupRecord { group: setup.group.clone(), settings: setup.settings.clone() };
+    directory.write(GROUP_RECORD, &serde_json::to_vec(&record)?, 0o644)?;
+    directory.write(SETTINGS, setup.settings.as_bytes(), 0o644)
 }
 
 /// Ends the sidecar for good.

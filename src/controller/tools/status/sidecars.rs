@@ -2,7 +2,8 @@
 
 use crate::controller::facts::cluster::Cluster;
 use crate::controller::facts::found::Facts;
-use crate::controller::facts::sidecar_files::{is_revoked, plain_ports};
+use crate::controller::facts::sidecar_files::is_revoked;
+use crate::controller::facts::sidecar_ports::PortSettings;
 use crate::controller::facts::sidecars::Sidecar;
 use crate::controller::host::sidecar::call::{SidecarState, Task};
 use crate::controller::host::wait::in_parallel;
@@ -101,7 +102,7 @@ fn describe(
         unencrypted: found
             .settings
             .as_deref()
-            .and_then(plain_ports)
+            .and_then(|settings| PortSettings::parse(settings).plain_ports())
             .map(|(ports, who)| format!("sidecar {name}: {ports} is {who}")),
         in_inventory: sidecar.wanted.is_some(),
     }

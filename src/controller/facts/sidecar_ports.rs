@@ -1,0 +1,70 @@
+//! The settings of a sidecar that decide who can use its etcd ports.
+
+use crate::controller::host::program::Program;
+use crate::etcd::ports::Listen;
+use serde::Deserialize;
+
+/// Programs that run this cluster version support several ports, and ports without TLS.
+const PORTS_VERSION: u16 = 6;
+
+/// Part of a sidecar's settings file. Each field has the name of its setting.
+#[derive(Debug, Default, Deserialize)]
+pub(crate) struct PortSettings {
+    pub(crate) etcd_listen: Option<String>,
+    pub(crate) token_file: Option<String>,
+    pub(crate) etcd_client_ca: Option<String>,
+    pub(crate) etcd_client_cert_auth: Option<String>,
+    pub(crate) etcd_client_crl: Option<String>,
+    etcd_auth: Option<String>,
+    etcd_cert: Option<String>,
+    etcd_members: Option<String>,
+    etcd_trust_network: Option<String>,
+}
+
+impl PortSettings {
+    /// Parses the file as YAML, as the sidecar does. An invalid file opens no port, because no
+    /// sidecar starts with it.
+    pub(crate) fn parse(settings: &str) -> PortSettings {
+        serde_saphyr::from_str(settings).unwrap_or_default()
+    }
+
+    /// Describes the ports that are open to trusted networks without TLS, and who can use them.
+    pub(crate) fn plain_ports(&self) -> Option<(String, String)> {
+        let ports = Listen::list(self.etcd_listen.as_ref()?, self.etcd_cert.is_some()).ok()?;
+        let plain = Vec::from_iter(ports.iter().filter(|it| !it.is_tls).map(Listen::to_string));
+        let proof = match self.etcd_auth.as_deref() {
+            Some("none") => "without a password",
+            _ => "with passwords in the clear",
+        };
+        let who = format!("open to {}, {proof}", self.etcd_trust_network.as_ref()?);
+        Some((format!("unencrypted port {}", plain.join(",")), who))
+    }
+
+    /// Whether a sidecar that runs this program understands these settings.
+    pub(crate) fn are_supported_by(&self, program: &Program) -> bool {
+        let are_new = self.etcd_listen.as_ref().is_some_and(|ports| ports.contains("://"))
+            || self.etcd_members.as_ref().is_some_and(|urls| urls.contains("http://"))
+            || self.etcd_trust_network.is_some()
+            || self.etcd_client_cert_auth.is_some();
+        !are_new || program.cluster_versions.1 >= PORTS_VERSION
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unencrypted_port_is_found_in_any_yaml_style() {
+        for text in [
+            "etcd_listen: \"URL\"\netcd_auth: \"none\"\netcd_trust_network: \"10.0.0.0/8\"\n",
+            "etcd_listen: 'URL'\netcd_auth: none # open\netcd_trust_network:\n  10.0.0.0/8\n",
+            "{etcd_listen: 'URL', etcd_auth: none, etcd_trust_network: 10.0.0.0/8, access: group}",
+        ] {
+            let settings = PortSettings::parse(&text.replace("URL", "http://10.0.0.1:2379"));
+            let (ports, who) = settings.plain_ports().expect(text);
+            assert!(ports.ends_with("10.0.0.1:2379"), "{ports}");
+            assert_eq!(who, "open to 10.0.0.0/8, without a password");
+        }
+    }
+}

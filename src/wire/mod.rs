@@ -24,6 +24,8 @@ pub mod local;
 pub mod log;
 mod mirrors;
 pub mod peer;
+#[cfg(test)]
+mod properties;
 pub mod rpc;
 pub(crate) mod rpc_size;
 pub mod show;

@@ -1,0 +1,185 @@
+//! Generators of the messages between nodes, other than those of the protocol.
+
+use super::generate::{Generate, Source, conversions, generators, not_empty};
+use crate::gossip::message::{AgedRecord, Ages, Buckets, Digest, GossipMessage, Version};
+use crate::gossip::record::{Health, Record, Report, Stamp};
+use crate::paxos::ballot::Slot;
+use crate::paxos::members::change::{MemberChange, RoleSet};
+use crate::paxos::rollback::HighestPledge;
+use crate::store::answer::{Answer, Purpose, Question};
+use crate::store::history::lookback::Present;
+use crate::store::leases::holders::Insight;
+use crate::store::outcome::code::OutcomeCode;
+use crate::store::outcome::{Budget, Outcome, Refusal, TxnOutcome};
+use crate::store::versions::NEWEST;
+use crate::wire::error::Failure;
+use crate::wire::peer::call_back::Offer;
+use crate::wire::peer::condition::Condition;
+use crate::wire::peer::envelope::PeerMessage;
+use crate::wire::peer::member_call::*;
+use crate::wire::peer::sites::{Distances, Placed, Reason, SiteMessage};
+use crate::wire::peer::snapshot_call::SnapshotMessage;
+use crate::wire::peer::store_call::{Found, Query, StoreAnswer, StoreCall};
+use crate::wire::peer::store_claim::{Holding, StoreClaim};
+use crate::wire::peer::trace_call::TraceMessage;
+use crate::wire::show::event::{Direction, Moment, ProtocolEvent, What};
+use crate::wire::show::report::JsonId;
+
+/// The end of the year 9999 in microseconds: RFC 3339 has no later time.
+const MOMENT_MAX: u64 = 253_402_300_799_999_999;
+
+/// Some layouts keep flags or a kind in the same number as a revision or a slot, in up to 8 bits.
+const PACKED_MAX: u64 = u64::MAX >> 8;
+
+conversions! {
+    Buckets = Buckets;
+    Digest = Digest;
+    JsonId = JsonId;
+    Moment = |micros: u64| Moment(micros.min(MOMENT_MAX));
+    OutcomeCode = |outcome| OutcomeCode::of(outcome, NEWEST);
+}
+
+generators! {
+    enum PeerMessage {
+        Paxos(message),
+        RollbackCheck(pledge),
+        Call(call),
+        Answer(answer),
+        Trace(message),
+        Snapshot(message),
+        Members(message),
+        Condition(condition),
+        Padding(bytes = padding),
+        Sites(message),
+    }
+    struct HighestPledge { generation, ballot, last }
+    struct Offer { calls_back, dialled }
+
+    enum StoreCall {
+        AskOutcomes { nonce, session, sequences },
+        Read { token, page, linearizable, patience, query },
+        Ask { token, patience, question },
+        Keep { token },
+        Leave { token },
+    }
+    enum Query { Get { key }, List { prefix, after, limit, keys_only } }
+    struct Question { request, purpose, requester, insight, present = set_by_receiver }
+    enum Purpose { Respond, Results(outcome), Check { request_id } }
+    enum Insight { Nothing, Reader(scope), Admin }
+
+    enum StoreAnswer {
+        Outcomes { nonce, session, outcomes },
+        Found { token, page, found },
+        Answered { token, answer },
+        Unreadable { token, page, busy, why },
+    }
+    struct Found { revision, records, ended }
+    enum Answer { Response(response), Refused(refusal), Passed { cluster_version }, NoSpace(why) }
+    enum Outcome {
+        SessionOpened(id), SessionClosed, Written { revision }, Deleted { revision }, Txn(outcome),
+        Granted(id), Refused(refusal), NotFound, ConditionFailed { revision }, SessionUnknown,
+        SequenceAcknowledged, WindowFull, RequestIdReused, ClusterVersion(version),
+        BundleEpoch(epoch), RequestIdsFull,
+    }
+    struct TxnOutcome { revision = packed, succeeded, wrote }
+    enum Refusal {
+        Compacted { oldest = packed }, Future { newest = packed }, NoLease, LeaseExists, NoKey,
+        NoSession, Version(version), OverBudget(budget), ForeignLease(id),
+    }
+    enum Budget { ComparedRows, ComparedBytes, KeptBytes }
+
+    enum TraceMessage { Ask { token, slot }, Told { token, events, forgot } }
+    struct ProtocolEvent {
+        at, node, seq, event, what, peers, ballot, counter, proposer, first, last, votes, promised,
+        detail,
+    }
+    enum Direction { Sent, Received, Local }
+    enum What {
+        Prepare, Promise, Accept, Accepted, Refused, PreVoteRequest, PreVoteAnswer,
+        TransferLeadership, RequestTransfer, Fetch, Fetched, Chosen, Forward, PreVoting, Campaigns,
+        CampaignLost, Leads, StepsDown, Follows, LeaderLost, Learned, RefusedMessage, ProposerClash,
+        Fenced, Autopilot,
+    }
+
+    enum SnapshotMessage {
+        Ask { slot, offset },
+        Piece { slot, file_bytes, offset, checksum, bytes },
+        Held { slot, digest },
+    }
+    enum StoreClaim {
+        Nothing, Snapshot(holding), Durable(slot = claimed_slot), Wanted(slot = claimed_slot),
+    }
+    struct Holding { slot = claimed_slot, digest, is_copy, is_disputed }
+
+    enum MemberMessage {
+        Known(members),
+        Change { token, follows, change },
+        Progress { token, progress },
+        BecomeVoter,
+        Space(space),
+    }
+    struct KnownMembers { configuration, chosen, keeps_store, members }
+    struct MemberAddress { id, name, address }
+    struct MemberSpace { store_bytes, store_bytes_max, has_disk }
+    enum MemberChange {
+        Add { name, id, address },
+        Promote { name, to },
+        Demote { name, to },
+        Remove { name },
+        Replace { name },
+        Address { name, address },
+        Quorums { phase1, phase2 },
+    }
+    struct RoleSet { learner, acceptor, proposer }
+    enum ChangeProgress { Follows(number), Waits(why), Done(changed), Refused(why = refusal) }
+    struct MembersChanged { configuration, restart = optional_name }
+
+    struct Condition {
+        disk, sync_millis, held_up_percent, lag_seconds, is_log_behind, receiving_rate,
+        stalled_lanes, has_expired_certificate, is_stuck, has_given_way, line_rate,
+    }
+    enum SiteMessage {
+        Survey { are_lines_long }, Probe(sent), Echo(sent), Distances(distances), Placed(placed),
+    }
+    struct Distances { round_trips, writes, reads, has_slow_lines }
+    struct Placed { ballot, reason, age_seconds }
+    enum Reason { Operator, Zone { from }, Latency { from, before, after } }
+
+    enum GossipMessage {
+        Digest(digest), Versions { buckets, versions, ages }, Records { records, wanted },
+    }
+    struct Version { id, stamp, age }
+    struct Stamp { incarnation, version }
+    struct Ages { buckets, unit, ages }
+    struct AgedRecord { record, age }
+    struct Record { id, stamp, report }
+    struct Report { health, address, program, applied }
+    enum Health { Healthy, Degraded, NoQuorum }
+}
+
+fn padding(source: &mut Source) -> usize {
+    source.below(300) as usize
+}
+
+fn set_by_receiver(_: &mut Source) -> Present {
+    Present::default()
+}
+
+fn packed(source: &mut Source) -> u64 {
+    source.any::<u64>().min(PACKED_MAX)
+}
+
+/// Slot 0 stands for [`StoreClaim::Nothing`].
+fn claimed_slot(source: &mut Source) -> Slot {
+    Slot(packed(source).max(1))
+}
+
+fn optional_name(source: &mut Source) -> Option<String> {
+    source.any::<bool>().then(|| not_empty(source))
+}
+
+/// A change of members is not about keys or leases, so it has a general code and no revision.
+fn refusal(source: &mut Source) -> Failure {
+    let Failure { code, message, hint, .. } = source.any();
+    Failure::new(code.general(), message, hint)
+}

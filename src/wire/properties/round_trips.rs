@@ -1,0 +1,270 @@
+//! Decoding returns what was encoded. Where a layout leaves something out on purpose, the test
+//! states exactly what.
+
+use super::generate::{Generate, for_all};
+use super::written;
+use crate::paxos::proposer::mark::Mark;
+use crate::store::answer::{Answer, Purpose, Question};
+use crate::store::command::{Condition, LARGE_VALUE_BYTES_MAX, SessionId, VALUE_BYTES_MAX};
+use crate::store::leases::Renewal;
+use crate::store::leases::holders::Insight;
+use crate::store::leases::scope::Requester;
+use crate::store::operation::{Command, Operation};
+use crate::store::outcome::code::OutcomeCode;
+use crate::store::outcome::{Outcome, Refusal};
+use crate::store::range::{Item, Items, KeyRange, RangeRead};
+use crate::store::request::{Request, Response};
+use crate::store::txn::{Attach, Op, OpResult, TXN_DEPTH_MAX, Txn, TxnResult};
+use crate::store::versions::{NEWEST, TENANTS_VERSION};
+use crate::wire::error::{Failure, general};
+use crate::wire::frame::{PROTOCOL_VERSIONS, QUESTIONS_PROTOCOL, TENANTS_PROTOCOL};
+use crate::wire::log::command::{decode_command, encode_command, request_number};
+use crate::wire::log::marks::*;
+use crate::wire::log::record::{
+    decode_checkpoint, decode_record, encode_checkpoint, encode_record,
+};
+use crate::wire::log::snapshot_head::{decode_head, encode_head};
+use crate::wire::peer::call_back::{decode_offer, encode_offer};
+use crate::wire::peer::envelope::{PeerMessage, decode_peer, encode_peer};
+use crate::wire::peer::gossip::{decode_gossip, encode_gossip};
+use crate::wire::peer::message::{decode_message, encode_message};
+use crate::wire::peer::snapshot_call::SnapshotMessage;
+use crate::wire::peer::store_call::{StoreAnswer, StoreCall};
+use crate::wire::peer::store_claim::StoreClaim;
+use crate::wire::rpc::{
+    Dialect, Framed, decode_framed, decode_response, encode_framed, encode_response,
+};
+use crate::wire::{DecodeError, rpc_size};
+use bytes::Bytes;
+use proptest::prelude::*;
+use std::fmt::Debug;
+use std::time::Duration;
+
+type Decode<T> = fn(&Bytes) -> Result<T, DecodeError>;
+
+/// The bytes decode to `expected`. A truncated or extended copy is refused, and a corrupted copy
+/// causes no panic.
+#[track_caller]
+fn check_decoding<T: Debug + PartialEq>(bytes: &Bytes, decode: Decode<T>, expected: &T) {
+    assert_eq!(decode(bytes).as_ref(), Ok(expected));
+    // The checksum serves as a random number that is the same when the case is repeated.
+    let random = crc32c::crc32c(bytes);
+    let (at, byte) = ((random >> 8) as usize % bytes.len(), random as u8);
+    for end in [at, bytes.len() - 1] {
+        assert!(decode(&bytes.slice(..end)).is_err(), "decodes when cut at {end}: {expected:?}");
+    }
+    let extended = [&bytes[..], &[byte]].concat();
+    assert!(decode(&extended.into()).is_err(), "decodes with {byte} appended: {expected:?}");
+    let mut corrupted = bytes.to_vec();
+    corrupted[at] = byte;
+    let _any_result = decode(&corrupted.into());
+}
+
+fn round_trip<T: Generate + Debug + PartialEq>(
+    seed: u64,
+    encode: fn(&T) -> Bytes,
+    decode: Decode<T>,
+) {
+    for_all(seed, |value, _| check_decoding(&encode(&value), decode, &value));
+}
+
+fn check_request(mut framed: Framed) {
+    let bytes = written(|out| encode_framed(framed.id, framed.timeout, &framed.asked, out));
+    assert_eq!(rpc_size::refusal(&bytes), Ok(None));
+    // The first release's reads have no request id, and an empty `after` means none.
+    if framed.asked.request.facts().cluster_version == 1 && !framed.asked.writes() {
+        framed.asked.request_id = None;
+        if let Request::List(scan) = &mut framed.asked.request {
+            scan.after.take_if(|after| after.is_empty());
+        }
+    }
+    check_decoding(&bytes, decode_framed, &framed);
+}
+
+fn check_response(id: u64, mut response: Result<Response, Failure>, dialect: Dialect) {
+    let bytes = written(|out| encode_response(id, response.as_ref(), dialect, out));
+    if let (Err(failure), Dialect::First) = (&mut response, dialect) {
+        failure.message = general::message(failure).into_owned();
+    }
+    // Clients get no login names, and in the first dialect no holders at all.
+    let leases = match &mut response {
+        Ok(Response::Lease(lease)) => std::slice::from_mut(lease),
+        Ok(Response::Leases { leases, .. }) => &mut leases[..],
+        _ => &mut [],
+    };
+    for lease in leases {
+        match (&mut lease.holder, dialect) {
+            (Some(holder), Dialect::Second) => holder.login = None,
+            (holder, _) => *holder = None,
+        }
+    }
+    check_decoding(&bytes, decode_response, &(id, response));
+}
+
+/// Checks a command on its way to the leader, and then in the log, where it may have a mark.
+fn check_command(mut command: Command, left: Option<Duration>, mark: Option<Mark>) {
+    let forwarded = encode_command(&command, left);
+    let (decoded_left, bare) = split_time_left(&forwarded);
+    assert_eq!(decoded_left, left);
+    let logged = mark.map_or_else(|| forwarded.slice_ref(bare), |mark| marked(mark, bare));
+    assert_eq!(split_mark(&logged), (mark, bare));
+    let facts = command.operation.facts();
+    if facts.is_some_and(|facts| !facts.writes()) {
+        assert!(decode_command(&logged).is_err(), "a read is accepted: {command:?}");
+        return;
+    }
+    // Only requests carry their requester, and not in the layouts of the first release.
+    let requester = command.requester.take().unwrap_or_default();
+    let is_newer = left.is_some() || requester.scope.is_some() || requester.login.is_some();
+    command.requester = facts.filter(|it| is_newer || it.cluster_version > 1).map(|_| requester);
+    for bytes in [alone(forwarded.clone()), forwarded, logged] {
+        check_decoding(&bytes, decode_command, &command);
+        if !matches!(command.operation, Operation::OpenSession { .. }) {
+            assert_eq!(request_number(&bytes), Some((command.session.0, command.sequence)));
+        }
+    }
+}
+
+/// Checks a message in every version of the protocol between nodes.
+fn check_peer_message(message: &PeerMessage) {
+    let mut checked = None;
+    for protocol in PROTOCOL_VERSIONS.0..=PROTOCOL_VERSIONS.1 {
+        let case = (encode_peer(message, protocol), as_received(message.clone(), protocol));
+        match &case {
+            _ if checked.as_ref() == Some(&case) => {}
+            (bytes, Some(expected)) => check_decoding(bytes, decode_peer, expected),
+            (bytes, None) => assert!(decode_peer(bytes).is_ok(), "{message:?}"),
+        }
+        checked = Some(case);
+    }
+}
+
+/// What remains of a message in an older protocol. None for answers that the protocol lacks.
+fn as_received(mut message: PeerMessage, protocol: u16) -> Option<PeerMessage> {
+    match &mut message {
+        PeerMessage::Call(StoreCall::Ask { question, .. }) if protocol < TENANTS_PROTOCOL => {
+            let Question { request, purpose, requester, insight, .. } = question;
+            requester.login = None;
+            let is_sent_as_list = protocol < QUESTIONS_PROTOCOL
+                || request.is_about_tenants()
+                || request.facts().cluster_version >= TENANTS_VERSION;
+            if is_sent_as_list {
+                (*requester, *insight) = Default::default();
+                if matches!(purpose, Purpose::Check { .. }) {
+                    (*request, *purpose) = (Request::txn(Txn::default()), Purpose::Respond);
+                }
+            }
+        }
+        PeerMessage::Answer(StoreAnswer::Answered {
+            answer:
+                Answer::Passed { .. }
+                | Answer::NoSpace(_)
+                | Answer::Refused(Refusal::OverBudget(_) | Refusal::ForeignLease(_)),
+            ..
+        }) if protocol < QUESTIONS_PROTOCOL => return None,
+        _ => {}
+    }
+    Some(message)
+}
+
+// Proptest picks the seed, and stores it after a failure. Each seed gives thousands of values.
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 1, max_shrink_iters: 0, ..Default::default() })]
+
+    #[test]
+    fn requests(seed: u64) {
+        for_all(seed, |framed, _| check_request(framed));
+    }
+
+    #[test]
+    fn responses(seed: u64) {
+        for_all(seed, |(id, response, dialect), _| check_response(id, response, dialect));
+    }
+
+    #[test]
+    fn commands(seed: u64) {
+        for_all(seed, |(command, left, mark), _| check_command(command, left, mark));
+        round_trip(seed, |upkeep| encode_upkeep(*upkeep), |bytes| decode_upkeep(bytes));
+        for_all(seed, |(renewal, left): (Renewal, _), _| {
+            let decode: Decode<Renewal> =
+                |bytes| decode_renewal(bytes).ok_or(DecodeError::Short { what: "renewal" });
+            check_decoding(&encode_renewal(&renewal, left), decode, &renewal);
+        });
+    }
+
+    #[test]
+    fn outcomes(seed: u64) {
+        for_all(seed, |outcome: Outcome, _| {
+            assert_eq!(OutcomeCode::of(outcome, NEWEST).read(None), outcome);
+        });
+    }
+
+    #[test]
+    fn peer_messages(seed: u64) {
+        for_all(seed, |message, _| check_peer_message(&message));
+        round_trip(seed, encode_message, decode_message);
+        round_trip(seed, encode_gossip, decode_gossip);
+        round_trip(seed, encode_offer, decode_offer);
+        for_all(seed, |claim: StoreClaim, _| {
+            let SnapshotMessage::Held { slot, digest } = claim.message() else { panic!() };
+            assert_eq!(StoreClaim::of(slot, digest), claim);
+        });
+    }
+
+    #[test]
+    fn log_records(seed: u64) {
+        round_trip(seed, |record| written(|out| encode_record(record, out)), decode_record);
+        round_trip(seed, |point| written(|out| encode_checkpoint(point, out)), decode_checkpoint);
+        round_trip(seed, |head| written(|out| encode_head(head, out)), |bytes| decode_head(bytes));
+    }
+}
+
+/// Checks a write in all three places where requests are encoded.
+fn check_everywhere(request: Request) {
+    let (timeout, requester) = (Duration::from_secs(1), Requester::default());
+    check_request(Framed { id: 1, timeout, asked: request.clone().into() });
+    let command = Command {
+        session: SessionId(1),
+        sequence: 1,
+        acknowledged_below: 0,
+        principal: "n1".into(),
+        requester: None,
+        request_id: None,
+        operation: Operation::Request(request.clone()),
+    };
+    check_command(command.clone(), None, None);
+    check_command(command, Some(timeout), None);
+    let question = Question::new(request, Purpose::Respond, requester, Insight::Nothing);
+    check_peer_message(&PeerMessage::Call(StoreCall::Ask {
+        token: 1,
+        patience: timeout,
+        question,
+    }));
+}
+
+#[test]
+fn the_largest_values() {
+    for bytes in [0xffff, 0x1_0000, VALUE_BYTES_MAX, VALUE_BYTES_MAX + 1, LARGE_VALUE_BYTES_MAX] {
+        let (value, condition) = (vec![b'v'; bytes].into(), Condition::Always);
+        check_everywhere(Request::Put { key: "k".into(), value, condition, lease: Attach::None });
+    }
+}
+
+#[test]
+fn the_deepest_transaction_and_its_results() {
+    let read = Op::Get(RangeRead::new(KeyRange::Between("a".into(), "z".into())));
+    let mut txn = Txn { then: vec![Op::put("k", "v"), read], ..Txn::default() };
+    let (key, value) = ("k".into(), "v".into());
+    let item = Item { key, value, revision: 1, create_revision: 1, version: 1, lease: None };
+    let mut results = vec![OpResult::Get(Items { items: vec![item], count: 1, more: false })];
+    for _ in 1..TXN_DEPTH_MAX {
+        txn = Txn { then: vec![Op::Txn(txn)], ..Txn::default() };
+        results = vec![OpResult::Txn { succeeded: true, results }];
+    }
+    check_everywhere(Request::txn(txn));
+    let response =
+        Response::Txn(TxnResult { succeeded: true, revision: 1, results: Some(results) });
+    check_response(1, Ok(response.clone()), Dialect::Second);
+    let answer = Answer::Response(response);
+    check_peer_message(&PeerMessage::Answer(StoreAnswer::Answered { token: 1, answer }));
+}

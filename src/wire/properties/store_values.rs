@@ -1,0 +1,206 @@
+//! Generators of requests, responses, failures and the commands in the log.
+
+use super::generate::{Generate, Source, conversions, generators, not_empty};
+use crate::store::command::{Condition, SessionId};
+use crate::store::events::{Event, Events, Poll, Position};
+use crate::store::history::lookback::{Change, Changes, Lookback};
+use crate::store::import::{ImportSize, ImportStep, Imported};
+use crate::store::leases::filter::LeaseFilter;
+use crate::store::leases::holders::LeaseHolder;
+use crate::store::leases::scope::{LoginName, Requester, Scope};
+use crate::store::leases::{LeaseInfo, Renewal};
+use crate::store::locks::{Contender, HOLDERS_MAX};
+use crate::store::operation::{Command, Operation};
+use crate::store::range::{Detail, Item, Items, KeyRange, LeaseId, RangeRead, SortBy};
+use crate::store::request::{At, Consistency, Page, Record, Request, Response, Scan};
+use crate::store::txn::{Attach, Compare, Op, OpResult, Relation, Target, Txn, TxnResult};
+use crate::store::upkeep::{HistoryLimit, Upkeep};
+use crate::store::usage::{Usage, UsagePart};
+use crate::store::view::KeyValue;
+use crate::wire::client_request::ClientRequest;
+use crate::wire::error::{Code, Failure};
+use crate::wire::rpc::{Dialect, Framed};
+use crate::wire::words::request::TIMEOUT_MAX;
+use bytes::Bytes;
+use std::sync::Arc;
+use std::time::Duration;
+
+conversions! {
+    LeaseId = LeaseId;
+    Scope = Scope::new;
+    SessionId = SessionId;
+}
+
+// Requests.
+generators! {
+    enum Dialect { First, Second }
+    struct Framed { id, timeout = timeout, asked }
+    struct ClientRequest { request, request_id }
+    enum Request {
+        Put { key = not_empty, value, condition, lease },
+        Get { key = not_empty, consistency, at },
+        Delete { key = not_empty, condition },
+        List(scan),
+        DeleteRange(keys),
+        Txn { txn = valid_txn, consistency },
+        Watch(poll),
+        GrantLease { id, ttl_seconds, note },
+        RenewLease(id),
+        RevokeLease(id),
+        ShowLease { id, keys },
+        ListLeases,
+        FindEmptyLeases { ttl_seconds, after },
+        FindLeases(filter, after),
+        CountLeases,
+        Usage(prefix),
+        History(lookback),
+        Compact(revision),
+        Begin,
+        Import(part),
+        ImportStep(step),
+        Contend { contender, ttl_seconds, note },
+    }
+    enum Condition { Always, Absent, Value(value), Revision(revision) }
+    enum Attach { None, Lease(id), Ttl(seconds), Keep }
+    enum Consistency { Local, Linearizable }
+    enum At { Newest, AtLeast(revision), Revision(revision) }
+    enum Detail { Values, Keys, Count }
+    enum KeyRange { Key(key = not_empty), Prefix(prefix), Between(start, end), From(start) }
+    struct Scan { prefix, after, limit, detail, consistency, at }
+    struct Poll { watcher, keys, from, previous, wait_millis }
+    struct Position { revision, offset }
+    struct LeaseFilter { user, ttl_seconds, with_keys }
+    struct Lookback { keys, from, last, since_millis, user, values, previous_values }
+
+    struct Txn { compares, then, otherwise }
+    struct Compare { keys, relation, target }
+    enum Relation { Equal, NotEqual, Less, Greater }
+    enum Target { Revision(at), CreateRevision(at), Version(count), Value(value), Lease(id) }
+    enum Op {
+        Put { key = not_empty, value, lease, previous },
+        Delete { keys, previous },
+        Get(read),
+        Txn(nested),
+    }
+    struct RangeRead { keys, after, revision, limit, detail, sort_by, descending, created, changed }
+    enum SortBy { Key, Version, CreateRevision, Revision, Value }
+
+    struct Imported { revision, is_first, leases, items }
+    struct ImportSize { keys, bytes }
+    enum ImportStep {
+        Check(size),
+        Begin(prefix),
+        Adopt { revision, leases },
+        Complete(prefix),
+        Find(prefix),
+        CompleteFrom { prefix, source },
+        FindSources(prefix),
+    }
+}
+
+// Responses.
+generators! {
+    enum Response {
+        Written { revision },
+        Value(stored),
+        Missing,
+        Listed(page),
+        Counted { count, revision },
+        Deleted { count, revision },
+        Txn(result),
+        Events(page),
+        Changes(page),
+        Usage(usage),
+        LeaseCounts(counts),
+        Lease(lease),
+        Leases { leases, count },
+        ImportRoom { needed_bytes, free_bytes, cluster_version },
+        ImportSources { sources, revision },
+        ImportFound { is_complete, revision },
+    }
+    struct KeyValue { value, create_revision, mod_revision, version }
+    struct Page { revision, items, more }
+    struct Record { key = not_empty, value, revision, create_revision, version }
+    struct TxnResult { succeeded, revision, results }
+    enum OpResult {
+        Put { previous },
+        Delete { count, previous },
+        Get(items),
+        Txn { succeeded, results },
+    }
+    struct Items { items, count, more }
+    struct Item { key = not_empty, value, revision, create_revision, version, lease }
+    struct Events { events, next }
+    struct Changes { changes, next, last, first, first_age_millis, room, store_room }
+    struct Change { key, revision, age_millis, user, login, item, previous }
+    struct Usage { revision, total, parts }
+    struct UsagePart { name, keys, bytes }
+    struct LeaseInfo { id, ttl_seconds, remaining_seconds, keys, more_keys, holder }
+    struct LeaseHolder { age_seconds, user, note, login }
+
+    struct Failure { code, message, hint = not_empty, revision }
+    enum Code {
+        Internal, NotFound, ConditionFailed, NotAcquired, Usage, TooLarge, Corrupt, NoQuorum,
+        UnknownOutcome, Busy, NoSpace, Denied, SessionExpired, BadSettings, Interrupted, Compacted,
+        FutureRevision, Lost, NoLease,
+    }
+}
+
+// Commands.
+generators! {
+    struct Command {
+        session, sequence, acknowledged_below, principal, requester, request_id, operation,
+    }
+    struct Requester { user, scope, login }
+    enum Operation {
+        Request(request),
+        OpenSession { nonce },
+        CloseSession,
+        RaiseVersion { to },
+        PublishBundle { epoch, signed },
+        RefuseId,
+    }
+    enum Upkeep {
+        Version(version),
+        DropRequestIds,
+        RevisionJump(revision),
+        Compact(revision),
+        EndLeases,
+        HistoryLimit(limit),
+    }
+    struct HistoryLimit { node, bytes }
+    struct Renewal { batch, leases }
+}
+
+fn timeout(source: &mut Source) -> Duration {
+    Duration::from_millis(source.any()).min(TIMEOUT_MAX)
+}
+
+fn valid_txn(source: &mut Source) -> Arc<Txn> {
+    Arc::new(source.such_that(|txn: &Txn| txn.check().is_ok()))
+}
+
+impl Generate for LoginName {
+    fn generate(source: &mut Source) -> LoginName {
+        LoginName::new(not_empty::<String>(source).as_bytes()).expect("within the limits")
+    }
+}
+
+impl Generate for Contender {
+    fn generate(source: &mut Source) -> Contender {
+        let (name, holders): (Bytes, u64) = source.any();
+        let holders = holders.clamp(1, HOLDERS_MAX);
+        Contender::from_fields(&name, source.any(), source.any(), holders)
+            .expect("within the limits")
+    }
+}
+
+/// Both items of an event have the event's key.
+impl Generate for Event {
+    fn generate(source: &mut Source) -> Event {
+        let key: Bytes = not_empty(source);
+        let with_key = |item: Option<Item>| item.map(|item| Item { key: key.clone(), ..item });
+        let (item, previous) = (with_key(source.any()), with_key(source.any()));
+        Event { key, revision: source.any(), item, previous, user: source.any() }
+    }
+}

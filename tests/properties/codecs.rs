@@ -6,19 +6,12 @@ use paxos_ssh::paxos::ballot::*;
 use paxos_ssh::paxos::configuration::*;
 use paxos_ssh::paxos::quorum::QuorumSystem;
 use paxos_ssh::paxos::record::Record;
-use paxos_ssh::store::command::{Command, Condition, Operation, SessionId};
 use paxos_ssh::transport::pki::rights::Rights;
 use paxos_ssh::transport::pki::source::AddressList;
-use paxos_ssh::wire::command::{decode_command, encode_command};
-use paxos_ssh::wire::failure::{Code, Failure};
+use paxos_ssh::wire::error::{Code, Failure};
 use paxos_ssh::wire::frame::{Hello, decode_hello, encode_hello};
 use paxos_ssh::wire::log::genesis::{GenesisFile, Restored, decode_genesis, encode_genesis};
 use paxos_ssh::wire::log::record::{decode_record, encode_record};
-use paxos_ssh::wire::peer::trace_call::TraceMessage;
-use paxos_ssh::wire::peer::{PeerMessage, decode_peer, encode_peer};
-use paxos_ssh::wire::rpc::{self, Call, Reply};
-use paxos_ssh::wire::show::event::{Direction, Moment, ProtocolEvent, What};
-use paxos_ssh::wire::show::report::JsonId;
 use paxos_ssh::wire::words::request::parse_timeout;
 use proptest::collection::vec;
 use proptest::option;
@@ -77,41 +70,6 @@ prop_compose! {
     }
 }
 
-fn event() -> impl Strategy<Value = ProtocolEvent> {
-    let what = [What::Prepare, What::RequestTransfer, What::CampaignLost, What::RefusedMessage];
-    let direction = [Direction::Sent, Direction::Received, Direction::Local];
-    let who = (0..=253_402_300_799_999_999u64, text(), vec(text(), 0..3));
-    let number = || option::of(any::<u64>());
-    (
-        (who, prop::sample::select(what.to_vec()), prop::sample::select(direction.to_vec())),
-        (number(), number(), number(), option::of(any::<u8>())),
-        (number(), number(), number(), number(), option::of(text())),
-    )
-        .prop_map(
-            |(((at, node, peers), what, event), (seq, ballot, counter, proposer), rest)| {
-                let (first, last, votes, promised, detail) = rest;
-                let (ballot, promised) = (ballot.map(JsonId), promised.map(JsonId));
-                let at = Moment(at);
-                ProtocolEvent {
-                    at,
-                    node,
-                    seq,
-                    event,
-                    what,
-                    peers,
-                    ballot,
-                    counter,
-                    proposer,
-                    first,
-                    last,
-                    votes,
-                    promised,
-                    detail,
-                }
-            },
-        )
-}
-
 fn written(write: impl FnOnce(&mut Vec<u8>)) -> Bytes {
     let mut out = Vec::new();
     write(&mut out);
@@ -121,10 +79,6 @@ fn written(write: impl FnOnce(&mut Vec<u8>)) -> Bytes {
 /// No first part of the whole decodes.
 fn refuses_parts<T, E>(whole: &Bytes, decode: impl Fn(&Bytes) -> Result<T, E>) -> bool {
     (0..whole.len()).all(|end| decode(&whole.slice(..end)).is_err())
-}
-
-fn bytes() -> impl Strategy<Value = Bytes> {
-    vec(any::<u8>(), 1..20).prop_map(Bytes::from)
 }
 
 /// Whether the first `bits` bits of two addresses of one kind are the same, bit by bit.
@@ -161,42 +115,8 @@ proptest! {
     }
 
     #[test]
-    fn events_come_back_and_their_parts_do_not(events in vec(event(), 0..3), forgot: bool) {
-        let message = PeerMessage::Trace(TraceMessage::Told { token: 7, events, forgot });
-        let whole = encode_peer(&message);
-        prop_assert!(refuses_parts(&whole, decode_peer));
-        prop_assert_eq!(decode_peer(&whole), Ok(message));
-    }
-
-    #[test]
-    fn a_part_of_a_command_or_request_is_none(
-        key in bytes(), value in bytes(), revision: u64, id in option::of("[a-z]{1,9}"),
-    ) {
-        let condition = Condition::Revision(revision);
-        let put = Operation::Put { key: key.clone(), value: value.clone(), condition };
-        let (session, principal, request_id) = (SessionId(revision), "ann".to_owned(), id);
-        let command = Command {
-            session,
-            sequence: 1,
-            acknowledged_below: revision,
-            principal,
-            request_id: request_id.clone(),
-            operation: put,
-        };
-        prop_assert!(refuses_parts(&encode_command(&command), decode_command));
-        let condition = Condition::Value(value.clone());
-        let call = Call::Put { key, value: value.clone(), condition, request_id };
-        let request = rpc::Request { id: revision, timeout: Duration::from_secs(1), call };
-        let whole = written(|out| rpc::encode_request(&request, out));
-        prop_assert!(refuses_parts(&whole, rpc::decode_request));
-        let reply = Reply::Value { value, revision, create_revision: revision, version: 1 };
-        let whole = written(|out| rpc::encode_answer(revision, Ok(&reply), out));
-        prop_assert!(refuses_parts(&whole, rpc::decode_answer));
-    }
-
-    #[test]
     fn a_failure_is_found_behind_whatever_was_said_before(
-        before in text(), code in prop::sample::select(Code::ALL.to_vec()),
+        before in text(), code in prop::sample::select(Code::GENERAL.to_vec()),
         message in "\\PC{0,20}", hint in "[!-~]{1,20}",
     ) {
         let failure = Failure::new(code, message, hint);

@@ -4,10 +4,12 @@
 
 use bytes::Bytes;
 use paxos_ssh::disk::engine::MemoryEngine;
+use paxos_ssh::internal::store::{Command, Operation, apply};
 use paxos_ssh::paxos::ballot::{ClusterTime, Slot};
 use paxos_ssh::store::Store;
-use paxos_ssh::store::command::{Command, Condition, Operation, Outcome, SessionId};
+use paxos_ssh::store::command::{Condition, SessionId};
 use paxos_ssh::store::engine::{Batch, Engine, ReadEngine, Space};
+use paxos_ssh::store::outcome::Outcome;
 use paxos_ssh::store::sessions::{REQUEST_IDS_MAX, SESSION_TTL, SESSIONS_MAX};
 use std::ops::Bound;
 
@@ -81,10 +83,17 @@ impl<E: Engine> Run<E> {
         self.sessions[at].1 += 1;
         let (session, sequence) = self.sessions[at];
         let (acknowledged_below, principal) = (sequence.saturating_sub(self.below(6)), "n".into());
-        let command =
-            Command { session, sequence, acknowledged_below, principal, request_id, operation };
+        let command = Command {
+            session,
+            sequence,
+            acknowledged_below,
+            principal,
+            requester: None,
+            request_id,
+            operation,
+        };
         let slot = self.store.applied().next();
-        self.store.apply(slot, ClusterTime(self.now), Some(&command)).unwrap()
+        apply(&mut self.store, slot, ClusterTime(self.now), Some(command)).unwrap()
     }
 
     fn open(&mut self, at: usize) {
@@ -105,8 +114,8 @@ impl<E: Engine> Run<E> {
         match self.below(200) {
             0 => Operation::CloseSession,
             1 => Operation::PublishBundle { epoch: self.now, signed: value },
-            2..50 => Operation::Delete { key, condition },
-            _ => Operation::Put { key, value, condition },
+            2..50 => Operation::delete(key, condition),
+            _ => Operation::put(key, value, condition),
         }
     }
 

@@ -7,13 +7,14 @@ use paxos_ssh::disk::files::Storage;
 use paxos_ssh::disk::snapshots::thread::{DiskSnapshots, open_stepped};
 use paxos_ssh::disk::snapshots::worker::SnapshotWorker;
 use paxos_ssh::disk::snapshots::*;
+use paxos_ssh::internal::store::{Command, Operation, apply};
 use paxos_ssh::paxos::ballot::*;
 use paxos_ssh::paxos::configuration::*;
 use paxos_ssh::paxos::quorum::QuorumSystem;
 use paxos_ssh::paxos::snapshot::SnapshotPoint;
 use paxos_ssh::store::Store;
 use paxos_ssh::store::bundles::BUNDLES_VERSION;
-use paxos_ssh::store::command::*;
+use paxos_ssh::store::command::{Condition, SessionId};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
@@ -77,16 +78,17 @@ impl Client {
             sequence: self.sequence,
             acknowledged_below: 0,
             principal: "alice".to_owned(),
+            requester: None,
             request_id: None,
             operation,
         };
         let slot = self.store.applied().next();
-        self.store.apply(slot, ClusterTime(slot.0), Some(&command));
+        apply(&mut self.store, slot, ClusterTime(slot.0), Some(command));
     }
 
     fn snapshot(&mut self) -> Snapshot {
         let value = Bytes::from(self.sequence.to_string());
-        self.run(Operation::Put { key: value.clone(), value, condition: Condition::Always });
+        self.run(Operation::put(value.clone(), value, Condition::Always));
         let configurations = vec![(Slot(1), configuration())];
         let head = SnapshotHead {
             cluster: ClusterId(1),

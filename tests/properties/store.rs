@@ -2,10 +2,13 @@
 
 use bytes::Bytes;
 use paxos_ssh::disk::engine::MemoryEngine;
+use paxos_ssh::internal::store::{Command, Operation, apply};
 use paxos_ssh::paxos::ballot::{ClusterTime, Slot};
 use paxos_ssh::store::bundles::{BUNDLES_MAX, BUNDLES_VERSION};
-use paxos_ssh::store::command::*;
+use paxos_ssh::store::command::{Condition, SESSION_WINDOW, SessionId};
 use paxos_ssh::store::engine::{Batch, Change, Engine, ReadEngine, Space};
+use paxos_ssh::store::outcome::Outcome;
+use paxos_ssh::store::request::Request;
 use paxos_ssh::store::sessions::{
     REQUEST_ID_KEPT_MIN, REQUEST_IDS_FULL, REQUEST_IDS_MAX, SESSION_TTL, SESSIONS_MAX,
     TIMED_IDS_VERSION,
@@ -30,7 +33,7 @@ impl Fed {
 
     fn apply(&mut self, command: Option<&Command>) -> Option<Outcome> {
         let slot = self.store.applied().next();
-        self.store.apply(slot, ClusterTime(self.now), command)
+        apply(&mut self.store, slot, ClusterTime(self.now), command.cloned())
     }
 
     fn run(&mut self, command: &Command) -> Outcome {
@@ -62,11 +65,19 @@ fn open(principal: &str, nonce: u128) -> Command {
 fn command(session: SessionId, sequence: u64, principal: &str, operation: Operation) -> Command {
     let principal = principal.to_owned();
     let (acknowledged_below, request_id) = (0, None);
-    Command { session, sequence, acknowledged_below, principal, request_id, operation }
+    Command {
+        session,
+        sequence,
+        acknowledged_below,
+        principal,
+        requester: None,
+        request_id,
+        operation,
+    }
 }
 
 fn put_if(key: &str, value: &str, condition: Condition) -> Operation {
-    Operation::Put { key: key.to_owned().into(), value: value.to_owned().into(), condition }
+    Operation::put(key.to_owned().into(), value.to_owned().into(), condition)
 }
 
 fn put(key: &str, value: &str) -> Operation {
@@ -74,7 +85,7 @@ fn put(key: &str, value: &str) -> Operation {
 }
 
 fn delete_if(key: &str, condition: Condition) -> Operation {
-    Operation::Delete { key: key.to_owned().into(), condition }
+    Operation::delete(key.to_owned().into(), condition)
 }
 
 fn alice(session: SessionId, sequence: u64, operation: Operation) -> Command {
@@ -86,9 +97,9 @@ fn revisions_count_changes_and_versions_count_puts() {
     let mut fed = Fed::new();
     let id = fed.open("alice", 1);
     assert_eq!(fed.store.revision(), 0);
-    assert_eq!(fed.run(&alice(id, 0, put("k", "one"))), Outcome::Put { revision: 1 });
-    assert_eq!(fed.run(&alice(id, 1, put("other", "x"))), Outcome::Put { revision: 2 });
-    assert_eq!(fed.run(&alice(id, 2, put("k", "two"))), Outcome::Put { revision: 3 });
+    assert_eq!(fed.run(&alice(id, 0, put("k", "one"))), Outcome::Written { revision: 1 });
+    assert_eq!(fed.run(&alice(id, 1, put("other", "x"))), Outcome::Written { revision: 2 });
+    assert_eq!(fed.run(&alice(id, 2, put("k", "two"))), Outcome::Written { revision: 3 });
     let expected =
         KeyValue { value: "two".into(), create_revision: 1, mod_revision: 3, version: 2 };
     assert_eq!(fed.get("k"), Some(expected));
@@ -98,7 +109,7 @@ fn revisions_count_changes_and_versions_count_puts() {
     );
     assert_eq!(fed.run(&alice(id, 4, delete_if("k", Condition::Always))), Outcome::NotFound);
     assert_eq!(fed.get("k"), None);
-    assert_eq!(fed.run(&alice(id, 5, put("k", "three"))), Outcome::Put { revision: 5 });
+    assert_eq!(fed.run(&alice(id, 5, put("k", "three"))), Outcome::Written { revision: 5 });
     let expected =
         KeyValue { value: "three".into(), create_revision: 5, mod_revision: 5, version: 1 };
     assert_eq!(fed.get("k"), Some(expected));
@@ -118,18 +129,21 @@ fn conditions_hold_or_fail_with_the_current_revision() {
     let failed = |revision| Outcome::ConditionFailed { revision };
     assert_eq!(run(&mut fed, put_if("k", "a", Value("".into()))), failed(None));
     assert_eq!(run(&mut fed, put_if("k", "a", Revision(1))), failed(None));
-    assert_eq!(run(&mut fed, put_if("k", "a", Absent)), Outcome::Put { revision: 1 });
+    assert_eq!(run(&mut fed, put_if("k", "a", Absent)), Outcome::Written { revision: 1 });
     assert_eq!(run(&mut fed, put_if("k", "b", Absent)), failed(Some(1)));
     assert_eq!(run(&mut fed, put_if("k", "b", Revision(0))), failed(Some(1)));
     assert_eq!(run(&mut fed, put_if("k", "b", Value("b".into()))), failed(Some(1)));
-    assert_eq!(run(&mut fed, put_if("k", "b", Value("a".into()))), Outcome::Put { revision: 2 });
-    assert_eq!(run(&mut fed, put_if("k", "c", Revision(2))), Outcome::Put { revision: 3 });
+    assert_eq!(
+        run(&mut fed, put_if("k", "b", Value("a".into()))),
+        Outcome::Written { revision: 2 }
+    );
+    assert_eq!(run(&mut fed, put_if("k", "c", Revision(2))), Outcome::Written { revision: 3 });
     assert_eq!(run(&mut fed, delete_if("k", Revision(2))), failed(Some(3)));
     assert_eq!(run(&mut fed, delete_if("k", Absent)), failed(Some(3)));
     assert_eq!(run(&mut fed, delete_if("k", Value("c".into()))), Outcome::Deleted { revision: 4 });
     assert_eq!(run(&mut fed, delete_if("k", Value("c".into()))), failed(None));
     assert_eq!(run(&mut fed, delete_if("k", Absent)), Outcome::NotFound);
-    assert_eq!(run(&mut fed, put_if("k", "d", Revision(0))), Outcome::Put { revision: 5 });
+    assert_eq!(run(&mut fed, put_if("k", "d", Revision(0))), Outcome::Written { revision: 5 });
     assert_eq!(fed.get("k").unwrap().value, "d");
 }
 
@@ -138,8 +152,8 @@ fn a_duplicate_finds_the_first_outcome() {
     let mut fed = Fed::new();
     let id = fed.open("alice", 1);
     let once = alice(id, 7, put_if("k", "v", Condition::Absent));
-    assert_eq!(fed.run(&once), Outcome::Put { revision: 1 });
-    assert_eq!(fed.run(&once), Outcome::Put { revision: 1 });
+    assert_eq!(fed.run(&once), Outcome::Written { revision: 1 });
+    assert_eq!(fed.run(&once), Outcome::Written { revision: 1 });
     let failing = alice(id, 3, put_if("k", "w", Condition::Absent));
     assert_eq!(fed.run(&failing), Outcome::ConditionFailed { revision: Some(1) });
     assert_eq!(
@@ -169,7 +183,7 @@ fn a_session_answers_to_its_principal_only() {
     assert_eq!(fed.run(&alice(SessionId::NONE, 0, put("k", "v"))), Outcome::SessionUnknown);
     assert_eq!(fed.run(&alice(SessionId(99), 0, put("k", "v"))), Outcome::SessionUnknown);
     assert_eq!(fed.store.revision(), 0);
-    assert_eq!(fed.run(&alice(id, 0, put("k", "v"))), Outcome::Put { revision: 1 });
+    assert_eq!(fed.run(&alice(id, 0, put("k", "v"))), Outcome::Written { revision: 1 });
 }
 
 #[test]
@@ -190,12 +204,12 @@ fn an_acknowledged_command_is_refused_and_not_executed_again() {
     let id = fed.open("alice", 1);
     fed.run(&alice(id, 0, put("k", "v")));
     let acknowledging = Command { acknowledged_below: 5, ..alice(id, 5, put("k", "w")) };
-    assert_eq!(fed.run(&acknowledging), Outcome::Put { revision: 2 });
+    assert_eq!(fed.run(&acknowledging), Outcome::Written { revision: 2 });
     for sequence in 0..5 {
         let late = alice(id, sequence, put("k", "late"));
         assert_eq!(fed.run(&late), Outcome::SequenceAcknowledged);
     }
-    assert_eq!(fed.run(&acknowledging), Outcome::Put { revision: 2 });
+    assert_eq!(fed.run(&acknowledging), Outcome::Written { revision: 2 });
     let nonsense = Command { acknowledged_below: 9, ..alice(id, 8, put("k", "x")) };
     assert_eq!(fed.run(&nonsense), Outcome::SequenceAcknowledged);
     assert_eq!(fed.store.revision(), 2);
@@ -206,12 +220,12 @@ fn a_window_that_is_full_opens_by_acknowledging() {
     let mut fed = Fed::new();
     let id = fed.open("alice", 1);
     let window = SESSION_WINDOW as u64;
-    assert_eq!(fed.run(&alice(id, window - 1, put("k", "v"))), Outcome::Put { revision: 1 });
+    assert_eq!(fed.run(&alice(id, window - 1, put("k", "v"))), Outcome::Written { revision: 1 });
     let ahead = alice(id, window, put("k", "w"));
     assert_eq!(fed.run(&ahead), Outcome::WindowFull);
     assert_eq!(fed.run(&alice(id, u64::MAX, put("k", "w"))), Outcome::WindowFull);
     let acknowledging = Command { acknowledged_below: 1, ..ahead };
-    assert_eq!(fed.run(&acknowledging), Outcome::Put { revision: 2 });
+    assert_eq!(fed.run(&acknowledging), Outcome::Written { revision: 2 });
 }
 
 #[test]
@@ -222,9 +236,9 @@ fn an_absurd_acknowledgement_harms_only_its_own_session() {
     let absurd = Command { acknowledged_below: u64::MAX, ..alice(mine, 1, put("k", "w")) };
     assert_eq!(fed.run(&absurd), Outcome::SequenceAcknowledged);
     let last = Command { acknowledged_below: u64::MAX, ..alice(mine, u64::MAX, put("k", "w")) };
-    assert_eq!(fed.run(&last), Outcome::Put { revision: 2 });
-    assert_eq!(fed.run(&last), Outcome::Put { revision: 2 });
-    assert_eq!(fed.run(&alice(other, 0, put("k", "x"))), Outcome::Put { revision: 3 });
+    assert_eq!(fed.run(&last), Outcome::Written { revision: 2 });
+    assert_eq!(fed.run(&last), Outcome::Written { revision: 2 });
+    assert_eq!(fed.run(&alice(other, 0, put("k", "x"))), Outcome::Written { revision: 3 });
     assert_eq!(fed.run(&alice(mine, 2, Operation::CloseSession)), Outcome::SequenceAcknowledged);
 }
 
@@ -236,14 +250,14 @@ fn a_retry_by_hand_finds_the_outcome_under_another_session() {
         request_id: Some("deploy-7".into()),
         ..alice(session, sequence, put("k", value))
     };
-    assert_eq!(fed.run(&named(first, 0, "v")), Outcome::Put { revision: 1 });
-    assert_eq!(fed.run(&named(second, 0, "v")), Outcome::Put { revision: 1 });
+    assert_eq!(fed.run(&named(first, 0, "v")), Outcome::Written { revision: 1 });
+    assert_eq!(fed.run(&named(second, 0, "v")), Outcome::Written { revision: 1 });
     fed.run(&alice(first, 1, Operation::CloseSession));
-    assert_eq!(fed.run(&named(second, 1, "v")), Outcome::Put { revision: 1 });
+    assert_eq!(fed.run(&named(second, 1, "v")), Outcome::Written { revision: 1 });
     let bob = fed.open("bob", 1);
     let other = Command { principal: "bob".into(), ..named(bob, 0, "v") };
     let elsewhere = "the retry came through another node, whose session is another principal's";
-    assert_eq!(fed.run(&other), Outcome::Put { revision: 1 }, "{elsewhere}");
+    assert_eq!(fed.run(&other), Outcome::Written { revision: 1 }, "{elsewhere}");
 }
 
 #[test]
@@ -254,7 +268,7 @@ fn a_request_id_with_another_operation_is_refused() {
         request_id: Some("r1".into()),
         ..alice(session, sequence, operation)
     };
-    assert_eq!(fed.run(&named(first, 0, put("k", "z"))), Outcome::Put { revision: 1 });
+    assert_eq!(fed.run(&named(first, 0, put("k", "z"))), Outcome::Written { revision: 1 });
     let others = [
         put("k", "other"),
         put("other", "z"),
@@ -269,7 +283,7 @@ fn a_request_id_with_another_operation_is_refused() {
     assert_eq!(fed.store.view().get(b"k").unwrap().value, "z");
     assert_eq!(fed.store.view().revision(), 1);
     let again = named(second, 9, put("k", "z"));
-    assert_eq!(fed.run(&again), Outcome::Put { revision: 1 }, "the first one still has its id");
+    assert_eq!(fed.run(&again), Outcome::Written { revision: 1 }, "the first one still has its id");
 }
 
 #[test]
@@ -283,7 +297,7 @@ fn refusals_are_not_remembered_under_a_request_id() {
     assert_eq!(fed.run(&named(SessionId(77))), Outcome::SessionUnknown);
     assert_eq!(fed.run(&named(id)), Outcome::WindowFull);
     let acknowledging = Command { acknowledged_below: 1, ..named(id) };
-    assert_eq!(fed.run(&acknowledging), Outcome::Put { revision: 1 });
+    assert_eq!(fed.run(&acknowledging), Outcome::Written { revision: 1 });
 }
 
 /// A write under the request id of this number, for a client that saw all outcomes before it.
@@ -304,9 +318,13 @@ fn at_version_1_only_the_youngest_request_ids_are_remembered() {
         fed.run(&named(number, number));
     }
     let next = REQUEST_IDS_MAX + 1;
-    assert_eq!(fed.run(&named(1, next)), Outcome::Put { revision: 2 }, "the second is remembered");
+    assert_eq!(
+        fed.run(&named(1, next)),
+        Outcome::Written { revision: 2 },
+        "the second is remembered"
+    );
     let again = fed.run(&named(0, next + 1));
-    assert_eq!(again, Outcome::Put { revision: next + 1 }, "the first is forgotten");
+    assert_eq!(again, Outcome::Written { revision: next + 1 }, "the first is forgotten");
 }
 
 #[test]
@@ -320,7 +338,7 @@ fn a_request_id_is_kept_for_minutes_however_many_come_behind_it() {
     for number in 0..=others {
         assert_eq!(
             fed.run(&numbered(id, number, 1 + number)),
-            Outcome::Put { revision: 1 + number }
+            Outcome::Written { revision: 1 + number }
         );
     }
     let mut sequence = others + 1;
@@ -329,7 +347,7 @@ fn a_request_id_is_kept_for_minutes_however_many_come_behind_it() {
         fed.run(&numbered(id, number, sequence))
     };
     fed.now = used + REQUEST_ID_KEPT_MIN;
-    assert_eq!(retry(&mut fed, 0), Outcome::Put { revision: 1 }, "it is not older than that");
+    assert_eq!(retry(&mut fed, 0), Outcome::Written { revision: 1 }, "it is not older than that");
     // From now on they go, a few with each slot, until only the youngest are left.
     fed.now += 1;
     for _ in 0..100 {
@@ -337,10 +355,10 @@ fn a_request_id_is_kept_for_minutes_however_many_come_behind_it() {
     }
     let revision = fed.store.revision();
     let first_kept = others + 1 - REQUEST_IDS_MAX;
-    let kept = Outcome::Put { revision: 1 + first_kept };
+    let kept = Outcome::Written { revision: 1 + first_kept };
     assert_eq!(retry(&mut fed, first_kept), kept, "it is among the youngest");
     let again = retry(&mut fed, first_kept - 1);
-    assert_eq!(again, Outcome::Put { revision: revision + 1 }, "it is old, and not among them");
+    assert_eq!(again, Outcome::Written { revision: revision + 1 }, "it is old, and not among them");
 }
 
 #[test]
@@ -361,11 +379,11 @@ fn ids_from_before_the_version_was_raised_are_kept_as_if_they_came_then() {
         next(&mut fed, REQUEST_IDS_MAX + number);
     }
     fed.now = raised + REQUEST_ID_KEPT_MIN;
-    assert_eq!(next(&mut fed, 0), Outcome::Put { revision: 1 });
+    assert_eq!(next(&mut fed, 0), Outcome::Written { revision: 1 });
     fed.now += 1;
     let revision = fed.store.revision();
-    assert_eq!(next(&mut fed, 0), Outcome::Put { revision: revision + 1 }, "its time is over");
-    assert_eq!(next(&mut fed, 20), Outcome::Put { revision: 21 }, "it is among the youngest");
+    assert_eq!(next(&mut fed, 0), Outcome::Written { revision: revision + 1 }, "its time is over");
+    assert_eq!(next(&mut fed, 20), Outcome::Written { revision: 21 }, "it is among the youngest");
 }
 
 /// The row of a store that keeps so many request ids, as one that applied no slot would have it.
@@ -388,19 +406,23 @@ fn store_with_request_ids(count: u64) -> Store<MemoryEngine> {
 fn a_full_table_of_request_ids_takes_no_new_one_and_executes_nothing() {
     let mut fed = Fed { store: store_with_request_ids(REQUEST_IDS_FULL - 1), now: 0 };
     let id = fed.open("alice", 1);
-    assert_eq!(fed.run(&numbered(id, 0, 0)), Outcome::Put { revision: 1 });
+    assert_eq!(fed.run(&numbered(id, 0, 0)), Outcome::Written { revision: 1 });
     let refused = numbered(id, 1, 1);
     assert_eq!(fed.run(&refused), Outcome::RequestIdsFull);
     assert_eq!(fed.store.revision(), 1);
     let known = Command { acknowledged_below: 1, ..numbered(id, 0, 2) };
-    assert_eq!(fed.run(&known), Outcome::Put { revision: 1 });
-    assert_eq!(fed.run(&alice(id, 3, put("k", "w"))), Outcome::Put { revision: 2 }, "has no id");
+    assert_eq!(fed.run(&known), Outcome::Written { revision: 1 });
+    assert_eq!(
+        fed.run(&alice(id, 3, put("k", "w"))),
+        Outcome::Written { revision: 2 },
+        "has no id"
+    );
     // The first id grows old and makes room. The client was told that its write was not executed,
     // so no copy of that command may be.
     fed.now = REQUEST_ID_KEPT_MIN + 1;
     fed.apply(None);
     assert_eq!(fed.run(&refused), Outcome::RequestIdsFull);
-    assert_eq!(fed.run(&numbered(id, 1, 4)), Outcome::Put { revision: 3 }, "it comes again");
+    assert_eq!(fed.run(&numbered(id, 1, 4)), Outcome::Written { revision: 3 }, "it comes again");
 }
 
 #[test]
@@ -416,7 +438,7 @@ fn sessions_end_by_replicated_time_unless_used() {
     fed.now = SESSION_TTL;
     // The session ends before the command that comes at this very time is looked at.
     assert_eq!(fed.run(&alice(idle, 1, put("k", "v"))), Outcome::SessionUnknown);
-    assert_eq!(fed.run(&alice(used, 1, put("k", "v"))), Outcome::Put { revision: 3 });
+    assert_eq!(fed.run(&alice(used, 1, put("k", "v"))), Outcome::Written { revision: 3 });
     assert_eq!(fed.store.view().sessions(), 1);
     fed.now = SESSION_TTL / 4;
     fed.apply(None);
@@ -439,7 +461,7 @@ fn too_many_sessions_end_the_one_that_was_idle_longest() {
     fed.open("mallory", 1 << 100);
     assert_eq!(fed.store.view().sessions(), SESSIONS_MAX);
     assert_eq!(fed.run(&alice(second, 0, put("k", "v"))), Outcome::SessionUnknown);
-    assert_eq!(fed.run(&alice(first, 0, put("k", "v"))), Outcome::Put { revision: 1 });
+    assert_eq!(fed.run(&alice(first, 0, put("k", "v"))), Outcome::Written { revision: 1 });
 }
 
 #[test]
@@ -528,7 +550,7 @@ fn a_view_does_not_change() {
 #[test]
 #[should_panic(expected = "in order and without gaps")]
 fn a_gap_between_slots_is_a_fault() {
-    Store::new(MemoryEngine::new()).apply(Slot(2), ClusterTime(0), None);
+    apply(&mut Store::new(MemoryEngine::new()), Slot(2), ClusterTime(0), None);
 }
 
 /// Nodes of different versions compare digests, and snapshots carry rows: neither may change by
@@ -668,7 +690,7 @@ impl Model {
             return Outcome::SequenceAcknowledged;
         }
         if let Some(outcome) = session.outcomes.get(&command.sequence) {
-            return outcome.clone();
+            return *outcome;
         }
         if command.sequence >= session.acknowledged_below + SESSION_WINDOW as u64 {
             return Outcome::WindowFull;
@@ -681,22 +703,22 @@ impl Model {
             Some(_) => Outcome::RequestIdReused,
         };
         if let Some(name) = name {
-            let first = || (command.operation.clone(), outcome.clone());
+            let first = || (command.operation.clone(), outcome);
             self.requests.entry(name).or_insert_with(first);
         }
         if let Some(session) = self.sessions.get_mut(&command.session.0)
             && outcome != Outcome::SessionClosed
         {
-            session.outcomes.insert(command.sequence, outcome.clone());
+            session.outcomes.insert(command.sequence, outcome);
         }
         outcome
     }
 
     fn execute(&mut self, command: &Command) -> Outcome {
         let (key, condition) = match &command.operation {
-            Operation::Put { key, condition, .. } | Operation::Delete { key, condition } => {
-                (key, condition)
-            }
+            Operation::Request(
+                Request::Put { key, condition, .. } | Request::Delete { key, condition },
+            ) => (key, condition),
             Operation::CloseSession => {
                 self.sessions.remove(&command.session.0);
                 return Outcome::SessionClosed;
@@ -709,7 +731,7 @@ impl Model {
                 self.bundles.push((*epoch, signed.clone()));
                 return Outcome::BundleEpoch(*epoch);
             }
-            Operation::OpenSession { .. } => unreachable!(),
+            other => unreachable!("{other:?} is not generated, or is handled before"),
         };
         let current = self.keys.get(key).cloned();
         let revision = current.as_ref().map(|found| found.mod_revision);
@@ -721,7 +743,7 @@ impl Model {
         };
         match (&command.operation, current) {
             _ if !holds => Outcome::ConditionFailed { revision },
-            (Operation::Put { key, value, .. }, current) => {
+            (Operation::Request(Request::Put { key, value, .. }), current) => {
                 self.revision += 1;
                 let current = current.unwrap_or(KeyValue {
                     value: Bytes::new(),
@@ -732,7 +754,7 @@ impl Model {
                 let (value, mod_revision) = (value.clone(), self.revision);
                 let version = current.version + 1;
                 self.keys.insert(key.clone(), KeyValue { value, mod_revision, version, ..current });
-                Outcome::Put { revision: self.revision }
+                Outcome::Written { revision: self.revision }
             }
             (_, None) => Outcome::NotFound,
             (_, Some(_)) => {
@@ -784,8 +806,8 @@ prop_compose! {
         request_id in option::weighted(0.2, "[xyz]"),
         operation in operation(),
     ) -> Command {
-        let (session, principal) = (SessionId(session), principal.to_owned());
-        Command { session, sequence, acknowledged_below, principal, request_id, operation }
+        let plain = command(SessionId(session), sequence, principal, operation);
+        Command { acknowledged_below, request_id, ..plain }
     }
 }
 
@@ -812,9 +834,9 @@ proptest! {
             now += wait;
             let slot = store.applied().next();
             let expected = model.apply(now, command.as_ref());
-            let outcome = store.apply(slot, ClusterTime(now), command.as_ref());
+            let outcome = apply(&mut store, slot, ClusterTime(now), command.clone());
             prop_assert_eq!(outcome, expected, "{:?}", command);
-            twin.apply(slot, ClusterTime(now), command.as_ref());
+            apply(&mut twin, slot, ClusterTime(now), command.clone());
         }
         let view = store.view();
         let expected: Vec<_> = model.keys.into_iter().collect();

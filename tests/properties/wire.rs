@@ -1,238 +1,21 @@
-//! Codecs against arbitrary values and arbitrary bytes: what is written is read back the same, and
-//! nothing that is read makes the decoder panic.
+//! The layouts of messages, records and commands byte by byte, and their decoders against hostile
+//! input. The round trips are in `src/wire/properties`.
 
 use bytes::Bytes;
+use paxos_ssh::internal::store::{Command, Operation};
+use paxos_ssh::internal::wire::{decode_command, encode_command};
 use paxos_ssh::paxos::ballot::*;
 use paxos_ssh::paxos::configuration::*;
 use paxos_ssh::paxos::message::*;
 use paxos_ssh::paxos::quorum::QuorumSystem;
 use paxos_ssh::paxos::record::Record;
-use paxos_ssh::store::command::*;
-use paxos_ssh::wire::command::{decode_command, encode_command};
+use paxos_ssh::store::command::{Condition, SessionId};
 use paxos_ssh::wire::log::record::{decode_record, encode_record};
 use paxos_ssh::wire::peer::message::{decode_message, encode_message};
 use proptest::collection::vec;
-use proptest::option;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-
-fn slot() -> impl Strategy<Value = Slot> {
-    any::<u64>().prop_map(Slot)
-}
-
-fn ballot() -> impl Strategy<Value = Ballot> {
-    any::<(u64, u64)>().prop_map(|(number, incarnation)| Ballot {
-        number: ProposalNumber::from_raw(number),
-        incarnation: Incarnation(incarnation),
-    })
-}
-
-fn bytes() -> impl Strategy<Value = Bytes> {
-    vec(any::<u8>(), 0..300).prop_map(Bytes::from)
-}
-
-prop_compose! {
-    fn configuration()(
-        number in any::<u64>(),
-        members in vec((any::<u64>(), "[a-z0-9.:é]{0,40}", any::<u64>(), any::<bool>()), 1..6),
-    ) -> Configuration {
-        let mut all = BTreeMap::new();
-        for (index, (id, address, generation, acceptor)) in members.into_iter().enumerate() {
-            let voter = (acceptor || index == 0).then_some(VoterGeneration(generation));
-            let proposer = ProposerId::new(index as u64).unwrap();
-            let roles = Roles { proposer: Some(proposer), acceptor: voter, learner: true };
-            all.insert(NodeId(id), Member { name: format!("node{index}"), address, roles });
-        }
-        // A second member with the id of the first may have replaced the only acceptor.
-        all.values_mut().next().unwrap().roles.acceptor = Some(VoterGeneration(number));
-        let acceptors = all.values().filter(|m| m.roles.acceptor.is_some()).count() as u16;
-        let quorums = QuorumSystem::majority(acceptors).unwrap();
-        Configuration::new(ConfigurationNumber(number), all, quorums).unwrap()
-    }
-}
-
-fn entry() -> impl Strategy<Value = Arc<Entry<Bytes>>> {
-    let payload = prop_oneof![
-        2 => Just(Payload::Noop),
-        6 => bytes().prop_map(Payload::Command),
-        1 => configuration().prop_map(Payload::Configuration),
-        1 => slot().prop_map(Payload::TruncationPoint),
-    ];
-    (any::<u64>(), payload)
-        .prop_map(|(stamp, payload)| Arc::new(Entry { stamp: ClusterTime(stamp), payload }))
-}
-
-fn entries() -> impl Strategy<Value = Vec<Arc<Entry<Bytes>>>> {
-    vec(entry(), 0..8)
-}
-
-fn vote() -> impl Strategy<Value = Vote<Bytes>> {
-    (slot(), ballot(), entry()).prop_map(|(slot, ballot, entry)| Vote { slot, ballot, entry })
-}
-
-fn generation() -> impl Strategy<Value = VoterGeneration> {
-    any::<u64>().prop_map(VoterGeneration)
-}
-
-fn record() -> impl Strategy<Value = Record<Bytes>> {
-    prop_oneof![
-        (any::<u128>(), configuration(), any::<u32>(), option::of(generation())).prop_map(
-            |(cluster, configuration, window, generation)| Record::Genesis {
-                genesis: Genesis { cluster: ClusterId(cluster), configuration, window },
-                generation,
-            }
-        ),
-        ballot().prop_map(Record::Promised),
-        vote().prop_map(Record::Accepted),
-        (slot(), entry()).prop_map(|(slot, entry)| Record::Learned { slot, entry }),
-        slot().prop_map(Record::Chosen),
-        slot().prop_map(Record::TruncationPoint),
-        Just(Record::Fenced),
-    ]
-}
-
-fn pledge() -> impl Strategy<Value = Pledge<Bytes>> {
-    prop_oneof![
-        (ballot(), generation(), slot(), vec(vote(), 0..6), any::<(u32, u32)>()).prop_map(
-            |(ballot, generation, first_unchosen, votes, (part, parts))| Pledge::Promise {
-                ballot,
-                generation,
-                first_unchosen,
-                votes,
-                part,
-                parts
-            }
-        ),
-        (ballot(), generation(), slot(), slot()).prop_map(|(ballot, generation, first, last)| {
-            Pledge::Accepted { ballot, generation, first, last }
-        }),
-    ]
-}
-
-fn disk() -> impl Strategy<Value = DiskHealth> {
-    prop_oneof![Just(DiskHealth::Healthy), Just(DiskHealth::Stalled), Just(DiskHealth::Full)]
-}
-
-fn number() -> impl Strategy<Value = ConfigurationNumber> {
-    any::<u64>().prop_map(ConfigurationNumber)
-}
-
-fn node() -> impl Strategy<Value = NodeId> {
-    any::<u64>().prop_map(NodeId)
-}
-
-fn statement() -> impl Strategy<Value = Statement<Bytes>> {
-    let first_half = prop_oneof![
-        (ballot(), number(), slot()).prop_map(|(ballot, configuration, first)| {
-            Statement::Prepare { ballot, configuration, first }
-        }),
-        (ballot(), number(), slot(), entries(), slot()).prop_map(
-            |(ballot, configuration, first, entries, chosen)| Statement::Accept {
-                ballot,
-                configuration,
-                first,
-                entries,
-                chosen
-            }
-        ),
-        (ballot(), ballot(), option::of(ballot()))
-            .prop_map(|(ballot, promised, hears)| Statement::Refused { ballot, promised, hears }),
-        (ballot(), slot()).prop_map(|(ballot, chosen)| Statement::Chosen { ballot, chosen }),
-        (ballot(), any::<u64>(), slot(), number()).prop_map(
-            |(ballot, round, chosen, configuration)| Statement::Heartbeat {
-                ballot,
-                round,
-                chosen,
-                configuration
-            }
-        ),
-        (
-            (ballot(), any::<u64>(), option::of(generation())),
-            (ballot(), option::of(ballot()), disk(), slot())
-        )
-            .prop_map(|((ballot, round, generation), (promised, hears, disk, chosen))| {
-                Statement::HeartbeatAck { ballot, round, generation, promised, hears, disk, chosen }
-            }),
-        any::<u64>().prop_map(|round| Statement::PreVoteRequest { round }),
-        (any::<u64>(), option::of(generation()), ballot(), option::of(ballot()), slot()).prop_map(
-            |(round, generation, promised, hears, chosen)| Statement::PreVoteAnswer {
-                round,
-                generation,
-                promised,
-                hears,
-                chosen
-            }
-        ),
-    ];
-    let second_half =
-        prop_oneof![
-            ballot().prop_map(|ballot| Statement::TransferLeadership { ballot }),
-            (vec(bytes(), 0..8), any::<u8>())
-                .prop_map(|(commands, hops)| Statement::Forward { commands, hops }),
-            (node(), any::<u64>(), any::<u8>()).prop_map(|(origin, token, hops)| {
-                Statement::ReadIndexRequest { origin, token, hops }
-            }),
-            (node(), any::<u64>(), slot())
-                .prop_map(|(origin, token, index)| Statement::ReadIndex { origin, token, index }),
-            slot().prop_map(|first| Statement::Fetch { first }),
-            (slot(), entries(), slot(), slot(), any::<bool>()).prop_map(
-                |(first, entries, chosen, truncation_point, more)| Statement::Fetched {
-                    first,
-                    entries,
-                    chosen,
-                    truncation_point,
-                    more
-                }
-            ),
-        ];
-    prop_oneof![first_half, second_half]
-}
-
-fn message() -> impl Strategy<Value = Message<Bytes>> {
-    prop_oneof![pledge().prop_map(Message::Pledge), statement().prop_map(Message::Statement)]
-}
-
-fn condition() -> impl Strategy<Value = Condition> {
-    prop_oneof![
-        Just(Condition::Always),
-        Just(Condition::Absent),
-        bytes().prop_map(Condition::Value),
-        any::<u64>().prop_map(Condition::Revision),
-    ]
-}
-
-fn key() -> impl Strategy<Value = Bytes> {
-    vec(any::<u8>(), 1..50).prop_map(Bytes::from)
-}
-
-fn operation() -> impl Strategy<Value = Operation> {
-    prop_oneof![
-        any::<u128>().prop_map(|nonce| Operation::OpenSession { nonce }),
-        Just(Operation::CloseSession),
-        any::<u16>().prop_map(|to| Operation::RaiseVersion { to }),
-        (any::<u64>(), bytes())
-            .prop_map(|(epoch, signed)| Operation::PublishBundle { epoch, signed }),
-        (key(), bytes(), condition()).prop_map(|(key, value, condition)| Operation::Put {
-            key,
-            value,
-            condition
-        }),
-        (key(), condition()).prop_map(|(key, condition)| Operation::Delete { key, condition }),
-    ]
-}
-
-prop_compose! {
-    fn command()(
-        (session, sequence, acknowledged_below) in any::<(u64, u64, u64)>(),
-        principal in "\\PC{0,30}",
-        request_id in option::of("\\PC{0,20}"),
-        operation in operation(),
-    ) -> Command {
-        let session = SessionId(session);
-        Command { session, sequence, acknowledged_below, principal, request_id, operation }
-    }
-}
 
 fn record_bytes(record: &Record<Bytes>) -> Bytes {
     let mut out = Vec::new();
@@ -240,53 +23,8 @@ fn record_bytes(record: &Record<Bytes>) -> Bytes {
     Bytes::from(out)
 }
 
-/// Changes one byte, or cuts the end off, or adds to it.
-fn mutate(input: &Bytes, at: prop::sample::Index, byte: u8, how: u8) -> Bytes {
-    let mut bytes = input.to_vec();
-    let at = at.index(bytes.len());
-    match how % 3 {
-        0 => bytes[at] = byte,
-        1 => bytes.truncate(at),
-        _ => bytes.push(byte),
-    }
-    Bytes::from(bytes)
-}
-
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(2000))]
-
-    #[test]
-    fn messages_come_back(message in message()) {
-        prop_assert_eq!(decode_message(&encode_message(&message)).unwrap(), message);
-    }
-
-    #[test]
-    fn records_come_back(record in record()) {
-        prop_assert_eq!(decode_record(&record_bytes(&record)).unwrap(), record);
-    }
-
-    #[test]
-    fn commands_come_back(command in command()) {
-        prop_assert_eq!(decode_command(&encode_command(&command)).unwrap(), command);
-    }
-
-    /// A mutated input may still mean something (a value may differ), but what it means encodes to
-    /// something that means the same again.
-    #[test]
-    fn mutated_bytes_never_panic(
-        message in message(), record in record(), command in command(),
-        at in any::<prop::sample::Index>(), byte in any::<u8>(), how in any::<u8>(),
-    ) {
-        if let Ok(other) = decode_message(&mutate(&encode_message(&message), at, byte, how)) {
-            prop_assert_eq!(decode_message(&encode_message(&other)).unwrap(), other);
-        }
-        if let Ok(other) = decode_record(&mutate(&record_bytes(&record), at, byte, how)) {
-            prop_assert_eq!(decode_record(&record_bytes(&other)).unwrap(), other);
-        }
-        if let Ok(other) = decode_command(&mutate(&encode_command(&command), at, byte, how)) {
-            prop_assert_eq!(decode_command(&encode_command(&other)).unwrap(), other);
-        }
-    }
 
     #[test]
     fn arbitrary_bytes_never_panic(kind in 0u8..20, noise in vec(any::<u8>(), 0..200)) {
@@ -296,16 +34,6 @@ proptest! {
         let _ = decode_message(&input);
         let _ = decode_record(&input);
         let _ = decode_command(&input);
-    }
-
-    #[test]
-    fn nothing_is_read_from_a_cut_or_longer_input(message in message(), byte in any::<u8>()) {
-        let whole = encode_message(&message);
-        for end in 0..whole.len() {
-            prop_assert!(decode_message(&whole.slice(..end)).is_err(), "cut at {}", end);
-        }
-        let longer = Bytes::from([&whole[..], &[byte]].concat());
-        prop_assert!(decode_message(&longer).is_err());
     }
 }
 
@@ -410,11 +138,12 @@ fn golden_cases() -> Vec<(&'static str, Bytes, &'static str)> {
             sequence: 2,
             acknowledged_below: 300,
             principal: "ann".into(),
+            requester: None,
             request_id: request_id.map(str::to_owned),
             operation,
         })
     };
-    let put = |condition| Operation::Put { key: "k".into(), value: "v".into(), condition };
+    let put = |condition| Operation::put("k".into(), "v".into(), condition);
     vec![
         (
             "record genesis",
@@ -564,10 +293,7 @@ fn golden_cases() -> Vec<(&'static str, Bytes, &'static str)> {
         ),
         (
             "delete if revision",
-            command(
-                Operation::Delete { key: "k".into(), condition: Condition::Revision(400) },
-                None,
-            ),
+            command(Operation::delete("k".into(), Condition::Revision(400)), None),
             "010393950102cd012ca3616e6ec0c4016b9303c400cd0190",
         ),
         (

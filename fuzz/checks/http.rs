@@ -1,18 +1,15 @@
 //! Targets and headers of HTTP requests, as an application sends them to its sidecar.
 //!
 //! No text makes the readers panic. A key that was read, percent-encoded again, is read as the same
-//! key. What a request means is understood as the same when it is spelt in the words of `paxos`.
+//! key. A request that is accepted means the same when it arrives at a node.
 //! What is refused is told in words that leave the reader's terminal alone.
 
-use paxos_ssh::sidecar::ask::{Action, Ask, Headers, about_key, about_keys};
-use paxos_ssh::sidecar::target::{Resource, place};
+use bytes::Bytes;
+use paxos_ssh::internal::fuzzing::{Headers, decode_request, http_requests, http_resource};
+use paxos_ssh::internal::wire::encode_request;
+use paxos_ssh::sidecar::target::Resource;
 use paxos_ssh::sidecar::{header_refusals, refusals};
-use paxos_ssh::wire::failure::Failure;
-use paxos_ssh::wire::request::{Request, parse};
-use std::time::Duration;
-
-/// What a request gets that names no timeout.
-const TIMEOUT: Duration = Duration::from_secs(5);
+use paxos_ssh::wire::error::Failure;
 
 /// Input: the target on a line, then `If-Match`, `If-None-Match` and `Idempotency-Key` on a line
 /// each; an empty or missing line is no header. All lines after the first are also taken as the
@@ -29,32 +26,28 @@ pub fn check(data: &[u8]) {
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
     let body = data.get(target.len() + 1..).unwrap_or_default();
     for failure in refusals(path, query, body).into_iter().chain(header_refusals(body)) {
-        check_failure(&failure.into());
+        check_failure(&failure);
     }
-    match place(path) {
+    match http_resource(path) {
         Ok(Resource::Key(key)) => {
             let encoded: String = key.iter().map(|byte| format!("%{byte:02X}")).collect();
-            assert_eq!(place(&format!("/v1/kv/{encoded}")), Ok(Resource::Key(key.clone())));
-            for action in [Action::Read, Action::Delete] {
-                check_ask(about_key(key.clone(), action, query, headers, TIMEOUT));
-            }
+            assert_eq!(http_resource(&format!("/v1/kv/{encoded}")), Ok(Resource::Key(key.clone())));
+            check_requests(&key.into(), query, headers);
         }
-        Ok(Resource::Keys) => check_ask(about_keys(query, TIMEOUT)),
+        Ok(Resource::Keys) => check_requests(&Bytes::new(), query, headers),
         Ok(_) => {}
         Err(failure) => check_failure(&failure),
     }
 }
 
-fn check_ask(asked: Result<Ask, Failure>) {
-    let Ask { verb, timeout, .. } = match asked {
-        Ok(ask) => ask,
-        Err(failure) => return check_failure(&failure),
-    };
-    assert!(!timeout.is_zero());
-    let request = Request { verb, timeout, format: None };
-    // Only a key over its limit is refused there and not here, where the call refuses it.
-    if let Ok(again) = parse(&request.to_words()) {
-        assert_eq!(again, request, "in words, it means something else");
+fn check_requests(key: &Bytes, query: &str, headers: Headers<'_>) {
+    for parsed in http_requests(key, query, headers) {
+        let Ok((request, timeout)) = parsed.inspect_err(check_failure) else { continue };
+        assert!(!timeout.is_zero());
+        let mut body = Vec::new();
+        encode_request(1, timeout, &request, &mut body);
+        let (_, _, received) = decode_request(&body.into()).expect("a node can decode it");
+        assert_eq!(received, request, "at the node, it means something else");
     }
 }
 

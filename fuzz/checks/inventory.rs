@@ -6,13 +6,11 @@
 
 use super::scratch;
 use paxos_ssh::config::Settings;
-use paxos_ssh::controller::inventory::groups::Sources;
-use paxos_ssh::controller::inventory::problem::InventoryError;
-use paxos_ssh::controller::inventory::{Inventory, NodeSpec};
-use paxos_ssh::controller::settings_file::settings_text;
-use paxos_ssh::controller::state::ClusterState;
 use paxos_ssh::files::encoding::decode_lossy;
 use paxos_ssh::files::home_path;
+use paxos_ssh::internal::controller::{
+    ClusterState, InventoryError, NodeSpec, Sources, Topology, settings_text,
+};
 use paxos_ssh::paxos::ballot::ClusterId;
 use paxos_ssh::wire::log::genesis::decode_genesis;
 use std::collections::BTreeSet;
@@ -32,7 +30,7 @@ const NODES_JUDGED_MAX: usize = 3;
 /// When something does not hold.
 pub fn check(data: &[u8]) {
     let sources = sources(&decode_lossy(data));
-    let read = || Inventory::from_sources(&sources, Path::new("/state"));
+    let read = || Topology::from_sources(&sources, Path::new("/state"));
     match read() {
         Ok(inventory) => {
             assert_eq!(read().ok().as_ref(), Some(&inventory), "read twice, it differs");
@@ -92,7 +90,7 @@ fn on_its_host(node: &NodeSpec) -> PathBuf {
     home_path::resolved(&node.data_dir.to_string_lossy())
 }
 
-fn check_parts(inventory: &Inventory) {
+fn check_parts(inventory: &Topology) {
     let nodes = &inventory.nodes;
     assert!(all_differ(nodes.iter().map(|node| node.id)), "an id twice");
     assert!(all_differ(nodes.iter().map(|node| &node.name)), "a name twice");
@@ -109,9 +107,9 @@ fn check_parts(inventory: &Inventory) {
 }
 
 /// What a deployment writes of it.
-fn check_products(inventory: &Inventory) {
+fn check_products(inventory: &Topology) {
     let mut last = 0;
-    let state = ClusterState::form(inventory, ClusterId(7), || {
+    let state = ClusterState::founded(inventory, ClusterId(7), || {
         last += 1;
         last
     });
@@ -125,7 +123,7 @@ fn check_products(inventory: &Inventory) {
     }
 }
 
-fn check_settings(inventory: &Inventory, node: &NodeSpec, text: &str) {
+fn check_settings(inventory: &Topology, node: &NodeSpec, text: &str) {
     const NAME: &str = "config.yaml";
     let settings = scratch::with_file(NAME, text.as_bytes(), |directory| {
         Settings::load(&directory.join(NAME))

@@ -4,13 +4,17 @@
 //! decodes: there is one reading of all bytes, or none.
 
 use bytes::Bytes;
-use paxos_ssh::wire::command::{decode_command, encode_command};
+use paxos_ssh::internal::fuzzing::{Renewal, decode_request, encode_command, encode_response};
+use paxos_ssh::internal::wire::{
+    PeerMessage, decode_command, decode_peer, decode_response, encode_peer, encode_request,
+};
+use paxos_ssh::wire::frame::PROTOCOL_VERSIONS;
 use paxos_ssh::wire::log::marks::{decode_upkeep, encode_upkeep, marked, split_mark};
-use paxos_ssh::wire::log::record::{decode_record, encode_record};
-use paxos_ssh::wire::peer::condition::{decode_report, encode_report};
+use paxos_ssh::wire::log::record::{
+    decode_checkpoint, decode_record, encode_checkpoint, encode_record,
+};
+use paxos_ssh::wire::log::snapshot_head::{decode_head, encode_head};
 use paxos_ssh::wire::peer::message::{decode_message, encode_message};
-use paxos_ssh::wire::peer::{decode_peer, encode_peer};
-use paxos_ssh::wire::rpc::{decode_answer, decode_request, encode_answer, encode_request};
 use std::fmt::Debug;
 
 /// Input: which decoder, and its bytes.
@@ -18,33 +22,62 @@ use std::fmt::Debug;
 /// # Panics
 /// When something does not hold.
 pub fn check(data: &[u8]) {
-    let Some((which, body)) = data.split_first() else { return };
-    let body = Bytes::copy_from_slice(body);
+    decodes(data);
+}
+
+/// The same as [`check`]. Returns whether a decoder accepted the input.
+pub fn decodes(data: &[u8]) -> bool {
+    let Some((which, body)) = data.split_first() else { return false };
+    let body = &Bytes::copy_from_slice(body);
     match which % 6 {
-        0 => {
-            stable(&body, decode_peer, encode_peer);
-            stable(&body, decode_report, encode_report);
+        0 => peer_message(body),
+        1 => stable(body, decode_message, encode_message),
+        2 => {
+            stable(body, decode_record, |it| written(|out| encode_record(it, out)))
+                | stable(body, decode_checkpoint, |it| written(|out| encode_checkpoint(it, out)))
+                | stable(body, |it| decode_head(it), |it| written(|out| encode_head(it, out)))
         }
-        1 => stable(&body, decode_message, encode_message),
-        2 => stable(&body, decode_record, |record| written(|out| encode_record(record, out))),
         3 => {
-            stable(&body, decode_command, encode_command);
-            stable(&body, |bytes| decode_upkeep(bytes), |upkeep| encode_upkeep(*upkeep));
-            if let (Some(mark), command) = split_mark(&body) {
+            if let (Some(mark), command) = split_mark(body) {
                 assert_eq!(split_mark(&marked(mark, command)), (Some(mark), command));
             }
+            stable(body, decode_command, encode_command)
+                | stable(body, |bytes| decode_upkeep(bytes), |upkeep| encode_upkeep(*upkeep))
+                | stable(body, |bytes| Renewal::decode(bytes).ok_or(()), Renewal::encode)
         }
-        4 => {
-            stable(&body, decode_request, |request| written(|out| encode_request(request, out)));
-            if let Ok(request) = decode_request(&body) {
-                // Whether it keeps the limits is judged here; any judgement will do.
-                let _ = request.call.into_verb();
-            }
-        }
-        _ => stable(&body, decode_answer, |(id, answer)| {
-            written(|out| encode_answer(*id, answer.as_ref(), out))
+        4 => stable_once_encoded(body, decode_request, |(id, timeout, request)| {
+            written(|out| encode_request(*id, *timeout, request, out))
+        }),
+        _ => stable_once_encoded(body, decode_response, |(id, response)| {
+            written(|out| encode_response(*id, response.as_ref(), out))
         }),
     }
+}
+
+fn peer_message(body: &Bytes) -> bool {
+    let Ok(message) = decode_peer(body) else { return false };
+    let (oldest, newest) = PROTOCOL_VERSIONS;
+    for protocol in oldest..newest {
+        decode_peer(&encode_peer(&message, protocol)).expect("it decodes in an older protocol");
+    }
+    let encode = |message: &PeerMessage| encode_peer(message, newest);
+    match message {
+        // A refusal is read with any error code, and written with a general one.
+        PeerMessage::Members(_) => stable_once_encoded(body, decode_peer, encode),
+        _ => stable(body, decode_peer, encode),
+    }
+}
+
+/// Like [`stable`], for encoders that leave out something that their decoder accepts, such as the
+/// request id of a get. The tests in `src/wire/properties` state what may be left out.
+fn stable_once_encoded<T: PartialEq + Debug, E: Debug>(
+    body: &Bytes,
+    decode: fn(&Bytes) -> Result<T, E>,
+    encode: impl Fn(&T) -> Bytes,
+) -> bool {
+    let Ok(meant) = decode(body) else { return false };
+    assert!(stable(&encode(&meant), decode, encode), "once encoded, it does not decode");
+    true
 }
 
 fn written(write: impl FnOnce(&mut Vec<u8>)) -> Bytes {
@@ -53,13 +86,14 @@ fn written(write: impl FnOnce(&mut Vec<u8>)) -> Bytes {
     Bytes::from(out)
 }
 
-/// What decodes means the same once it is encoded again, and no part of that decodes.
+/// What decodes means the same once it is encoded again, and no part of that decodes. Returns
+/// whether `body` decodes.
 pub fn stable<T: PartialEq + Debug, E: Debug>(
     body: &Bytes,
     decode: fn(&Bytes) -> Result<T, E>,
     encode: impl Fn(&T) -> Bytes,
-) {
-    let Ok(meant) = decode(body) else { return };
+) -> bool {
+    let Ok(meant) = decode(body) else { return false };
     let encoded = encode(&meant);
     let again = decode(&encoded).expect("what was encoded here decodes");
     assert_eq!(again, meant, "it means something else once encoded again");
@@ -70,4 +104,5 @@ pub fn stable<T: PartialEq + Debug, E: Debug>(
     }
     let longer = Bytes::from([&encoded[..], &[0xc0]].concat());
     assert!(decode(&longer).is_err(), "with a byte more it still decodes");
+    true
 }

@@ -7,7 +7,7 @@
 use super::scratch;
 use paxos_ssh::client::ssh_config::SshConfig;
 use paxos_ssh::config::Settings;
-use paxos_ssh::controller::state::{ClusterState, STATE};
+use paxos_ssh::internal::controller::{ClusterState, STATE};
 use paxos_ssh::wire::log::genesis::{decode_genesis, encode_genesis};
 use std::time::Duration;
 

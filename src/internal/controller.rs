@@ -24,7 +24,7 @@ pub use crate::controller::desired::tuning::Tuning;
 pub use crate::controller::desired::{Desired, NodeSpec, PlainKey, Topology, files, groups};
 pub use crate::controller::facts::observe::membership;
 pub use crate::controller::facts::settings_file::settings_text;
-pub use crate::controller::facts::state::ClusterState;
+pub use crate::controller::facts::state::{ClusterState, STATE};
 pub use crate::controller::tools::bench::{latencies, loops};
 pub use crate::controller::tools::check::report::{Grade, Report, Row};
 pub use crate::controller::tools::verify;

@@ -12,6 +12,7 @@
 pub mod api;
 pub mod client;
 pub mod controller;
+pub mod fuzzing;
 pub mod node;
 pub mod store;
 pub mod wire;

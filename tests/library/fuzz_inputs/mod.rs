@@ -5,8 +5,9 @@
 //! fails: nothing here may pass because it looked in the wrong place.
 //!
 //! `UPDATE_SEEDS=1 cargo test --release --test library fuzz_inputs` writes the seeds that are made
-//! by hand (`seeds.rs`); the others, named by a digest, were kept by the fuzzer because they reach
-//! code that nothing else reaches.
+//! by hand (`seeds.rs`). Those named `generated-*` come from `src/wire/properties/fuzz_seeds.rs`,
+//! and `released-*` were encoded by 0.4.0. The others, named by a digest, were kept by the fuzzer
+//! because they reach code that nothing else reaches.
 
 #[path = "../../../fuzz/checks/mod.rs"]
 mod checks;
@@ -99,6 +100,30 @@ fn log_recovery() {
 #[test]
 fn message() {
     check_target("message");
+    for path in entries(&folder("seeds/message")) {
+        let name = path.file_name().unwrap().to_string_lossy();
+        if name.starts_with("generated-") || name.starts_with("released-") {
+            assert!(checks::message::decodes(&std::fs::read(&path).unwrap()), "{name} is refused");
+        }
+    }
+}
+
+/// The fuzzer's simplest mutations, for the targets whose checks are quick.
+#[test]
+fn seeds_with_one_byte_changed_or_removed() {
+    let quick = ["call_back", "gossip", "grammar", "http", "message"];
+    for (target, check) in checks::ALL.into_iter().filter(|(name, _)| quick.contains(name)) {
+        for path in entries(&folder("seeds").join(target)) {
+            let seed = std::fs::read(&path).unwrap();
+            for (at, byte) in seed.iter().enumerate() {
+                for replacement in [&[][..], &[byte ^ 1], &[0], &[0xff]] {
+                    let input = [&seed[..at], replacement, &seed[at + 1..]].concat();
+                    let passed = std::panic::catch_unwind(|| check(&input)).is_ok();
+                    assert!(passed, "{target} fails for {}", input.escape_ascii());
+                }
+            }
+        }
+    }
 }
 
 #[test]

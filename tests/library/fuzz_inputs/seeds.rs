@@ -1,5 +1,6 @@
 //! Inputs that are made by hand: one for each thing that a target can be told, so that the fuzzer
 //! need not find out how a certificate begins or what a configuration looks like.
+//! The seeds of messages, requests and records are generated in `src/wire/properties`.
 
 use super::checks::memory_files::MemoryFiles;
 use super::checks::{certificate, snapshot};
@@ -9,26 +10,15 @@ use paxos_ssh::disk::snapshots::thread::open_stepped;
 use paxos_ssh::disk::snapshots::{Snapshot, SnapshotHead, Snapshots};
 use paxos_ssh::gossip::message::{AgedRecord, Ages, Buckets, Digest, GossipMessage, Version};
 use paxos_ssh::gossip::record::{Health, Record as GossipRecord, Report, Stamp};
+use paxos_ssh::internal::store::{Command, Operation, apply};
 use paxos_ssh::paxos::ballot::*;
 use paxos_ssh::paxos::configuration::*;
-use paxos_ssh::paxos::message::*;
 use paxos_ssh::paxos::quorum::QuorumSystem;
-use paxos_ssh::paxos::record::Record;
-use paxos_ssh::paxos::rollback::HighestPledge;
 use paxos_ssh::paxos::snapshot::SnapshotPoint;
 use paxos_ssh::store::Store;
-use paxos_ssh::store::command::*;
-use paxos_ssh::wire::command::encode_command;
-use paxos_ssh::wire::failure::Failure;
+use paxos_ssh::store::command::{Condition, SessionId};
 use paxos_ssh::wire::frame::{FrameKind, Hello, encode_hello, put_frame};
-use paxos_ssh::wire::log::record::encode_record;
 use paxos_ssh::wire::peer::gossip::encode_gossip;
-use paxos_ssh::wire::peer::message::encode_message;
-use paxos_ssh::wire::peer::{PeerMessage, encode_peer};
-use paxos_ssh::wire::rpc::{self, Call, Reply, encode_answer, encode_request};
-use paxos_ssh::wire::show::answer::{Page, Record as Found};
-use paxos_ssh::wire::store_call::{Found as FoundPage, Query, StoreAnswer, StoreCall};
-use paxos_ssh::wire::words::request::Consistency;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -51,7 +41,6 @@ pub(crate) fn all() -> Vec<Seed> {
     add("http", HTTP.iter().map(|text| text.as_bytes().to_vec()).collect());
     add("inventory", INVENTORIES.iter().map(|text| text.as_bytes().to_vec()).collect());
     add("log_recovery", logs());
-    add("message", messages());
     add("settings", SETTINGS.iter().map(|text| text.as_bytes().to_vec()).collect());
     add("snapshot", snapshots());
     seeds
@@ -146,6 +135,25 @@ const GRAMMAR: &[&str] = &[
     "# a comment",
     "paxos puts k v",
     "paxos put 'k",
+    "paxos put k v --ttl 10s",
+    "paxos get k --revision 7",
+    "paxos delete --prefix /a/",
+    "paxos watch --prefix /a/",
+    "paxos watch k -- echo changed",
+    "paxos lease grant 10s",
+    "paxos lease list",
+    "paxos lock job --ttl 10s -- sleep 1",
+    "paxos elect leader me",
+    "paxos register /s/a addr -- sleep 1",
+    "paxos history k",
+    "paxos undo 7",
+    "paxos compact 7",
+    "paxos export /a/",
+    "paxos import",
+    "paxos txn",
+    "paxos usage /a/",
+    "paxos top",
+    "paxos snapshot save backups/ --keep 3",
 ];
 
 const HTTP: &[&str] = &[
@@ -244,125 +252,6 @@ fn configuration() -> Configuration {
     Configuration::new(ConfigurationNumber(3), members, quorums).unwrap()
 }
 
-fn entries() -> Vec<Arc<Entry<Bytes>>> {
-    let payloads = [
-        Payload::Noop,
-        Payload::Command(Bytes::from_static(b"xyz")),
-        Payload::Configuration(configuration()),
-        Payload::TruncationPoint(Slot(4)),
-    ];
-    payloads.map(|payload| Arc::new(Entry { stamp: ClusterTime(1000), payload })).to_vec()
-}
-
-fn ballot() -> Ballot {
-    Ballot { number: ProposalNumber::from_raw(101), incarnation: Incarnation(0x0102) }
-}
-
-fn messages() -> Vec<Vec<u8>> {
-    let mut inputs = Vec::new();
-    inputs.extend(protocol().into_iter().map(|body| with_prefix(&[1], &body)));
-    inputs.extend(peers().into_iter().map(|body| with_prefix(&[0], &body)));
-    inputs.extend(records().into_iter().map(|body| with_prefix(&[2], &body)));
-    inputs.extend(commands().into_iter().map(|body| with_prefix(&[3], &body)));
-    inputs.extend(requests().into_iter().map(|body| with_prefix(&[4], &body)));
-    inputs.extend(answers().into_iter().map(|body| with_prefix(&[5], &body)));
-    // Under a mark, with the time left, and a revision jump.
-    inputs.push(with_prefix(b"\x03\x02\x00\x94\x02\x65\x07\x65", &commands()[0]));
-    inputs.push(with_prefix(b"\x03\x02\x01\x63", &commands()[0]));
-    inputs.push(b"\x03\x02\x04\xcd\x01\x00".to_vec());
-    inputs
-}
-
-fn protocol() -> Vec<Bytes> {
-    let (ballot, configuration, chosen, first) =
-        (ballot(), ConfigurationNumber(3), Slot(9), Slot(5));
-    let generation = VoterGeneration(9);
-    let votes =
-        entries().into_iter().map(|entry| Vote { slot: first, ballot, entry }).collect::<Vec<_>>();
-    let (promised, hears) = (ballot, Some(ballot));
-    let heard = Some(generation);
-    let statements: [Statement<Bytes>; 15] = [
-        Statement::Prepare { ballot, configuration, first },
-        Statement::Accept { ballot, configuration, first, entries: entries(), chosen },
-        Statement::Refused { ballot, promised, hears },
-        Statement::Chosen { ballot, chosen },
-        Statement::Heartbeat { ballot, round: 2, chosen, configuration },
-        Statement::HeartbeatAck {
-            ballot,
-            round: 2,
-            generation: heard,
-            promised,
-            hears,
-            disk: DiskHealth::Stalled,
-            chosen,
-        },
-        Statement::PreVoteRequest { round: 3 },
-        Statement::PreVoteAnswer { round: 3, generation: heard, promised, hears: None, chosen },
-        Statement::TransferLeadership { ballot },
-        Statement::RequestTransfer { to: Some(NodeId(2)) },
-        Statement::Forward { commands: vec![Bytes::from_static(b"xyz")], hops: 1 },
-        Statement::ReadIndexRequest { origin: NodeId(2), token: 300, hops: 1 },
-        Statement::ReadIndex { origin: NodeId(2), token: 300, index: chosen },
-        Statement::Fetch { first },
-        Statement::Fetched {
-            first,
-            entries: entries(),
-            chosen,
-            truncation_point: Slot(1),
-            more: true,
-        },
-    ];
-    let pledges: [Pledge<Bytes>; 2] = [
-        Pledge::Promise { ballot, generation, first_unchosen: Slot(1), votes, part: 0, parts: 1 },
-        Pledge::Accepted { ballot, generation, first, last: chosen },
-    ];
-    let statements = statements.into_iter().map(Message::Statement);
-    let all = statements.chain(pledges.into_iter().map(Message::Pledge));
-    all.map(|message| encode_message(&message)).collect()
-}
-
-fn peers() -> Vec<Bytes> {
-    let page =
-        Query::List { prefix: "a".into(), after: Some("b".into()), limit: 7, keys_only: true };
-    let read = |query| StoreCall::Read {
-        token: 1,
-        page: 2,
-        linearizable: true,
-        patience: Duration::from_millis(5),
-        query,
-    };
-    let calls = [
-        StoreCall::AskOutcomes { nonce: 7, session: SessionId(3), sequences: vec![1, 200] },
-        read(Query::Get { key: "k".into() }),
-        read(page),
-        StoreCall::Keep { token: 1 },
-        StoreCall::Leave { token: 1 },
-    ];
-    let outcomes = vec![(1, Outcome::Put { revision: 5 }), (2, Outcome::NotFound)];
-    let found = FoundPage { revision: 9, records: vec![record("k", Some("v"))], ended: true };
-    let answers = [
-        StoreAnswer::Outcomes { nonce: 7, session: SessionId(3), outcomes },
-        StoreAnswer::Found { token: 1, page: 0, found },
-        StoreAnswer::Unreadable { token: 1, page: 0, busy: true, why: "busy; wait".into() },
-    ];
-    let calls = calls.into_iter().map(PeerMessage::Call);
-    let all = calls.chain(answers.into_iter().map(PeerMessage::Answer));
-    let seen = HighestPledge { generation: VoterGeneration(9), ballot: ballot(), last: Slot(5) };
-    let all = all.chain([PeerMessage::RollbackCheck(seen)]);
-    let mut bodies: Vec<Bytes> = all.map(|message| encode_peer(&message)).collect();
-    // What the recorders tell: an event is a JSON object in a MessagePack text.
-    let event = concat!(
-        r#"{"at":"1970-01-01T00:00:00.000001Z","node":"a1","event":"local","#,
-        r#""what":"learned","peers":[]}"#
-    );
-    let mut told = vec![1, 41, 0x93, 7, 0x91, 0xd9, event.len() as u8];
-    told.extend(event.as_bytes());
-    told.push(0xc3);
-    bodies.push(Bytes::from(told));
-    bodies.push(Bytes::from_static(&[1, 40, 0x92, 7, 8]));
-    bodies
-}
-
 /// A snapshot with rows in each space, and one without a store. The layout of both may change only
 /// with a number in it.
 fn snapshots() -> Vec<Vec<u8>> {
@@ -372,8 +261,8 @@ fn snapshots() -> Vec<Vec<u8>> {
         Operation::RaiseVersion { to: 2 },
         Operation::RaiseVersion { to: 3 },
         Operation::PublishBundle { epoch: 4, signed: Bytes::from_static(b"signed") },
-        Operation::Put { key: "k".into(), value: "v".into(), condition: Condition::Always },
-        Operation::Put { key: "l".into(), value: "w".into(), condition: Condition::Always },
+        Operation::put("k".into(), "v".into(), Condition::Always),
+        Operation::put("l".into(), "w".into(), Condition::Always),
     ];
     for (slot, operation) in (1..).zip(operations) {
         let command = Command {
@@ -381,12 +270,13 @@ fn snapshots() -> Vec<Vec<u8>> {
             sequence: slot,
             acknowledged_below: 0,
             principal: "alice".to_owned(),
+            requester: None,
             request_id: (slot > 1).then(|| slot.to_string()),
             operation,
         };
-        store.apply(Slot(slot), ClusterTime(slot), Some(&command));
+        apply(&mut store, Slot(slot), ClusterTime(slot), Some(command));
     }
-    store.apply(snapshot::SLOT, ClusterTime(9), None);
+    apply(&mut store, snapshot::SLOT, ClusterTime(9), None);
     let configurations = vec![(Slot(1), configuration())];
     let head = SnapshotHead {
         cluster: snapshot::CLUSTER,
@@ -408,95 +298,4 @@ fn snapshots() -> Vec<Vec<u8>> {
         snapshot::input_of(&files.contents()[&snapshot::name()])
     };
     vec![input(Some(store.view())), input(None)]
-}
-
-fn records() -> Vec<Bytes> {
-    let genesis =
-        Genesis { cluster: ClusterId(0x0f0e), configuration: configuration(), window: 256 };
-    let mut records = vec![
-        Record::Genesis { genesis, generation: Some(VoterGeneration(9)) },
-        Record::Promised(ballot()),
-        Record::Chosen(Slot(5)),
-        Record::TruncationPoint(Slot(5)),
-        Record::Fenced,
-    ];
-    for entry in entries() {
-        records.push(Record::Accepted(Vote {
-            slot: Slot(5),
-            ballot: ballot(),
-            entry: entry.clone(),
-        }));
-        records.push(Record::Learned { slot: Slot(6), entry });
-    }
-    let encode = |record: &Record<Bytes>| {
-        let mut out = Vec::new();
-        encode_record(record, &mut out);
-        Bytes::from(out)
-    };
-    records.iter().map(encode).collect()
-}
-
-fn commands() -> Vec<Bytes> {
-    let (key, value) = (Bytes::from_static(b"k"), Bytes::from_static(b"v"));
-    let put = |condition| Operation::Put { key: key.clone(), value: value.clone(), condition };
-    let operations = [
-        Operation::OpenSession { nonce: 7 },
-        Operation::CloseSession,
-        Operation::RaiseVersion { to: 2 },
-        Operation::PublishBundle { epoch: 2, signed: value.clone() },
-        put(Condition::Always),
-        put(Condition::Value(value.clone())),
-        Operation::Delete { key: key.clone(), condition: Condition::Revision(8) },
-        Operation::Delete { key: key.clone(), condition: Condition::Absent },
-    ];
-    let command = |operation| Command {
-        session: SessionId(1),
-        sequence: 2,
-        acknowledged_below: 300,
-        principal: "ann".into(),
-        request_id: Some("r1".into()),
-        operation,
-    };
-    operations.map(|operation| encode_command(&command(operation))).to_vec()
-}
-
-fn requests() -> Vec<Bytes> {
-    let (key, value) = (Bytes::from_static(b"k"), Bytes::from_static(b"v"));
-    let (local, request_id) = (Consistency::Local, Some("r1".to_owned()));
-    let condition = Condition::Value(value.clone());
-    let after = Some(key.clone());
-    let calls = [
-        Call::Put { key: key.clone(), value, condition, request_id: request_id.clone() },
-        Call::Delete { key: key.clone(), condition: Condition::Revision(8), request_id },
-        Call::Get { key: key.clone(), consistency: local },
-        Call::List { prefix: key, after, limit: Some(7), keys_only: true, consistency: local },
-    ];
-    let request = |call| {
-        let mut out = Vec::new();
-        encode_request(&rpc::Request { id: 1, timeout: Duration::from_secs(5), call }, &mut out);
-        Bytes::from(out)
-    };
-    calls.map(request).to_vec()
-}
-
-fn record(key: &'static str, value: Option<&'static str>) -> Found {
-    let (key, value) = (Bytes::from(key), value.map(Bytes::from));
-    Found { key, value, revision: 5, create_revision: 4, version: 2 }
-}
-
-fn answers() -> Vec<Bytes> {
-    let items = vec![record("k", Some("v")), record("l", None)];
-    let value = Bytes::from_static(b"v");
-    let replies = [
-        Ok(Reply::Written { revision: 9 }),
-        Ok(Reply::Value { value, revision: 5, create_revision: 4, version: 2 }),
-        Ok(Reply::Listed(Page { revision: 9, items, more: true })),
-        Err(Failure { revision: Some(7), ..Failure::usage("it is wrong", "mend it") }),
-    ];
-    let answer = |reply: Result<Reply, Failure>| {
-        let mut out = Vec::new();
-        encode_answer(1, reply.as_ref(), &mut out);
-        Bytes::from(out)
-    };
-    replies.map(answer).to_vec()
 }

@@ -1,0 +1,123 @@
+//! The parsers of outside input whose types are private, for the checks in `fuzz/checks`.
+//!
+//! The functions are `#[inline]` so that they are compiled only into the programs that call them.
+
+use crate::sidecar::key_routes::{Parts, read_delete, read_get, read_list, read_put};
+use crate::sidecar::target::{self, Resource};
+use crate::store::operation::Command;
+use crate::store::request::Response;
+use crate::wire::client_request::ClientRequest;
+use crate::wire::error::Failure;
+use crate::wire::log::{command, marks};
+use crate::wire::rpc::{self, Dialect, Framed};
+use crate::wire::words::line::{Line, of_batch, of_command, of_words};
+use crate::wire::words::request::TIMEOUT_DEFAULT;
+use crate::wire::words::verb::{Format, Verb};
+use crate::wire::{DecodeError, rpc_size};
+use bytes::Bytes;
+use std::time::Duration;
+
+pub use crate::sidecar::key_routes::Headers;
+
+/// Encodes a decoded command in a layout that keeps its requester, if it has one.
+#[inline]
+pub fn encode_command(command: &Command) -> Bytes {
+    command::encode_command(command, command.requester.as_ref().map(|_| Duration::ZERO))
+}
+
+/// A batch of lease renewals.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Renewal(crate::store::leases::Renewal);
+
+impl Renewal {
+    /// None if the command is not a valid batch of renewals.
+    #[inline]
+    pub fn decode(input: &[u8]) -> Option<Renewal> {
+        marks::decode_renewal(input).map(Renewal)
+    }
+
+    /// The batch as a command.
+    #[inline]
+    pub fn encode(&self) -> Bytes {
+        marks::encode_renewal(&self.0, Duration::ZERO)
+    }
+}
+
+/// Returns the id, the timeout and the request. Also runs a server's checks of the limits, which
+/// must not panic, and ignores their results.
+#[inline]
+pub fn decode_request(body: &Bytes) -> Result<(u64, Duration, ClientRequest), DecodeError> {
+    let _too_many_parts = rpc_size::refusal(body);
+    let Framed { id, timeout, asked } = rpc::decode_framed(body)?;
+    let _beyond_a_limit = asked.check();
+    Ok((id, timeout, asked))
+}
+
+/// Appends the body of a response's frame, for a client of this version.
+#[inline]
+pub fn encode_response(id: u64, response: Result<&Response, &Failure>, out: &mut Vec<u8>) {
+    rpc::encode_response(id, response, Dialect::Second, out);
+}
+
+/// A valid `paxos` command.
+#[derive(Debug)]
+pub struct CommandLine(Line);
+
+impl CommandLine {
+    /// Parses a whole command line. A failure comes with the format in which to show it.
+    #[inline]
+    pub fn parse(line: &[u8]) -> Result<CommandLine, (Failure, Format)> {
+        of_command(line).map(CommandLine)
+    }
+
+    /// Parses the arguments after `paxos`.
+    #[inline]
+    pub fn parse_arguments(arguments: &[Vec<u8>]) -> Result<CommandLine, Failure> {
+        of_words(arguments).map(CommandLine)
+    }
+
+    /// Parses a line of a batch. None for an empty line or a comment.
+    #[inline]
+    pub fn parse_in_batch(line: &[u8]) -> Option<Result<CommandLine, Failure>> {
+        Some(of_batch(line, TIMEOUT_DEFAULT)?.1.map(CommandLine))
+    }
+
+    /// The command line with which the command is forwarded to a node. None for a recipe, such as
+    /// a lock or a watch, which runs in the process that parsed it.
+    #[inline]
+    pub fn forwarded(&self) -> Option<Vec<u8>> {
+        (!matches!(self.0.verb, Verb::Recipe(..))).then(|| self.0.to_line())
+    }
+
+    /// A description that is the same for all spellings of a command that can be forwarded.
+    #[inline]
+    pub fn meaning(&self) -> String {
+        let Line { verb, timeout, format } = &self.0;
+        let verb = match verb {
+            Verb::Data(it) => format!("{:?}", (&it.asked, it.raw, it.reads_stdin())),
+            Verb::Top(options, _) => format!("{options:?}"),
+            other => format!("{other:?}"),
+        };
+        format!("{verb}, {timeout:?}, {format:?}")
+    }
+}
+
+/// What the path of an HTTP request to a sidecar refers to.
+#[inline]
+pub fn http_resource(path: &str) -> Result<Resource, Failure> {
+    target::resource(path)
+}
+
+/// Parses an HTTP request as a get, a put, a delete and a list. Each has a timeout.
+#[inline]
+pub fn http_requests(
+    key: &Bytes,
+    query: &str,
+    headers: Headers<'_>,
+) -> [Result<(ClientRequest, Duration), Failure>; 4] {
+    [read_get, read_put, read_delete, read_list].map(|read| {
+        let (key, body) = (key.clone(), Bytes::new());
+        let call = read(Parts { key, body, query, headers, timeout: TIMEOUT_DEFAULT })?;
+        Ok((call.asked, call.timeout))
+    })
+}

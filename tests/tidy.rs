@@ -174,10 +174,6 @@ const NAMES_RELEASED: &[&str] = &[
     "tests/library/cluster_version_",
     "tests/library/first_release.rs",
     "tests/library/stored_node.rs",
-    // Not moved to the current types yet.
-    "fuzz/",
-    "tests/library/fuzz_inputs/",
-    "tests/properties/",
 ];
 
 /// Released methods that can be called without naming a frozen type, by their usual receiver.

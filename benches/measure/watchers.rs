@@ -1,12 +1,13 @@
 //! Watchers that go in step, so that each page has the same number of events on any machine.
 
-use crate::harness::Cluster;
+use crate::harness::{Cluster, RUN_LIMIT};
 use crate::measure::VALUE;
 use paxos_ssh::client::{Client, KeyRange, Op, Txn, Watch};
 use paxos_ssh::internal::controller::loops::{self, Kind};
 use paxos_ssh::wire::error::Failure;
 use std::sync::Arc;
 use tokio::sync::Barrier;
+use tokio::time::timeout;
 
 const PREFIX: &str = "watched/";
 
@@ -34,6 +35,14 @@ pub async fn open(cluster: &Cluster, count: usize) -> Vec<Watcher> {
 
 impl loops::Client for Watcher {
     async fn request(&mut self, _: Kind, _: u64) -> Result<(), Failure> {
+        let read = timeout(RUN_LIMIT, Box::pin(self.read_page())).await;
+        read.expect("no event is lost, and no other watcher has failed");
+        Ok(())
+    }
+}
+
+impl Watcher {
+    async fn read_page(&mut self) {
         if self.all.wait().await.is_leader() {
             let then = (0..PAGE_EVENTS).map(|nth| Op::put(format!("{PREFIX}{nth}"), VALUE));
             let txn = Txn { then: then.collect(), ..Txn::default() };
@@ -42,6 +51,5 @@ impl loops::Client for Watcher {
         for _ in 0..PAGE_EVENTS {
             self.events.next().await.expect("it has no end").expect("the history has it");
         }
-        Ok(())
     }
 }

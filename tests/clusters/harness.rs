@@ -9,15 +9,18 @@
 //! Waiting is always for something that can be seen, with a deadline; [`until`] is the one place
 //! where anything sleeps.
 
+// Other programs include this file by its path, and would search its own folder for the module.
+#[path = "harness/ports.rs"]
+mod ports;
+
+pub use ports::free_port;
 use rustix::process::{Pid, Signal, kill_process};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs;
 use std::io::{Read, Write};
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -41,10 +44,6 @@ pub const PATIENCE: Duration = Duration::from_secs(30);
 /// For a whole run of a program. `paxos-ctl` itself allows each node that it restarts a minute, and
 /// it copies and hashes programs while other tests use both processors.
 pub const RUN_LIMIT: Duration = Duration::from_secs(180);
-
-/// Ports are taken from here up to the range out of which the kernel gives ports to outgoing
-/// connections: one of those could take a node's port while the node is down.
-const PORTS: std::ops::Range<u16> = 20_000..32_000;
 
 /// The pause between two looks.
 pub fn pause() {
@@ -580,16 +579,4 @@ fn clean(mut command: Command) -> Command {
         }
     }
     command
-}
-
-/// A port that nobody listens on. Processes that look at the same time begin at different places.
-pub fn free_port() -> u16 {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let span = PORTS.end - PORTS.start;
-    let first = (std::process::id() % u32::from(span)) as u16;
-    poll_until("a port is free", || {
-        let offset = NEXT.fetch_add(1, Ordering::Relaxed).wrapping_mul(7) % span;
-        let port = PORTS.start + (first + offset) % span;
-        TcpListener::bind(("127.0.0.1", port)).is_ok().then_some(port)
-    })
 }

@@ -289,8 +289,16 @@ async fn an_unanswered_dial_times_out() {
     assert!(matches!(error, DialError::Timeout { .. }), "{error}");
     assert!(started.elapsed() < Duration::from_secs(5));
     drop(deaf);
-    let error = client::dial(&endpoint, &cluster.person("a"), &settings).await.err().unwrap();
-    assert!(error.is_refused(), "{error}");
+    until_refused(&endpoint, &cluster.person("a")).await;
+}
+
+/// Waits until a port that this process has closed refuses connections. A child process that
+/// another test is starting keeps a copy of the listener until its `exec`. Until then the kernel
+/// accepts connections, which it resets afterwards.
+async fn until_refused(endpoint: &client::Endpoint, identity: &ClientIdentity) {
+    let dial = async || client::dial(endpoint, identity, &Settings::default()).await.err();
+    within("a refusal", async { while !dial().await.expect("no login succeeds").is_refused() {} })
+        .await;
 }
 
 #[tokio::test]
@@ -305,8 +313,7 @@ async fn a_stopping_server_disconnects_clients_without_waiting() {
     assert!(started.elapsed() < Duration::from_secs(10), "{:?}", started.elapsed());
     let reason = within("the goodbye", connection.closed()).await;
     assert!(reason.contains("stopping"), "{reason}");
-    let error = node.dial_as(&cluster.person("alice")).await.err().unwrap();
-    assert!(error.is_refused(), "{error}");
+    until_refused(&node.endpoint(), &cluster.person("alice")).await;
 }
 
 #[tokio::test]

@@ -1,6 +1,7 @@
 //! What becomes of open connections when trust changes: those that it is taken from end at once,
 //! and all others go on. And of a login whose certificate expires.
 
+use crate::time_limits;
 use crate::transport_fixture::*;
 use bytes::Bytes;
 use paxos_ssh::paxos::ballot::NodeId;
@@ -32,17 +33,18 @@ async fn goes_on(channel: &mut ExecChannel) {
     assert_eq!(echo, ChannelEvent::Stdout(Bytes::from_static(b"line\n")));
 }
 
-/// Demands that the channel closes in time, without a last word of ours.
+/// Demands that the node closes the channel, although the client sends nothing and no timeout
+/// expires.
 async fn is_cut(channel: &mut ExecChannel, since: Instant) {
     let event = within("the end of the connection", channel.next()).await;
     assert!(matches!(event, ChannelEvent::Closed(_)), "{event:?}");
-    assert!(since.elapsed() < CUT_MAX, "it took {:?}", since.elapsed());
+    time_limits::check("the cut", since.elapsed(), CUT_MAX);
 }
 
 #[tokio::test]
 async fn a_revoked_operator_loses_the_connection_and_others_keep_theirs() {
     let cluster = Cluster::new();
-    let node = cluster.node(1, Settings::default()).await;
+    let node = cluster.node(1, without_timeouts()).await;
     let (alice, bob) = (cluster.person("alice"), cluster.person("bob"));
     let (alices, bobs) = (node.dial_as(&alice).await.unwrap(), node.dial_as(&bob).await.unwrap());
     let (mut alices_batch, mut bobs_batch) = (running(&alices).await, running(&bobs).await);
@@ -61,7 +63,7 @@ async fn a_revoked_operator_loses_the_connection_and_others_keep_theirs() {
 #[tokio::test]
 async fn a_session_that_does_not_read_is_cut_as_well() {
     let cluster = Cluster::new();
-    let node = cluster.node(1, Settings::default()).await;
+    let node = cluster.node(1, without_timeouts()).await;
     let connection = node.dial_as(&cluster.person("alice")).await.unwrap();
     let mut channel = connection.exec("wait").await.unwrap();
     node.wait_seen("alice Exec(\"wait\")").await;
@@ -74,7 +76,7 @@ async fn a_session_that_does_not_read_is_cut_as_well() {
 #[tokio::test]
 async fn a_change_that_takes_nothing_away_ends_no_connection() {
     let cluster = Cluster::new();
-    let node = cluster.node(1, Settings::default()).await;
+    let node = cluster.node(1, without_timeouts()).await;
     let carol = cluster.listed_key("carol");
     let (alices, carols) = (
         node.dial_as(&cluster.person("alice")).await.unwrap(),
@@ -94,7 +96,7 @@ async fn a_change_that_takes_nothing_away_ends_no_connection() {
 #[tokio::test]
 async fn time_that_passes_ends_no_connection() {
     let cluster = Cluster::new();
-    let node = cluster.node(1, Settings::default()).await;
+    let node = cluster.node(1, without_timeouts()).await;
     let dave = cluster.person_for(3, "dave");
     let over = SystemTime::now() + Duration::from_secs(3);
     let connection = node.dial_as(&dave).await.unwrap();
@@ -112,7 +114,7 @@ async fn time_that_passes_ends_no_connection() {
 #[tokio::test]
 async fn removing_a_ca_closes_the_connections_of_its_certificates() {
     let cluster = Cluster::new();
-    let node = cluster.node(1, Settings::default()).await;
+    let node = cluster.node(1, without_timeouts()).await;
     let carol = cluster.listed_key("carol");
     let (alices, carols) = (
         node.dial_as(&cluster.person("alice")).await.unwrap(),
@@ -131,7 +133,7 @@ async fn removing_a_ca_closes_the_connections_of_its_certificates() {
 #[tokio::test]
 async fn a_plain_key_with_other_rights_has_to_log_in_again() {
     let cluster = Cluster::new();
-    let node = cluster.node(1, Settings::default()).await;
+    let node = cluster.node(1, without_timeouts()).await;
     let (carol, dan) = (cluster.listed_key("carol"), cluster.listed_key("dan"));
     let (carols, dans) = (node.dial_as(&carol).await.unwrap(), node.dial_as(&dan).await.unwrap());
     let (mut carols_batch, mut dans_batch) = (running(&carols).await, running(&dans).await);
@@ -150,7 +152,7 @@ async fn a_plain_key_with_other_rights_has_to_log_in_again() {
 async fn links_with_a_revoked_node_end_both_ways_and_the_others_stay() {
     let cluster = Cluster::new();
     let print = cluster.prepare(2);
-    let settings = Settings::default();
+    let settings = without_timeouts();
     let (one, two) = cluster.pair(settings.clone()).await;
     let three = cluster.node(3, settings).await;
     one.know(&[&two, &three]);
@@ -163,7 +165,7 @@ async fn links_with_a_revoked_node_end_both_ways_and_the_others_stay() {
     // Those that it dialled, and those that were dialled to it.
     within("links to end", one.events.wait_downs(NodeId(2), 2)).await;
     within("links to end", two.events.wait_downs(NodeId(1), 2)).await;
-    assert!(begun.elapsed() < CUT_MAX, "it took {:?}", begun.elapsed());
+    time_limits::check("the cut", begun.elapsed(), CUT_MAX);
     // Two that one dialled, and two that it took in.
     assert!(one.counters.disowned.value() >= 4, "{}", one.counters.disowned.value());
     let heard = one.events.frames().len();
@@ -201,7 +203,7 @@ async fn pass_key_exchange(
 async fn a_certificate_that_expires_during_the_login_is_named_as_expired() {
     const VALID_SECONDS: u8 = 2;
     let cluster = Cluster::new();
-    let node = cluster.node(1, Settings::default()).await;
+    let node = cluster.node(1, without_timeouts()).await;
     let proxy = TcpListener::bind((node.address.ip(), 0)).await.unwrap();
     let (address, port) = (node.address, proxy.local_addr().unwrap().port());
     tokio::spawn(async move {

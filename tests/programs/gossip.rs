@@ -1,6 +1,7 @@
 //! Connections for gossip: made when they are needed, answered on the way back, and slow for a peer
 //! that floods them.
 
+use crate::time_limits;
 use crate::transport_fixture::*;
 use bytes::{Bytes, BytesMut};
 use paxos_ssh::paxos::ballot::NodeId;
@@ -84,7 +85,7 @@ async fn a_flood_of_gossip_is_read_slowly_and_delays_nothing_else() {
     println!("{taken} taken, {} refused; a heartbeat took {usual:?}", refused.value());
     assert!(taken < 20 * 16, "{taken} messages were taken");
     assert!((1..20_000).contains(&refused.value()), "{} were read", refused.value());
-    assert!(usual < Duration::from_millis(250), "a heartbeat took {usual:?}");
+    time_limits::check("a heartbeat", usual, Duration::from_millis(250));
 }
 
 #[tokio::test]

@@ -32,6 +32,7 @@ mod supervisor;
 #[allow(dead_code, reason = "tests/clusters uses more of it")]
 #[path = "../clusters/terminal.rs"]
 mod terminal;
+mod time_limits;
 mod transport;
 mod transport_fixture;
 mod typed;

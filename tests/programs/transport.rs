@@ -4,6 +4,7 @@
 //! floods take a few seconds each, or `PAXOS_FLOOD_SECONDS`.
 
 use crate::skip::skip;
+use crate::time_limits;
 use crate::transport_fixture::*;
 use bytes::Bytes;
 use paxos_ssh::paxos::ballot::NodeId;
@@ -287,7 +288,7 @@ async fn an_unanswered_dial_times_out() {
     let started = Instant::now();
     let error = client::dial(&endpoint, &cluster.person("a"), &settings).await.err().unwrap();
     assert!(matches!(error, DialError::Timeout { .. }), "{error}");
-    assert!(started.elapsed() < Duration::from_secs(5));
+    time_limits::check("the dial", started.elapsed(), Settings::default().dial_timeout);
     drop(deaf);
     until_refused(&endpoint, &cluster.person("a")).await;
 }
@@ -304,13 +305,13 @@ async fn until_refused(endpoint: &client::Endpoint, identity: &ClientIdentity) {
 #[tokio::test]
 async fn a_stopping_server_disconnects_clients_without_waiting() {
     let cluster = Cluster::new();
-    let node = cluster.node(1, Settings::default()).await;
+    let node = cluster.node(1, without_timeouts()).await;
     let connection = node.dial_as(&cluster.person("alice")).await.unwrap();
     let _channel = connection.exec("wait").await.unwrap();
     let _silent = tokio::net::TcpStream::connect(node.address).await.unwrap();
     let started = Instant::now();
     node.stop().await;
-    assert!(started.elapsed() < Duration::from_secs(10), "{:?}", started.elapsed());
+    time_limits::check("the stop", started.elapsed(), Duration::from_secs(10));
     let reason = within("the goodbye", connection.closed()).await;
     assert!(reason.contains("stopping"), "{reason}");
     until_refused(&node.endpoint(), &cluster.person("alice")).await;
@@ -437,7 +438,7 @@ async fn the_connection_for_snapshots_is_dialled_when_there_is_a_piece() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flood_both_ways_makes_progress_to_its_end() {
     let cluster = Cluster::new();
-    let (one, two) = cluster.pair(Settings::default()).await;
+    let (one, two) = cluster.pair(without_timeouts()).await;
     let report = flood(&one, &two, flood_time(), 4000).await;
     println!("flood: {report}");
     assert_eq!(one.counters.links_down.value() + two.counters.links_down.value(), 0);
@@ -446,7 +447,7 @@ async fn a_flood_both_ways_makes_progress_to_its_end() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_keys_in_the_middle_of_a_flood_do_no_harm() {
     let cluster = Cluster::new();
-    let settings = Settings { rekey_bytes: 1 << 19, ..Settings::default() };
+    let settings = Settings { rekey_bytes: 1 << 19, ..without_timeouts() };
     let (one, two) = cluster.pair(settings).await;
     let report = flood(&one, &two, flood_time(), 4000).await;
     println!("flood with a key exchange per MiB: {report}");
@@ -497,13 +498,16 @@ async fn a_link_whose_peer_takes_nothing_is_cut() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_peer_that_dies_is_known_dead_at_once() {
     let cluster = Cluster::new();
-    let (one, two) = cluster.pair(Settings::default()).await;
+    // The refusal must come from the probe after the break, and not from a later dial.
+    let settings =
+        Settings { redial_min: LONG * 1000, redial_max: LONG * 1000, ..without_timeouts() };
+    let (one, two) = cluster.pair(settings).await;
     assert!(one.events.downs().is_empty());
     let died = Instant::now();
     two.kill();
     let down = within("the news", one.events.wait_refused(NodeId(2))).await;
     println!("known dead after {:?}: {}", died.elapsed(), down.error);
-    assert!(died.elapsed() < Duration::from_millis(500), "{:?}", died.elapsed());
+    time_limits::check("noticing the death", died.elapsed(), Duration::from_millis(500));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -2,6 +2,7 @@
 //! process.
 
 use crate::skip::skip;
+use crate::time_limits;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use paxos_ssh::paxos::ballot::{ClusterId, NodeId};
@@ -47,6 +48,21 @@ pub(crate) const LONG: Duration = Duration::from_secs(60);
 pub(crate) async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
     let waited = tokio::time::timeout(LONG, future).await;
     waited.unwrap_or_else(|_| panic!("waited {LONG:?} for {what}"))
+}
+
+/// Settings whose timeouts outlast every wait of a test. So a connection that closes or resumes was
+/// not helped by a timeout or a keepalive.
+pub(crate) fn without_timeouts() -> Settings {
+    let never = LONG * 10;
+    Settings {
+        login_grace: never,
+        dial_timeout: never,
+        send_timeout: never,
+        client_keepalive: never,
+        client_silence_max: never,
+        peer_keepalive: never,
+        ..Settings::default()
+    }
 }
 
 pub(crate) fn new_key() -> PrivateKey {
@@ -724,8 +740,11 @@ pub(crate) async fn collect(channel: &mut ExecChannel) -> (Vec<u8>, Vec<u8>, Opt
     }
 }
 
+/// The longest stall of a flood on a quiet machine: well below the default interval of keepalives.
+const STALL_MAX: Duration = Duration::from_millis(500);
+
 /// Sends from each to the other as fast as it goes for a time, and demands progress in each tenth
-/// of it.
+/// of it. The nodes should be [`without_timeouts`], because a keepalive would end a stall.
 pub(crate) async fn flood(
     one: &TestNode,
     two: &TestNode,
@@ -763,14 +782,16 @@ pub(crate) async fn flood(
     for tenth in 1..=10 {
         tokio::time::sleep(time / 10).await;
         let received = || [one, two].map(|node| node.events.bytes.load(Ordering::Relaxed));
-        // Looks are counted, for the whole process may be held up. Together they are shorter than
-        // a keepalive, which would end a stall.
-        let mut looks = 0;
-        while received().iter().zip(before).any(|(now, before)| *now == before) {
-            looks += 1;
-            assert!(looks <= 50, "no progress in tenth {tenth}");
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        within(&format!("progress in tenth {tenth}"), async {
+            // Polls are counted instead of time, because the whole process may be held up.
+            let (every, mut polls) = (Duration::from_millis(10), 0);
+            while received().iter().zip(before).any(|(now, before)| *now == before) {
+                time_limits::check("a stall", every * polls, STALL_MAX);
+                polls += 1;
+                tokio::time::sleep(every).await;
+            }
+        })
+        .await;
         before = received();
     }
     let seconds = started.elapsed().as_secs_f64();

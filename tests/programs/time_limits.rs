@@ -1,0 +1,17 @@
+//! Limits on wall-clock time, which hold only on a machine that does nothing else.
+//!
+//! They are checked if `PAXOS_TEST_TIME_LIMITS` is set, as by `.ci/run`. A test must prove its
+//! point without them too, for example by showing that no timeout has expired.
+
+use std::time::Duration;
+
+/// Whether this run checks the limits.
+pub fn are_checked() -> bool {
+    std::env::var_os("PAXOS_TEST_TIME_LIMITS").is_some()
+}
+
+/// Fails if this run checks the limits, and `took` reaches `limit`.
+#[track_caller]
+pub fn check(what: &str, took: Duration, limit: Duration) {
+    assert!(took < limit || !are_checked(), "{what} took {took:?}, and the limit is {limit:?}");
+}

@@ -1,8 +1,8 @@
 //! `paxos-ctl bench` on a real cluster: it measures, leaves no keys, and stops at Ctrl-C with what
 //! it has.
 
-use crate::beside_others;
 use crate::harness::{Cluster, Guarded, poll_until};
+use crate::{beside_others, time_limits};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::io::Read;
@@ -41,7 +41,8 @@ fn a_bench_reports_latencies_and_leaves_nothing() {
     // 100 were due in a second, and half a second before it that does not count.
     let open = ["--rate", "100", "--puts", "100", "--yes", "-o", "json", "node2"];
     let report = cluster.ctl(&[&words[..], &open].concat()).expect(0).json();
-    assert!((95..=100).contains(&answered(&report, "put")), "{report}");
+    let least = if time_limits::are_checked() { 95 } else { 1 };
+    assert!((least..=100).contains(&answered(&report, "put")), "{report}");
     assert_eq!((answered(&report, "get"), &report["nodes"][0]), (0, &"node2".into()));
 
     cluster.ssh("node1", "paxos put _bench/killed/1 x").expect(0);

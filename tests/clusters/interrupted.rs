@@ -5,8 +5,8 @@
 //! the step's beginning or within it. `KILL_POINTS=all` goes through every line; otherwise every
 //! sixth is taken, from another first one each time.
 
-use crate::beside_others;
 use crate::harness::{self, CLUSTER, Cluster, Guarded, NODES, Ran, poll_until, run};
+use crate::{beside_others, time_limits};
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::Value;
 use std::fs;
@@ -768,7 +768,7 @@ pub fn a_second_interrupt_ends_it_at_once() {
         child.0.try_wait().expect("it is our child")
     });
     let (exit, said) = ended(child);
-    assert!(begun.elapsed() < Duration::from_secs(5), "it took {:?}", begun.elapsed());
+    time_limits::check("the exit", begun.elapsed(), Duration::from_secs(5));
     assert_eq!(exit, Some(130), "{said}");
     assert!(said.contains("ended at once by SIGINT"), "{said}");
     assert_eq!((lines(&keys, "done"), lines(&keys, "end")), (0, 0), "as if it were killed");

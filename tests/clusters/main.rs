@@ -40,8 +40,11 @@ mod signals;
 #[path = "../programs/skip.rs"]
 mod skip;
 mod slow_readers;
+mod steady;
 mod terminal;
 mod threads;
+#[path = "../programs/time_limits.rs"]
+mod time_limits;
 mod top;
 mod trace;
 mod two_sites;

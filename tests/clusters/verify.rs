@@ -4,8 +4,8 @@
 //!
 //! What no real node can be made to do from outside is in `tests/library/verdicts.rs`.
 
-use crate::beside_others;
 use crate::harness::{self, ALL_ROLES, Cluster, Quorums, Ran};
+use crate::{beside_others, steady};
 use rustix::process::Signal;
 use serde_json::Value;
 use std::fs;
@@ -36,16 +36,9 @@ const APART: [(&str, &str); 9] = [
     ("c1", ""),
 ];
 
-/// `verify` rightly fails if the leader changes while it is watched, and beside other tests a disk
-/// or a processor can stand still for the default election timeout. The watch outlasts this one
-/// too.
+/// `verify` rightly fails if the leader changes while it is watched.
 fn found(nodes: &[(&'static str, &str)]) -> Cluster {
-    let settings = "  vars:\n    paxos_settings: {election_timeout: {min: 1s}}\n";
-    let cluster = Cluster::planned(nodes.iter().map(|(name, _)| *name).collect());
-    let ports: Vec<u16> = nodes.iter().map(|_| harness::free_port()).collect();
-    let inventory = harness::inventory(nodes, &ports, Quorums::Majority);
-    cluster.found_by(&inventory.replacen("  vars:\n", settings, 1));
-    cluster
+    steady::found(nodes, Quorums::Majority)
 }
 
 /// The checks that failed and what speaks against the cluster, after the exit status was seen to go
@@ -216,7 +209,7 @@ fn verify_keeps_the_leader_if_no_other_could_be_elected() {
     let _beside_others = beside_others();
     const FIVE: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
     let quorums = Quorums::Sizes { phase1: 4, phase2: 2 };
-    let cluster = Cluster::found_with(&FIVE.map(|node| (node, ALL_ROLES)), quorums);
+    let cluster = steady::found(&FIVE.map(|node| (node, ALL_ROLES)), quorums);
     let leader = cluster.leader();
     FIVE.into_iter().filter(|node| *node != leader).take(3).for_each(|node| cluster.kill(node));
     harness::poll_until("the leader misses them", || {

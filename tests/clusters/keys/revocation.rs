@@ -1,8 +1,8 @@
 //! Keys that are taken away and renewed while a cluster of real processes runs, by the controller's
 //! own program and seen through the stock `ssh`: no process is restarted for it.
 
-use crate::beside_others;
 use crate::harness::{CLUSTER, Cluster, Guarded, NODES, poll_until, run};
+use crate::{beside_others, time_limits};
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::transport::pki::certify::{
     self, Certificate, PersonGrant, PublicKey, Validity, certificate_line,
@@ -100,7 +100,12 @@ pub fn revoking_an_operator_affects_every_node_and_no_other_client() {
         // Ssh's own word for a connection that is gone; the node gave no exit status.
         assert_eq!(alice.ended(), 255);
     }
-    assert!(since.elapsed() < CUT_MAX, "it took {:?}", since.elapsed());
+    time_limits::check("the cut", since.elapsed(), CUT_MAX);
+    for node in NODES {
+        let metrics = cluster.ssh(node, "paxos metrics").expect(0).out();
+        let cut = metrics.lines().find_map(|line| line.strip_prefix("paxos_ssh_disowned_total "));
+        assert_eq!(cut, Some("1"), "connections that {node} closed because of the revocation");
+    }
     bobs.goes_on();
     assert_eq!(epochs(&cluster), [2, 2, 2]);
     assert_eq!(pids(&cluster), before, "nobody was restarted");

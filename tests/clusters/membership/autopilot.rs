@@ -2,6 +2,7 @@
 //! clients write.
 
 use crate::harness::{ALL_ROLES, Cluster, Quorums, free_port, inventory, poll_until};
+use crate::time_limits;
 use crate::workload::{self, Workload};
 use serde_json::{Value, json};
 use std::fs;
@@ -60,7 +61,7 @@ pub fn a_learner_takes_the_place_of_a_killed_acceptor_while_clients_write() {
     });
     let took = switched.elapsed();
     println!("it took {took:?}: {}", status["autopilot"]);
-    assert!(took < REPLACED_WITHIN, "{took:?}");
+    time_limits::check("the replacement", took, REPLACED_WITHIN);
     assert_eq!(status["quorum"]["acceptors"], 3);
     let metrics = cluster.ssh(leader, "paxos metrics").expect(0).out();
     for name in ["replacements", "dry_runs"] {

@@ -1,11 +1,11 @@
 //! Inventories that change: nodes join, leave and are replaced by `paxos-ctl deploy`, while clients
 //! write.
 
-use crate::beside_others;
 use crate::harness::{
     ALL_ROLES, CLUSTER, Cluster, Guarded, Quorums, free_port, inventory, poll_until, run,
 };
 use crate::workload::{Workload, lies, stored};
+use crate::{beside_others, steady, time_limits};
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::fs;
@@ -53,18 +53,22 @@ pub fn has_acceptors(cluster: &Cluster, count: usize) {
 
 pub fn a_cluster_grows_and_shrinks_with_its_inventory() {
     let ports: [u16; 5] = std::array::from_fn(|_| free_port());
+    let list = |cluster: &Cluster, names: &[&str]| {
+        write_inventory(cluster, &ports, names);
+        cluster.edit_inventory(|text| steady::inventory(&text));
+    };
     let mut cluster = Cluster::planned(NAMES[..3].to_vec());
-    write_inventory(&cluster, &ports, &NAMES[..3]);
+    list(&cluster, &NAMES[..3]);
     cluster.found_by(&fs::read_to_string(cluster.path("inventory.yaml")).unwrap());
     let work = Workload::start_at(&cluster, &["node3", "node1", "node2"]);
     let begun = Instant::now();
 
-    write_inventory(&cluster, &ports, &NAMES);
+    list(&cluster, &NAMES);
     deploy(&mut cluster, &NAMES, &[]);
     has_acceptors(&cluster, 5);
 
     // What the inventory leaves out stays.
-    write_inventory(&cluster, &ports, &NAMES[2..]);
+    list(&cluster, &NAMES[2..]);
     let plan = cluster.ctl(&["plan"]).expect(0);
     assert!(plan.out().contains("--remove node1"), "{}", plan.said());
     deploy(&mut cluster, &NAMES[2..], &["--remove", "node1,node2", "--purge"]);
@@ -74,7 +78,8 @@ pub fn a_cluster_grows_and_shrinks_with_its_inventory() {
     }
 
     let gap = work.longest_gap(begun, Instant::now());
-    assert!(gap < PAUSE_MAX, "writers waited {gap:?}");
+    time_limits::check("the longest pause of the writers", gap, PAUSE_MAX);
+    steady::assert_no_leader_was_lost(&cluster, &cluster.nodes);
     let history = work.finish();
     for node in &cluster.nodes {
         let lies = lies(&history, &stored(&cluster, node));

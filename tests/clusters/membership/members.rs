@@ -1,7 +1,8 @@
 //! Members that change while real processes run and clients write.
 
-use crate::harness::{ALL_ROLES, Cluster, Quorums, poll_until};
+use crate::harness::{ALL_ROLES, Quorums, poll_until};
 use crate::workload::{Workload, lies, stored};
+use crate::{steady, time_limits};
 use rustix::process::Signal;
 use std::time::{Duration, Instant};
 
@@ -10,7 +11,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 pub fn a_client_takes_the_place_of_the_leader_under_load() {
     let [a, b, c] = ["node1", "node2", "node3"].map(|node| (node, ALL_ROLES));
-    let cluster = Cluster::found_with(&[a, b, c, ("node4", "")], Quorums::Majority);
+    let cluster = steady::found(&[a, b, c, ("node4", "")], Quorums::Majority);
     let work = Workload::start(&cluster);
     let begun = Instant::now();
     let change = |at: &str, words: &str| {
@@ -32,7 +33,7 @@ pub fn a_client_takes_the_place_of_the_leader_under_load() {
     let (exit, again) = change("node4", &format!("remove {leader}"));
     assert_eq!((exit, &again["configuration"]), (0, &removed["configuration"]));
     let gap = work.longest_gap(begun, Instant::now());
-    assert!(gap < PAUSE_MAX, "writers waited {gap:?}");
+    time_limits::check("the longest pause of the writers", gap, PAUSE_MAX);
 
     // It is needed no more, and the three others are a cluster.
     cluster.signal(leader, Signal::TERM);
@@ -44,6 +45,7 @@ pub fn a_client_takes_the_place_of_the_leader_under_load() {
         });
         assert_eq!(status["quorum"]["acceptors"], 3, "{status}");
     }
+    steady::assert_no_leader_was_lost(&cluster, &left);
     let history = work.finish();
     for node in left {
         let lies = lies(&history, &stored(&cluster, node));

@@ -1,6 +1,6 @@
 //! A leader that is flooded with gossip, and the clients that write to it meanwhile.
 
-use super::health::Probed;
+use super::health::{ANSWER_MAX, Probed};
 use crate::alone;
 use crate::faults::Pauses;
 use crate::harness::{ALL_ROLES, CLUSTER, Cluster, NODES, Quorums, pause, poll_until};
@@ -222,7 +222,7 @@ fn a_leader_flooded_with_gossip_serves_as_before() {
         }
     }
     assert!(flooded < beside * 2, "the 99th percentile went from {beside:?} to {flooded:?}");
-    health.expect_prompt("health of the leader, flooded half of the time");
+    assert!(health.delay("health of the leader, flooded half of the time") < ANSWER_MAX);
     assert_eq!(ballot(), before, "an election was held");
     let metrics = cluster.ssh(leader, "paxos metrics").expect(0).out();
     let refused = metrics.lines().find(|line| line.starts_with("paxos_ssh_gossip_refused_total"));

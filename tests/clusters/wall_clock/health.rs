@@ -2,13 +2,13 @@
 //! `docs/run/monitoring.md`.
 
 use super::three_nodes::flood::Flood;
-use crate::beside_one;
 use crate::disk_fixture::{Faults, faulty};
 use crate::faults::Pauses;
 use crate::harness::{
     ALL_ROLES, CLUSTER, Cluster, Guarded, NODES, PATIENCE, Quorums, pause, poll_until, run,
 };
 use crate::skip::skip;
+use crate::{beside_one, steady, time_limits};
 use paxos_ssh::cli::daemon;
 use paxos_ssh::config::Settings;
 use paxos_ssh::disk::files::Handle;
@@ -25,7 +25,7 @@ use std::time::{Duration, Instant};
 
 /// What an answer may take, whatever the node does, beyond what the machine itself takes: a thread
 /// of the test's own answers at the same time, and waits for its turn of the processors as well.
-const ANSWER_MAX: Duration = Duration::from_millis(100);
+pub(super) const ANSWER_MAX: Duration = Duration::from_millis(100);
 
 /// So many of a hundred answers must come in time. The others may meet a pause of the machine that
 /// missed the test's own thread.
@@ -99,11 +99,16 @@ impl Probed {
 
     /// Nearly all answers came in time.
     #[track_caller]
-    pub(super) fn expect_prompt(&self, what: &str) {
+    fn expect_prompt(&self, what: &str) {
+        time_limits::check(what, self.delay(what), ANSWER_MAX);
+    }
+
+    /// How much longer than the test's own listener the node took, for nearly all answers.
+    pub(super) fn delay(&self, what: &str) -> Duration {
         println!("{}", self.took.line(what));
         println!("{}", self.own_took.line("answers of the test itself"));
         let [took, own] = [&self.took, &self.own_took].map(|all| all.percentile(IN_TIME_PERCENT));
-        assert!(took < ANSWER_MAX + own, "{what}: {took:?}, and {own:?} on this machine alone");
+        took.saturating_sub(own)
     }
 
     /// Waits until the page has this text; answers its status.
@@ -259,7 +264,7 @@ fn start_lagging<'a>(cluster: &'a Cluster, node: &str) -> (Faulty<'a>, String) {
 #[test]
 fn every_state_has_its_answers() {
     let _share = beside_one();
-    let cluster = Cluster::found();
+    let cluster = steady::three_nodes();
     // The node that gets the faults must not lead, and the test writes through the first.
     cluster.ssh(NODES[1], &format!("paxos leader transfer {}", NODES[0])).expect(0);
     let (mut leader, mut follower) =
@@ -309,7 +314,8 @@ fn every_state_has_its_answers() {
     faulty.signal(Signal::TERM);
     let told = Instant::now();
     faulty.probed.wait("/readyz", "[-]running");
-    assert!(told.elapsed() < Duration::from_secs(1), "it went on serving {:?}", told.elapsed());
+    time_limits::check("reporting the stop", told.elapsed(), Duration::from_secs(1));
+    // The disk still hangs, so the node has not waited for it.
     rows.push(faulty.probed.row("stops"));
     faulty.probed.expect_prompt("answers of the node with the faulty disk");
     faulty.end("hangs");

@@ -2,6 +2,7 @@
 
 use super::{ACCEPTORS, LEARNERS, ON_THE_WAY, PROPOSERS};
 use crate::harness::{Cluster, PATIENCE, Ran, poll_until};
+use crate::time_limits;
 use std::time::Duration;
 
 /// The error that no client may ever get.
@@ -57,14 +58,14 @@ pub fn without_learners_requests_wait(cluster: &Cluster) {
     let mut certainly_not = Vec::new();
     for node in ["c1", "p1", "a1"] {
         let put = cluster.ssh(node, &format!("paxos put lost/{node} v --timeout 1s"));
-        assert!(put.took < Duration::from_secs(1) + ON_THE_WAY, "it took {:?}", put.took);
+        time_limits::check("the refusal", put.took, Duration::from_secs(1) + ON_THE_WAY);
         match put.exit() {
             69 => certainly_not.push(node),
             74 => perhaps.push(node),
             _ => panic!("exit {}: {}", put.exit(), put.said()),
         }
         let get = cluster.ssh(node, "paxos get kept --timeout 1s").expect(69);
-        assert!(get.took < Duration::from_secs(1) + ON_THE_WAY, "it took {:?}", get.took);
+        time_limits::check("the refusal", get.took, Duration::from_secs(1) + ON_THE_WAY);
     }
     println!("without learners: {perhaps:?} perhaps applied, {certainly_not:?} certainly not");
     let status = poll_until("it says that no store can be reached", || {
@@ -144,7 +145,7 @@ pub fn two_of_five_write_on(cluster: &Cluster) {
         cluster.status(left).filter(|status| status["quorum"]["reachable"] == 3)
     });
     let refused = cluster.ssh(left, "paxos put nobody v --timeout 2s").expect(69);
-    assert!(refused.took < Duration::from_secs(2) + ON_THE_WAY, "it took {:?}", refused.took);
+    time_limits::check("the refusal", refused.took, Duration::from_secs(2) + ON_THE_WAY);
     assert_eq!(cluster.ssh(left, "paxos health").exit(), 69);
 
     // Four elect one, and what two had written is there.

@@ -12,7 +12,7 @@ mod losses;
 mod serving;
 
 use crate::harness::{ALL_ROLES, Cluster, Quorums};
-use crate::{beside_one, history, linearizable, times_from_environment};
+use crate::{beside_one, history, linearizable, steady, times_from_environment};
 use std::time::Duration;
 
 /// Added to a request's own timeout: the way there and back on a busy machine.
@@ -60,7 +60,7 @@ fn every_node_serves_whatever_its_role() {
 fn a_small_quorum_keeps_writing_but_cannot_elect_a_leader() {
     let _share = beside_one();
     let quorums = Quorums::Sizes { phase1: 4, phase2: 2 };
-    losses::two_of_five_write_on(&Cluster::found_with(&FIVE, quorums));
+    losses::two_of_five_write_on(&steady::found(&FIVE, quorums));
 }
 
 #[test]

@@ -11,7 +11,7 @@ mod protocol;
 use crate::faults::{self, Pauses};
 use crate::harness::{Cluster, Guarded, NODES, Ran, poll_until};
 use crate::workload::{self, Workload};
-use crate::{alone, beside_one, times_from_environment};
+use crate::{alone, beside_one, steady, time_limits, times_from_environment};
 use rustix::process::Signal;
 use std::fs;
 use std::process::{Command, Stdio};
@@ -27,7 +27,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 #[test]
 fn an_operator_with_a_stock_ssh_client_is_served() {
     let _share = beside_one();
-    let cluster = Cluster::found();
+    let cluster = steady::three_nodes();
     let mut failed = Vec::new();
     for (name, check) in endpoints::CHECKS {
         // The others are still worth knowing.
@@ -62,7 +62,7 @@ fn a_leader_may_die_hang_or_resign() {
     assert!(done > 100 * usize::try_from(times).expect("a small number"), "{done} writes");
     let all = [("killed", kills), ("frozen", freezes), ("stopped", stops), ("moved", transfers)];
     for (what, pauses) in all {
-        assert!(pauses.longest() < PAUSE_MAX, "{what}: {pauses:?}");
+        time_limits::check(what, pauses.longest(), PAUSE_MAX);
     }
 }
 
@@ -70,7 +70,7 @@ fn a_leader_may_die_hang_or_resign() {
 #[track_caller]
 fn refused(cluster: &Cluster, node: &str, key: &str) -> i32 {
     let put = cluster.ssh(node, &format!("paxos put {key} v --timeout 1s"));
-    assert!(put.took < Duration::from_secs(1) + ON_THE_WAY, "it took {:?}", put.took);
+    time_limits::check("the refusal", put.took, Duration::from_secs(1) + ON_THE_WAY);
     assert!([69, 74].contains(&put.exit()), "exit {}: {}", put.exit(), put.said());
     put.exit()
 }
@@ -118,7 +118,7 @@ fn without_a_majority_nothing_is_acknowledged_and_the_cluster_recovers() {
         sort(exit, key);
     }
     let read = cluster.ssh(left, "paxos get before --timeout 1s").expect(69);
-    assert!(read.took < Duration::from_secs(1) + ON_THE_WAY);
+    time_limits::check("the refusal", read.took, Duration::from_secs(1) + ON_THE_WAY);
     let stale = cluster.ssh(left, "paxos get before --consistency local").expect(0);
     assert_eq!(stale.out(), "v\n");
 

@@ -1,0 +1,37 @@
+//! Clusters for tests that fail if the leader changes by itself. A busy machine can hold a leader
+//! up for the default election timeout, and the other nodes are then right to replace it.
+
+use crate::harness::{self, Cluster, Quorums};
+
+/// Gives an inventory a longer election timeout, and keeps the default interval of heartbeats.
+pub fn inventory(text: &str) -> String {
+    let settings = "{election_timeout: {min: 1s}, heartbeat_interval: 50ms}";
+    text.replacen("  vars:\n", &format!("  vars:\n    paxos_settings: {settings}\n"), 1)
+}
+
+/// Founds a cluster of these nodes and roles, with that timeout.
+pub fn found(nodes: &[(&'static str, &str)], quorums: Quorums) -> Cluster {
+    let cluster = Cluster::planned(nodes.iter().map(|(name, _)| *name).collect());
+    let ports: Vec<u16> = nodes.iter().map(|_| harness::free_port()).collect();
+    cluster.found_by(&inventory(&harness::inventory(nodes, &ports, quorums)));
+    cluster
+}
+
+/// The same for three nodes with all roles.
+pub fn three_nodes() -> Cluster {
+    found(&harness::NODES.map(|node| (node, harness::ALL_ROLES)), Quorums::Majority)
+}
+
+/// Fails if a node has campaigned because its leader was silent or dead. A leader that hands over
+/// causes no such campaign.
+#[track_caller]
+pub fn assert_no_leader_was_lost(cluster: &Cluster, nodes: &[&str]) {
+    for node in nodes {
+        let page = cluster.ssh(node, "paxos metrics").expect(0).out();
+        for cause in ["leader_silent", "leader_down"] {
+            let series = format!("paxos_campaigns_total{{cause=\"{cause}\"}} ");
+            let count = page.lines().find_map(|line| line.strip_prefix(&series));
+            assert_eq!(count, Some("0"), "campaigns of {node} with the cause {cause}");
+        }
+    }
+}

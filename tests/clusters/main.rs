@@ -84,9 +84,9 @@ fn alone() -> Share {
     Share::take(PLACES)
 }
 
-/// For a test that measures time: one other like it runs meanwhile.
+/// For a test with [`time_limits`]: if they are checked, only one other such test runs meanwhile.
 fn beside_one() -> Share {
-    Share::take(PLACES / 2)
+    Share::take(if time_limits::are_checked() { PLACES / 2 } else { 1 })
 }
 
 /// For a test that mostly waits.

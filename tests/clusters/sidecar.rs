@@ -405,7 +405,9 @@ fn wait_for_writes(count: &AtomicU64, more: u64) {
     poll_until("writes go on", || (count.load(Ordering::Relaxed) >= goal).then_some(()));
 }
 
-pub fn no_write_is_lost_or_doubled_when_leader_or_keys_go() {
+#[test]
+fn no_write_is_lost_or_doubled_when_leader_or_keys_go() {
+    let _share = beside_others();
     let cluster = Cluster::found();
     let sidecar = Sidecar::start(&cluster, &[]);
     let acknowledged = write_during(&sidecar, |count| {

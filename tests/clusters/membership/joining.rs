@@ -158,7 +158,9 @@ fn deployments_that_were_killed_are_continued_and_nodes_move() {
     has_acceptors(&cluster, 2);
 }
 
-pub fn a_wiped_node_begins_with_an_empty_log() {
+#[test]
+fn a_wiped_node_begins_with_an_empty_log() {
+    let _share = beside_others();
     let cluster = Cluster::found();
     let work = Workload::start(&cluster);
     cluster.kill("node2");

@@ -8,7 +8,7 @@ use crate::harness::{
     ALL_ROLES, CLUSTER, Cluster, Guarded, NODES, PATIENCE, Quorums, pause, poll_until, run,
 };
 use crate::skip::skip;
-use crate::{beside_one, steady, time_limits};
+use crate::{beside_one, beside_others, steady, time_limits};
 use paxos_ssh::cli::daemon;
 use paxos_ssh::config::Settings;
 use paxos_ssh::disk::files::Handle;
@@ -343,7 +343,7 @@ fn compare(rows: &[String]) {
 /// Over ssh and on the node's own socket the answers are the same, with exit statuses.
 #[test]
 fn a_node_waits_for_its_keys_and_goes_on_by_itself() {
-    let _share = beside_one();
+    let _share = beside_others();
     let cluster = Cluster::found_with(&[("node1", ALL_ROLES)], Quorums::Majority);
     for (flag, line) in [("--live", "loops"), ("--ready", "caught_up"), ("--startup", "log")] {
         let answer = cluster.ssh("node1", &format!("paxos health {flag}")).expect(0).out();

@@ -18,11 +18,9 @@ measuring! {
     autopilot::a_learner_takes_the_place_of_a_killed_acceptor_while_clients_write,
     interrupted::a_second_interrupt_ends_it_at_once,
     joining::a_cluster_grows_and_shrinks_with_its_inventory,
-    joining::a_wiped_node_begins_with_an_empty_log,
     members::a_client_takes_the_place_of_the_leader_under_load,
     reload::a_hundred_reloads_under_load_change_no_leader_and_take_effect,
     revocation::revoking_an_operator_affects_every_node_and_no_other_client,
-    sidecar::no_write_is_lost_or_doubled_when_leader_or_keys_go,
     sidecar::without_a_quorum_nothing_is_applied_and_a_stop_waits_for_answers,
 }
 

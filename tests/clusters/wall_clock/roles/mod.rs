@@ -12,7 +12,7 @@ mod losses;
 mod serving;
 
 use crate::harness::{ALL_ROLES, Cluster, Quorums};
-use crate::{beside_one, history, linearizable, steady, times_from_environment};
+use crate::{beside_one, beside_others, history, linearizable, steady, times_from_environment};
 use std::time::Duration;
 
 /// Added to a request's own timeout: the way there and back on a busy machine.
@@ -72,13 +72,13 @@ fn writes_happen_once_while_nodes_of_every_role_die() {
 
 #[test]
 fn a_request_outlives_all_proposers() {
-    let _share = beside_one();
+    let _share = beside_others();
     kills::all_proposers_at_once(&Cluster::found_with(&APART, Quorums::Majority));
 }
 
 #[test]
 fn client_histories_are_linearizable() {
-    let _share = beside_one();
+    let _share = beside_others();
     let cluster = Cluster::found_with(&APART, Quorums::Majority);
     let nodes = ["c1", "a1", "l1", "p1", "l2", "p2"];
     let rounds = times_from_environment("PAXOS_TEST_HISTORIES", 1);

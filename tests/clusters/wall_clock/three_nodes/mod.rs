@@ -11,7 +11,7 @@ mod protocol;
 use crate::faults::{self, Pauses};
 use crate::harness::{Cluster, Guarded, NODES, Ran, poll_until};
 use crate::workload::{self, Workload};
-use crate::{alone, beside_one, steady, time_limits, times_from_environment};
+use crate::{alone, beside_one, beside_others, steady, time_limits, times_from_environment};
 use rustix::process::Signal;
 use std::fs;
 use std::process::{Command, Stdio};
@@ -26,7 +26,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 
 #[test]
 fn an_operator_with_a_stock_ssh_client_is_served() {
-    let _share = beside_one();
+    let _share = beside_others();
     let cluster = steady::three_nodes();
     let mut failed = Vec::new();
     for (name, check) in endpoints::CHECKS {
@@ -190,7 +190,7 @@ fn a_leader_under_a_flood_of_requests_stays_leader() {
 
 #[test]
 fn all_killed_at_once_lose_nothing_and_deploying_again_changes_nothing() {
-    let _share = beside_one();
+    let _share = beside_others();
     let cluster = Cluster::found();
     let pids = || NODES.map(|node| cluster.pid(node).expect("it runs"));
     let before = pids();

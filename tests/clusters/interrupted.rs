@@ -237,12 +237,7 @@ pub fn second_version(cluster: &Cluster) -> PathBuf {
     let mut program = fs::read(harness::paxos_ctl()).unwrap();
     let [ours, theirs] = MARKS.map(str::as_bytes);
     assert_eq!(ours.len(), theirs.len(), "one takes the other's place");
-    let mut places: Vec<usize> = program
-        .windows(ours.len())
-        .enumerate()
-        .filter(|(_, window)| *window == ours)
-        .map(|(place, _)| place)
-        .collect();
+    let mut places: Vec<usize> = memchr::memmem::find_iter(&program, ours).collect();
     assert_eq!(places.len(), 1, "the program says once what it is");
     let place = places.remove(0);
     program[place..place + theirs.len()].copy_from_slice(theirs);

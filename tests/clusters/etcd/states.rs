@@ -5,6 +5,7 @@ use super::api::frames::Format;
 use super::api::messages::{Empty, GrantRequest, LeaderRequest, Lease, Renewed};
 use super::api::methods::Method;
 use super::api::status::{Status, UNAVAILABLE};
+use super::services::one_node;
 use super::users::log_in;
 use super::{Server, all_changes, block_on, create};
 use crate::beside_others;
@@ -41,41 +42,50 @@ async fn streams_can_go_on(client: &Client, state: &str) {
     join_all(all.map(judge)).await;
 }
 
+/// Writes a file of users in which `app` has these permissions.
+fn give(cluster: &Cluster, file: &str, rights: &str) {
+    std::fs::write(cluster.path(file), format!("app: {{rights: {rights}, password_file: secret}}"))
+        .unwrap();
+}
+
+/// Starts a sidecar, and calls `change` while its streams are open. Each state has a file of users
+/// of its own, so that several states can be tested at once.
+fn check_state(cluster: &Cluster, state: &str, flags: &[&str], change: impl FnOnce(&Server)) {
+    give(cluster, state, "write");
+    let users = format!("--etcd-users={}", cluster.path(state).display());
+    let sidecar = Server::sidecar_with(cluster, &[&[users.as_str()], flags].concat());
+    block_on(async {
+        let client = log_in(&sidecar.grpc().await, "app", "secret").await.unwrap();
+        let changing = async {
+            sleep(Duration::from_secs(1)).await;
+            change(&sidecar);
+        };
+        tokio::join!(streams_can_go_on(&client, state), changing);
+    });
+}
+
+/// Stores the password of `app`, grants lease 1 through a sidecar, and then kills these nodes.
+fn prepared(cluster: Cluster, killed: &[&str]) -> Cluster {
+    std::fs::write(cluster.path("secret"), "secret").unwrap();
+    let (sidecar, grant) = (Server::sidecar(&cluster), GrantRequest { ttl: 600, id: 1 });
+    block_on(async { sidecar.grpc().await.call::<Renewed>(Method::Grant, &grant).await.unwrap() });
+    killed.iter().for_each(|node| cluster.kill(node));
+    cluster
+}
+
 #[test]
 fn every_stream_can_be_resumed_in_every_state() {
     let _others = beside_others();
-    let cluster = Cluster::found();
-    let (users, flag) = (cluster.path("users"), "--etcd-users");
-    let give = |rights: &str| {
-        std::fs::write(&users, format!("app: {{rights: {rights}, password_file: secret}}"))
-            .unwrap();
-    };
-    std::fs::write(cluster.path("secret"), "secret").unwrap();
-    give("write");
-    let start = |more: &[&str]| {
-        Server::sidecar_with(&cluster, &[&[flag, users.to_str().unwrap()], more].concat())
-    };
-    block_on(async {
-        let at =
-            async |sidecar: &Server| log_in(&sidecar.grpc().await, "app", "secret").await.unwrap();
-        let meanwhile = async |sidecar: &Server, state: &str, change: &dyn Fn()| {
-            let client = at(sidecar).await;
-            let changing = async {
-                sleep(Duration::from_secs(1)).await;
-                change();
-            };
-            tokio::join!(streams_can_go_on(&client, state), changing);
-        };
-        let sidecar = start(&[]);
-        let grant = GrantRequest { ttl: 600, id: 1 };
-        at(&sidecar).await.call::<Renewed>(Method::Grant, &grant).await.unwrap();
-        meanwhile(&sidecar, "a changed user", &|| give("admin")).await;
-        let stop = || kill_process(Pid::from_child(&sidecar.process.0), Signal::TERM).unwrap();
-        meanwhile(&sidecar, "stopping", &stop).await;
-        meanwhile(&start(&["--etcd-await-import"]), "awaiting an import", &|| ()).await;
-        ["node1", "node2"].into_iter().for_each(|node| cluster.kill(node));
-        meanwhile(&start(&[]), "no quorum", &|| ()).await;
-        cluster.kill("node3");
-        meanwhile(&start(&[]), "no node", &|| ()).await;
+    let healthy = &prepared(one_node(), &[]);
+    let minority = &prepared(Cluster::found(), &["node1", "node2"]);
+    let dead = &prepared(one_node(), &["node1"]);
+    let promote = |_: &Server| give(healthy, "changed-user", "admin");
+    let stop = |it: &Server| kill_process(Pid::from_child(&it.process.0), Signal::TERM).unwrap();
+    std::thread::scope(|scope| {
+        scope.spawn(|| check_state(healthy, "changed-user", &[], promote));
+        scope.spawn(|| check_state(healthy, "stopping", &[], stop));
+        scope.spawn(|| check_state(healthy, "awaiting-import", &["--etcd-await-import"], |_| ()));
+        scope.spawn(|| check_state(minority, "no-quorum", &[], |_| ()));
+        scope.spawn(|| check_state(dead, "no-node", &[], |_| ()));
     });
 }

@@ -198,8 +198,14 @@ pub fn paxos_ctl() -> &'static Path {
         let mut strip = Command::new("strip");
         strip.current_dir(folder).args(["--strip-all", "-o", &stripped]).arg(&built);
         let done = strip.stderr(Stdio::null()).status().is_ok_and(|status| status.success());
-        // Another program of tests may run the one that lies there.
-        match done && fs::rename(folder.join(stripped), &light).is_ok() {
+        // Another test program may be running the existing copy. That `paxos-ctl` could not send
+        // itself to a node any more if its file were replaced, so an equal copy stays.
+        let stripped = folder.join(stripped);
+        let install = || match fs::read(&stripped).ok() == fs::read(&light).ok() {
+            true => fs::remove_file(&stripped),
+            false => fs::rename(&stripped, &light),
+        };
+        match done && install().is_ok() {
             true => light,
             false => built,
         }

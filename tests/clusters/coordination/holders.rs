@@ -1,8 +1,8 @@
 //! Who holds a lock, and what the hosts that lose it are told.
 
-use super::{Running, sh, until_count, with_edge};
+use super::{Running, one_node, sh, until_count, with_edge};
 use crate::beside_others;
-use crate::harness::{Cluster, run};
+use crate::harness::run;
 
 #[test]
 fn the_holder_is_named_to_those_who_may_read_its_keys() {
@@ -45,7 +45,7 @@ fn the_holder_is_named_to_those_who_may_read_its_keys() {
 #[test]
 fn a_key_that_blocks_a_lock_is_named() {
     let _machine = beside_others();
-    let cluster = Cluster::found();
+    let cluster = one_node();
     sh(&cluster, "paxos put jobs/x 1").expect(0);
     let refused = sh(&cluster, "paxos lock jobs --wait 0s -- true").expect(3).said();
     assert!(refused.contains("\"jobs/x\" is no contender"), "{refused}");
@@ -59,7 +59,7 @@ fn a_key_that_blocks_a_lock_is_named() {
 #[test]
 fn hosts_that_lose_can_be_silent_and_an_empty_command_is_a_mistake() {
     let _machine = beside_others();
-    let cluster = Cluster::found();
+    let cluster = one_node();
     sh(&cluster, "paxos lock m --lease $(paxos lease grant 1h)").expect(0);
     for (flags, exit) in [("--quiet", 3), ("-q -E 0", 0), ("--quiet --conflict-exit-code=42", 42)] {
         let lost = sh(&cluster, &format!("paxos lock m --wait 0s {flags} -- echo ran"));

@@ -1,6 +1,6 @@
 //! `paxos lock`: what becomes of the command, and of the lock.
 
-use super::{Running, is_running, sh, until_count};
+use super::{Running, is_running, one_node, sh, until_count};
 use crate::beside_others;
 use crate::harness::{Cluster, poll_until};
 use rustix::process::Signal;
@@ -69,7 +69,7 @@ fn the_group_is_gone_before_the_next_holder_starts() {
 #[test]
 fn a_holder_stops_when_its_key_is_removed_and_a_semaphore_counts() {
     let _machine = beside_others();
-    let cluster = Cluster::found();
+    let cluster = one_node();
     let start =
         || Running::sh(&cluster, "paxos lock s --holders 2 -- sh -c 'echo $$; exec sleep 600'");
     let mut holders = [start(), start()];
@@ -136,7 +136,7 @@ fn a_contender_waits_through_an_outage_unless_it_is_told_not_to() {
 #[test]
 fn a_command_gets_the_terminal_and_gives_it_back() {
     let _machine = beside_others();
-    let cluster = Cluster::found();
+    let cluster = one_node();
     let script = r#"
 import os, pty, sys
 pid, terminal = pty.fork()

@@ -19,6 +19,11 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 
+/// For tests of clients that need no replication.
+fn one_node() -> Cluster {
+    Cluster::found_with(&[("node1", ALL_ROLES)], Quorums::Majority)
+}
+
 /// Three nodes with a store, and `edge` without one.
 pub fn with_edge() -> Cluster {
     let nodes = [("node1", ALL_ROLES), ("node2", ALL_ROLES), ("node3", ALL_ROLES), ("edge", "")];

@@ -1,7 +1,7 @@
 //! The local program among other processes: Ctrl-C, pipes, what a command leaves behind, containers
 //! and locks under locks.
 
-use super::{Running, is_running, sh, shell, until_count};
+use super::{Running, is_running, one_node, sh, shell, until_count};
 use crate::beside_others;
 use crate::harness::{Cluster, paxos_ctl};
 use crate::skip::skip;
@@ -14,7 +14,7 @@ const STUBBORN: &str = r#"sh -c 'trap "" TERM; echo $$; exec sleep 600'"#;
 #[test]
 fn ctrl_c_stops_the_script_around_every_verb_that_waits() {
     let _machine = beside_others();
-    let cluster = Cluster::found();
+    let cluster = one_node();
     let lease = sh(&cluster, "paxos lease grant 1h").expect(0).out().trim().to_owned();
     sh(&cluster, &format!("paxos put k shown; paxos elect e shown --lease {lease}")).expect(0);
     let ctl = cluster.ctl_command(&["logs", "--follow"]);
@@ -49,7 +49,7 @@ fn ctrl_c_stops_the_script_around_every_verb_that_waits() {
 #[test]
 fn a_stopped_command_neither_keeps_the_lock_nor_outlasts_a_signal() {
     let _machine = beside_others();
-    let cluster = Cluster::found();
+    let cluster = one_node();
     // Ctrl-Z stops only the child of this leader.
     let leader = "trap : TSTP; sh -c 'echo begun; read line; echo got $line'; true";
     let start = r#"exec env --default-signal setsid --ctty paxos lock m -- sh -c "$SCRIPT""#;
@@ -70,7 +70,7 @@ fn a_stopped_command_neither_keeps_the_lock_nor_outlasts_a_signal() {
 #[test]
 fn a_stream_ends_with_its_reader_and_a_lock_does_not() {
     let _machine = beside_others();
-    let cluster = Cluster::found();
+    let cluster = one_node();
     sh(&cluster, "paxos put k v; paxos elect e me --lease $(paxos lease grant 1h)").expect(0);
     for verb in ["watch k --initial", "elect e --observe", "logs --follow"] {
         let ran = sh(&cluster, &format!("{{ paxos {verb}; echo $? >status; }} | head -n 1"));
@@ -85,7 +85,7 @@ fn a_stream_ends_with_its_reader_and_a_lock_does_not() {
 #[test]
 fn what_a_command_leaves_gets_time_under_the_lock_and_is_then_named() {
     let _machine = beside_others();
-    let cluster = Cluster::found();
+    let cluster = one_node();
     let child = "(sleep 1; paxos list m/ --count) & exit 4";
     let ran = sh(&cluster, &format!("paxos lock m -- sh -c '{child}'")).expect(4);
     assert_eq!((ran.out().as_str(), &ran.stderr[..]), ("1\n", &b""[..]));
@@ -104,7 +104,7 @@ fn what_a_command_leaves_gets_time_under_the_lock_and_is_then_named() {
 #[test]
 fn in_a_container_orphans_are_reaped_and_at_least_holds() {
     let _machine = beside_others();
-    let cluster = Cluster::found();
+    let cluster = one_node();
     let container = "unshare --pid --fork --mount-proc";
     if sh(&cluster, &format!("{container} true")).exit() != 0 {
         return skip("it needs root, for a pid namespace");
@@ -156,7 +156,7 @@ fn a_command_under_several_locks_is_gone_before_the_outermost_passes_on() {
 #[test]
 fn an_outer_lock_waits_for_an_inner_command_but_not_for_a_daemon() {
     let _machine = beside_others();
-    let cluster = Cluster::found();
+    let cluster = one_node();
     let leave = |start: &str, name: &str| {
         let job = format!("echo \\$\\$ >{name}; trap \\\"\\\" TERM; exec sleep 600");
         let inner = format!("{start} paxos lock {name} -- sh -c \"{job}\" >/dev/null 2>&1 &");

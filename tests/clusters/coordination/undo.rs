@@ -1,18 +1,14 @@
 //! `history` and `undo`, over plain ssh and in the local program.
 
-use super::{Running, sh, shell, with_edge};
+use super::{Running, one_node, sh, shell, with_edge};
 use crate::beside_others;
-use crate::harness::{ALL_ROLES, Cluster, Quorums, poll_until, run};
+use crate::harness::{Cluster, poll_until, run};
 use crate::random::Random;
 use crate::terminal::AtTerminal;
 use paxos_ssh::client::blocking::Client;
 use paxos_ssh::client::{Attach, HistoryOptions, KeyRange, Op, Txn};
 use rustix::process::Signal;
 use serde_json::json;
-
-fn one_node() -> Cluster {
-    Cluster::found_with(&[("node1", ALL_ROLES)], Quorums::Majority)
-}
 
 /// Writes so many keys under `prefix`, each with a value of so many bytes.
 fn fill(cluster: &Cluster, prefix: &str, count: usize, bytes: usize) {

@@ -1,6 +1,6 @@
 //! The words, over plain ssh at nodes with and without a store, and in the local program.
 
-use super::{Running, sh, until_count, with_edge};
+use super::{Running, one_node, sh, until_count, with_edge};
 use crate::beside_others;
 use crate::harness::{Cluster, Ran, run};
 use serde_json::json;
@@ -146,7 +146,7 @@ fn a_watch_goes_on_at_another_node_without_a_gap() {
 #[test]
 fn a_prefix_comes_back_from_an_export_and_from_a_backup() {
     let _machine = beside_others();
-    let cluster = Cluster::found();
+    let cluster = one_node();
     let puts: String = (0..1500).map(|key| format!("put e/{key} {key}\n")).collect();
     let puts = [puts.as_bytes(), b"put e/\xFF '\x01\xFE'\nput e/leased v --ttl 1h\nput other v\n"];
     cluster.ssh_input("node1", "paxos batch --window 64", &puts.concat()).expect(0);

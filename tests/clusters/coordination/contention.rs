@@ -1,11 +1,11 @@
 //! Eight contenders for one lock, under faults. `PAXOS_LOCK_SECONDS` says for how long.
 
 use super::{Running, sh, shell};
-use crate::harness::{Cluster, pause, poll_until, run};
+use crate::harness::{Cluster, RUN_LIMIT, pause, poll_until, poll_within, run};
 use crate::random::Random;
 use crate::{beside_others, times_from_environment};
 use rustix::process::Signal;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 const CONTENDERS: usize = 8;
@@ -65,11 +65,16 @@ fn no_two_commands_overlap_and_no_token_falls() {
     let (cluster, is_over) = (&Cluster::found(), &AtomicBool::new(false));
     std::fs::write(cluster.path("job"), JOB).unwrap();
     let (mut faults, mut random, end) = (0, Random::new(1), Instant::now() + length);
+    let succeeded = &AtomicUsize::new(0);
     let exits: Vec<i32> = std::thread::scope(|scope| {
         let contend = |number: usize| {
             let to = ["node1", "node2", "node3", "any"][number % 4];
             let script = format!("paxos --to {to} lock m --ttl 3s --wait 10s -- sh job");
-            let once = move || run(&mut shell(cluster, &script), b"").exit();
+            let once = move || {
+                let exit = run(&mut shell(cluster, &script), b"").exit();
+                succeeded.fetch_add((exit == 0).into(), Ordering::Relaxed);
+                exit
+            };
             scope.spawn(move || {
                 let exits = std::iter::repeat_with(once);
                 exits.take_while(|_| !is_over.load(Ordering::Relaxed)).collect::<Vec<_>>()
@@ -80,6 +85,12 @@ fn no_two_commands_overlap_and_no_token_falls() {
             fault(cluster, faults % 4, &mut random);
             faults += 1;
         }
+        // The faults follow the clock, and may have left no command the time to finish.
+        let during_faults = succeeded.load(Ordering::Relaxed);
+        println!("{during_faults} commands succeeded during the faults");
+        poll_within(RUN_LIMIT, "a command succeeds after the faults", || {
+            (succeeded.load(Ordering::Relaxed) > during_faults).then_some(())
+        });
         drop(ends);
         contenders.into_iter().flat_map(|contender| contender.join().unwrap()).collect()
     });
@@ -89,10 +100,7 @@ fn no_two_commands_overlap_and_no_token_falls() {
     assert!(tokens.is_sorted_by(|before, after| before < after), "a token fell: {tokens:?}");
     let count = |exit| exits.iter().filter(|other| **other == exit).count();
     println!("{} commands, {} of them stopped, {faults} faults", tokens.len(), count(75));
-    assert!(
-        count(0) > 0 && exits.iter().all(|exit| [0, 3, 69, 74, 75].contains(exit)),
-        "{exits:?}"
-    );
+    assert!(exits.iter().all(|exit| [0, 3, 69, 74, 75].contains(exit)), "{exits:?}");
 }
 
 /// The simulator has the same with a kill for each change.

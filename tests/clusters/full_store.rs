@@ -119,6 +119,7 @@ fn a_quota_holds_at_every_node_for_every_write_and_after_a_restart() {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of a full store"]
 fn another_user_locks_at_a_node_without_a_store_when_one_has_filled_everything() {
     let _beside = beside_others();
     let cluster = with_edge();

@@ -16,6 +16,7 @@ fn from_home(cluster: &Cluster, state: &str, words: &[&str]) -> Ran {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of homes"]
 fn no_command_treats_nodes_under_another_home_as_absent() {
     let _share = beside_others();
     let cluster = Cluster::found();
@@ -177,6 +178,7 @@ fn as_nobody(cluster: &Cluster, words: &[&str]) -> Ran {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of homes"]
 fn a_user_still_owns_a_cluster_after_root_operated_on_it() {
     if !rustix::process::geteuid().is_root() {
         skip("it needs root");

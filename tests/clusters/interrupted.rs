@@ -66,6 +66,7 @@ fn kill_at(cluster: &Cluster, keys: &Path, words: &[&str], step: usize) -> bool 
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of interrupted runs"]
 fn the_next_deployment_raises_the_version_if_the_first_was_killed() {
     let _share = beside_others();
     for (turn, next) in ["deploy", "resume"].into_iter().enumerate() {
@@ -163,6 +164,7 @@ fn whichever() -> usize {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of interrupted runs"]
 fn a_deployment_that_was_killed_is_resumed_by_another_controller() {
     let _share = beside_others();
     let mut killed = 0;
@@ -247,6 +249,7 @@ pub fn second_version(cluster: &Cluster) -> PathBuf {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of interrupted runs"]
 fn a_killed_upgrade_is_resumed_and_rolled_back() {
     let _share = beside_others();
     let cluster = Cluster::found();
@@ -337,12 +340,14 @@ fn a_restart_that_was_killed_is_resumed_where_it_was() {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of interrupted runs"]
 fn a_rotation_that_was_killed_is_resumed_and_ends_with_one_ca() {
     let _share = beside_others();
     rotations_are_resumed("peer", "peer-authority");
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of interrupted runs"]
 fn a_rotation_of_the_root_key_that_was_killed_is_resumed_and_ends_with_one_key() {
     let _share = beside_others();
     rotations_are_resumed("root", "root");
@@ -377,6 +382,7 @@ fn rotations_are_resumed(role: &str, file: &str) {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of interrupted runs"]
 fn a_recovery_that_was_killed_is_resumed_from_the_same_log() {
     let _share = beside_others();
     let words = ["recover", "--lost", "node2,node3", "--from", "node1", "--confirm", CLUSTER];
@@ -409,6 +415,7 @@ fn a_recovery_that_was_killed_is_resumed_from_the_same_log() {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of interrupted runs"]
 fn a_node_whose_key_was_being_replaced_ends_with_one() {
     let _share = beside_others();
     let cluster = Cluster::found();
@@ -437,6 +444,7 @@ fn a_node_whose_key_was_being_replaced_ends_with_one() {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of interrupted runs"]
 fn with_all_nodes_down_rollback_reads_the_version_from_the_disks() {
     let _share = beside_others();
     let cluster = Cluster::found();
@@ -651,6 +659,7 @@ fn last_line(keys: &Path) -> Value {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of interrupted runs"]
 fn an_interrupt_ends_a_run_after_the_current_step_and_it_is_resumed() {
     let _share = beside_others();
     for signal in [Signal::INT, Signal::TERM] {

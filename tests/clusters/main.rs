@@ -2,7 +2,12 @@
 //!
 //! A test that measures how long elections, pauses or answers take belongs in [`wall_clock`] and
 //! begins with [`beside_one`]; with [`alone`] if it needs all processors itself. Any other begins
-//! with [`beside_others`].
+//! with [`beside_others`]. Limits on time go through [`time_limits`], and a test that needs its
+//! leader to stay uses a [`steady`] cluster.
+//!
+//! Every feature has a test that `cargo test` runs. Costly variants are ignored with a reason that
+//! begins with "long", or with "slow" if their cluster should be on a disk. `.ci/run slow` runs
+//! both kinds.
 //!
 //! `harness` founds and removes clusters; `workload`, `history` and `linearizable` find out whether
 //! clients were told the truth.

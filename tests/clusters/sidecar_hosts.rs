@@ -101,6 +101,7 @@ fn a_sidecar_follows_the_inventory() {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of sidecars on hosts"]
 fn a_sidecar_gets_renewed_certificates_and_new_cas_while_it_runs() {
     let _beside_others = beside_others();
     let cluster = deployed(&[APP]);
@@ -138,6 +139,7 @@ fn a_revoked_sidecar_stays_revoked_until_it_is_installed_again() {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of sidecars on hosts"]
 fn a_sidecar_that_fails_stops_neither_nodes_nor_other_sidecars() {
     let _beside_others = beside_others();
     let cluster = deployed(&[]);
@@ -165,6 +167,7 @@ fn a_sidecar_that_fails_stops_neither_nodes_nor_other_sidecars() {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of sidecars on hosts"]
 fn destroy_leaves_foreign_files_and_the_sidecar_of_another_cluster() {
     let _beside_others = beside_others();
     let cluster = deployed(&[APP, "node1: {paxos_sidecar_rights: read}"]);
@@ -278,6 +281,7 @@ fn gets_in(cluster: &Cluster, port: u16, user: &str) -> bool {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of sidecars on hosts"]
 fn a_renewal_copies_tls_files_from_where_the_deployment_took_them() {
     let _beside_others = beside_others();
     let (cluster, port) = with_ann_and_bob();

@@ -145,7 +145,7 @@ fn separate_roles_pass() {
 }
 
 #[test]
-#[ignore = "slow, so .ci/run runs it; see the test of a lost proposer"]
+#[ignore = "slow, so .ci/run runs it; see separate_roles_pass"]
 fn a_frozen_or_dead_node_is_named() {
     let _beside_others = beside_others();
     let cluster = found(&APART);
@@ -168,6 +168,7 @@ fn a_frozen_or_dead_node_is_named() {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see separate_roles_pass"]
 fn a_cluster_passes_again_when_its_lost_proposer_is_back() {
     let _beside_others = beside_others();
     let cluster = found(&APART);
@@ -205,6 +206,7 @@ fn a_key_that_may_not_read_logs_verifies_nothing() {
 
 /// With quorums of 4 and 2 a leader keeps writing although no successor could be elected.
 #[test]
+#[ignore = "long, so .ci/run runs it; see separate_roles_pass"]
 fn verify_keeps_the_leader_if_no_other_could_be_elected() {
     let _beside_others = beside_others();
     const FIVE: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];

@@ -224,11 +224,13 @@ fn flexible_quorums() {
 }
 
 #[cfg_attr(not(feature = "planted"), test)]
+#[ignore = "slow, so .ci/run runs it; see the runs with majorities, and the simulator"]
 fn changing_members() {
     check(CHANGES, Some(TRANSITIONS_MAX));
 }
 
 #[cfg_attr(not(feature = "planted"), test)]
+#[ignore = "slow, so .ci/run runs it; see the runs with majorities, and the simulator"]
 fn followers_that_learn_first() {
     check(LONG_LINES, Some(TRANSITIONS_MAX));
 }

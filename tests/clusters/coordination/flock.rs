@@ -163,6 +163,7 @@ fn seen(cluster: &Cluster, case: &Case, name: &str, is_flock: bool, way: (&str, 
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the tests of locks and processes"]
 fn paxos_lock_differs_from_flock_only_where_the_table_says() {
     let is_missing = |program: &&str| Command::new(program).arg("--version").output().is_err();
     if let Some(program) = ["bash", "dash", "flock", "setsid", "gzip"].into_iter().find(is_missing)

@@ -121,6 +121,7 @@ fn in_a_container_orphans_are_reaped_and_at_least_holds() {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the_group_is_gone_before_the_next_holder_starts"]
 fn a_command_under_several_locks_is_gone_before_the_outermost_passes_on() {
     let _machine = beside_others();
     let cluster = Cluster::found();

@@ -152,6 +152,7 @@ fn write_at_random(client: &Client, random: &mut Random) -> u64 {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of undo"]
 fn undo_to_a_revision_leaves_the_values_of_that_revision_but_for_leases() {
     let _share = beside_others();
     let cluster = one_node();

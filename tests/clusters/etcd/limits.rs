@@ -125,6 +125,7 @@ fn a_burst_of_the_smallest_messages_is_answered() {
 
 /// `PAXOS_ETCD_STREAMS` sets the number of streams.
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of a sidecar's memory"]
 fn clients_that_do_not_read_hold_little_memory_and_stop_no_other() {
     // The sidecar must fetch 200 MiB for the reads before a watch's poll runs out of time.
     let _alone = alone();

@@ -141,6 +141,7 @@ fn a_watch_from_the_newest_revision_works_at_the_second_try_when_the_history_lac
 
 /// Progress polls all watches at once, and they are more than the client's queue holds.
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of watches"]
 fn a_request_behind_the_polls_of_many_watches_is_answered() {
     let _others = beside_others();
     let cluster = one_node();

@@ -56,6 +56,7 @@ fn ctl(cluster: &Cluster, words: &[&str]) -> Ran {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the test of shared connections"]
 fn an_upgrade_retries_dropped_logins() {
     let _share = beside_others();
     let cluster = deployed();
@@ -65,6 +66,7 @@ fn an_upgrade_retries_dropped_logins() {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the test of shared connections"]
 fn replacing_a_damaged_program_retries_dropped_logins() {
     let _share = beside_others();
     let cluster = deployed();

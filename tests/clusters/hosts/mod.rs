@@ -103,6 +103,7 @@ pub fn a_cluster_lives_on_hosts_over_their_own_sshd() {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the tests of units in tests/programs"]
 fn a_node_is_a_unit_of_a_systemd_that_runs() {
     let service_missing = || not_installed(&["gunicorn", "curl"]);
     if let Some(why) = missing().or_else(systemd_missing).or_else(service_missing) {

@@ -159,6 +159,7 @@ fn write_random_rights(cluster: &Cluster, random: &mut Random) -> BTreeMap<Strin
 
 /// Each inventory makes a pair with the one before it.
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of access lists"]
 fn for_random_inventories_the_hosts_get_what_the_plan_showed_and_nothing_is_left() {
     let _share = beside_others();
     let (cluster, mut random, mut shown) = (founded(), Random::new(1), BTreeMap::new());

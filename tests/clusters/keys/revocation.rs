@@ -241,6 +241,7 @@ fn expire(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of revocation"]
 fn with_everything_expired_and_no_quorum_certificates_are_renewed_all_the_same() {
     let _share = beside_others();
     let cluster = Cluster::found();
@@ -344,6 +345,7 @@ fn a_revocation_reaches_the_nodes_though_something_else_is_not_signed() {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of revocation"]
 fn a_signed_bundle_is_delivered_even_if_the_rotation_cannot_advance() {
     let _share = beside_others();
     let cluster = Cluster::found();

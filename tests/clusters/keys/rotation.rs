@@ -64,6 +64,7 @@ fn while_somebody_writes(cluster: &Cluster, work: impl FnOnce()) -> usize {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of rotation"]
 fn each_ca_is_replaced_and_no_write_fails() {
     let _share = beside_others();
     let cluster = Cluster::found();
@@ -173,6 +174,7 @@ fn stages(cluster: &Cluster) -> [usize; 3] {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of rotation"]
 fn undoing_a_rotation_disconnects_one_node_at_a_time() {
     let _share = beside_others();
     let cluster = Cluster::found();
@@ -190,6 +192,7 @@ fn undoing_a_rotation_disconnects_one_node_at_a_time() {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of rotation"]
 fn without_a_quorum_the_old_ca_is_not_dropped() {
     let _share = beside_others();
     let cluster = Cluster::found();
@@ -206,6 +209,7 @@ fn without_a_quorum_the_old_ca_is_not_dropped() {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of rotation"]
 fn no_node_drops_the_old_ca_once_one_node_failed_to() {
     let _share = beside_others();
     let cluster = Cluster::found();
@@ -227,6 +231,7 @@ fn no_node_drops_the_old_ca_once_one_node_failed_to() {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of rotation"]
 fn an_unwritable_host_stops_a_rotation_and_catches_up_later() {
     let _share = beside_others();
     let cluster = Cluster::found();
@@ -261,6 +266,7 @@ fn an_unwritable_host_stops_a_rotation_and_catches_up_later() {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of rotation"]
 fn the_key_of_each_node_is_replaced_and_no_write_fails() {
     let _share = beside_others();
     let cluster = Cluster::found();
@@ -381,6 +387,7 @@ fn refuse_ahead(cluster: &Cluster, count: u64) {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of rotation"]
 fn certificates_that_peers_refuse_stop_a_rotation_while_it_can_be_undone() {
     let _share = beside_others();
     let cluster = Cluster::found();

@@ -35,6 +35,7 @@ fn a_wrong_address_is_refused_where_the_quorum_needs_the_node() {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of addresses"]
 fn a_second_wrong_address_is_refused_and_a_deployment_corrects_the_first() {
     let _share = beside_others();
     let cluster = Cluster::found();
@@ -51,6 +52,7 @@ fn a_second_wrong_address_is_refused_and_a_deployment_corrects_the_first() {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of addresses"]
 fn stopped_nodes_come_up_at_new_addresses() {
     let _share = beside_others();
     let cluster = Cluster::found();
@@ -63,6 +65,7 @@ fn stopped_nodes_come_up_at_new_addresses() {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of addresses"]
 fn nodes_that_run_at_new_addresses_find_each_other() {
     let _share = beside_others();
     let cluster = Cluster::found();

@@ -10,6 +10,7 @@ fn mark_all(cluster: &Cluster, value: &str) {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of nodes that dial out"]
 fn a_program_without_call_backs_is_refused() {
     let _share = beside_others();
     let cluster = Cluster::found();
@@ -64,6 +65,7 @@ fn assert_one_address_stays(cluster: &Cluster, pair: &[&str]) {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of nodes that dial out"]
 fn followers_that_dial_out_must_link_without_the_leader() {
     let _share = beside_others();
     let (cluster, offices) = (Cluster::found(), ["node2", "node3"]);

@@ -30,6 +30,7 @@ fn a_node_that_would_not_start_again_is_not_stopped() {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other test of refused plans"]
 fn plan_refuses_what_deploy_could_not_finish() {
     let _share = beside_others();
     let cluster = Cluster::found();

@@ -51,6 +51,7 @@ fn a_learner_continues_when_all_voters_are_lost() {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of losses"]
 fn a_witness_continues_when_it_is_all_that_is_left() {
     let done = recover_without_node1(&[("node1", ALL_ROLES), ("node2", "acceptor")], false);
     assert!(done.contains("node2 becomes a learner"), "{done}");
@@ -65,6 +66,7 @@ fn a_quorum_continues_when_all_stores_are_lost() {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of losses"]
 fn a_quorum_continues_when_all_proposers_are_lost() {
     let other = "acceptor learner";
     let done =
@@ -91,6 +93,7 @@ fn a_revision_of_a_lost_write_is_not_given_out_again() {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of losses"]
 fn below_version_4_a_recovery_says_that_revisions_cannot_jump() {
     let _share = beside_others();
     let nodes = [("node1", ALL_ROLES), ("node2", ALL_ROLES)];
@@ -109,6 +112,7 @@ fn below_version_4_a_recovery_says_that_revisions_cannot_jump() {
 
 /// The log of a restored cluster does not hold the beginning, so a witness cannot build a store.
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of losses"]
 fn a_backup_is_named_when_no_survivor_can_have_the_data_and_revisions_jump_with_each_restore() {
     let _share = beside_others();
     let voter = "proposer acceptor";

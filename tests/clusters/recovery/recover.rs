@@ -111,6 +111,7 @@ fn the_survivor_of_three_serves_its_data_again_and_a_lost_one_is_refused() {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the test of the survivor of three"]
 fn two_of_five_go_on_from_the_one_that_holds_more() {
     let _share = beside_others();
     let names = ["node1", "node2", "node3", "node4", "node5"];

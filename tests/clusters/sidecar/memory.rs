@@ -53,6 +53,7 @@ fn large_bodies_wait_for_memory_on_both_sockets() {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of a sidecar's memory"]
 fn unread_answers_take_little_memory_and_their_clients_make_way() {
     let _alone = alone();
     let cluster = one_node();

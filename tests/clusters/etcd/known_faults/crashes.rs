@@ -74,6 +74,7 @@ async fn crash_under_load(cluster: &Cluster, clients: &[Client], rounds: &[&[&'s
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of crashes"]
 fn crashes_under_load_leave_equal_stores() {
     with_rig(async |rig, clients| {
         let rounds: [&[&str]; 4] = [&["node1"], &["node2"], &["node3"], &NODES];
@@ -93,6 +94,7 @@ fn a_single_node_keeps_acknowledged_writes() {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of crashes"]
 fn a_compaction_at_a_delete_keeps_its_event_and_revision() {
     with_rig(async |rig, clients| {
         let check = async || {

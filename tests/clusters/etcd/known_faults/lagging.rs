@@ -21,6 +21,7 @@ use tokio::task::JoinHandle;
 const BEHIND: usize = 2;
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of lagging nodes"]
 fn a_watch_gets_each_event_once_across_a_snapshot() {
     with_rig(async |rig, clients| {
         let mut streams = Vec::new();
@@ -50,6 +51,7 @@ fn a_watch_gets_each_event_once_across_a_snapshot() {
 
 /// A watch is served by one node, as in etcd. Either answer leaves no gap.
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of lagging nodes"]
 fn a_node_serves_old_events_until_it_has_applied_their_compaction() {
     with_rig(async |rig, clients| {
         write(&clients[0], 2..=4, 1).await;
@@ -85,6 +87,7 @@ fn a_sidecar_that_moves_to_a_lagging_node_does_not_go_back() {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of lagging nodes"]
 fn a_watch_from_a_future_revision_gets_nothing_older() {
     with_rig(async |rig, clients| {
         let client = &clients[BEHIND];
@@ -120,6 +123,7 @@ fn a_watch_from_a_future_revision_gets_nothing_older() {
 
 /// Users are not in the store, but the holder of a lease is.
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of lagging nodes"]
 fn rights_are_the_same_at_a_node_that_installed_a_snapshot() {
     const USERS: &str = "alice: {rights: \"write:alice/\", password_file: password}\n\
                          bob: {rights: \"write:bob/\", password_file: password}\n";

@@ -71,12 +71,14 @@ fn writes_happen_once_while_nodes_of_every_role_die() {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the simulator, and the other tests of roles"]
 fn a_request_outlives_all_proposers() {
     let _share = beside_others();
     kills::all_proposers_at_once(&Cluster::found_with(&APART, Quorums::Majority));
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the simulator, and the other tests of roles"]
 fn client_histories_are_linearizable() {
     let _share = beside_others();
     let cluster = Cluster::found_with(&APART, Quorums::Majority);

@@ -161,6 +161,7 @@ fn start_by_hand(cluster: &Cluster, node: &str) -> Guarded {
 
 /// A leader drowned in requests must go on being heard by its peers and by its operator.
 #[test]
+#[ignore = "long, so .ci/run runs it; see every_state_has_its_answers"]
 fn a_leader_under_a_flood_of_requests_stays_leader() {
     let _alone = alone();
     let cluster = Cluster::found();

@@ -2,7 +2,8 @@
 
 use crate::beside_others;
 use crate::coordination::shell;
-use crate::harness::{ALL_ROLES, Cluster, Quorums, run};
+use crate::harness::{ALL_ROLES, Cluster, Guarded, Quorums, poll_until};
+use crate::skip::skip;
 use std::io::Read;
 use std::process::{Child, Stdio};
 
@@ -46,20 +47,53 @@ fn the_oldest_slow_readers_end_with_an_error_and_the_newest_gets_everything() {
     assert_eq!(newest.stdout.iter().filter(|byte| **byte == b'\n').count(), VALUES);
 }
 
+/// Waits until the window of this `ssh` is used up, and the node has probed it so many times. A
+/// probe is a packet with one byte, and shows in the bytes that the process has read.
+fn wait_for_probes(ssh: &Guarded, wanted: usize) {
+    /// Less than OpenSSH's window, and more than it reads while it starts.
+    const FILLED_BYTES: u64 = 1 << 20;
+    /// More than several probes, and less than a packet of output.
+    const PROBE_BYTES_MAX: u64 = 500;
+    let (mut before, mut probes) = (0, 0);
+    poll_until("the node probes the client", || {
+        let counts = std::fs::read_to_string(format!("/proc/{}/io", ssh.0.id())).unwrap();
+        let read: u64 = counts.lines().next()?.strip_prefix("rchar: ")?.parse().ok()?;
+        match read - std::mem::replace(&mut before, read) {
+            0 => {}
+            1..=PROBE_BYTES_MAX if read > FILLED_BYTES => probes += 1,
+            _ => probes = 0,
+        }
+        (probes == wanted).then_some(())
+    });
+}
+
 #[test]
 fn ssh_ends_when_its_pager_quits_and_goes_on_when_it_only_pauses() {
+    if !std::fs::exists("/proc/self/io").unwrap() {
+        return skip("the kernel does not count what a process reads");
+    }
     let _beside = beside_others();
     let cluster = Cluster::found_with(&[("node1", ALL_ROLES)], Quorums::Majority);
     overwrite(&cluster);
     let gets: String = (0..VALUES).map(|key| format!("get key{key}\n")).collect();
     std::fs::write(cluster.path("gets"), gets).unwrap();
-    let through = |words: &str, reader: &str| {
-        let ssh = format!("ssh -F ssh_config node1 paxos {words}");
-        let script = format!("{{ {ssh}; echo $? >&2; }} | {{ sleep 4; {reader}; }}");
-        run(&mut shell(&cluster, &script), b"").expect(0).said()
+    let paused = |words: &str, probes: usize| {
+        let mut ssh =
+            shell(&cluster, &format!("exec ssh -F ssh_config node1 paxos {words} 2>>errors"));
+        let ssh = Guarded(ssh.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap());
+        wait_for_probes(&ssh, probes);
+        ssh
     };
+    let exit = |mut ssh: Guarded| poll_until("ssh exits", || ssh.0.try_wait().unwrap()).code();
     for words in ["list", "snapshot save", "batch < gets"] {
-        assert_eq!(through(words, "true"), "141\n", "{words}");
+        let mut ssh = paused(words, 3);
+        drop(ssh.0.stdout.take());
+        assert_eq!(exit(ssh), Some(141), "{words}");
     }
-    assert_eq!(through("list", "wc -l"), format!("{VALUES}\n0\n"));
+    // The node decides after six probes whether the reader is gone.
+    let mut ssh = paused("list", 8);
+    let output = ssh.0.stdout.take().unwrap();
+    let reader = std::thread::spawn(|| std::io::read_to_string(output).unwrap().lines().count());
+    assert_eq!((exit(ssh), reader.join().unwrap()), (Some(0), VALUES));
+    assert_eq!(std::fs::read_to_string(cluster.path("errors")).unwrap(), "");
 }

@@ -1,8 +1,8 @@
 //! Settings that change while a cluster works.
 
-use crate::beside_others;
 use crate::harness::{Cluster, Ran, poll_until, run};
 use crate::workload::{self, Workload};
+use crate::{alone, beside_others};
 use rustix::process::Signal;
 use std::fs;
 use std::process::Command;
@@ -15,7 +15,10 @@ fn paxos(cluster: &Cluster, node: &str, words: &str) -> Ran {
     run(program.args(words.split(' ')), b"")
 }
 
-pub fn a_hundred_reloads_under_load_change_no_leader_and_take_effect() {
+#[test]
+#[ignore = "long, so .ci/run runs it; see the test of a deployment that reloads"]
+fn a_hundred_reloads_under_load_change_no_leader_and_take_effect() {
+    let _alone = alone();
     let cluster = Cluster::found();
     let file = |node: &str| cluster.directory(node).join("config.yaml");
     let before = cluster.nodes.iter().map(|node| fs::read_to_string(file(node)).unwrap());

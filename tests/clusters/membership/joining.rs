@@ -5,7 +5,7 @@ use crate::harness::{
     ALL_ROLES, CLUSTER, Cluster, Guarded, Quorums, free_port, inventory, poll_until, run,
 };
 use crate::workload::{Workload, lies, stored};
-use crate::{beside_others, steady, time_limits};
+use crate::{alone, beside_others, steady, time_limits};
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::fs;
@@ -51,7 +51,10 @@ pub fn has_acceptors(cluster: &Cluster, count: usize) {
     }
 }
 
-pub fn a_cluster_grows_and_shrinks_with_its_inventory() {
+#[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of members"]
+fn a_cluster_grows_and_shrinks_with_its_inventory() {
+    let _alone = alone();
     let ports: [u16; 5] = std::array::from_fn(|_| free_port());
     let list = |cluster: &Cluster, names: &[&str]| {
         write_inventory(cluster, &ports, names);

@@ -1,8 +1,8 @@
 //! Tests that measure time, and whose code stands with the other tests of their subject.
 
 use crate::keys::revocation;
-use crate::membership::{autopilot, joining, members};
-use crate::{hosts, interrupted, reload, sidecar};
+use crate::membership::{autopilot, members};
+use crate::{hosts, interrupted, sidecar};
 
 macro_rules! measuring {
     ($($module:ident::$test:ident,)*) => {$(
@@ -17,9 +17,7 @@ macro_rules! measuring {
 measuring! {
     autopilot::a_learner_takes_the_place_of_a_killed_acceptor_while_clients_write,
     interrupted::a_second_interrupt_ends_it_at_once,
-    joining::a_cluster_grows_and_shrinks_with_its_inventory,
     members::a_client_takes_the_place_of_the_leader_under_load,
-    reload::a_hundred_reloads_under_load_change_no_leader_and_take_effect,
     revocation::revoking_an_operator_affects_every_node_and_no_other_client,
     sidecar::without_a_quorum_nothing_is_applied_and_a_stop_waits_for_answers,
 }

@@ -195,6 +195,7 @@ const FIRST_DEPLOYMENT: &str = include_str!("first_release/deployment.jsonl");
 const FIRST_RESTART: &str = include_str!("first_release/restart.jsonl");
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of interrupted runs"]
 fn interrupted_runs_of_the_first_release_are_resumed() {
     let _share = beside_others();
     let cluster = Cluster::planned(NODES.to_vec());

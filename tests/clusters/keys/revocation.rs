@@ -284,6 +284,7 @@ fn list_people(cluster: &Cluster, people: &str) {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the tests of access lists"]
 fn plain_keys_of_the_inventory_are_let_in_and_out_again_without_a_restart() {
     let _share = beside_others();
     let cluster = Cluster::found();

@@ -45,6 +45,7 @@ const FIVE: [(&str, &str); 5] = [
 ];
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see separate_roles_pass"]
 fn every_node_serves_whatever_its_role() {
     let _share = beside_one();
     let cluster = Cluster::found_with(&APART, Quorums::Majority);

@@ -3,6 +3,7 @@
 use crate::controller::host::program::Program;
 use crate::etcd::ports::Listen;
 use serde::Deserialize;
+use std::collections::BTreeMap;
 
 /// Programs that run this cluster version support several ports, and ports without TLS.
 const PORTS_VERSION: u16 = 6;
@@ -22,10 +23,17 @@ pub(crate) struct PortSettings {
 }
 
 impl PortSettings {
-    /// Parses the file as YAML, as the sidecar does. An invalid file opens no port, because no
-    /// sidecar starts with it.
+    /// Parses the file as YAML, as the sidecar does.
+    ///
+    /// A running sidecar keeps its ports open when a manual edit makes the file invalid. So that
+    /// the status and the plan still show them, each valid line of such a file counts.
     pub(crate) fn parse(settings: &str) -> PortSettings {
-        serde_saphyr::from_str(settings).unwrap_or_default()
+        serde_saphyr::from_str(settings).unwrap_or_else(|_| {
+            let parse_line = |line| serde_saphyr::from_str::<BTreeMap<String, String>>(line).ok();
+            let entries: serde_json::Value =
+                settings.lines().filter_map(parse_line).flatten().collect();
+            serde_json::from_value(entries).unwrap_or_default()
+        })
     }
 
     /// Describes the ports that are open to trusted networks without TLS, and who can use them.
@@ -55,11 +63,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_unencrypted_port_is_found_in_any_yaml_style() {
+    fn an_unencrypted_port_is_found_in_any_yaml_style_and_in_a_damaged_file() {
         for text in [
             "etcd_listen: \"URL\"\netcd_auth: \"none\"\netcd_trust_network: \"10.0.0.0/8\"\n",
             "etcd_listen: 'URL'\netcd_auth: none # open\netcd_trust_network:\n  10.0.0.0/8\n",
             "{etcd_listen: 'URL', etcd_auth: none, etcd_trust_network: 10.0.0.0/8, access: group}",
+            "etcd_listen: URL\nbroken: [\netcd_auth: none\netcd_trust_network: 10.0.0.0/8\n",
         ] {
             let settings = PortSettings::parse(&text.replace("URL", "http://10.0.0.1:2379"));
             let (ports, who) = settings.plain_ports().expect(text);

@@ -150,9 +150,10 @@ fn snapshots_are_saved_and_looked_at() {
         assert!(request.verb.is_repeatable() && !request.verb.is_write());
         assert_eq!(of_command(&request.to_line()), Ok(request), "{line}");
     }
+    assert!(matches!(verb("snapshot save f"), Verb::Snapshot(SnapshotCommand::SaveTo(_))));
     assert!(verb("snapshot save").is_endless() && !verb("snapshot info").is_endless());
     for line in
-        ["snapshot", "snapshot save f", "snapshot load", "snapshot info --consistency local"]
+        ["snapshot", "snapshot save f g", "snapshot load", "snapshot info --consistency local"]
     {
         assert_eq!(parse(line).unwrap_err().code, Code::Usage, "{line}");
     }

@@ -1,6 +1,7 @@
 //! A reader's shell, in a temporary directory that looks like a built clone of the repository.
 
 use crate::harness::{Cluster, Guarded, RUN_LIMIT, free_port, paxos_ctl, poll_within};
+use crate::steady;
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::fs;
 use std::io::Write;
@@ -26,10 +27,11 @@ impl Shell {
         symlink(paxos_ctl(), clone.path("target/release/paxos-ctl")).unwrap();
         symlink(env!("CARGO_BIN_EXE_paxos"), clone.path("target/release/paxos")).unwrap();
         symlink(repository.join("examples"), clone.path("examples")).unwrap();
-        for name in ["inventory/local.yaml", "inventory/local-roles.yaml"] {
-            let inventory = fs::read_to_string(repository.join(name)).unwrap();
-            fs::write(clone.path(name), with_free_ports(&inventory)).unwrap();
-        }
+        let [local, roles] = ["inventory/local.yaml", "inventory/local-roles.yaml"];
+        let read = |name| with_free_ports(&fs::read_to_string(repository.join(name)).unwrap());
+        fs::write(clone.path(local), read(local)).unwrap();
+        // `verify` fails if other tests delay this cluster's leader until it is replaced.
+        fs::write(clone.path(roles), steady::inventory(&read(roles))).unwrap();
         let mut bash = Command::new("bash");
         bash.current_dir(clone.path("")).stdin(Stdio::piped()).process_group(0).env_clear();
         bash.env("PATH", std::env::var_os("PATH").unwrap()).env("HOME", clone.path("home"));

@@ -10,6 +10,8 @@ from collections import Counter
 from dataclasses import dataclass, field
 
 CARGO_TEST = ["cargo", "test", "--release", "--locked", "--test"]
+# The commits of the releases that today's programs must work with: 0.3.0 and 0.4.0.
+RELEASES = ["a6b87cf7", "c0deeed0"]
 
 
 @dataclass
@@ -37,6 +39,15 @@ def counted(number: int, noun: str) -> str:
 
 def covered(pieces: list[Piece]) -> int:
     return sum(piece.size for piece in pieces)
+
+
+def programs() -> str:
+    """The folder with the programs that `Part.prepare` builds."""
+    return f"{os.environ.get('CARGO_TARGET_DIR', 'target')}/release"
+
+
+def with_built_programs(*command: str) -> list[str]:
+    return ["env", f"PAXOS_CTL={programs()}/paxos-ctl", *command]
 
 
 class Part:
@@ -82,6 +93,10 @@ class Part:
                 raise Failed(f"no count of {name} in the output")
             figures[name] = sum(map(int, matches))
         return figures
+
+    def subject(self, piece: Piece) -> str:
+        """What the table prints in front of the failure of a piece."""
+        return piece.bug
 
     def extent(self, done: list[Piece]) -> str:
         return f"{counted(covered(done), 'minute')} in {counted(len(done), 'run')}"
@@ -255,8 +270,7 @@ class Nemesis(Part):
         return ["--seconds", str(60 * piece.size), "--seed", self.short_seed(piece)]
 
     def command(self, piece: Piece) -> list[str]:
-        programs = f"{os.environ.get('CARGO_TARGET_DIR', 'target')}/release"
-        return ["scripts/nemesis", *self.flags(piece), "--programs", programs]
+        return ["scripts/nemesis", *self.flags(piece), "--programs", programs()]
 
 
 class Health(Nemesis):
@@ -293,10 +307,52 @@ class Differential(Part):
         return f"{counted(len(done), 'seed')}, with and without users"
 
 
+class WithOldRelease(Part):
+    """Runs the script of the part's name once for each release."""
+
+    piece_size = 1
+
+    def prepare(self) -> None:
+        super().prepare()
+        builds = [["scripts/build-old-release", release] for release in RELEASES]
+        self.old_programs = [subprocess.check_output(build, text=True).strip() for build in builds]
+
+    def command(self, piece: Piece) -> list[str]:
+        return with_built_programs(f"scripts/{self.name}", self.old_programs[piece.offset])
+
+    def subject(self, piece: Piece) -> str:
+        return f"`{RELEASES[piece.offset]}`"
+
+    def extent(self, done: list[Piece]) -> str:
+        return ", ".join(map(self.subject, done))
+
+
+class Upgrade(WithOldRelease):
+    name, title = "upgrade", "[upgrade and rollback](#earlier-releases)"
+    patterns = {"writes": r"^all held: (\d+) writes"}
+    summary = "{writes:,} concurrent writes, none failed, lost or applied twice"
+
+
+class MixedPrograms(WithOldRelease):
+    name, title = "mixed-programs", "[old and new clients, sidecars and nodes](#earlier-releases)"
+    patterns = {"combinations": r"^all held: (\d+) combinations"}
+    summary = "{combinations:,} combinations work"
+
+
+class MixedControllers(WithOldRelease):
+    name, title = "mixed-controllers", "[old and new controllers](#earlier-releases)"
+    patterns = {"deployments": r"^all held: (\d+) deployments"}
+    summary = "{deployments:,} interrupted deployments resumed"
+
+    def command(self, piece: Piece) -> list[str]:
+        return [f"scripts/{self.name}", self.old_programs[piece.offset], f"{programs()}/paxos-ctl"]
+
+
 def all_parts(options: Namespace, first_seed: int) -> list[Part]:
     goals: dict[type[Part], int] = {
         Simulator: options.seeds, Hunt: options.hunt_seeds, OrdinaryHunt: options.ordinary_seeds,
         Model: 1 if options.without_deep else 2, Soak: options.minutes, Nemesis: options.minutes,
         Health: 2 if options.with_witness else 1, Differential: options.requests,
+        Upgrade: len(RELEASES), MixedPrograms: len(RELEASES), MixedControllers: len(RELEASES),
     }
     return [part(options, first_seed, goal) for part, goal in goals.items()]

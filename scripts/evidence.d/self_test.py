@@ -10,11 +10,14 @@ import tempfile
 import unittest
 from pathlib import Path
 
+from parts import RELEASES
 from table import BEGIN, END, PAGE
 
 HERE = Path(__file__).resolve().parent
 PROGRAMS = ["scripts/sim", "scripts/soak", "scripts/nemesis", "scripts/etcd-differential",
+            "scripts/upgrade", "scripts/mixed-programs", "scripts/mixed-controllers",
             "target/cargo", "target/sim/planted/paxos-sim"]
+ROWS = 11
 
 
 class EvidenceTest(unittest.TestCase):
@@ -22,13 +25,19 @@ class EvidenceTest(unittest.TestCase):
         self.root = Path(tempfile.mkdtemp())
         self.addCleanup(shutil.rmtree, self.root)
         self.env = {"PATH": f"{self.root}/target:{os.environ['PATH']}", "HOME": str(self.root)}
-        shutil.copytree(HERE, self.root / "scripts/evidence.d")
-        shutil.copy(HERE.with_name("evidence"), self.root / "scripts")
+        for folder in "evidence.d", "sourced.d":
+            shutil.copytree(HERE.with_name(folder), self.root / "scripts" / folder)
+        for script in "evidence", "build-old-release":
+            shutil.copy(HERE.with_name(script), self.root / "scripts")
         self.shell("git init -q; mkdir -p src target/sim/planted; echo target >.gitignore")
         (self.root / PAGE).parent.mkdir(parents=True)
         for program in PROGRAMS:
             shutil.copy(HERE / "stand-in.sh", self.root / program)
         (self.root / PAGE).write_text(f"before\n{BEGIN}\n{END}\nafter\n")
+        # Tags stand in for the hashes of the releases.
+        for release in RELEASES:
+            self.commit("src/lib.rs")
+            self.shell(f"git tag {release}")
         self.commit("src/lib.rs")
 
     def shell(self, line: str) -> None:
@@ -56,7 +65,7 @@ class EvidenceTest(unittest.TestCase):
     def test_small_sizes_are_stated_and_can_be_extended(self) -> None:
         page = self.page_after("sim --seeds 30 --release model --without-deep")
         self.assertRegex(page, r"(?s)\| 30 seeds from .* but `deep`")
-        self.assertEqual((page.count("not run"), page.count("dist")), (6, 0))
+        self.assertEqual((page.count("not run"), page.count("dist")), (ROWS - 2, 0))
         self.assertRegex(self.page_after("sim --seeds 50"), "50 clean.*dist, release")
         self.assertRegex(self.calls, r"030\.\.\d+050 ")
 
@@ -69,6 +78,31 @@ class EvidenceTest(unittest.TestCase):
         page = self.page_after("ordinary --ordinary-seeds 1", 0, "--list", "seq -f 'bug hard%g' 6")
         names = "".join(f", `hard{number}`" for number in range(1, 7))
         self.assertIn(f"|\n\nOrdinary histories missed: `hard`{names}.\n\n{END}", page)
+
+    def test_each_release_is_built_once_from_its_own_sources(self) -> None:
+        count = len(RELEASES)
+        page = self.page_after("upgrade mixed-programs mixed-controllers")
+        for result in f"{40 * count} concurrent", f"{12 * count} comb", f"{7 * count} interrupted":
+            self.assertIn(f"`{RELEASES[-1]}` | {result}", page)
+        self.assertEqual(self.calls.count("cargo build"), count)
+        # The stand-in program is a copy of src/lib.rs, which grows by a line with each release.
+        used = re.findall(r"^(?:upgrade|mixed-\w+) (\S+)", self.calls, re.M)
+        lines = [Path(program).read_text().count("\n") for program in used]
+        self.assertEqual(lines, 3 * [*range(1, count + 1)])
+        self.commit("src/lib.rs")
+        self.page_after("upgrade")
+        self.assertEqual((self.calls.count("upgrade"), self.calls.count("cargo build")), (count, 0))
+
+    def test_a_release_that_cannot_be_built_is_not_a_finding(self) -> None:
+        self.page_after("upgrade", 69, "cargo build", "exit 101")
+        self.shell(f"git tag -d {RELEASES[-1]} >/dev/null")
+        self.assertEqual(self.page_after("upgrade", 69).count("not run"), ROWS)
+        self.assertIn("cargo build", self.calls)
+
+    def test_a_failure_shows_its_release(self) -> None:
+        page = self.page_after("upgrade", 1, "upgrade", '[ "$(cat "$1")" != x ] || exit 1')
+        self.assertIn(f"1 run FAILED**: `{RELEASES[0]}` exit status 1. The other", page)
+        self.assertIn("no count of", self.page_after("mixed-programs", 1, "mixed", "exit"))
 
     def test_a_kill_loses_only_one_piece(self) -> None:
         self.assertIn("| 4,000 clean", self.page_after("sim", -9, "04000..", "kill -9 $PPID"))
@@ -90,14 +124,15 @@ class EvidenceTest(unittest.TestCase):
 
     def test_a_part_that_cannot_run_is_not_run(self) -> None:
         self.page_after("soak", 69, "--no-run", "exit 101")
-        self.assertEqual(self.page_after("nemesis", 69, "nemesis", "exit 69").count("not run"), 8)
+        page = self.page_after("nemesis", 69, "nemesis", "exit 69")
+        self.assertEqual(page.count("not run"), ROWS)
 
     def test_results_follow_the_code_and_seeds_follow_src(self) -> None:
         seeds = re.findall(r"from \d+", self.page_after("sim --seeds 1"))[0]
         self.commit("README.md")
         self.assertIn(seeds, self.page_after("--table"))
         self.commit("test.rs")
-        self.assertEqual(self.page_after("--table").count("not run"), 8)
+        self.assertEqual(self.page_after("--table").count("not run"), ROWS)
         self.assertIn(seeds, self.page_after("sim --seeds 1"))
         self.commit("src/lib.rs")
         self.assertNotIn(seeds, self.page_after("sim --seeds 1"))

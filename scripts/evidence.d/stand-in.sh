@@ -2,7 +2,7 @@
 # Takes the place of every program in the self-test. A call that contains $WHEN runs $THEN first.
 
 call="${0##*/} $*"
-echo "$call" >>target/calls
+echo "$call" >>"$HOME/target/calls"
 if [[ -n $WHEN && $call == *"$WHEN"* ]]; then eval "${THEN:?}"; fi
 
 case $call in
@@ -16,6 +16,10 @@ sim*)
         "elsewhere, 2 although answered), 30 reads, 9 messages"
     echo "8 snapshots, 4 installed from peers; 5 changes of members"
     ;;
+"cargo build"*) install -D src/lib.rs "$CARGO_TARGET_DIR/release/paxos-ctl" ;;
+upgrade*) [[ -x $1 && -n $PAXOS_CTL ]] && echo "all held: 40 writes, 0 raises" ;;
+mixed-programs*) [[ -x $1 && -n $PAXOS_CTL ]] && echo "all held: 12 combinations" ;;
+mixed-controllers*) [[ -x $1 && -n $2 ]] && echo "all held: 7 deployments resumed" ;;
 cargo*) echo "learning: 600 states, 900 transitions, 9 moves deep, of 7 states of nodes" ;;
 soak*)
     printf '%s\n' "faults: 5" "writes: 11 acknowledged (3 of them" "lost: 0, applied twice: 0," \

@@ -27,7 +27,7 @@ def hardware() -> str:
 def row(part: Part, done: list[Piece]) -> str:
     if not any(piece.size for piece in done):
         return f"| {part.title} | | not run | | |"
-    failures = [f"{piece.bug} {piece.failure}".strip() for piece in done if piece.failure]
+    failures = [f"{part.subject(piece)} {piece.failure}".strip() for piece in done if piece.failure]
     passed = [piece for piece in done if not piece.failure]
     result = part.result(passed) if passed else ""
     if failures:

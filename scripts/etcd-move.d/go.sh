@@ -1,25 +1,11 @@
 # shellcheck shell=bash
 # holder.go, built with Go and etcd's client from Debian's sid. With TLS it logs in by password.
 
-fetch_go() (
-    local package packages
-    enter_sid "$TOOLS/go"
-    mapfile -t packages < <(sid install --simulate --no-install-recommends \
-        golang-go golang-etcd-server-dev | awk '/^Inst golang/ { print $2 }')
-    sid download "${packages[@]}" >&2 || lacking "cannot download Go from Debian's sid"
-    for package in *.deb; do dpkg -x "$package" .; done
-    rm -r ./*.deb lists
-    touch fetched
-)
-
 # Without optimisation, which only takes time here.
-build_holder() {
-    local folder=$TOOLS/go
-    [ -e "$folder/fetched" ] || fetch_go
-    GO111MODULE=off CGO_ENABLED=0 GOPATH=$folder/usr/share/gocode GOCACHE=$folder/cache \
-        "$folder/usr/lib/go/bin/go" build -gcflags 'all=-N -l' -o "$folder/holder" \
-        "$SELF.d/holder.go"
-}
+build_holder() (
+    need_go "$ROOT/target/go"
+    go build -gcflags 'all=-N -l -dwarf=false' -o "$TOOLS/go/holder" "$SELF.d/holder.go"
+)
 
 # The user that the certificate names has no right to the program's keys.
 install_go() {

@@ -22,6 +22,24 @@ sid() {
         -o "Dir::Cache=$PWD" -o Acquire::Languages=none "$@"
 }
 
+fetch_go() (
+    local package packages
+    enter_sid "$1"
+    mapfile -t packages < <(sid install --simulate --no-install-recommends \
+        golang-go golang-etcd-server-dev | awk '/^Inst golang/ { print $2 }')
+    sid download "${packages[@]}" >&2 || lacking "cannot download Go from Debian's sid"
+    for package in *.deb; do dpkg -x "$package" .; done
+    rm -r ./*.deb lists
+    touch fetched
+)
+
+# need_go FOLDER: unpacks Go and the sources of etcd there, once, and makes `go` use them.
+need_go() {
+    [ -e "$1/fetched" ] || fetch_go "$1"
+    export PATH=$1/usr/lib/go/bin:$PATH GOPATH=$1/usr/share/gocode GOCACHE=$1/cache
+    export GO111MODULE=off CGO_ENABLED=0
+}
+
 # Debian's package starts a server when it is installed; unpacked it does not.
 need_prometheus() {
     local folder=$PWD/target/monitoring

@@ -307,6 +307,29 @@ class Differential(Part):
         return f"{counted(len(done), 'seed')}, with and without users"
 
 
+class EtcdTests(Part):
+    name, title, piece_size = "etcd-tests", "[etcd's own tests](#etcds-own-tests)", 1
+    patterns = {"passes": r"^etcd \S+: (\d+) passed", "failures": r"(\d+) failed as listed",
+                "skips": r", (\d+) skipped", "omissions": r", (\d+) left out"}
+    summary = ("{passes} passed; for the listed reasons, {failures} failed, {skips} skipped "
+               "themselves and {omissions} were left out")
+
+    def prepare(self) -> None:
+        super().prepare()
+        subprocess.run(["scripts/etcd-tests", "--build"], check=True)
+
+    def command(self, piece: Piece) -> list[str]:
+        return with_built_programs("scripts/etcd-tests")
+
+    def read(self, status: int, output: str) -> dict[str, int]:
+        if unexpected := re.findall(r"^UNEXPECTED (\S+)", output, re.M):
+            raise Failed(", ".join(f"`{test}`" for test in unexpected))
+        return super().read(status, output)
+
+    def extent(self, done: list[Piece]) -> str:
+        return "the integration tests of etcd 3.5"
+
+
 class WithOldRelease(Part):
     """Runs the script of the part's name once for each release."""
 
@@ -352,7 +375,7 @@ def all_parts(options: Namespace, first_seed: int) -> list[Part]:
     goals: dict[type[Part], int] = {
         Simulator: options.seeds, Hunt: options.hunt_seeds, OrdinaryHunt: options.ordinary_seeds,
         Model: 1 if options.without_deep else 2, Soak: options.minutes, Nemesis: options.minutes,
-        Health: 2 if options.with_witness else 1, Differential: options.requests,
+        Health: 2 if options.with_witness else 1, Differential: options.requests, EtcdTests: 1,
         Upgrade: len(RELEASES), MixedPrograms: len(RELEASES), MixedControllers: len(RELEASES),
     }
     return [part(options, first_seed, goal) for part, goal in goals.items()]

@@ -16,8 +16,8 @@ from table import BEGIN, END, PAGE
 HERE = Path(__file__).resolve().parent
 PROGRAMS = ["scripts/sim", "scripts/soak", "scripts/nemesis", "scripts/etcd-differential",
             "scripts/upgrade", "scripts/mixed-programs", "scripts/mixed-controllers",
-            "target/cargo", "target/sim/planted/paxos-sim"]
-ROWS = 11
+            "scripts/etcd-tests", "target/cargo", "target/sim/planted/paxos-sim"]
+ROWS = 12
 
 
 class EvidenceTest(unittest.TestCase):
@@ -103,6 +103,12 @@ class EvidenceTest(unittest.TestCase):
         page = self.page_after("upgrade", 1, "upgrade", '[ "$(cat "$1")" != x ] || exit 1')
         self.assertIn(f"1 run FAILED**: `{RELEASES[0]}` exit status 1. The other", page)
         self.assertIn("no count of", self.page_after("mixed-programs", 1, "mixed", "exit"))
+
+    def test_etcds_tests_are_counted_and_unexpected_results_are_listed(self) -> None:
+        fault = "[ $# = 1 ] || { echo UNEXPECTED a.go:TestB passed; exit 1; }"
+        self.assertIn("FAILED**: `a.go:TestB` |", self.page_after("etcd-tests", 1, "etcd", fault))
+        page = self.page_after("etcd-tests --retry")
+        self.assertRegex(page, "9 passed; .* 3 failed, 2 skipped .* 4 were left out")
 
     def test_a_kill_loses_only_one_piece(self) -> None:
         self.assertIn("| 4,000 clean", self.page_after("sim", -9, "04000..", "kill -9 $PPID"))

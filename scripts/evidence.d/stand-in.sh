@@ -30,5 +30,6 @@ nemesis*--health*)
     echo "right seconds=953 nodes=$3"
     ;;
 nemesis*) echo "right seed=1 faults=4 holders=2 transfers=3 events=9 leases=6" ;;
+etcd-tests*) echo "etcd 3.5.0: 9 passed, 3 failed as listed, 2 skipped, 4 left out," ;;
 etcd*) echo "seed $2: $1 requests without a difference: {" ;;
 esac

@@ -123,7 +123,8 @@ fn prepare(words: Vec<Vec<u8>>) -> Result<Plan, Failure> {
     if words.first().is_some_and(|word| word == b"--version" || word == b"-V") {
         return Ok(Plan::Say(version()));
     }
-    let (route, words) = split_way(words)?;
+    let (route, typed, words) = split_way(words)?;
+    with_invocation(|invocation| invocation.connection_flags = typed);
     let mut request = line::of_words(&words)?;
     if let Some(answer) = answer_here(&request.verb)? {
         return Ok(Plan::Say(answer));
@@ -174,8 +175,8 @@ fn version() -> Answer {
 }
 
 /// Takes the flags that are ours alone from the front of the words; the environment stands in for
-/// those that are not given.
-fn split_way(words: Vec<Vec<u8>>) -> Result<(Route, Vec<Vec<u8>>), Failure> {
+/// those that are not given. Returns the route, those flags quoted for hints, and the other words.
+fn split_way(words: Vec<Vec<u8>>) -> Result<(Route, String, Vec<Vec<u8>>), Failure> {
     let mut route = Route::default();
     let (mut rest, mut typed) = (Vec::new(), String::new());
     let mut words = words.into_iter();
@@ -218,8 +219,7 @@ fn split_way(words: Vec<Vec<u8>>) -> Result<(Route, Vec<Vec<u8>>), Failure> {
         }
     }
     rest.extend(words);
-    with_invocation(|invocation| invocation.connection_flags = typed);
-    Ok((route.or_environment(), rest))
+    Ok((route.or_environment(), typed, rest))
 }
 
 impl Route {
@@ -348,7 +348,7 @@ mod tests {
 
     fn split(line: &str) -> (Route, Vec<String>) {
         let words = crate::wire::words::split(line.as_bytes()).unwrap();
-        let (route, rest) = split_way(words).unwrap();
+        let (route, _, rest) = split_way(words).unwrap();
         (route, rest.into_iter().map(|word| String::from_utf8(word).unwrap()).collect())
     }
 

@@ -18,7 +18,7 @@ pub enum AutopilotMode {
 impl AutopilotMode {
     const ALL: [AutopilotMode; 3] = [AutopilotMode::Off, AutopilotMode::DryRun, AutopilotMode::On];
 
-    /// The mode's name in settings.
+    /// Returns the mode's name, as written in the settings file.
     pub fn name(self) -> &'static str {
         match self {
             AutopilotMode::Off => "off",
@@ -39,13 +39,13 @@ impl AutopilotMode {
     }
 }
 
-/// What the autopilot does, and by which rules.
+/// The `autopilot` section of the settings.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct AutopilotSettings {
-    /// Whether it replaces acceptors.
+    /// Whether the autopilot replaces dead acceptors.
     pub mode: AutopilotMode,
-    /// How long an acceptor is silent before it counts as dead.
+    /// How long an acceptor must be unresponsive before it is considered dead.
     pub dead_after: Duration,
-    /// The zone of each node that has one, by the node's name.
+    /// Maps node names to zones. Nodes without a zone are absent.
     pub zones: BTreeMap<String, String>,
 }

@@ -1,9 +1,12 @@
-//! The one list of all settings.
+//! The table of all node settings, with the type, default and description of each.
 //!
-//! These are deliberately not settings: values on which nodes must agree (the window of slots, the
-//! life of sessions and request ids); values that, set wrongly, lose data or only cost speed (when
-//! records are synced, sizes of frames, windows and batches); and values that follow from measured
-//! delays.
+//! Some values are deliberately not configurable:
+//!
+//! * Values that all nodes must agree on: the size of the slot window, and the lifetime of sessions
+//!   and request ids.
+//! * Values where a wrong choice could lose data or would only reduce speed: when records are
+//!   synced, and the sizes of frames, windows and batches.
+//! * Values that are derived from measured latency.
 
 use super::kind::{Bounds, Kind};
 use std::time::Duration;
@@ -11,51 +14,52 @@ use std::time::Duration;
 /// The default of a setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Otherwise {
-    /// This value, as it would be written.
+    /// A fixed default, in the syntax of the settings file.
     Is(&'static str),
-    /// A value derived from other settings, described in words.
+    /// A default that is derived from other settings. The string describes it for users.
     Follows(&'static str),
     /// No default: the setting is required.
     Needed,
 }
 
-/// One setting.
+/// The definition of one setting.
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub struct Definition {
-    /// Its name, prefixed with its section: `ssh.dial_timeout`.
+    /// The setting's name, prefixed with its section, such as `ssh.dial_timeout`.
     pub key: &'static str,
-    /// Its type, its bounds, and where its value goes.
+    /// The setting's type and bounds, and the field of `Settings` that holds its value.
     pub kind: Kind,
     /// The default.
     pub otherwise: Otherwise,
-    /// Whether a running node applies a new value; if not, its next start does.
+    /// Whether a running node applies a new value. If false, a change needs a restart.
     pub reloads: bool,
-    /// What it is for, in a sentence.
+    /// A one-sentence description for users.
     pub meaning: &'static str,
 }
 
-/// The prefix of environment variables.
+/// The prefix of the environment variables that override settings.
 pub const VARIABLE_PREFIX: &str = "PAXOS_CFG__";
 
 impl Definition {
-    /// The environment variable that overrides the file.
+    /// Returns the name of the environment variable that overrides this setting.
     pub fn variable(&self) -> String {
         format!("{VARIABLE_PREFIX}{}", self.key.replace('.', "__").to_uppercase())
     }
 
-    /// Whether a running node uses a new value for new connections, while open ones keep the old.
+    /// Returns whether a reloaded value affects only new connections.
     pub fn is_for_new_connections(&self) -> bool {
         self.reloads && self.key.starts_with("ssh.")
     }
 
-    /// Whether the value in the cluster's log is in force, and this one is only compared with it.
+    /// Returns whether the effective value comes from the replicated log. The node then uses this
+    /// setting only to report a mismatch with the log.
     pub fn is_only_compared(&self) -> bool {
         self.key.starts_with("quorum.")
     }
 }
 
-/// The setting of that name.
+/// Looks up a setting by its name.
 pub fn named(key: &str) -> Option<&'static Definition> {
     DEFINITIONS.iter().find(|definition| definition.key == key)
 }
@@ -72,7 +76,7 @@ const fn bounds<T: Copy>(least: T, most: T, why: &'static str) -> Bounds<T> {
     Bounds { least, most, why }
 }
 
-/// A tebibyte, or a gibibyte where addresses have 32 bits.
+/// The upper bound for size settings: 1 TiB, or 1 GiB on 32-bit targets.
 const MEMORY_MOST: usize = 1 << (30 + (usize::BITS / 32 - 1) * 10);
 
 /// Every setting, in the order in which they are shown.

@@ -1,4 +1,5 @@
-//! The values that a file and the environment give, each with its location.
+//! Collects the raw values of settings from the settings file and from environment variables, and
+//! records the location of each value for error messages.
 
 use super::definitions::{DEFINITIONS, Definition, VARIABLE_PREFIX, named};
 use super::memory;
@@ -10,16 +11,16 @@ use std::path::Path;
 /// Where a value comes from. The environment overrides the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Source {
-    /// It is not given.
+    /// The setting is not set, so its default applies.
     Default,
     /// The settings file.
     File,
-    /// A variable of the process.
+    /// An environment variable.
     Environment,
 }
 
 impl Source {
-    /// The source's name.
+    /// Returns the name of the source, as shown to users.
     pub fn name(self) -> &'static str {
         match self {
             Source::Default => "default",
@@ -29,21 +30,21 @@ impl Source {
     }
 }
 
-/// Where a mistake is.
+/// The location of a value or an error in the settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Location {
-    /// On this line of the file, from 1.
+    /// A line of the settings file, counted from 1.
     Line(u64),
-    /// In this variable.
+    /// The environment variable with this name.
     Variable(String),
-    /// In the file, or missing from it.
+    /// The file as a whole, for example when a required setting is missing.
     File,
 }
 
-/// One mistake.
+/// One error in the settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
-    /// Where the mistake is.
+    /// The location of the error.
     pub place: Location,
     /// What is wrong, and what to do about it.
     pub what: String,
@@ -54,7 +55,7 @@ impl Problem {
         Problem { place, what: what.into() }
     }
 
-    /// The message with its location, in the file at that path.
+    /// Formats the message, prefixed with its location. `path` is the settings file.
     pub fn within(&self, path: &Path) -> String {
         let (path, what) = (path.display(), &self.what);
         match &self.place {
@@ -65,26 +66,27 @@ impl Problem {
     }
 }
 
-/// What a process knows beside its settings file.
+/// The inputs, other than the settings file, that determine a node's settings.
 #[derive(Debug, Clone, Default)]
 pub struct Environment {
-    /// Its variables whose names begin with `PAXOS_CFG__`.
+    /// The environment variables whose names begin with `PAXOS_CFG__`.
     pub variables: Vec<(String, String)>,
-    /// The host's name; none to check a file without being one of its nodes.
+    /// The host name. It is `None` when a file is only being validated, which may happen on a host
+    /// that is not one of the file's nodes.
     pub host: Option<String>,
-    /// How much memory it may have, in bytes; none if that is not known.
+    /// The memory available to the process, in bytes, or `None` if unknown.
     pub memory: Option<u64>,
 }
 
 impl Environment {
-    /// The environment of this process.
+    /// Returns the variables, host name and available memory of this process.
     pub fn of_process() -> Environment {
         let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
         let memory = memory::of_process();
         Environment { host: Some(host), memory, ..Environment::of_no_host() }
     }
 
-    /// The variables of this process, without a host name.
+    /// Returns the variables of this process, and leaves the host name and memory unset.
     pub fn of_no_host() -> Environment {
         let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
         let ours = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
@@ -93,7 +95,7 @@ impl Environment {
     }
 }
 
-/// A value that was found.
+/// The raw value of a setting, and where it was found.
 #[derive(Debug)]
 pub(super) struct Given {
     pub(super) node: Node,
@@ -101,7 +103,7 @@ pub(super) struct Given {
     pub(super) place: Location,
 }
 
-/// All values that were found, by key.
+/// Accumulates the raw values by setting name, and the errors found while collecting them.
 #[derive(Debug, Default)]
 pub(super) struct Finder {
     pub(super) given: BTreeMap<&'static str, Given>,
@@ -109,10 +111,11 @@ pub(super) struct Finder {
 }
 
 impl Finder {
-    /// Adds the settings in the text of a file.
+    /// Parses the text of a settings file and adds its values.
     ///
     /// # Errors
-    /// When it holds no settings at all, so that nothing else is worth reporting.
+    /// Fails if the text is not a settings file at all, in which case no other error is worth
+    /// reporting. Errors in single settings are added to `problems` instead.
     pub(super) fn file(&mut self, text: &str) -> Result<(), Problem> {
         let root = yaml::parse(text)
             .map_err(|error| Problem::new(Location::Line(error.line), error.fault.to_string()))?;
@@ -137,7 +140,7 @@ impl Finder {
         Ok(())
     }
 
-    /// Adds the entries of a section; the outermost has no name.
+    /// Adds the entries of a section. `section` is the key prefix, and is empty at the top level.
     pub(super) fn entries(&mut self, section: &str, entries: &[Entry]) {
         for entry in entries {
             let key = format!("{section}{}", entry.key);
@@ -154,7 +157,7 @@ impl Finder {
                     self.entries(&format!("{key}."), inner);
                     continue;
                 }
-                // A section whose lines are all comments.
+                // The section is empty, for example because all its lines are commented out.
                 Value::Null => continue,
                 _ => {
                     let parts = parts.join(", ");
@@ -175,7 +178,7 @@ impl Finder {
         self.given.insert(key, given);
     }
 
-    /// Adds variables, which override the file. An empty variable counts as not set.
+    /// Adds the environment variables, which override the file. Empty variables are ignored.
     pub(super) fn environment(&mut self, environment: &Environment) {
         for (name, value) in environment.variables.iter().filter(|(_, value)| !value.is_empty()) {
             let place = Location::Variable(name.clone());
@@ -197,7 +200,8 @@ impl Finder {
     }
 }
 
-/// The value of a variable: text, or for lists YAML or items between commas.
+/// Converts the value of an environment variable to a YAML node. A list setting accepts YAML or
+/// comma-separated items. For any other setting, the value is taken as a plain string.
 fn value_of(definition: &Definition, text: &str) -> Result<Node, String> {
     let scalar = |text: &str| Node {
         line: 1,
@@ -215,14 +219,14 @@ fn value_of(definition: &Definition, text: &str) -> Result<Node, String> {
     })
 }
 
-/// The names of what a section holds; none if there is no such section.
+/// Returns the names of the settings in `section`, or an empty list if there is no such section.
 fn parts(section: &str) -> Vec<&'static str> {
     let part =
         |definition: &&'static Definition| definition.key.strip_prefix(section)?.strip_prefix('.');
     DEFINITIONS.iter().filter_map(|definition| part(&definition)).collect()
 }
 
-/// The message for an unknown key.
+/// Returns the error message for an unknown key.
 fn unknown(key: &str, shown: impl Fn(&Definition) -> String) -> String {
     let name = key.escape_debug();
     match meant(key) {
@@ -233,8 +237,8 @@ fn unknown(key: &str, shown: impl Fn(&Definition) -> String) -> String {
     }
 }
 
-/// The setting that an unknown name may mean: the same name in another section, or the most similar
-/// name.
+/// Suggests a setting for an unknown key: the setting with the same name in another section, or
+/// else the setting with the most similar name.
 pub fn meant(key: &str) -> Option<&'static Definition> {
     let folded = key.to_lowercase().replace('-', "_");
     let last = |key: &str| key.rsplit('.').next().unwrap_or_default().to_owned();

@@ -12,7 +12,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Selects a setting's field.
+/// A function that returns the field of `Settings` in which a setting is stored.
 pub type Field<T> = fn(&mut Settings) -> &mut T;
 
 /// The minimum and the maximum of a value.
@@ -30,25 +30,25 @@ pub struct Bounds<T> {
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub enum Kind {
-    /// A name without blanks.
+    /// The name of a node or a cluster, without spaces.
     Name(Field<String>),
     /// A node's id.
     Id(Field<u64>),
     /// A path; `~/` is the home directory.
     Path(Field<PathBuf>),
-    /// A length of time with its unit.
+    /// A duration with a unit.
     Time(Field<Duration>, Bounds<Duration>),
     /// A whole number.
     Count(Field<usize>, Bounds<usize>),
     /// A number of bytes with its unit.
     Size(Field<usize>, Bounds<usize>),
-    /// One or more `host:port`.
+    /// One or more `host:port` addresses.
     Addresses(Field<Vec<String>>),
     /// A list of nodes.
     Nodes(Field<Vec<PeerHint>>),
     /// `IP:PORT` or `off`.
     Http(Field<Option<SocketAddr>>),
-    /// A filter of log lines.
+    /// A log level or log filter.
     LogLevel(Field<String>),
     /// `true` or `false`.
     Switch(Field<bool>),
@@ -58,19 +58,19 @@ pub enum Kind {
     Zone(Field<String>),
     /// A list of `NODE=ZONE`.
     Zones(Field<BTreeMap<String, String>>),
-    /// A mapping from prefixes to sizes.
+    /// A mapping from key prefixes to storage quotas.
     Quotas,
-    /// A mapping from tenants to rates.
+    /// A mapping from tenants to write rate limits.
     Rates,
 }
 
-/// Replaces a character that is invalid in the file's encoding.
+/// The Unicode replacement character, which marks bytes that were invalid in the file's encoding.
 const LOST_LETTER: char = '\u{fffd}';
 
-/// Quotes as word processors write them. No value begins or ends with one.
+/// The quotation marks that word processors insert. A value may not begin or end with them.
 const TYPOGRAPHIC_QUOTES: [char; 7] = ['“', '”', '„', '‘', '’', '«', '»'];
 
-/// How the variables of shells and the expressions of templates begin.
+/// The opening delimiters of shell substitutions and template expressions.
 const TEMPLATE_MARKS: [&str; 4] = ["${", "$(", "{{", "{%"];
 
 impl Kind {
@@ -100,7 +100,7 @@ impl Kind {
         }
     }
 
-    /// The minimum, the maximum and their reason; none if the kind has no bounds.
+    /// Returns the minimum, the maximum and the reason for them, or `None` for an unbounded type.
     pub fn bounds(&self) -> Option<(String, String, &'static str)> {
         match self {
             Kind::Time(_, b) => Some((time_text(b.least), time_text(b.most), b.why)),
@@ -110,15 +110,17 @@ impl Kind {
         }
     }
 
-    /// Whether a text alone, as in the environment, may stand for a list.
+    /// Returns whether the setting is a list, so that the string in an environment variable has to
+    /// be split into items.
     pub(super) fn is_list(&self) -> bool {
         matches!(self, Kind::Addresses(_) | Kind::Nodes(_) | Kind::Zones(_))
     }
 
-    /// Parses a value into its field.
+    /// Parses a value and stores it in `settings`.
     ///
     /// # Errors
-    /// What is wrong with it, as the end of a sentence that begins with the setting's name.
+    /// Returns a message such as `is "x", but must be a path`. The caller prepends the setting's
+    /// name.
     pub(super) fn read(&self, node: &Node, settings: &mut Settings) -> Result<(), String> {
         let misfit = |text: &str| format!("is {text:?}, but must be {}", self.wanted());
         match self {
@@ -136,12 +138,12 @@ impl Kind {
         Ok(())
     }
 
-    /// Reads a single value. An error is the end of the sentence, or none if the value is just not
-    /// of the kind.
+    /// Parses a scalar and stores it in `settings`. The error is a message as for `read`, or `None`
+    /// if the generic message for a value of the wrong type is enough.
     fn read_text(&self, text: &str, settings: &mut Settings) -> Result<(), Option<String>> {
         match self {
             Kind::Name(field) => *field(settings) = name(text).ok_or(None)?,
-            // As in a list of zones, which has commas between its items.
+            // A zone name cannot contain commas, because they separate the items of a zone list.
             Kind::Zone(field) => *field(settings) = text.replace(',', " ").trim().to_owned(),
             Kind::Id(field) => *field(settings) = id(text).ok_or(None)?,
             Kind::Path(field) => *field(settings) = crate::files::home_path::resolved(text),
@@ -178,7 +180,8 @@ impl Kind {
         Ok(())
     }
 
-    /// The value as it can be written, except for lists of nodes, which are shown in short.
+    /// Formats the setting's value in the syntax of the settings file. The exception is a list of
+    /// nodes, which is abbreviated as `ID=NAME@ADDRESS`.
     pub fn show(&self, settings: &mut Settings) -> String {
         match self {
             Kind::Name(field) | Kind::Zone(field) | Kind::LogLevel(field) => {
@@ -187,7 +190,7 @@ impl Kind {
             Kind::Id(field) => field(settings).to_string(),
             Kind::Path(field) => field(settings).display().to_string(),
             Kind::Time(field, _) => time_text(*field(settings)),
-            // No setting can be 0, which stands for one that is not given.
+            // 0 is not a valid count for any setting, so it means "not set".
             Kind::Count(field, _) if *field(settings) == 0 => String::new(),
             Kind::Count(field, _) => field(settings).to_string(),
             Kind::Size(field, _) => size_text(*field(settings)),
@@ -208,12 +211,13 @@ impl Kind {
         }
     }
 
-    /// A value that was read from `written` into `settings`, as a text that older programs accept
-    /// too. Text that they accept stays as it is, so that their files do not change.
+    /// Returns the setting's value in a form that older versions also accept. `written` is the
+    /// user's text, which has already been parsed into `settings`. If older versions accept that
+    /// text, it is returned unchanged, so that existing settings files stay the same.
     pub(super) fn portable(&self, written: &str, settings: &mut Settings) -> String {
         let is_one_of = |words: &[&str]| words.iter().any(|w| written.eq_ignore_ascii_case(w));
         let is_portable = match self {
-            // A number may be written as 1e+06.
+            // Always reformat these types: a count, for example, may be written as `1e+06`.
             Kind::Count(..) | Kind::Zone(_) | Kind::Quotas | Kind::Rates => false,
             Kind::Size(..) => {
                 let unit = written.trim_start_matches(|c: char| c.is_ascii_digit()).trim_start();
@@ -235,7 +239,7 @@ impl Kind {
         if is_portable { written.to_owned() } else { self.show(settings) }
     }
 
-    /// Copies the value from other settings.
+    /// Copies this setting's value from `from` to `to`.
     pub(super) fn copy(&self, from: &mut Settings, to: &mut Settings) {
         match self {
             Kind::Name(field) | Kind::Zone(field) | Kind::LogLevel(field) => {
@@ -257,7 +261,8 @@ impl Kind {
     }
 }
 
-/// The text of a single value that means what is written.
+/// Returns the trimmed text of a scalar. Rejects text that the user is unlikely to mean literally:
+/// an empty value, invalid UTF-8, typographic quotes, or an unexpanded template.
 pub(super) fn single<'n>(
     node: &'n Node,
     misfit: &dyn Fn(&str) -> String,
@@ -287,7 +292,7 @@ pub(super) fn single<'n>(
     Ok(text)
 }
 
-/// A list of single values; a lone value counts as a list.
+/// Returns the items of a list. A single value is treated as a list with one item.
 fn items(node: &Node) -> Vec<&Node> {
     match &node.value {
         Value::List(items) => items.iter().collect(),
@@ -319,7 +324,7 @@ fn has_blanks(text: &str) -> bool {
     text.contains(|c: char| c.is_whitespace() || c.is_control())
 }
 
-/// The parts of a node in a list.
+/// The fields of each entry in a list of nodes.
 const NODE_PARTS: [&str; 3] = ["name", "id", "address"];
 
 fn nodes(node: &Node, misfit: &dyn Fn(&str) -> String) -> Result<Vec<PeerHint>, String> {
@@ -372,7 +377,7 @@ fn peer(item: &Node, misfit: &dyn Fn(&str) -> String) -> Result<PeerHint, String
     })
 }
 
-/// The zones of nodes. A text alone may hold several, with commas between them.
+/// Parses a list of `NODE=ZONE` pairs. One string may hold several comma-separated pairs.
 fn zones(node: &Node, misfit: &dyn Fn(&str) -> String) -> Result<BTreeMap<String, String>, String> {
     let mut found = BTreeMap::new();
     for item in items(node) {
@@ -392,7 +397,8 @@ fn zones(node: &Node, misfit: &dyn Fn(&str) -> String) -> Result<BTreeMap<String
     Ok(found)
 }
 
-/// Describes the names that can be part of a certificate's principal.
+/// Describes valid names in error messages. Names are restricted because they become part of a
+/// certificate's principal.
 const NAME: &str = "a name of lower-case letters, digits, \"-\", \"_\" and \".\"";
 
 fn name(text: &str) -> Option<String> {
@@ -405,8 +411,9 @@ fn id(text: &str) -> Option<u64> {
     number(text).filter(|id| *id > 0)
 }
 
-/// Parses a whole number. Helm and JSON write large ones as `1e+06` and `2048.0`. A leading zero is
-/// ambiguous to programs, and an inner point or comma to people.
+/// Parses a non-negative integer. Also accepts forms such as `1e+06` and `2048.0`, which Helm and
+/// JSON tools generate. Rejects ambiguous forms: `010` may be octal, and the separator in `2.048`
+/// or `2,048` may be either a decimal point or a thousands separator.
 pub(super) fn number(text: &str) -> Option<u64> {
     if text.len() > 1 && text.starts_with('0') {
         return None;
@@ -418,11 +425,11 @@ pub(super) fn number(text: &str) -> Option<u64> {
     let is_exponential =
         text.contains(['e', 'E']) && text.starts_with(|c: char| c.is_ascii_digit());
     let number: f64 = text.parse().ok().filter(|_| is_exponential)?;
-    // Above 2⁵³ a floating-point number may stand for another whole one.
+    // Above 2⁵³, an `f64` cannot represent every integer exactly.
     (number.fract() == 0.0 && number < 9e15).then_some(number as u64)
 }
 
-/// The longest text of a duration that older programs accept.
+/// The maximum length of a duration string that older versions accept.
 const OLD_TIME_CHARS_MAX: usize = 20;
 
 fn time(text: &str) -> Result<Duration, Option<String>> {
@@ -436,8 +443,8 @@ fn time_text(time: Duration) -> String {
     humantime::format_duration(time).to_string()
 }
 
-/// The units in which sizes are shown, largest first. Older programs accept only these, also
-/// without the B.
+/// The units in which sizes are shown, largest first. Older versions accept only these units, with
+/// or without the final `B`.
 const UNITS: [(&str, usize); 3] = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
 
 pub(super) fn size(text: &str) -> Option<usize> {

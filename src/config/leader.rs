@@ -1,12 +1,13 @@
-//! Settings of the leader's place.
+//! Settings for leader placement, which decides which node should be the leader.
 
-/// Whether and where leadership moves by itself.
+/// The `leader` section of the settings, which controls automatic leadership transfer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LeaderSettings {
-    /// Whether a leader hands over to a node that is better placed.
+    /// Whether the leader transfers leadership to a node that would serve requests faster, or that
+    /// is in the preferred zone.
     pub moves: bool,
-    /// The preferred zone; empty for none.
+    /// The preferred zone for the leader, or an empty string if there is no preference.
     pub zone: String,
 }
 

@@ -1,10 +1,12 @@
-//! Settings of a running node: reloaded on demand and when the file changes, and applied completely
-//! or not at all.
+//! Reloads the settings of a running node, on request and whenever the settings file changes. A new
+//! file is applied completely or not at all.
 //!
-//! Only the watcher thread waits for the disk without a request. It polls the file and compares
-//! bytes, so it sees a new `..data` of a ConfigMap just as it sees an editor's write. A changed
-//! file is applied once two reads return the same bytes, also on demand: then it is completely
-//! written.
+//! A watcher thread polls the file, so no other thread blocks on the disk unless a user requests a
+//! reload or a comparison. The watcher compares the file's contents, which detects both an ordinary
+//! write and the swap of the `..data` symlink by which Kubernetes updates a ConfigMap.
+//!
+//! To avoid loading a half-written file, a change is applied only after two consecutive reads
+//! return the same bytes. This rule also holds for a requested reload.
 
 use super::definitions::{DEFINITIONS, Definition};
 use super::{Environment, Loaded, Settings, SettingsError, Source, read_file};
@@ -16,15 +18,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 use tracing::{error, info, warn};
 
-/// How often the file is polled. A kubelet takes up to a minute to deliver a new one.
+/// How often the file is polled. For comparison, a kubelet takes up to a minute to update the file.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// The pause between two reads of a reload on demand. Programs write a settings file in much less
-/// time.
+/// The pause between two reads during a requested reload. Writing a settings file takes much less
+/// time than this.
 const RELOAD_PAUSE: Duration = Duration::from_millis(500);
 
-/// The most reads that a reload on demand makes of a file that keeps changing. They take three
-/// seconds, less than the usual timeout of a request.
+/// How many times a requested reload reads a file that keeps changing before it gives up. These
+/// reads span three seconds, which is less than the usual request timeout.
 const RELOAD_LOOKS_MAX: u32 = 7;
 
 #[expect(clippy::disallowed_methods, reason = "the pause between two looks at the file")]
@@ -32,33 +34,33 @@ fn pause(length: Duration) {
     std::thread::sleep(length);
 }
 
-/// A setting whose value differs between two readings.
+/// A setting whose value in the file differs from the value in effect.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Change {
     /// The setting.
     pub definition: &'static Definition,
-    /// The value in force.
+    /// The value in effect before the change.
     pub before: String,
     /// The new value.
     pub after: String,
 }
 
-/// The values in force, and the file's values that are not.
+/// The settings in effect, and the changes in the file that have not been applied.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Standing {
-    /// The values in force.
+    /// The settings in effect.
     pub loaded: Loaded,
-    /// Values of the file that wait for the next start.
+    /// Changes in the file that take effect at the next restart.
     pub waiting: Vec<Change>,
-    /// Why the file as it is now was refused; none if it was not.
+    /// Why the current file was rejected, or `None` if it was accepted.
     pub refused: Option<String>,
 }
 
-/// The receiver of new settings.
+/// The hooks through which a reload updates the running node.
 struct Node {
-    /// Applies settings to the parts of the node.
+    /// Applies new settings to the node's components.
     apply: Box<dyn Fn(&Settings) + Send>,
     metrics: ConfigMetrics,
 }
@@ -66,17 +68,17 @@ struct Node {
 /// The file's bytes, or the read error.
 type Content = Result<Vec<u8>, String>;
 
-/// Locked during a reload, so that reloads run one at a time.
+/// The reload state. Its mutex is held throughout a reload, so that reloads run one at a time.
 struct Turn {
-    /// None until the node is assembled.
+    /// `None` until `LiveSettings::connect` is called during startup.
     node: Option<Node>,
-    /// The content that was last applied or refused.
+    /// The file content that was last applied or rejected.
     judged: Content,
-    /// The content at the last poll, if it differs from `judged`.
+    /// Changed content that has been read once, and still needs a second read to confirm it.
     unsettled: Option<Content>,
 }
 
-/// The settings in force at a running node.
+/// The reloadable settings of a running node.
 pub struct LiveSettings {
     path: PathBuf,
     environment: Environment,
@@ -88,7 +90,7 @@ impl LiveSettings {
     /// Reads the settings with which a node starts.
     ///
     /// # Errors
-    /// Names everything that is wrong, and where.
+    /// Fails if the file is unreadable or invalid. The error lists each problem with its location.
     pub fn open(path: &Path, environment: Environment) -> Result<LiveSettings, SettingsError> {
         let bytes = read_file(path)
             .map_err(|source| SettingsError::Read { path: path.to_owned(), source })?;
@@ -107,18 +109,18 @@ impl LiveSettings {
         })
     }
 
-    /// The file.
+    /// Returns the path of the settings file.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The values in force, and those that are not. Never blocks.
+    /// Returns the settings in effect and any unapplied changes. Never blocks.
     pub fn standing(&self) -> Arc<Standing> {
         self.standing.load_full()
     }
 
-    /// Applies the values in force to the parts of the node, now and after each change, and counts
-    /// reloads in the node's metrics.
+    /// Registers `apply`, which is called with the settings now and after each change. Reloads are
+    /// counted in `metrics`.
     pub fn connect(&self, metrics: ConfigMetrics, apply: impl Fn(&Settings) + Send + 'static) {
         let mut turn = self.turn();
         apply(&self.standing.load().loaded.settings);
@@ -129,20 +131,20 @@ impl LiveSettings {
         self.turn.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Reloads the file and returns what changed. Waits for the disk, and until the file is
-    /// completely written.
+    /// Reloads the file and returns the changes. Blocks on disk I/O, and waits until the file has
+    /// stopped changing.
     ///
     /// # Errors
-    /// When the file has a mistake, or is not completely written in time; then everything stays as
-    /// it was.
+    /// Fails if the file is invalid or does not stop changing in time. The previous settings then
+    /// stay in effect.
     pub fn reload(&self) -> Result<Vec<Change>, SettingsError> {
         self.reload_after(|| pause(RELOAD_PAUSE))
     }
 
-    /// As [`LiveSettings::reload`], with this pause between two reads.
+    /// Like [`LiveSettings::reload`], but calls `pause` to wait between two reads.
     fn reload_after(&self, mut pause: impl FnMut()) -> Result<Vec<Change>, SettingsError> {
         let mut turn = self.turn();
-        // The watcher thread may have read the file a moment ago.
+        // Discard the watcher's last read: it may be too recent to show that the file is stable.
         turn.unsettled = None;
         for _ in 0..RELOAD_LOOKS_MAX {
             if let Some(read) = self.read_settled(&mut turn) {
@@ -155,19 +157,19 @@ impl LiveSettings {
         Err(error)
     }
 
-    /// How the file differs from the values in force. Waits for the disk.
+    /// Returns the differences between the file and the settings in effect. Blocks on disk I/O.
     ///
     /// # Errors
-    /// When the file has a mistake.
+    /// Fails if the file is unreadable or invalid.
     pub fn compare(&self) -> Result<Vec<Change>, SettingsError> {
         let new = Loaded::read(&self.path, &self.environment)?;
         Ok(changes(&self.standing.load().loaded, &new))
     }
 
-    /// Polls the file in a thread of its own until the settings are dropped.
+    /// Starts the watcher thread, which polls the file until these settings are dropped.
     ///
     /// # Errors
-    /// When the thread cannot be started.
+    /// Fails if the thread cannot be started.
     pub fn watch(self: &Arc<LiveSettings>) -> io::Result<()> {
         let settings: Weak<LiveSettings> = Arc::downgrade(self);
         let look = move || {
@@ -180,18 +182,19 @@ impl LiveSettings {
         std::thread::Builder::new().name("settings".to_owned()).spawn(look).map(|_| ())
     }
 
-    /// Applies a changed file once it is completely written.
+    /// Polls the file once, and applies it if it has changed and is now stable.
     fn look(&self) {
         let mut turn = self.turn();
         match self.read_settled(&mut turn) {
             Some(read) if content(&read) == turn.judged => turn.unsettled = None,
-            // The result appears in the log, the status and the metrics.
+            // `take_up` already reports the result in the log, the status and the metrics.
             Some(read) => _ = self.take_up(&mut turn, read),
             None => {}
         }
     }
 
-    /// Reads the file. None if it differs from the last read: then it may be half-written.
+    /// Reads the file. Returns `None` if the content has changed since the previous read, because
+    /// the file may then be half-written.
     fn read_settled(&self, turn: &mut Turn) -> Option<io::Result<Vec<u8>>> {
         let read = read_file(&self.path);
         let content = content(&read);
@@ -255,7 +258,8 @@ fn content(read: &io::Result<Vec<u8>>) -> Content {
     }
 }
 
-/// The settings whose values differ. Derived values are not listed.
+/// Returns the settings whose values differ. Defaults that changed only because they are derived
+/// from another setting are left out.
 fn changes(old: &Loaded, new: &Loaded) -> Vec<Change> {
     let change = |definition: &'static Definition| {
         let (before, after) = (old.value(definition), new.value(definition));
@@ -265,7 +269,7 @@ fn changes(old: &Loaded, new: &Loaded) -> Vec<Change> {
     DEFINITIONS.iter().filter_map(change).collect()
 }
 
-/// The new values of reloadable settings, and the old values of all others.
+/// Combines the new values of reloadable settings with the old values of all other settings.
 fn merge(old: &Loaded, mut new: Loaded) -> Loaded {
     let mut merged = old.clone();
     for definition in DEFINITIONS.iter().filter(|definition| definition.reloads) {
@@ -289,7 +293,8 @@ mod tests {
 
     const NEEDED: &str = "cluster: c\nnode: n1\nid: 1\nlisten: ['127.0.0.1:1']\ndata_dir: /d\n";
 
-    /// Settings from a file with this text, and a count of how often they were applied.
+    /// Writes a file with the required settings plus `more`, and opens it. Also returns a counter
+    /// of how often the settings were applied.
     fn open(path: &Path, more: &str) -> (LiveSettings, Arc<AtomicUsize>) {
         fs::write(path, format!("{NEEDED}{more}")).unwrap();
         let live = LiveSettings::open(path, Environment::default()).unwrap();
@@ -367,8 +372,8 @@ mod tests {
         let path = folder.path().join("config.yaml");
         let (live, told) = open(&path, "log_level: info\n");
         fs::write(&path, NEEDED).unwrap();
-        // This poll sees the same as the reload's first read, which does not prove the file
-        // complete.
+        // This poll and the reload's first read see the same bytes. There is no pause between them,
+        // so the reload must not conclude that the file is complete.
         live.look();
         let whole = format!("{NEEDED}log_level: warn\n");
         let changes = live.reload_after(|| fs::write(&path, &whole).unwrap()).unwrap();
@@ -399,7 +404,8 @@ mod tests {
         }
     }
 
-    /// As the kubelet does it: the file is a link into `..data`, which is a link that is replaced.
+    /// Imitates the kubelet: the settings file is a symlink into `..data`, and `..data` is itself a
+    /// symlink that is replaced on each update.
     #[test]
     fn the_swap_of_a_config_map_is_seen() {
         let folder = tempfile::tempdir().unwrap();
@@ -417,7 +423,7 @@ mod tests {
         swap("..2", "warn");
         fs::remove_dir_all(at("..1")).unwrap();
         live.look();
-        // A second swap before the first was applied.
+        // Swap again before the first swap has been applied.
         swap("..3", "error");
         (0..2).for_each(|_| live.look());
         assert_eq!(level(&live), "error");

@@ -1,4 +1,5 @@
-//! Turns the given values into consistent settings.
+//! Builds `Settings` from the raw values in the settings file and the environment: parses each
+//! value, fills in the defaults, and checks that the settings are consistent with each other.
 
 use super::definitions::{DEFINITIONS, Definition, Otherwise};
 use super::given::{Environment, Finder, Location, Problem, Source};
@@ -10,23 +11,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
-/// The fewest heartbeats in the shortest election timeout: of three, two may be late.
+/// The minimum number of heartbeat intervals in the shortest election timeout. With three, two
+/// heartbeats can be late without causing an election.
 const HEARTBEATS_PER_ELECTION_MIN: u32 = 3;
 
-/// Settings, and where each of them comes from.
+/// Validated settings, together with the source of each value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Loaded {
     /// The values.
     pub settings: Settings,
-    /// The source of each setting that is given.
+    /// The source of each setting that was set explicitly.
     pub(super) sources: BTreeMap<&'static str, Source>,
 }
 
 impl Loaded {
-    /// Reads a file and the environment that overrides it.
+    /// Reads a settings file and applies the overrides from `environment`.
     ///
     /// # Errors
-    /// Names everything that is wrong, and where.
+    /// Fails if the file is unreadable or invalid. The error lists each problem with its location.
     pub fn read(path: &Path, environment: &Environment) -> Result<Loaded, SettingsError> {
         let bytes = read_file(path)
             .map_err(|source| SettingsError::Read { path: path.to_owned(), source })?;
@@ -34,10 +36,10 @@ impl Loaded {
             .map_err(|problems| SettingsError::Mistakes { path: path.to_owned(), problems })
     }
 
-    /// The same for the bytes of a file.
+    /// Parses the contents of a settings file and applies the overrides from `environment`.
     ///
     /// # Errors
-    /// Everything that is wrong; at least one thing.
+    /// Returns all problems that were found. The list is never empty.
     pub fn parse(bytes: &[u8], environment: &Environment) -> Result<Loaded, Vec<Problem>> {
         let mut finder = Finder::default();
         finder.file(&encoding::decode_lossy(bytes)).map_err(|problem| vec![problem])?;
@@ -65,7 +67,7 @@ impl Loaded {
         }
     }
 
-    /// The defaults; settings without one are empty.
+    /// Returns the default settings. Settings that have no default are left empty.
     pub(super) fn defaults() -> Settings {
         let mut reader = Reader::new(Finder::default());
         let _all_that_is_needed = reader.values();
@@ -73,8 +75,8 @@ impl Loaded {
         reader.settings
     }
 
-    /// The values that a running node keeps until its next start, as a text that is equal if all of
-    /// them are.
+    /// Formats all settings that cannot be reloaded as one string. Comparing two such strings shows
+    /// whether a change needs a restart.
     pub fn fixed_values(&self) -> String {
         let mut settings = self.settings.clone();
         let fixed = DEFINITIONS.iter().filter(|definition| !definition.reloads);
@@ -84,22 +86,23 @@ impl Loaded {
         lines.collect()
     }
 
-    /// The value of a setting, as it can be written.
+    /// Formats the value of a setting in the syntax of the settings file.
     pub fn value(&self, definition: &Definition) -> String {
         definition.kind.show(&mut self.settings.clone())
     }
 
-    /// Where the value of a setting comes from.
+    /// Returns where the value of a setting comes from.
     pub fn source(&self, definition: &Definition) -> Source {
         self.sources.get(definition.key).copied().unwrap_or(Source::Default)
     }
 }
 
-/// Validates settings that another file gives, as far as possible without the node's other
-/// settings. Returns them by key, with their values as texts that older programs accept too.
+/// Validates a partial set of settings from another file, such as an inventory, as far as that is
+/// possible without the node's remaining settings. Returns the values by key, formatted so that
+/// older versions also accept them.
 ///
 /// # Errors
-/// Everything that is wrong, with the lines of the entries.
+/// Returns all problems that were found, each with the line number of its entry.
 pub fn read_some(entries: &[Entry]) -> Result<BTreeMap<&'static str, String>, Vec<Problem>> {
     let mut finder = Finder::default();
     finder.entries("", entries);
@@ -123,7 +126,7 @@ pub fn read_some(entries: &[Entry]) -> Result<BTreeMap<&'static str, String>, Ve
     Ok(texts)
 }
 
-/// Whether a listener at `address` keeps another from binding `listen`.
+/// Returns whether a socket bound to `address` would prevent binding another socket to `listen`.
 pub(crate) fn overlaps(address: SocketAddr, listen: &str) -> bool {
     listen.parse::<SocketAddr>().is_ok_and(|other| {
         let is_any = |it: SocketAddr| it.ip().is_unspecified();
@@ -135,13 +138,13 @@ pub(crate) fn overlaps(address: SocketAddr, listen: &str) -> bool {
 /// The default HTTP port.
 const HTTP_PORT: u16 = 7023;
 
-/// Nodes that listen on this machine only are several on one machine, with SSH ports next to each
-/// other. Each serves HTTP on the port this far above that of its SSH server, or this far below if
-/// there is none above.
+/// The offset from the SSH port to the default HTTP port, for a node that listens only on loopback.
+/// Such nodes share one machine and have adjacent SSH ports, so each needs its own HTTP port. The
+/// offset is subtracted if adding it would exceed 65535.
 const HTTP_PORT_ABOVE: u16 = 1000;
 
-/// The address for HTTP of a node with these settings. Nodes of a cluster may share a machine, and
-/// HTTP is served before SSH, so it never has the port of an SSH server of the cluster.
+/// Returns the node's default HTTP address. The SSH ports of all nodes in the cluster are skipped:
+/// nodes may share a machine, and HTTP is bound first, so it could take a port that SSH needs.
 fn http_beside(settings: &Settings) -> SocketAddr {
     let listen = &settings.listen;
     let local = listen.iter().map(|address| {
@@ -161,8 +164,8 @@ fn http_beside(settings: &Settings) -> SocketAddr {
     (Ipv4Addr::LOCALHOST, free.unwrap_or(port)).into()
 }
 
-/// How many nodes of the cluster share this machine's memory, as far as their addresses tell: those
-/// that listen on this machine only.
+/// Estimates how many nodes share this machine's memory, by counting the nodes with loopback
+/// addresses. Returns 1 unless this node listens only on loopback.
 fn nodes_here(settings: &Settings) -> u64 {
     let is_local = |address: &String| {
         address.parse().is_ok_and(|address: SocketAddr| address.ip().is_loopback())
@@ -188,14 +191,15 @@ impl Reader {
         self.finder.given.contains_key(key)
     }
 
-    /// Reports a mistake in the first of these settings that is given.
+    /// Records an error at the location of the first of `keys` that was set explicitly.
     fn problem(&mut self, keys: &[&str], what: String) {
         let given = keys.iter().find_map(|key| self.finder.given.get(key));
         let place = given.map_or(Location::File, |given| given.place.clone());
         self.finder.problems.push(Problem::new(place, what));
     }
 
-    /// Reads every value, or its default. Returns the required settings that are missing.
+    /// Parses the value or default of every setting. Returns the required settings that are
+    /// missing.
     fn values(&mut self) -> Vec<&'static Definition> {
         let mut missing = Vec::new();
         for definition in DEFINITIONS {
@@ -220,7 +224,7 @@ impl Reader {
         missing
     }
 
-    /// Fills in the values that follow from other settings and from the node's memory limit.
+    /// Fills in the defaults that are derived from other settings or from the available memory.
     fn follow(&mut self, memory: Option<u64>) {
         let follows = Timeouts::from(self.settings.election_timeout);
         if !self.is_given("heartbeat_interval") {
@@ -242,7 +246,7 @@ impl Reader {
         }
     }
 
-    /// Finds this node among the members, by its name or else the host's.
+    /// Finds this node in `members`, using the `node` setting or, if that is unset, the host name.
     fn find_itself(&mut self, host: Option<&str>) {
         if !self.is_given("members") {
             for key in ["node", "id"] {
@@ -255,7 +259,7 @@ impl Reader {
         }
         let members = self.settings.members.clone();
         let Some(first) = members.first() else {
-            // The list did not parse, which is already reported, or it is empty.
+            // The list is empty or failed to parse. A parse error has already been reported.
             if self.finder.problems.is_empty() {
                 self.problem(&["members"], "members is empty; list all nodes".to_owned());
             }
@@ -263,13 +267,13 @@ impl Reader {
         };
         let called = |name: &str| members.iter().find(|member| member.name == name);
         let (me, name) = match (self.is_given("node"), host) {
-            // The name did not parse, which is already reported.
+            // The name failed to parse, and that error has already been reported.
             (true, _) if self.settings.node.is_empty() => return,
             (true, _) => {
                 let name = self.settings.node.clone();
                 (called(&name), format!("\"{name}\", as node says"))
             }
-            // The host's name may be a whole domain name.
+            // The host name may be fully qualified, so also try its first label.
             (false, Some(host)) => {
                 let label = host.split('.').next().unwrap_or_default();
                 (called(host).or_else(|| called(label)), format!("\"{host}\", as this host is"))
@@ -288,13 +292,14 @@ impl Reader {
         self.be(me, &members);
     }
 
-    /// Takes id and peers from the list of members.
+    /// Derives `node`, `id` and `peers` from the member list, in which this node is `me`. Reports
+    /// explicit values that contradict the list.
     fn be(&mut self, me: &PeerHint, members: &[PeerHint]) {
         self.settings.node.clone_from(&me.name);
         if !self.is_given("id") {
             self.settings.id = me.id;
         } else if ![0, me.id].contains(&self.settings.id) {
-            // An id of 0 did not parse, which is already reported.
+            // An id of 0 is skipped above: it means a parse error that has already been reported.
             let (id, name) = (self.settings.id, &me.name);
             let what = format!(
                 "id is {id}, but members has {name} with id {}; remove the line with id",
@@ -314,7 +319,7 @@ impl Reader {
         }
     }
 
-    /// Reports values that do not fit each other.
+    /// Reports settings that contradict each other.
     fn compare(&mut self) {
         if !self.finder.problems.is_empty() {
             return;
@@ -326,7 +331,8 @@ impl Reader {
         let quorum = s.quorum;
         let http = s.http.filter(|http| s.listen.iter().any(|listen| overlaps(*http, listen)));
         let (zone, zones) = (&s.leader.zone, &s.autopilot.zones);
-        // The settings of an inventory name no node, and get their zones later.
+        // `node` is empty for settings from an inventory. Their zones are only added later, so the
+        // leader's zone cannot be checked yet.
         let knows_zone =
             zone.is_empty() || s.node.is_empty() || zones.values().any(|it| it == zone);
         let rules = [

@@ -1,37 +1,41 @@
-//! How much memory a node may have, and how much of it its store may take by default.
+//! Determines how much memory is available to a node, and derives the default size limit of its
+//! key-value store (`store_bytes_max`).
 //!
-//! A limit of a control group is the node's own: that of a pod, or of a unit with `MemoryMax`.
-//! Otherwise the machine has other programs as well, and perhaps other nodes.
+//! The node may use all of a cgroup limit, such as the limit of a pod or the `MemoryMax` of a
+//! systemd unit. It may use only part of the machine's total memory, which it shares with other
+//! processes and possibly with other nodes.
 
 use std::fs;
 use std::path::Path;
 
-/// Of the machine's memory, one part in this many is left to the kernel and to other programs.
+/// `1 / OTHERS_PART` of the machine's memory is reserved for the kernel and other processes.
 const OTHERS_PART: u64 = 4;
 
-/// What a node takes beside its store while it is flooded: 64 MiB of records that wait for the
-/// disk, 64 MiB of writes that wait for their outcome, and messages to peers.
+/// The memory that an overloaded node needs in addition to its store: 64 MiB of log records queued
+/// for the disk, 64 MiB of pending writes, and the queued messages to peers.
 const BUFFERS_BYTES: u64 = 192 << 20;
 
-/// Beside the store there must be room for a second one: a snapshot that is being written holds on
-/// to the rows that were replaced since, and one that comes from a peer is loaded beside the old
-/// store if its transfer stood still once.
+/// The number of copies of the store that must fit in memory. A second copy can exist in two cases.
+/// A snapshot that is being written keeps the old version of every row that changes in the
+/// meantime. A snapshot from a peer is loaded alongside the old store if its transfer has stalled
+/// once.
 const STORES: u64 = 2;
 
-/// The share of the store in a node with little memory, whose buffers are seldom full: one part in
-/// this many.
+/// The store gets at least `1 / SMALL_NODE_PART` of the node's memory. This floor matters on nodes
+/// with little memory, whose buffers are seldom full.
 const SMALL_NODE_PART: u64 = 4;
 
-/// Assumed if the system does not report its memory.
+/// The amount of memory that is assumed if the system does not report it.
 const UNKNOWN_BYTES: u64 = 2 << 30;
 
-/// Control groups v1 report "no limit" as a number near 2⁶³. No real limit is above this one.
+/// Cgroup limits from this value upwards are ignored, because cgroup v1 reports "no limit" as a
+/// number near 2⁶³.
 const LIMIT_BYTES_MAX: u64 = 1 << 62;
 
-/// Whole mebibytes are easier to read.
+/// The store's limit is rounded down to whole mebibytes, to make it easier to read.
 const STEP_BYTES: u64 = 1 << 20;
 
-/// How much memory this process may have, in bytes; none if the system does not say.
+/// Returns the memory available to this process, in bytes, or `None` if it is unknown.
 pub(crate) fn of_process() -> Option<u64> {
     #[cfg(target_os = "linux")]
     let total = nix::sys::sysinfo::sysinfo().ok().map(|system| system.ram_total());
@@ -40,9 +44,11 @@ pub(crate) fn of_process() -> Option<u64> {
     available(Path::new("/"), total)
 }
 
-/// The same, with the files of the system below `root`. The `total` of sysinfo(2) counts where
-/// `/proc/meminfo` is hidden, as by `ProcSubset=pid` in the unit. The file comes first because
-/// system containers put their own limit there.
+/// Returns the available memory according to `/proc` and `/sys` under `root`.
+///
+/// `total` is the machine's memory according to sysinfo(2). It is the fallback for when
+/// `/proc/meminfo` is hidden, for example by systemd's `ProcSubset=pid`. `/proc/meminfo` is
+/// preferred because system containers report their own limit there.
 fn available(root: &Path, total: Option<u64>) -> Option<u64> {
     let machine = fs::read_to_string(root.join("proc/meminfo")).ok();
     let machine = machine.and_then(|text| {
@@ -56,9 +62,11 @@ fn available(root: &Path, total: Option<u64>) -> Option<u64> {
     limits.chain(machine).min()
 }
 
-/// The smallest limit of a control group and those that it is in, by its line in
-/// `/proc/self/cgroup`: `NUMBER:CONTROLLERS:PATH`. In a container the path can be that of the
-/// host, and the container's own group is the topmost one that is there.
+/// Returns the smallest memory limit of a cgroup and its ancestors.
+///
+/// `line` comes from `/proc/self/cgroup` and has the form `NUMBER:CONTROLLERS:PATH`. Inside a
+/// container, `PATH` may be a path that exists only on the host. The container's own limit is then
+/// found at the root of the mounted hierarchy.
 fn group_limit(root: &Path, line: &str) -> Option<u64> {
     let mut parts = line.splitn(3, ':').skip(1);
     let (controllers, path) = (parts.next()?, parts.next()?);
@@ -78,7 +86,7 @@ fn group_limit(root: &Path, line: &str) -> Option<u64> {
     path.ancestors().flat_map(|group| files.iter().filter_map(move |file| limit(group, file))).min()
 }
 
-/// The store's limit for each of several nodes that share this much memory.
+/// Returns the default store limit per node, when `nodes` nodes share `memory` bytes.
 pub(super) fn store_bytes_max(memory: Option<u64>, nodes: u64) -> u64 {
     let memory = memory.unwrap_or(UNKNOWN_BYTES) / nodes.max(1);
     let beside_buffers = memory.saturating_sub(BUFFERS_BYTES) / STORES;
@@ -109,7 +117,7 @@ mod tests {
         }
     }
 
-    /// A system with these files.
+    /// Returns the available memory, in MiB, of a fake system that has these files.
     fn system(files: &[(&str, &str)]) -> Option<u64> {
         system_with_total(files, None)
     }

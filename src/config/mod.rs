@@ -1,11 +1,15 @@
-//! The settings of a node: their definitions, and where each value comes from.
+//! The settings of a node, which come from `config.yaml` and from environment variables.
 //!
-//! [`definitions`] is the one list of all settings. The reader of the file and of the environment,
-//! `paxos config`, and the page `docs/reference/settings.md` are made from it. `kind` has the types
-//! of values, `given` finds the values in a file and in the environment, `loaded` makes settings of
-//! them, `memory` computes the store's default limit, `autopilot` has the autopilot's settings,
-//! [`tenants`] has quotas and rates, [`live`] replaces values while the node runs, and [`report`]
-//! shows them.
+//! * [`definitions`] is the table of all settings. It drives the parser, `paxos config` and the
+//!   generated page `docs/reference/settings.md`.
+//! * `kind` parses and formats each type of value.
+//! * `given` collects the raw values from the file and the environment.
+//! * `loaded` validates the raw values and fills in the defaults.
+//! * `memory` computes the default size limit of the store.
+//! * `autopilot`, `leader` and [`tenants`] hold the settings for replacing dead acceptors, for
+//!   leader placement, and for quotas and rate limits.
+//! * [`live`] reloads the settings while the node runs.
+//! * [`report`] builds the output of `paxos config`.
 
 pub mod autopilot;
 pub mod definitions;
@@ -35,21 +39,22 @@ use std::time::Duration;
 #[doc(hidden)]
 pub use crate::released::renamed::Place;
 
-/// The longest settings file; a ConfigMap holds as much.
+/// The maximum size of a settings file. It equals the size limit of a Kubernetes ConfigMap.
 pub const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// A node of the cluster, and where it can be dialled before the log says otherwise.
+/// A node as listed in the settings. Its address is used until the replicated log provides one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerHint {
-    /// Its name; with the cluster's it makes the principal of its host certificate.
+    /// The node's name. Together with the cluster's name, it forms the principal of the node's host
+    /// certificate.
     pub name: String,
-    /// Its id.
+    /// The node's id.
     pub id: u64,
-    /// `host:port`.
+    /// The node's SSH address, as `host:port`.
     pub address: String,
 }
 
-/// Bounds between which an adaptive timeout moves. Equal bounds fix it.
+/// The range of an adaptive timeout. If both bounds are equal, the timeout is fixed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TimeoutBounds {
     /// The lower bound.
@@ -63,7 +68,7 @@ impl TimeoutBounds {
 }
 
 impl Default for TimeoutBounds {
-    /// The default bounds of the election timeout.
+    /// Returns the default bounds of the election timeout.
     fn default() -> TimeoutBounds {
         Settings::default().election_timeout
     }
@@ -72,16 +77,16 @@ impl Default for TimeoutBounds {
 /// The protocol's timeouts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timeouts {
-    /// The silence after which a leader is given up.
+    /// How long a node waits without hearing from the leader before it starts an election.
     pub election: TimeoutBounds,
     /// A leader sends a heartbeat at least this often.
     pub heartbeat: Duration,
-    /// How long a phase 1 may take, and the interval of retries.
+    /// The timeout of Paxos phase 1, which is also the interval between retries of peer requests.
     pub request: TimeoutBounds,
 }
 
-/// How many heartbeats fit into the shortest election timeout, unless set otherwise: three may be
-/// lost or late and the fourth still counts.
+/// The default number of heartbeat intervals in the shortest election timeout. If three heartbeats
+/// are lost or late, the fourth still arrives in time.
 const HEARTBEATS_PER_ELECTION: u32 = 5;
 
 impl From<TimeoutBounds> for Timeouts {
@@ -95,58 +100,58 @@ impl From<TimeoutBounds> for Timeouts {
     }
 }
 
-/// How much memory the store may take.
+/// The memory limit of the key-value store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StoreLimit {
-    /// In bytes.
+    /// The limit in bytes.
     pub bytes: u64,
-    /// Whether it follows from the node's memory, and no operator set it.
+    /// Whether the limit was derived from the available memory rather than set by an operator.
     pub is_default: bool,
 }
 
-/// The quorum sizes that a cluster is formed with; 0 where none is given.
+/// The quorum sizes with which a cluster is created. A size of 0 means that it is not set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct QuorumSizes {
-    /// Promises that make a leader.
+    /// The number of promises needed to become leader.
     pub phase1: usize,
-    /// Votes that choose a value.
+    /// The number of votes needed to choose a value.
     pub phase2: usize,
 }
 
-/// The SSH server, and the links to peers.
+/// Settings of the SSH server and of the connections to peers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SshSettings {
     /// The time limit of a login.
     pub login_timeout: Duration,
-    /// The most concurrent logins.
+    /// The maximum number of logins in progress.
     pub logins_max: usize,
-    /// The most concurrent logins from one address.
+    /// The maximum number of logins in progress from one source address.
     pub logins_per_source_max: usize,
-    /// Keys that may be tried in a login.
+    /// The maximum number of keys that a client may try in one login.
     pub keys_per_login_max: usize,
     /// The delay before a key is refused.
     pub refusal_delay: Duration,
-    /// The most concurrent sessions on a connection.
+    /// The maximum number of concurrent sessions on a connection.
     pub sessions_max: usize,
-    /// The interval between probes of a silent client.
+    /// The interval between keepalive probes to an idle client.
     pub client_keepalive: Duration,
-    /// The time after which a client that does not answer counts as gone.
+    /// The time after which an unresponsive client is disconnected.
     pub client_timeout: Duration,
-    /// The interval between probes of a silent peer.
+    /// The interval between keepalive probes to an idle peer.
     pub peer_keepalive: Duration,
-    /// Probes that a peer may leave unanswered.
+    /// The number of keepalive probes that a peer may miss before the node reconnects to it.
     pub peer_keepalives_max: usize,
     /// The time limit for connecting to a peer.
     pub dial_timeout: Duration,
-    /// The pause between two dials of a lost peer.
+    /// The range of the backoff between attempts to reconnect to a peer.
     pub redial_pause: TimeoutBounds,
     /// The time limit for a peer to accept sent data.
     pub send_timeout: Duration,
-    /// Bytes of messages that may wait for a peer.
+    /// The capacity of a peer's send queue, in bytes.
     pub send_queue: usize,
 }
 
-/// What `config.yaml` and the environment hold together.
+/// All settings of a node, merged from `config.yaml`, the environment and the defaults.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Settings {
@@ -156,23 +161,26 @@ pub struct Settings {
     pub node: String,
     /// This node's id.
     pub id: u64,
-    /// All nodes of the cluster, this one included; empty where the file is for one node.
+    /// All nodes of the cluster, including this node. Empty if the file is written for only one
+    /// node, instead of being shared by all nodes.
     pub members: Vec<PeerHint>,
-    /// Where the others can be dialled before the log says otherwise.
+    /// The other nodes. Their addresses are used until the replicated log provides addresses.
     pub peers: Vec<PeerHint>,
-    /// Addresses that its SSH server listens on.
+    /// The addresses that the SSH server listens on.
     pub listen: Vec<String>,
-    /// Whether it calls back the peers that cannot dial it.
+    /// Whether this node opens connections on behalf of peers that cannot connect to it, for
+    /// example because it is behind NAT.
     pub dials_out: bool,
-    /// Where health and metrics are served over HTTP; none if they are not.
+    /// The address that serves health checks and metrics over HTTP, or `None` if HTTP is off.
     pub http: Option<SocketAddr>,
-    /// Holds `log/ keys/ paxos.log paxos.pid paxos.sock genesis.yaml`.
+    /// The directory with `log/`, `keys/`, `paxos.log`, `paxos.pid`, `paxos.sock` and
+    /// `genesis.yaml`.
     pub data_dir: PathBuf,
-    /// This node's key, certificates and the trust bundle.
+    /// The directory with this node's key, its certificates and the trust bundle.
     pub keys_dir: PathBuf,
     /// The quorum sizes of the first deployment.
     pub quorum: QuorumSizes,
-    /// What is logged, in the syntax of `PAXOS_LOG`.
+    /// The log filter, in the syntax of `PAXOS_LOG`.
     pub log_level: String,
     /// The size at which `paxos.log` is rotated.
     pub log_file_bytes_max: usize,
@@ -180,59 +188,60 @@ pub struct Settings {
     pub election_timeout: TimeoutBounds,
     /// How often a leader sends heartbeats.
     pub heartbeat_interval: Duration,
-    /// How long a phase 1 may take.
+    /// The timeout of Paxos phase 1 and of other requests to peers.
     pub request_timeout: TimeoutBounds,
-    /// SSH connections at a time; a client beyond them is refused with that reason.
+    /// The maximum number of concurrent SSH connections. Further clients are rejected, and are told
+    /// that the limit has been reached.
     pub connections_max: usize,
-    /// The most concurrent connections to the node's local socket.
+    /// The maximum number of concurrent connections to the node's local socket.
     pub local_connections_max: usize,
-    /// Bytes of a file of the log.
+    /// The size of a segment file of the Paxos log, in bytes.
     pub log_segment: usize,
-    /// Memory that the store may take, in bytes.
+    /// The memory limit of the key-value store, in bytes.
     pub store_bytes_max: usize,
     /// Whether an operator set `store_bytes_max`.
     pub is_store_limit_given: bool,
-    /// Memory that the history of changes may take, in bytes.
+    /// The memory limit of the change history, in bytes.
     pub history_bytes_max: usize,
     /// How long changes stay in the history.
     pub history_keep: Duration,
-    /// Quotas and rates.
+    /// Storage quotas and rate limits.
     pub tenants: tenants::TenantLimits,
-    /// Replacing dead acceptors.
+    /// Settings for the automatic replacement of dead acceptors.
     pub autopilot: AutopilotSettings,
-    /// The leader's place.
+    /// Settings for leader placement.
     pub leader: leader::LeaderSettings,
-    /// The SSH server, and the links to peers.
+    /// Settings of the SSH server and of the connections to peers.
     pub ssh: SshSettings,
 }
 
 impl Default for Settings {
-    /// The defaults. Settings without one are empty.
+    /// Returns the default settings. Settings that have no default are left empty.
     fn default() -> Settings {
         Loaded::defaults()
     }
 }
 
 impl Settings {
-    /// Reads and checks a settings file, with the environment of this process.
+    /// Reads and validates a settings file, with the overrides from this process's environment.
     ///
     /// # Errors
-    /// Names the file, what is wrong with it and where.
+    /// Fails if the file is unreadable or invalid. The error lists each problem with its location.
     pub fn load(path: &Path) -> Result<Settings, SettingsError> {
         Loaded::read(path, &Environment::of_process()).map(|loaded| loaded.settings)
     }
 
-    /// How much memory the store may take.
+    /// Returns the memory limit of the key-value store.
     pub fn store_limit(&self) -> StoreLimit {
         StoreLimit { bytes: self.store_bytes_max as u64, is_default: !self.is_store_limit_given }
     }
 
-    /// This node's id.
+    /// Returns this node's id.
     pub fn node_id(&self) -> NodeId {
         NodeId(self.id)
     }
 
-    /// The protocol's timeouts.
+    /// Returns the protocol's timeouts.
     pub fn timeouts(&self) -> Timeouts {
         Timeouts {
             election: self.election_timeout,
@@ -241,7 +250,7 @@ impl Settings {
         }
     }
 
-    /// Empty settings, to be filled in.
+    /// Returns empty settings for the parser to fill in.
     fn blank() -> Settings {
         Settings {
             cluster: String::new(),
@@ -290,7 +299,7 @@ impl Settings {
     }
 }
 
-/// Why settings cannot be used.
+/// An error in loading the settings.
 #[derive(Debug)]
 pub enum SettingsError {
     /// The file cannot be read.
@@ -300,14 +309,14 @@ pub enum SettingsError {
         /// The I/O error.
         source: io::Error,
     },
-    /// The file or the environment has mistakes.
+    /// The file or the environment contains invalid settings.
     Mistakes {
         /// The settings file.
         path: PathBuf,
-        /// All mistakes; at least one.
+        /// All problems that were found. The list is never empty.
         problems: Vec<Problem>,
     },
-    /// The file changes all the time.
+    /// The file kept changing during a reload, so it may be half-written.
     Unfinished {
         /// The settings file.
         path: PathBuf,
@@ -344,7 +353,7 @@ impl std::error::Error for SettingsError {
 }
 
 impl SettingsError {
-    /// The first mistake, and how many more there are: for a line of a status.
+    /// Returns a one-line summary for status output: the first problem and the number of others.
     pub fn in_short(&self) -> String {
         match self {
             SettingsError::Mistakes { path, problems } if problems.len() > 1 => {
@@ -385,7 +394,7 @@ impl From<&SettingsError> for Failure {
     }
 }
 
-/// The bytes of a settings file.
+/// Reads a settings file, and fails if it is larger than `FILE_BYTES_MAX`.
 fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     std::fs::File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;

@@ -10,7 +10,7 @@ use crate::wire::show::settings_report::{
 };
 use std::path::Path;
 
-/// The values in force, and differing values in the file.
+/// Lists the value in effect for each setting, and any new value that is waiting for a restart.
 pub(crate) fn show(live: &LiveSettings) -> SettingsReport {
     let standing = live.standing();
     let setting = |definition: &Definition| {
@@ -29,7 +29,8 @@ pub(crate) fn show(live: &LiveSettings) -> SettingsReport {
     }
 }
 
-/// The changes that the file would make, or made if it was applied.
+/// Lists `changes`, with when each takes effect. `taken_up` is true if the file has been reloaded,
+/// and false if it was only compared with the settings in effect.
 pub(crate) fn changes(live: &LiveSettings, changes: &[Change], taken_up: bool) -> ChangesReport {
     let change = |change: &Change| ChangeReport {
         key: change.definition.key.to_owned(),
@@ -48,10 +49,10 @@ pub(crate) fn changes(live: &LiveSettings, changes: &[Change], taken_up: bool) -
     ChangesReport { file, changes: changes.iter().map(change).collect() }
 }
 
-/// Everything about one setting.
+/// Describes one setting for `paxos config explain`.
 ///
 /// # Errors
-/// `not_found`, with the setting that may be meant.
+/// Returns `not_found` for an unknown key. The hint suggests a similar key if there is one.
 pub(crate) fn explain(key: &str) -> Result<SettingHelp, Failure> {
     let Some(definition) = named(key) else {
         let hint = match meant(key) {
@@ -81,11 +82,11 @@ pub(crate) fn explain(key: &str) -> Result<SettingHelp, Failure> {
     })
 }
 
-/// Validates a file without a node, with the variables of this process. Returns which nodes it is
-/// for.
+/// Validates a settings file offline, with the overrides from this process's environment. Returns a
+/// message that lists the nodes that the file configures.
 ///
 /// # Errors
-/// Names everything that is wrong, and where.
+/// Fails if the file is unreadable or invalid. The error lists each problem with its location.
 pub(crate) fn check(path: &Path) -> Result<String, SettingsError> {
     let settings = Loaded::read(path, &Environment::of_no_host())?.settings;
     let members: Vec<&str> = settings.members.iter().map(|member| member.name.as_str()).collect();

@@ -1,4 +1,5 @@
-//! The settings `quotas` and `limits`.
+//! Parses and formats the settings `quotas` (storage quotas per key prefix) and `limits` (write
+//! rate limits per tenant). A tenant is a client identity, or a user behind a sidecar.
 
 use super::kind::{number, single, size, size_text};
 use crate::files::yaml::{self, Entry, Node, Value};
@@ -8,19 +9,19 @@ use std::collections::BTreeMap;
 const WRITES: &str = "writes_per_second";
 const BYTES: &str = "bytes_per_second";
 
-/// Says that a text is not what the setting takes.
+/// A function that builds the error message for a value of the wrong type.
 type Misfit<'a> = &'a dyn Fn(&str) -> String;
 
-/// Quotas and rates; by default none.
+/// Storage quotas and rate limits. By default there are none.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TenantLimits {
-    /// Bytes by prefix.
+    /// The quota of each key prefix, in bytes.
     pub(crate) quotas: BTreeMap<String, u64>,
-    /// By the name of a tenant.
+    /// The rate limit of each tenant, by tenant name.
     pub(crate) rates: BTreeMap<String, Rate>,
 }
 
-/// What a tenant may write in a second. Neither is 0.
+/// A tenant's limits on writes and bytes per second. `None` means unlimited. A limit is never 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Rate {
     pub(crate) writes: Option<u64>,
@@ -28,7 +29,7 @@ pub(crate) struct Rate {
 }
 
 impl Rate {
-    /// The two parts of `via:CERTIFICATE/NAME`.
+    /// Splits a tenant name of the form `via:CERTIFICATE/NAME` into the certificate and the user.
     pub(crate) fn user_in(tenant: &str) -> Option<(&str, &str)> {
         let parts = tenant.strip_prefix("via:")?.split_once('/');
         parts.filter(|(certificate, user)| !certificate.is_empty() && !user.is_empty())
@@ -49,12 +50,13 @@ impl TenantLimits {
     }
 }
 
-/// JSON, which is YAML too.
+/// Formats a map as JSON, which is also valid YAML.
 fn text<T>(map: &BTreeMap<String, T>, show: impl Fn(&T) -> serde_json::Value) -> String {
     map.iter().map(|(key, value)| (key, show(value))).collect::<serde_json::Value>().to_string()
 }
 
-/// Reads a mapping, or a text that holds one, as a variable of the environment does.
+/// Parses a YAML mapping, calling `read` for each entry. Also accepts a string that contains a
+/// mapping, because environment variables arrive as strings.
 fn mapping<T>(
     node: &Node,
     misfit: Misfit<'_>,

@@ -1,25 +1,28 @@
-//! What to do after a failure: a text, and commands that work as they are typed.
+//! Builds hints: the part of an error message that tells the user what to do next.
 //!
-//! A hint is written where the failure is known, and the command line is not known there. So the
-//! command line records its [`Invocation`], and a [`Command`] is written with the flags of that.
-//! `ctl_hint!` and `paxos_hint!` put commands into a text. Nothing searches that text afterwards,
-//! so it may hold keys and paths.
+//! A command in a hint should work when the user pastes it, so it needs the flags that this process
+//! was started with. The code that creates the hint does not know those flags. The CLI therefore
+//! records them in a global [`Invocation`], and a [`Command`] adds them when it is formatted. The
+//! macros `ctl_hint!` and `paxos_hint!` format a hint that contains commands. The result is never
+//! parsed again, so it may safely contain keys and paths.
 //!
-//! Nodes and agents do not know the command line, and send a hint as one string. Such a hint has
-//! its commands in quotation marks or backticks, and never holds a key. [`decode`] reads it.
+//! Nodes and agents (the remote helpers of `paxos-ctl`) do not know the user's flags. They send
+//! each hint as one string, with its commands in double quotes or backticks, and [`decode`] adds
+//! the flags on the user's side. Because such a hint is parsed, it must never contain a key.
 //!
-//! `tests/tidy.rs` checks that commands are written in these ways.
+//! `tests/tidy.rs` checks that every command in a hint is written in one of these two forms.
 
 use std::fmt;
 use std::sync::{Mutex, PoisonError};
 
-/// A hint with a command of `paxos-ctl` for each `{}`. Text and commands capture variables as in
-/// `format!`, and `+` appends an operand: `ctl_hint!("{name} is down: {}", "start" + node.name)`.
+/// Formats a hint, replacing each `{}` with a `paxos-ctl` command. The text and the commands
+/// capture variables as in `format!`, and `+` appends an operand to a command: `ctl_hint!("{name}
+/// is down: {}", "start" + node.name)`.
 macro_rules! ctl_hint {
     ($($parts:tt)+) => { hint!(Ctl, $($parts)+) };
 }
 
-/// The same with commands of `paxos`.
+/// Like `ctl_hint!`, but for `paxos` commands.
 macro_rules! paxos_hint {
     ($($parts:tt)+) => { hint!(Paxos, $($parts)+) };
 }
@@ -32,21 +35,22 @@ macro_rules! hint {
     };
 }
 
-/// An error that knows what to do about it. Its text may end with `; ` and this hint, for logs and
-/// for other errors that quote it.
+/// An error that provides a hint. Its `Display` text may end with `; ` followed by the hint, so
+/// that the hint also appears in logs and in errors that quote this error.
 pub(crate) trait Advise: fmt::Display {
-    /// What to do next; never empty.
+    /// Returns what the user should do next. The hint is never empty.
     fn hint(&self) -> String;
 }
 
-/// How this process was called, quoted for a shell. Flags begin with a blank. All of it is empty in
-/// a node, an agent, a sidecar and a program that uses the library.
+/// The parts of this process's command line that hints repeat, quoted for a shell. Each flag string
+/// begins with a space. All fields are empty in a node, an agent, a sidecar or an application that
+/// uses the library.
 pub(crate) struct Invocation {
-    /// The path of `paxos-ctl`, unless `PATH` found it.
+    /// The path of `paxos-ctl`, or `None` if it was found through `PATH`.
     pub(crate) ctl_path: Option<String>,
     pub(crate) inventory_flag: String,
     pub(crate) keys_flag: String,
-    /// The flags by which `paxos` reaches nodes.
+    /// The flags that tell `paxos` how to connect to the cluster.
     pub(crate) connection_flags: String,
 }
 
@@ -57,17 +61,18 @@ static INVOCATION: Mutex<Invocation> = Mutex::new(Invocation {
     connection_flags: String::new(),
 });
 
-/// Lets the command line read or complete the invocation.
+/// Calls `access` with the global invocation, so that the CLI can read it or fill it in.
 pub(crate) fn with_invocation<T>(access: impl FnOnce(&mut Invocation) -> T) -> T {
     access(&mut INVOCATION.lock().unwrap_or_else(PoisonError::into_inner))
 }
 
-/// A command to type: the program, and the words behind its name, quoted for a shell.
+/// A command to suggest to the user. The variant selects the binary, and the string holds its
+/// arguments, quoted for a shell.
 #[derive(Clone, Copy)]
 pub(crate) enum Command<'a> {
     Paxos(&'a str),
     Ctl(&'a str),
-    /// Of `paxos-ctl`, with an inventory among its words.
+    /// A `paxos-ctl` command whose arguments already include the inventory.
     CtlWithInventory(&'a str),
 }
 
@@ -106,7 +111,8 @@ impl Invocation {
     }
 }
 
-/// A hint that a node or an agent sent, or a constant in that form, with this process's flags.
+/// Adds this process's flags to each quoted command in `hint`. The hint comes from a node or an
+/// agent, or is a constant in the same format.
 pub(crate) fn decode(hint: &str) -> String {
     with_invocation(|invocation| invocation.decode(hint))
 }

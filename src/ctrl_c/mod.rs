@@ -1,9 +1,11 @@
-//! Ends the program as a shell expects it after Ctrl-C.
+//! Terminates the process after Ctrl-C in the way that a shell expects.
 //!
-//! A shell stops its script only if the command died of SIGINT; after any exit status, 130 too, it
-//! runs the next step. So a program that catches the signal, to clean up, dies of it at the end. A
-//! SIGINT that a process sent is no Ctrl-C, and leads to an exit status, unless an enclosing
-//! `paxos lock` passes it on.
+//! A shell aborts a script only if the running command was killed by SIGINT. If the command exits
+//! normally, even with status 130, the script continues. A process that catches SIGINT in order to
+//! clean up must therefore raise the signal again when it has finished.
+//!
+//! A SIGINT counts as Ctrl-C if it comes from the terminal, or is forwarded by a `paxos lock` that
+//! this process runs under. After a SIGINT from any other process, this process exits normally.
 
 use rustix::process::{Pid, Signal, getpid, kill_current_process_group};
 use signal_hook::consts::SIGINT;
@@ -12,36 +14,39 @@ use signal_hook::iterator::exfiltrator::WithOrigin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-/// The SIGINTs that came, with their senders.
+/// The received SIGINT signals, each with its sender.
 pub(crate) type Interrupts = SignalsInfo<WithOrigin>;
 
-/// In the environment of a command under a lock: the process id of `paxos lock`.
+/// The environment variable in which `paxos lock` passes its process id to the command it runs.
 pub(crate) const LOCK_PID: &str = "PAXOS_LOCK_PID";
 
 static INTERRUPTS: Mutex<Option<Interrupts>> = Mutex::new(None);
 
 static WENT_ELSEWHERE: AtomicBool = AtomicBool::new(false);
 
-/// The `paxos lock` whose command this program is, or is a part of.
+/// Returns the process id of the `paxos lock` that this process runs under, directly or indirectly.
 pub(crate) fn enclosing_lock() -> Option<Pid> {
     Pid::from_raw(std::env::var(LOCK_PID).ok()?.parse().ok().filter(|pid| *pid > 0)?)
 }
 
-/// Call it wherever SIGINT is caught, and nowhere else: it catches the signal too.
+/// Starts recording SIGINT signals. Call this wherever SIGINT is handled, and nowhere else: it
+/// installs a handler, so the signal no longer terminates the process.
 pub(crate) fn listen() {
     let mut interrupts = INTERRUPTS.lock().unwrap_or_else(PoisonError::into_inner);
     if interrupts.is_none() {
-        // Without it the program still ends, with an exit status.
+        // If the handler cannot be installed, the process just exits normally after Ctrl-C.
         *interrupts = Interrupts::new([SIGINT]).ok();
     }
 }
 
-/// Notes a Ctrl-C that this process group has missed, because it had lent the terminal to another.
+/// Records a Ctrl-C that this process group did not receive, because it had made another process
+/// group the terminal's foreground group.
 pub(crate) fn went_elsewhere() {
     WENT_ELSEWHERE.store(true, Ordering::Relaxed);
 }
 
-/// The last step of a program. Returns unless Ctrl-C was pressed.
+/// Kills this process with SIGINT if Ctrl-C was pressed, and otherwise returns. Call this just
+/// before exiting.
 pub(crate) fn die_if_pressed() {
     let Some(mut interrupts) = INTERRUPTS.lock().unwrap_or_else(PoisonError::into_inner).take()
     else {
@@ -54,7 +59,7 @@ pub(crate) fn die_if_pressed() {
     let lock = enclosing_lock().map(Pid::as_raw_pid);
     let mut senders = interrupts.pending().map(|origin| origin.process.map(|from| from.pid));
     let was_pressed = was_missed || senders.any(|sender| sender.is_none() || sender == lock);
-    // The first process of a container cannot die of its own signal.
+    // PID 1, as in a container, cannot be killed by a signal that it sends to itself.
     if was_pressed && !getpid().is_init() {
         let _does_not_return = signal_hook::low_level::emulate_default_handler(SIGINT);
     }

@@ -1,22 +1,22 @@
-//! Reads whole files with a limit, so that a wrong path, such as that of a disk image or of
-//! `/dev/zero`, cannot fill the memory.
+//! Reads whole files with a size limit, so that a wrong path, such as a disk image or `/dev/zero`,
+//! cannot exhaust memory.
 
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-/// The largest text file: an ssh_config for ten thousand nodes has a third of this.
+/// The maximum size of a text file. An ssh_config for ten thousand nodes is a third of this size.
 const TEXT_BYTES_MAX: u64 = 16 << 20;
 
-/// The largest program, with room for one that has all its debug information.
+/// The maximum size of an executable. It allows for a build with full debug information.
 const PROGRAM_BYTES_MAX: u64 = 2 << 30;
 
-/// The bytes of a text file, which may be a pipe.
+/// Reads a text file, which may also be a pipe.
 pub(crate) fn read_text(path: &Path) -> io::Result<Vec<u8>> {
     read(path, TEXT_BYTES_MAX)
 }
 
-/// The bytes of an executable.
+/// Reads an executable, which must be a regular file.
 pub(crate) fn read_program(path: &Path) -> io::Result<Vec<u8>> {
     if !path.metadata()?.is_file() {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, "it is not a regular file"));
@@ -35,7 +35,7 @@ fn read(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
         return Err(too_large());
     }
     let mut bytes = Vec::with_capacity(usize::try_from(length).unwrap_or_default());
-    // Pipes and devices have no length.
+    // Pipes and devices report no length, so the limit is also enforced while reading.
     if file.take(bytes_max + 1).read_to_end(&mut bytes)? as u64 > bytes_max {
         return Err(too_large());
     }

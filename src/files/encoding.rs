@@ -1,16 +1,16 @@
-//! Converts text files, as editors and Windows save them, to UTF-8.
+//! Converts text files to UTF-8, from the encodings in which editors and Windows save them.
 //!
-//! A byte-order mark selects UTF-8 or UTF-16 and is dropped. UTF-16 without a mark is recognised by
-//! the zero byte beside its first character, which no file of ours begins with. Any other encoding
-//! is refused with the number of the first bad line: nothing in a file says which code page it was
-//! saved in.
+//! A byte-order mark (BOM) selects UTF-8 or UTF-16, and is removed. UTF-16 without a BOM is
+//! recognised by a zero in one of the first two bytes, which never occurs in our UTF-8 input. Any
+//! other encoding is rejected with the number of the first invalid line, because a file does not
+//! record which code page it was saved in.
 
 use std::io;
 use std::path::Path;
 use thiserror::Error;
 
-/// The replacement for broken UTF-16: a byte that is never valid in UTF-8, so that the line is
-/// refused.
+/// The byte that replaces invalid UTF-16. It is never valid in UTF-8, so the later UTF-8 check
+/// rejects the line.
 const BROKEN: u8 = 0xFF;
 
 /// Each byte-order mark, and the encoding that it announces.
@@ -22,7 +22,7 @@ const MARKS: [(&[u8], Form); 3] = [
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Form {
-    /// Too few bytes were read to decide.
+    /// Too few bytes have been read to detect the encoding.
     Unknown,
     Utf8,
     Utf16 {
@@ -30,23 +30,23 @@ enum Form {
     },
 }
 
-/// A byte that is not valid UTF-8 at its position.
+/// The position and value of the first byte that is not valid UTF-8.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("line {line} is not UTF-8: byte {column} of the line is 0x{byte:02X}")]
 pub struct NotUtf8 {
-    /// The line, from 1.
+    /// The line number, counted from 1.
     pub line: u64,
-    /// The column in bytes, from 1.
+    /// The column in bytes, counted from 1.
     pub column: usize,
     /// The invalid byte.
     pub byte: u8,
 }
 
-/// Turns a stream of text into UTF-8, piece by piece. Other encodings pass unchanged; [`check`]
-/// finds them.
+/// Converts a stream of text to UTF-8, one chunk at a time. Input in an unsupported encoding is
+/// passed through unchanged; use [`check`] to detect it.
 #[derive(Debug)]
 pub struct Decoder {
-    /// Whether a mark, or UTF-16, shows that this is text.
+    /// Whether the stream began with a BOM or was detected as UTF-16.
     is_text: bool,
     form: Form,
     /// Bytes of an incomplete character.
@@ -60,17 +60,17 @@ impl Default for Decoder {
 }
 
 impl Decoder {
-    /// A decoder that passes all bytes unchanged.
+    /// Creates a decoder that passes all bytes through unchanged.
     pub fn of_bytes() -> Decoder {
         Decoder { is_text: false, form: Form::Utf8, held: Vec::new() }
     }
 
-    /// Whether the stream is known to be text, and not bytes that only look like it.
+    /// Returns whether the stream is known to be text, because it has a BOM or is UTF-16.
     pub fn is_text(&self) -> bool {
         self.is_text
     }
 
-    /// Takes the next piece, and appends the characters that it completes.
+    /// Decodes the next chunk, and appends all complete characters to `out`.
     pub fn push(&mut self, piece: &[u8], out: &mut Vec<u8>) {
         if self.form == Form::Utf8 {
             return out.extend_from_slice(piece);
@@ -79,7 +79,7 @@ impl Decoder {
         self.pass_on(false, out);
     }
 
-    /// Appends what is left at the end of the stream.
+    /// Flushes any buffered bytes to `out` at the end of the stream.
     pub fn end(&mut self, out: &mut Vec<u8>) {
         self.pass_on(true, out);
     }
@@ -101,8 +101,8 @@ impl Decoder {
     }
 }
 
-/// The encoding of a text that begins with `head`, and the length of its mark; none if more bytes
-/// are needed.
+/// Detects the encoding from the first bytes of a text. Returns the encoding and the length of the
+/// BOM, or `None` if more bytes are needed.
 fn recognise(head: &[u8], ended: bool) -> Option<(Form, usize)> {
     if let Some((mark, form)) = MARKS.iter().find(|(mark, _)| head.starts_with(mark)) {
         return Some((*form, mark.len()));
@@ -119,7 +119,7 @@ fn recognise(head: &[u8], ended: bool) -> Option<(Form, usize)> {
     Some((form, 0))
 }
 
-/// Appends the UTF-16 characters, and returns how many bytes they took.
+/// Converts UTF-16 to UTF-8 and appends it to `out`. Returns the number of input bytes consumed.
 fn from_utf16(bytes: &[u8], big_endian: bool, ended: bool, out: &mut Vec<u8>) -> usize {
     let unit = |pair: &[u8]| {
         if big_endian {
@@ -129,7 +129,7 @@ fn from_utf16(bytes: &[u8], big_endian: bool, ended: bool, out: &mut Vec<u8>) ->
         }
     };
     let mut units: Vec<u16> = bytes.chunks_exact(2).map(unit).collect();
-    // A high surrogate waits for its low surrogate.
+    // Hold back a trailing high surrogate until its low surrogate arrives.
     if !ended && units.last().is_some_and(|last| (0xD800..0xDC00).contains(last)) {
         units.pop();
     }
@@ -148,10 +148,10 @@ fn from_utf16(bytes: &[u8], big_endian: bool, ended: bool, out: &mut Vec<u8>) ->
     units.len() * 2
 }
 
-/// Checks that the text is UTF-8. Its first line has the number `first_line`.
+/// Checks that `text` is UTF-8. Line numbers in the error are counted from `first_line`.
 ///
 /// # Errors
-/// The first byte that is not UTF-8.
+/// Returns the position of the first invalid byte.
 pub fn check(text: &[u8], first_line: u64) -> Result<&str, NotUtf8> {
     std::str::from_utf8(text).map_err(|error| {
         let before = &text[..error.valid_up_to()];
@@ -164,8 +164,8 @@ pub fn check(text: &[u8], first_line: u64) -> Result<&str, NotUtf8> {
     })
 }
 
-/// Decodes a whole file, with U+FFFD for each invalid sequence. For a reader that refuses that
-/// character in values and ignores it in comments.
+/// Decodes a whole file, replacing each invalid sequence with U+FFFD. This lets a parser reject
+/// invalid bytes in values but tolerate them in comments.
 pub fn decode_lossy(bytes: &[u8]) -> String {
     String::from_utf8_lossy(&to_utf8(bytes)).into_owned()
 }
@@ -181,16 +181,17 @@ fn to_utf8(bytes: &[u8]) -> Vec<u8> {
 /// Decodes a whole file.
 ///
 /// # Errors
-/// The first byte that is in another encoding.
+/// Returns the position of the first invalid byte if the encoding is not supported.
 pub fn decode(bytes: &[u8]) -> Result<String, NotUtf8> {
     check(&to_utf8(bytes), 1).map(str::to_owned)
 }
 
-/// Reads a file of text; takes the place of [`std::fs::read_to_string`] for files that people
-/// write.
+/// Reads and decodes a text file. Use this instead of [`std::fs::read_to_string`] for files that
+/// users edit.
 ///
 /// # Errors
-/// When it cannot be read, is too large, or is in another encoding; the error then names the line.
+/// Fails if the file is unreadable, too large, or in an unsupported encoding. An encoding error
+/// includes the line number.
 pub fn read_to_string(path: &Path) -> io::Result<String> {
     let invalid = |error: NotUtf8| {
         io::Error::new(io::ErrorKind::InvalidData, format!("{error}; save the file as UTF-8"))

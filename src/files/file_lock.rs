@@ -1,21 +1,22 @@
-//! A lock on a file, which other processes of this program respect (flock(2)).
+//! An advisory lock on a file, using flock(2).
 //!
-//! The kernel keeps such a lock with the open file and not with the process. A process that another
-//! thread starts has a copy of every open file between its fork and its exec, close-on-exec or not,
-//! and so keeps a lock that was only closed here. Unlocking ends it for all copies.
+//! The lock is released explicitly on drop, because closing the file is not enough. The lock
+//! belongs to the open file description, not to the process. If another thread is spawning a child,
+//! the child holds a copy of every descriptor between fork and exec, even those marked
+//! close-on-exec, and its copy would keep the lock alive. Unlocking releases it for all copies.
 
 use std::fs::{File, TryLockError};
 use std::io;
 
-/// A file that is locked until this is dropped.
+/// A guard that keeps a file locked until the guard is dropped.
 #[derive(Debug)]
 pub struct FileLock(File);
 
 impl FileLock {
-    /// Locks the file; none if it is locked already.
+    /// Tries to lock the file. Returns `None` if it is already locked.
     ///
     /// # Errors
-    /// When its file system cannot lock files.
+    /// Fails if the file system cannot lock files.
     pub fn try_new(file: File) -> io::Result<Option<FileLock>> {
         match file.try_lock() {
             Ok(()) => Ok(Some(FileLock(file))),
@@ -24,7 +25,7 @@ impl FileLock {
         }
     }
 
-    /// The file.
+    /// Returns the locked file.
     pub fn file(&self) -> &File {
         &self.0
     }
@@ -32,7 +33,7 @@ impl FileLock {
 
 impl Drop for FileLock {
     fn drop(&mut self) {
-        // If it fails, closing the file unlocks it as soon as no copy is open.
+        // If unlocking fails, the lock is still released when the last descriptor is closed.
         let _closed_next = self.0.unlock();
     }
 }
@@ -48,7 +49,7 @@ mod tests {
         let take = || FileLock::try_new(File::create(&path).unwrap()).unwrap();
         let lock = take().unwrap();
         assert!(take().is_none());
-        // What a process has between fork and exec: the same open file once more.
+        // A duplicate descriptor simulates a child process between fork and exec.
         let copy = lock.file().try_clone().unwrap();
         drop(lock);
         assert!(take().is_some());

@@ -1,10 +1,10 @@
-//! Paths that begin with `~/`, for the home directory of the user who runs the program. A path that
-//! is meant for another host is sent as it is written, and resolved there.
+//! Expands a leading `~/` in a path to the current user's home directory. A path that is meant for
+//! another host is sent unexpanded, and is expanded on that host.
 
 use serde::{Deserialize, Deserializer};
 use std::path::{Path, PathBuf};
 
-/// The path with `~/` replaced by the home directory.
+/// Returns the path with a leading `~/` replaced by the home directory.
 pub fn resolved(path: &str) -> PathBuf {
     match (path.strip_prefix("~/"), std::env::var_os("HOME")) {
         (Some(rest), Some(home)) => Path::new(&home).join(rest),
@@ -12,10 +12,10 @@ pub fn resolved(path: &str) -> PathBuf {
     }
 }
 
-/// Reads a path and resolves it, for `#[serde(deserialize_with)]`.
+/// Deserializes a path and expands `~/`. Use it with `#[serde(deserialize_with)]`.
 ///
 /// # Errors
-/// When it is not a path.
+/// Fails if the value is not a path.
 pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<PathBuf, D::Error> {
     let path = PathBuf::deserialize(from)?;
     Ok(path.to_str().map_or_else(|| path.clone(), resolved))

@@ -1,10 +1,14 @@
-//! Files that people write: text encodings, YAML with line numbers, `~/` in paths, and file locks.
-//! Imports no other folder.
+//! Utilities for files, mostly for those that users edit. This module does not depend on the rest
+//! of the crate.
 //!
-//! `encoding` converts text to UTF-8, `yaml` parses it, and `yaml_slips` explains common editing
-//! mistakes. `bounded` reads files with a limit, `quantity` parses sizes and durations, `home_path`
-//! resolves `~/`, and `file_lock` wraps flock(2).
-//! `pod` detects Kubernetes, and `waiting` is the note of a node that waits there.
+//! * `bounded` reads files with a size limit.
+//! * `encoding` converts text to UTF-8.
+//! * `yaml` parses YAML and keeps line numbers, and `yaml_slips` explains common editing mistakes.
+//! * `quantity` parses sizes and durations.
+//! * `home_path` expands `~/`.
+//! * `file_lock` wraps flock(2).
+//! * `pod` detects whether the process runs in Kubernetes.
+//! * `waiting` manages the file in which a node explains why it has not started serving yet.
 
 pub(crate) mod bounded;
 pub mod encoding;
@@ -18,7 +22,8 @@ pub mod yaml_slips;
 
 use std::io;
 
-/// Whether an error means a full disk, which is transient, unlike other failures.
+/// Returns whether the error means that the disk is full or a disk quota is exceeded. Unlike other
+/// I/O errors, these are treated as transient.
 pub(crate) fn is_no_room(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

@@ -1,9 +1,9 @@
-//! Whether this process runs in a pod of Kubernetes.
+//! Detects whether this process runs in a Kubernetes pod.
 
-/// The kubelet sets this variable in every container, whatever `enableServiceLinks` says.
+/// The kubelet sets this variable in every container, regardless of `enableServiceLinks`.
 const VARIABLE: &str = "KUBERNETES_SERVICE_HOST";
 
-/// Whether this process runs in a pod.
+/// Returns whether this process runs in a pod.
 pub(crate) fn is_in_pod() -> bool {
     std::env::var_os(VARIABLE).is_some()
 }

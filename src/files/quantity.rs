@@ -1,15 +1,16 @@
-//! Parses sizes and durations in the forms that people know from other programs.
+//! Parses sizes and durations, accepting the notations that users know from other tools.
 
 use std::time::Duration;
 
-/// The prefixes of sizes, in ascending order.
+/// The unit prefixes from kilo to peta, in ascending order.
 const PREFIXES: &str = "kmgtp";
 
-/// More decimal places than this cannot change a size by a whole byte.
+/// The maximum number of decimal places in a size. Further digits would be worth less than a byte.
 const FRACTION_DIGITS_MAX: usize = 18;
 
-/// `humantime` panics if the parts of a duration add up to exactly 2⁶⁴ seconds. This many numbers
-/// with this many digits stay below that in every unit.
+/// Limits on the number of components in a duration, and on the digits of each component.
+/// `humantime` panics if the components add up to exactly 2⁶⁴ seconds. Within these limits the sum
+/// is always smaller, whatever the units.
 const PARTS_MAX: usize = 32;
 const PART_DIGITS_MAX: usize = 10;
 
@@ -22,7 +23,7 @@ pub(crate) fn size(text: &str) -> Option<u64> {
     let (number, unit) = text.split_at(end);
     let unit = u128::from(unit_bytes(&unit.trim().to_ascii_lowercase())?);
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-    // Some programs read 010 as octal, and some people mean 2048 by 2.048.
+    // `010` could be meant as octal, and the point in `2.048` as a thousands separator.
     let is_ambiguous =
         (whole.len() > 1 && whole.starts_with('0')) || (unit == 1 && !fraction.is_empty());
     if is_ambiguous || fraction.len() > FRACTION_DIGITS_MAX {
@@ -33,7 +34,7 @@ pub(crate) fn size(text: &str) -> Option<u64> {
     u64::try_from(digits.checked_mul(unit)? / scale).ok()
 }
 
-/// The bytes of a unit in lower case.
+/// Returns the number of bytes in `unit`, which must be in lower case.
 fn unit_bytes(unit: &str) -> Option<u64> {
     if matches!(unit, "" | "b" | "byte" | "bytes") {
         return Some(1);
@@ -59,14 +60,14 @@ pub(crate) fn duration(text: &str) -> Option<Duration> {
     strict_duration(&text)
 }
 
-/// As [`duration`], for spans that can be months long: there `6M` means six months.
+/// Like [`duration`], but for periods that can last months: `6M` means six months here.
 pub(crate) fn long_duration(text: &str) -> Option<Duration> {
     strict_duration(text).or_else(|| duration(text))
 }
 
-/// Parses only the forms of `humantime`, which all releases accept.
+/// Parses only `humantime`'s own syntax, which every released version accepts.
 pub(crate) fn strict_duration(text: &str) -> Option<Duration> {
-    // It skips blanks between digits.
+    // `humantime` ignores spaces between digits, so remove spaces before counting digits.
     let joined: String = text.split_whitespace().collect();
     let numbers = || joined.split(|c: char| !c.is_ascii_digit()).filter(|part| !part.is_empty());
     let is_safe = match numbers().count() {

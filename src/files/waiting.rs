@@ -1,22 +1,25 @@
-//! A note beside a node's socket that says why the node does not serve it yet.
+//! The `waiting` file, in which a starting node explains why it is not serving requests yet.
+//!
+//! The file is in the same directory as the node's local socket, so that a client that cannot
+//! connect can show the reason.
 
 use std::fs;
 use std::path::Path;
 
-/// The file in the node's data directory.
+/// The name of the file in the node's data directory.
 const NOTE: &str = "waiting";
 
-/// Writes the note. It only improves a message, so a failure is ignored.
+/// Writes the reason to the file. Errors are ignored, because the file only improves a message.
 pub(crate) fn write(data_dir: &Path, why: &str) {
     let _not_noted = fs::write(data_dir.join(NOTE), why);
 }
 
-/// Removes the note, if there is one.
+/// Removes the file if it exists.
 pub(crate) fn remove(data_dir: &Path) {
     let _none = fs::remove_file(data_dir.join(NOTE));
 }
 
-/// The note beside this socket.
+/// Returns the reason recorded by the node that owns `socket`, if there is one.
 pub(crate) fn read(socket: &Path) -> Option<String> {
     fs::read_to_string(socket.with_file_name(NOTE)).ok().filter(|why| !why.is_empty())
 }

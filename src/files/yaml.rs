@@ -1,7 +1,7 @@
-//! YAML as a tree in which every key and value knows its line, so that messages can name it.
+//! Parses YAML into a tree that records the line number of every key and value, for error messages.
 //!
-//! For files that people write: inventories and settings. The tree keeps each scalar as it is
-//! written: whether `010` or `no` is a number, a truth value or a name is decided where it is used.
+//! This parser is used for the files that users edit: inventories and settings. Scalars are kept as
+//! written, and the caller decides whether `010` or `no` is a number, a boolean or a string.
 //! Anchors, aliases and merge keys (`<<`) are resolved as in PyYAML, which Ansible uses.
 
 use super::yaml_slips;
@@ -9,24 +9,25 @@ use serde_saphyr::granit_parser::{self, Event, Parser, ScalarStyle, Tag};
 use std::collections::{BTreeMap, BTreeSet};
 use thiserror::Error;
 
-/// The longest file. Ten thousand hosts with their variables are below this.
+/// The maximum file size. It is enough for an inventory of ten thousand hosts with their variables.
 pub const FILE_BYTES_MAX: u64 = 8 << 20;
 
-/// The most keys and values in a file, each alias counted as what it stands for. Ten thousand hosts
-/// with fifty variables each; a few lines of aliases to aliases would fill the memory.
+/// The maximum number of keys and values in a file, after expanding aliases. It is sized for ten
+/// thousand hosts with fifty variables each. Without a limit, a few lines of nested aliases could
+/// exhaust memory.
 pub const NODES_MAX: usize = 1_000_000;
 
-/// The most bytes of keys and values in a file, each alias counted as what it stands for.
+/// The maximum total size of the keys and values in a file, after expanding aliases.
 const TEXT_BYTES_MAX: usize = 4 * FILE_BYTES_MAX as usize;
 
-/// The deepest nesting. A group in a group takes two levels, so this is thirty groups deep; code
-/// that walks the tree uses stack for each level.
+/// The maximum nesting depth, which bounds the stack use of code that walks the tree. Each nested
+/// inventory group takes two levels, so groups can be nested thirty deep.
 pub const DEPTH_MAX: usize = 64;
 
-/// A value and where it starts.
+/// A YAML value and the line on which it starts.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Node {
-    /// Line in its file, from 1.
+    /// The line number, counted from 1.
     pub line: u64,
     /// The value.
     pub value: Value,
@@ -37,16 +38,16 @@ pub struct Node {
 pub struct Entry {
     /// The key as it is written; empty if the key is a list or a mapping.
     pub key: String,
-    /// The key's line, from 1.
+    /// The key's line number, counted from 1.
     pub line: u64,
     /// The value.
     pub node: Node,
 }
 
-/// What a YAML node can be.
+/// The content of a YAML node.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Value {
-    /// Nothing, or `null`.
+    /// An empty value, or `null`.
     Null,
     /// Text, a number or a boolean.
     Scalar(Scalar),
@@ -56,28 +57,28 @@ pub enum Value {
     Map(Vec<Entry>),
 }
 
-/// A single value.
+/// A scalar whose type has not been decided yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Scalar {
     /// The text as it is written, without quotes.
     pub text: String,
-    /// How it is written.
+    /// Whether the scalar is plain, quoted or encrypted.
     pub form: Form,
 }
 
-/// How a scalar is written, which decides what it can mean.
+/// The style of a scalar, which determines how it may be interpreted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Form {
-    /// Without quotes: it can be a number or a boolean.
+    /// An unquoted scalar, which may be a number or a boolean.
     Plain,
-    /// In quotes, as a block, or with the tag `!!str`: text.
+    /// A scalar that is always a string, because it is quoted, is a block, or has the tag `!!str`.
     Quoted,
-    /// Encrypted, with the tag `!vault`.
+    /// A value encrypted with Ansible Vault, which has the tag `!vault`.
     Vault,
 }
 
 impl Value {
-    /// The kind of value, for messages.
+    /// Describes the type of the value, for error messages.
     pub fn kind(&self) -> &'static str {
         match self {
             Value::Null => "nothing",
@@ -88,10 +89,10 @@ impl Value {
     }
 }
 
-/// A text that cannot be read as YAML.
+/// A YAML parse error and its location.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ParseError {
-    /// The line, from 1; 0 if unknown.
+    /// The line number, counted from 1, or 0 if unknown.
     pub line: u64,
     /// The reason.
     pub fault: YamlFault,
@@ -103,15 +104,15 @@ pub enum YamlFault {
     /// The text is not valid YAML.
     #[error("this is not YAML: {0}; mend the line")]
     Syntax(String),
-    /// A limit of size or nesting.
+    /// The document exceeds a limit on size or nesting.
     #[error("more than {max} {what}, which is the limit; split it up, or check it for a slip")]
     Limit {
-        /// What is counted, in the plural.
+        /// A plural noun for the limited quantity, such as "levels of nesting".
         what: &'static str,
         /// The limit.
         max: usize,
     },
-    /// A merge key without a mapping.
+    /// The value of a merge key (`<<`) is not a mapping or a list of mappings.
     #[error("the value of << is {found}, but must be a mapping or a list of mappings; mend it")]
     Merge {
         /// The kind of value found instead.
@@ -119,12 +120,12 @@ pub enum YamlFault {
     },
 }
 
-/// Reads one document; an empty one is [`Value::Null`] on line 1.
+/// Parses a single YAML document. An empty document yields [`Value::Null`] on line 1.
 ///
 /// # Errors
-/// When the text is not YAML, has a second document, or exceeds a limit.
+/// Fails if the text is not YAML, has a second document, or exceeds a limit.
 pub fn parse(text: &str) -> Result<Node, ParseError> {
-    // Comments are skipped; the parser would buffer a limited number of them.
+    // Skip comments, because the parser can buffer only a limited number of them.
     let options = granit_parser::options! { emit_comments: false };
     let mut composer = Composer::default();
     for next in Parser::new_from_str_with_options(text, options) {
@@ -154,21 +155,21 @@ enum Content {
 
 enum Key {
     Name(String),
-    /// `<<`: its value's entries belong to the mapping around it.
+    /// The merge key `<<`. The entries of its value are added to the enclosing mapping.
     Merge,
 }
 
-/// What a copy of a value costs.
+/// The size of a value. It counts towards the limits each time that an alias copies the value.
 #[derive(Clone, Copy)]
 struct Extent {
     nodes: usize,
     bytes: usize,
-    /// Levels of lists and mappings.
+    /// The nesting depth of lists and mappings.
     depth: usize,
 }
 
 impl Extent {
-    /// The recursion is bounded: no value is deeper than [`DEPTH_MAX`].
+    /// Measures a value. The recursion is bounded, because no value is deeper than [`DEPTH_MAX`].
     fn of(value: &Value) -> Extent {
         let empty = Extent { nodes: 1, bytes: 0, depth: 1 };
         match value {
@@ -182,7 +183,7 @@ impl Extent {
         }
     }
 
-    /// With one more value inside.
+    /// Returns the size of this container after adding `inner` to it.
     fn with(self, inner: &Value) -> Extent {
         let inner = Extent::of(inner);
         Extent {
@@ -193,15 +194,15 @@ impl Extent {
     }
 }
 
-/// Makes a tree of the parser's events, without recursion.
+/// Builds the tree from the parser's events, without recursion.
 #[derive(Default)]
 struct Composer {
     open: Vec<Open>,
     root: Option<Node>,
     anchors: BTreeMap<usize, (Node, Extent)>,
-    /// Keys and values so far, with the copies in `anchors`.
+    /// The number of keys and values so far, including the copies in `anchors`.
     nodes: usize,
-    /// The bytes of their text.
+    /// The total size of the text of all keys and values so far.
     bytes: usize,
 }
 
@@ -295,8 +296,8 @@ impl Composer {
     }
 }
 
-/// The boolean that a word means in YAML 1.1. Helm reads that version, so it turns `off` into
-/// `false`.
+/// Parses a YAML 1.1 boolean. All spellings must be equivalent, because Helm uses YAML 1.1 and
+/// rewrites `off` as `false`.
 pub(crate) fn truth(text: &str) -> Option<bool> {
     match text.to_ascii_lowercase().as_str() {
         "true" | "on" | "yes" | "y" => Some(true),
@@ -333,8 +334,8 @@ fn name(key: Value) -> String {
     }
 }
 
-/// The entries of a mapping and those of its merge key. Its own entries win; among merged mappings
-/// the first wins.
+/// Combines a mapping's own entries with the entries from its merge key. Its own entries take
+/// precedence, and an earlier merged mapping takes precedence over a later one.
 fn merge(own: Vec<Entry>, merged: Node) -> Result<Vec<Entry>, YamlFault> {
     let mappings = match merged.value {
         Value::List(items) => items.into_iter().map(|item| item.value).collect(),

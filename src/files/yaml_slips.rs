@@ -1,8 +1,8 @@
-//! Finds mistakes that editors and web pages put into YAML and that parsers do not explain: tabs,
-//! special blanks, the fence of a code block, a key that needs quotes.
+//! Diagnoses common YAML mistakes that the parser's own errors do not explain: tab indentation,
+//! non-ASCII spaces, a pasted Markdown code fence, and a key that needs quotes.
 
-/// A mistake near the line where the parser stopped, or in the indentation of an earlier line, with
-/// its line number.
+/// Looks for the cause of a parse error at `line`: first in that line and its neighbours, then in
+/// the indentation of earlier lines. Returns the mistake's line number and an explanation.
 pub fn find(text: &str, line: u64) -> Option<(u64, String)> {
     let first = line.saturating_sub(1).max(1);
     let lines = || text.split('\n').map(without_comment).zip(1..);
@@ -16,7 +16,7 @@ pub fn find(text: &str, line: u64) -> Option<(u64, String)> {
     })
 }
 
-/// Strips the comment, in which any blank is allowed.
+/// Strips the comment from a line, because comments may contain any kind of whitespace.
 fn without_comment(line: &str) -> &str {
     if line.trim_start().starts_with('#') {
         ""
@@ -36,7 +36,8 @@ fn slip(line: &str) -> Option<String> {
     special_blank(line).or_else(|| content.split(['{', ',']).find_map(unquoted_key))
 }
 
-/// `%GROUP` and `*` are keys in lists of accounts, and YAML reserves both signs.
+/// Detects an unquoted `%GROUP` or `*` key. Lists of Unix accounts use these keys, but YAML
+/// reserves `%` and `*`.
 fn unquoted_key(entry: &str) -> Option<String> {
     let (key, value) = entry.trim_start().split_once(':')?;
     let is_key = value.chars().next().is_none_or(char::is_whitespace);

@@ -1,7 +1,7 @@
-//! Look-ups that are under way, and the last answer for each name.
+//! Deduplicates concurrent host name lookups, and caches the last successful result for each name.
 //!
-//! A name server that is down makes each look-up take seconds. So one runs at a time for each name,
-//! it goes on when its callers give up, and its answer is kept for the next caller.
+//! When a name server is down, each lookup takes seconds. So only one lookup per name runs at a
+//! time, it continues even if its callers give up, and its result is cached for the next caller.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,13 +10,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// How long a look-up may take before the last answer is used. A name server that works is faster.
+/// How long to wait for a lookup before falling back to the cached result. A healthy name server
+/// responds sooner.
 const LAST_ANSWER_AFTER: Duration = Duration::from_millis(500);
 
-/// Names whose answers are kept: more than a cluster has members. Beyond that, one is dropped.
+/// The capacity of the cache, which exceeds the size of any cluster. When the cache is full, each
+/// new name evicts an entry.
 const NAMES_MAX: usize = 4096;
 
-/// The addresses of a name. Their ports mean nothing.
+/// The addresses that a name resolves to. Their port numbers are unused.
 pub(super) type Addresses = Vec<SocketAddr>;
 
 type Resolve = dyn Fn(&str) -> io::Result<Addresses> + Send + Sync;
@@ -29,7 +31,7 @@ struct Name {
     last: Addresses,
 }
 
-/// The look-ups of a process.
+/// The running lookups and cached results of this process.
 #[derive(Clone)]
 pub(super) struct Answers {
     resolve: Arc<Resolve>,
@@ -47,7 +49,7 @@ impl Answers {
         self.names.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The last answer for a name; empty if there is none.
+    /// Returns the cached addresses of `host`, or an empty list if there are none.
     pub(super) fn last(&self, host: &str) -> Addresses {
         self.names().get(host).map(|name| name.last.clone()).unwrap_or_default()
     }
@@ -56,7 +58,7 @@ impl Answers {
         self.names().entry(host.to_owned()).or_default().last = addresses;
     }
 
-    /// The answer of the look-up that runs for this name, or of a new one.
+    /// Resolves `host`, sharing the lookup that is already running for it, if any.
     pub(super) async fn current(&self, host: &str) -> io::Result<Addresses> {
         let mut running = self.join(host)?;
         let outcome = running.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
@@ -64,7 +66,7 @@ impl Answers {
         outcome.map_err(|error| io::Error::new(error.kind(), error))
     }
 
-    /// The same, but the last answer if the look-up is slow or fails.
+    /// Resolves `host`, but returns the cached addresses if the lookup is slow or fails.
     pub(super) async fn current_or_last(&self, host: &str) -> io::Result<Addresses> {
         let last = self.last(host);
         if last.is_empty() {
@@ -84,7 +86,7 @@ impl Answers {
         }
         let (done, running) = watch::channel(None);
         let (answers, name) = (self.clone(), host.to_owned());
-        // Not a thread of the runtime, whose end would wait for it.
+        // Use a plain thread, because Tokio's shutdown would wait for a blocking task.
         std::thread::Builder::new().name("look-up".into()).spawn(move || {
             let outcome = (answers.resolve)(&name).map_err(Arc::new);
             if let Some(name) = answers.names().get_mut(&name) {
@@ -106,7 +108,7 @@ mod tests {
     use futures::FutureExt;
     use std::sync::mpsc::{SyncSender, sync_channel};
 
-    /// Each look-up waits for one outcome from the sender.
+    /// Creates a resolver in which each lookup blocks until the test sends it a result.
     fn scripted() -> (Answers, SyncSender<io::Result<Addresses>>) {
         let (sender, outcomes) = sync_channel(1);
         let outcomes = Mutex::new(outcomes);

@@ -1,9 +1,10 @@
-//! Looks up the addresses of hosts. No other code does.
+//! Resolves host names. All name resolution in this crate goes through this module.
 //!
-//! The packaged program has glibc linked in, with the name services `files` and `dns`. For any
-//! other in `nsswitch.conf`, such as `myhostname`, `resolve` or `mdns4_minimal`, that glibc loads
-//! the host's module, and with it the host's glibc. If the two differ, the process crashes. So on
-//! such a host the static program asks the host's own `getent`.
+//! The packaged binary links glibc statically, which includes the name services `files` and `dns`.
+//! If `nsswitch.conf` lists any other service, such as `myhostname`, `resolve` or `mdns4_minimal`,
+//! the static glibc loads the host's NSS module, and with it the host's glibc. If the two glibc
+//! versions differ, the process crashes. On such a host, the static binary therefore runs the
+//! host's `getent` instead.
 
 mod answers;
 
@@ -17,21 +18,23 @@ use std::time::Duration;
 
 const SWITCH: &str = "/etc/nsswitch.conf";
 
-/// Built into glibc since 2.34.
+/// The name services that are built into glibc since version 2.34.
 const BUILT_IN: [&str; 2] = ["files", "dns"];
 
-/// A service may have no `PATH`, and NixOS has no `/usr/bin/getent`.
+/// The paths under which `getent` is tried. Both are needed: a system service may have no `PATH`,
+/// and NixOS has no `/usr/bin/getent`.
 const GETENT: [&str; 2] = ["/usr/bin/getent", "getent"];
 
-/// Room for thousands of addresses.
+/// The maximum output that is read from `getent`. It is enough for thousands of addresses.
 const ANSWER_BYTES_MAX: u64 = 1 << 20;
 
-/// More than the C library takes by default to give up on three name servers, which is 30 s.
+/// The timeout for `getent`. It exceeds the 30 s that the C library takes by default to give up on
+/// three name servers.
 const GETENT_LIMIT: Duration = Duration::from_secs(60);
 
 static ANSWERS: LazyLock<Answers> = LazyLock::new(|| Answers::new(|host| resolve(host, 0)));
 
-/// Blocks until the host's name services answer, or reach their own time limits.
+/// Resolves `host`. Blocks until the system's name services respond or time out.
 pub(crate) fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     if let Ok(ip) = host.parse::<IpAddr>() {
         return Ok(vec![SocketAddr::new(ip, port)]);
@@ -49,7 +52,7 @@ pub(crate) fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     Ok((host, port).to_socket_addrs()?.collect())
 }
 
-/// The same for `HOST:PORT`.
+/// Like `resolve`, but takes an address of the form `HOST:PORT`.
 pub(crate) fn resolve_address(address: &str) -> io::Result<Vec<SocketAddr>> {
     if let Ok(address) = address.parse() {
         return Ok(vec![address]);
@@ -58,7 +61,7 @@ pub(crate) fn resolve_address(address: &str) -> io::Result<Vec<SocketAddr>> {
     resolve(host, port)
 }
 
-/// [`resolve`] on another thread, where it goes on if this is cancelled.
+/// Runs [`resolve`] on another thread. The lookup continues even if this future is dropped.
 pub(crate) async fn look_up(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     if host.parse::<IpAddr>().is_ok() {
         return resolve(host, port);
@@ -66,8 +69,8 @@ pub(crate) async fn look_up(host: &str, port: u16) -> io::Result<Vec<SocketAddr>
     Ok(with_port(ANSWERS.current(host).await?, port))
 }
 
-/// The same, but with the last answer while the name service gives none. For a caller that checks
-/// which host it has reached.
+/// Like `look_up`, but falls back to the cached addresses if the lookup is slow or fails. They may
+/// be stale, so the caller must verify which host it has reached.
 pub(crate) async fn look_up_or_last(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     if host.parse::<IpAddr>().is_ok() {
         return resolve(host, port);
@@ -75,12 +78,12 @@ pub(crate) async fn look_up_or_last(host: &str, port: u16) -> io::Result<Vec<Soc
     Ok(with_port(ANSWERS.current_or_last(host).await?, port))
 }
 
-/// The last answer for a name; empty if there is none. Its ports mean nothing.
+/// Returns the cached addresses of `host`, or an empty list. Their port numbers are meaningless.
 pub(crate) fn last_answer(host: &str) -> Vec<SocketAddr> {
     ANSWERS.last(host)
 }
 
-/// Sets the last answer to what an earlier process got.
+/// Seeds the cache with addresses that were saved by an earlier process.
 pub(crate) fn restore_answer(host: &str, addresses: Vec<SocketAddr>) {
     ANSWERS.set_last(host, addresses);
 }
@@ -90,8 +93,8 @@ fn with_port(mut addresses: Vec<SocketAddr>, port: u16) -> Vec<SocketAddr> {
     addresses
 }
 
-/// Looks up a `HOST:PORT` to listen on. The last answer serves while the name service gives none,
-/// if its addresses are still this host's.
+/// Resolves a `HOST:PORT` to listen on. If the lookup is slow or fails, falls back to the cached
+/// addresses, provided that they all still belong to this machine.
 pub(crate) async fn look_up_own(address: &str) -> io::Result<Vec<SocketAddr>> {
     if let Ok(address) = address.parse() {
         return Ok(vec![address]);
@@ -111,7 +114,8 @@ fn split(address: &str) -> io::Result<(&str, u16)> {
     parts.ok_or_else(|| io::Error::other("it is not HOST:PORT"))
 }
 
-/// By what is loaded, for `cargo rustc` links a program statically without telling this crate.
+/// Returns whether glibc is linked statically. This inspects the loaded libraries at run time,
+/// because `cargo rustc` can link the binary statically without setting any `cfg` in this crate.
 fn has_static_glibc() -> bool {
     static IS_STATIC: LazyLock<bool> = LazyLock::new(|| {
         let maps = std::fs::read("/proc/self/maps").unwrap_or_default();
@@ -122,7 +126,8 @@ fn has_static_glibc() -> bool {
     cfg!(target_env = "gnu") && *IS_STATIC
 }
 
-/// nsswitch.conf(5): `hosts: files mdns4_minimal [NOTFOUND=return] dns`.
+/// Returns whether the text of nsswitch.conf(5) lists a service for `hosts` that is not built into
+/// glibc, as in `hosts: files mdns4_minimal [NOTFOUND=return] dns`.
 fn needs_modules(switch: &str) -> bool {
     let lines = switch.lines().filter_map(|line| line.split('#').next());
     let of_hosts = lines.filter_map(|line| line.trim_start().strip_prefix("hosts"));
@@ -131,7 +136,7 @@ fn needs_modules(switch: &str) -> bool {
     services.any(|service| !service.is_empty() && !BUILT_IN.contains(&service))
 }
 
-/// None if it is not installed.
+/// Spawns `getent ahosts` for `host`. Returns `None` if `getent` is not installed.
 fn start_getent(host: &str) -> io::Result<Option<Child>> {
     for program in GETENT {
         let mut command = Command::new(program);
@@ -156,7 +161,7 @@ fn answer_of(mut getent: Child, port: u16, limit: Duration) -> io::Result<Vec<So
     if answer.is_err() {
         let _ended_already = getent.kill();
     }
-    // `paxos lock` reaps all its children, so the status may be gone.
+    // Ignore the exit status: `paxos lock` reaps all its children, and may already have taken it.
     let _status = getent.wait();
     let answer = answer?;
     let addresses = addresses(&String::from_utf8_lossy(&answer), port);
@@ -166,12 +171,13 @@ fn answer_of(mut getent: Child, port: u16, limit: Duration) -> io::Result<Vec<So
     Ok(addresses)
 }
 
-/// Each address has a line for each kind of socket: `ADDRESS KIND [NAME]`.
+/// Parses the output of `getent ahosts`, which has one line `ADDRESS KIND [NAME]` for each
+/// combination of address and socket type.
 fn addresses(answer: &str, port: u16) -> Vec<SocketAddr> {
     let address = |line: &str| {
         let mut words = line.split_whitespace();
         let ip = words.next().filter(|_| words.next() == Some("STREAM"))?;
-        // An address of IPv6 may name its interface by number.
+        // Parse as a `SocketAddr`, because an IPv6 address may have a scope id such as `%2`.
         format!("{ip}:{port}").parse().or_else(|_| format!("[{ip}]:{port}").parse()).ok()
     };
     answer.lines().filter_map(address).collect()
@@ -215,7 +221,7 @@ mod tests {
     fn a_getent_that_hangs_is_killed_at_its_deadline() {
         let mut cat = Command::new("cat");
         let mut hung = cat.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        // It never ends by itself while this is open.
+        // `cat` keeps running for as long as its stdin is open.
         let _input = hung.stdin.take();
         let error = answer_of(hung, 7, Duration::from_millis(20)).unwrap_err();
         assert!(error.to_string().contains("did not end in 20ms"), "{error}");

@@ -1,7 +1,9 @@
-//! Layout of commands: what the log's slots carry for the store.
+//! The encoding of commands, the payloads of log entries that the key-value store applies.
 //!
-//! The kind is the operation. A decoded command keeps every limit of `store::command`, so the store
-//! need not look again. All readers here look through the wrappers of [`super::marks`].
+//! A command consists of a version byte, a kind byte that selects the operation, and MessagePack
+//! fields. The fields begin with an *envelope*, which identifies the session and the request.
+//! Decoding enforces all limits of `store::command`, so the store does not check them again. Every
+//! decoder in this file first skips any wrapper that [`super::marks`] has put around the command.
 
 use super::marks::{WRAPPER_BYTES_MAX, begin_timed, unwrapped};
 use crate::store::command::{Condition, LARGE_VALUE_BYTES_MAX, SessionId, VALUE_BYTES_MAX};
@@ -19,7 +21,7 @@ use std::time::Duration;
 const COMMAND: &str = "command";
 const CONDITION: &str = "condition";
 
-/// The layout of the commands of clients.
+/// The format version of client commands.
 const COMMAND_VERSION: u8 = 1;
 
 const OPEN_SESSION: u8 = 0;
@@ -28,14 +30,15 @@ const PUT: u8 = 2;
 const DELETE: u8 = 3;
 const RAISE_VERSION: u8 = 4;
 const PUBLISH_BUNDLE: u8 = 5;
-/// From cluster version 4 on.
+/// A write request of any type. Requires cluster version 4.
 const ANY_REQUEST: u8 = 6;
-/// From cluster version 4 on: an array of the envelope alone.
+/// `Operation::RefuseId`, whose only field is the envelope. Requires cluster version 4.
 const REFUSE_ID: u8 = 7;
-/// From cluster version 4 on: a put and a delete with the user as their last field.
+/// A put and a delete that also record the user. Both require cluster version 4.
 const PUT_BY: u8 = 8;
 const DELETE_BY: u8 = 9;
-/// From cluster version 5 on: any request, the keys that its client may write, and its login name.
+/// A write request of any type, with the client's login name and the key ranges that the client may
+/// write. Requires cluster version 5.
 const SCOPED_REQUEST: u8 = 10;
 
 const ALWAYS: u8 = 0;
@@ -43,13 +46,13 @@ const ABSENT: u8 = 1;
 const VALUE: u8 = 2;
 const REVISION: u8 = 3;
 
-/// How MessagePack begins an array of five, which an envelope is.
+/// The first byte of an envelope: MessagePack's marker for an array of five elements.
 const ENVELOPE_MARKER: u8 = 0x95;
 
-/// What is little beside a command's key and value, for the size of its buffer.
+/// An estimate of the size of a command's small fields, used to size its buffer.
 const OVERHEAD_BYTES: usize = 64;
 
-/// session, sequence, acknowledged below, principal, request id.
+/// Fields: session id, sequence number, `acknowledged_below`, principal, request id.
 #[derive(Serialize, Deserialize)]
 struct Envelope<'a>(u64, u64, u64, &'a str, Option<&'a str>);
 flat_struct!(Envelope<'a>: 0 1 2 3 4);
@@ -69,16 +72,16 @@ impl Envelope<'_> {
     }
 }
 
-/// kind, value to compare (else empty), revision to compare (else 0).
+/// Fields: kind of condition, expected value (empty if unused), expected revision (0 if unused).
 #[derive(Serialize, Deserialize)]
 pub(crate) struct WireCondition<'a>(u8, #[serde(with = "serde_bytes")] &'a [u8], u64);
 flat_struct!(WireCondition<'a>: 0 1 2);
 
-/// envelope, nonce (big-endian).
+/// Fields: envelope, nonce (big-endian).
 #[derive(Serialize, Deserialize)]
 struct OpenSession<'a>(#[serde(borrow)] Envelope<'a>, #[serde(with = "serde_bytes")] [u8; 16]);
 
-/// envelope, key, value, condition.
+/// Fields: envelope, key, value, condition.
 #[derive(Serialize, Deserialize)]
 struct Put<'a>(
     #[serde(borrow)] Envelope<'a>,
@@ -87,7 +90,7 @@ struct Put<'a>(
     #[serde(borrow)] WireCondition<'a>,
 );
 
-/// envelope, key, condition.
+/// Fields: envelope, key, condition.
 #[derive(Serialize, Deserialize)]
 struct Delete<'a>(
     #[serde(borrow)] Envelope<'a>,
@@ -95,7 +98,7 @@ struct Delete<'a>(
     #[serde(borrow)] WireCondition<'a>,
 );
 
-/// envelope, key, value, condition, user. A delete has an empty value.
+/// Fields: envelope, key, value, condition, user. A delete has an empty value.
 #[derive(Serialize, Deserialize)]
 struct WriteBy<'a>(
     #[serde(borrow)] Envelope<'a>,
@@ -106,11 +109,11 @@ struct WriteBy<'a>(
 );
 flat_struct!(WriteBy<'a>: 0 1 2 3 4);
 
-/// envelope, to which.
+/// Fields: envelope, to which.
 #[derive(Serialize, Deserialize)]
 struct RaiseVersion<'a>(#[serde(borrow)] Envelope<'a>, u16);
 
-/// envelope, epoch, signed bundle.
+/// Fields: envelope, epoch, signed bundle.
 #[derive(Serialize, Deserialize)]
 struct PublishBundle<'a>(
     #[serde(borrow)] Envelope<'a>,
@@ -118,7 +121,7 @@ struct PublishBundle<'a>(
     #[serde(with = "serde_bytes")] &'a [u8],
 );
 
-/// envelope, user, request.
+/// Fields: envelope, user, request.
 #[derive(Serialize, Deserialize)]
 struct AnyRequest<'a>(
     #[serde(borrow)] Envelope<'a>,
@@ -126,7 +129,7 @@ struct AnyRequest<'a>(
     #[serde(with = "RequestMirror")] Request,
 );
 
-/// envelope, user, request, the start and the end of each range of the scope, login name.
+/// Fields: envelope, user, request, the start and the end of each range of the scope, login name.
 #[derive(Serialize, Deserialize)]
 struct ScopedRequest<'a>(
     #[serde(borrow)] Envelope<'a>,
@@ -136,8 +139,9 @@ struct ScopedRequest<'a>(
     #[serde(default, skip_serializing_if = "Option::is_none")] Option<String>,
 );
 
-/// The command on its way to the leader, with the time for which its client still waits. Only a
-/// cluster at version 4 or later may be told that time, and only it gets the user of a plain write.
+/// Encodes a command to be proposed. `left` is the time until the client's deadline, and must be
+/// `None` below cluster version 4. A plain put or delete records its user only if `left` is set,
+/// because that format also requires version 4.
 pub(crate) fn encode_command(command: &Command, left: Option<Duration>) -> Bytes {
     let envelope = Envelope(
         command.session.0,
@@ -194,7 +198,8 @@ fn encode_request(
     is_new_cluster: bool,
     out: &mut Vec<u8>,
 ) {
-    // The released layouts keep the released limits.
+    // The dedicated put and delete formats keep their original size limits, so they are used only
+    // for requests that cluster version 1 supports.
     let is_plain = request.facts().cluster_version == 1;
     match request {
         Request::Put { key, value, condition, .. } if is_plain && is_new_cluster => {
@@ -217,23 +222,25 @@ fn encode_request(
     }
 }
 
-/// The client's request in a command, whichever version it needs; none in other commands.
+/// Returns the client request in a command, regardless of the cluster version that the request
+/// needs. Returns `None` for any other command.
 pub fn request_in(input: &Bytes) -> Option<Request> {
     decode_command(input).ok()?.operation.request().cloned()
 }
 
-/// Whether this is a command that publishes a trust bundle, if it is one at all: for a caller that
-/// looks for these alone among thousands.
+/// Returns whether the input is a command that publishes a trust bundle. Only the header is read,
+/// so this is cheap enough for scanning thousands of entries.
 pub fn publishes_bundle(input: &Bytes) -> bool {
     matches!(split(COMMAND, COMMAND_VERSION, unwrapped(input)), Ok((PUBLISH_BUNDLE, _)))
 }
 
-/// Whether this command stands for a write that was refused because its request id had no room.
+/// Returns whether the command is the placeholder for a write that was rejected because there was
+/// no space to record its request id.
 pub fn refuses_request_id(input: &Bytes) -> bool {
     decode_command(input).is_ok_and(|command| command.operation == Operation::RefuseId)
 }
 
-/// The key that a command puts or deletes. Limits are not checked.
+/// Returns the key of a plain put or delete command, without checking limits.
 pub fn written_key(input: &[u8]) -> Option<&[u8]> {
     match split(COMMAND, COMMAND_VERSION, unwrapped(input)).ok()? {
         (PUT, fields) => decode(COMMAND, fields).ok().map(|Put(_, key, ..)| key),
@@ -245,8 +252,9 @@ pub fn written_key(input: &[u8]) -> Option<&[u8]> {
     }
 }
 
-/// The session and the number under which a command goes, without reading the rest of it; none of
-/// what is no command. One that opens a session has no session yet, and its nonce for a number.
+/// Returns a command's session id and sequence number without decoding the rest, or `None` if the
+/// input is not a command. A command that opens a session has no session yet, so the result is
+/// `SessionId::NONE` and the command's nonce folded to 64 bits.
 pub fn request_number(input: &[u8]) -> Option<(u64, u64)> {
     let (kind, fields) = split(COMMAND, COMMAND_VERSION, unwrapped(input)).ok()?;
     let envelope = match kind {
@@ -257,7 +265,7 @@ pub fn request_number(input: &[u8]) -> Option<(u64, u64)> {
             return Some((SessionId::NONE.0, (nonce >> 64) as u64 ^ nonce as u64));
         }
         CLOSE_SESSION => fields,
-        // Behind the marker of the array whose first field it is.
+        // The envelope is the first element of an array, so skip the array's marker byte.
         _ => fields.get(1..)?,
     };
     let [ENVELOPE_MARKER, numbers @ ..] = envelope else { return None };
@@ -265,10 +273,10 @@ pub fn request_number(input: &[u8]) -> Option<(u64, u64)> {
     Some((u64::unpack(&mut numbers)?, u64::unpack(&mut numbers)?))
 }
 
-/// Reads a command back. Key and value stay slices of `input`.
+/// Decodes a command. The key and value of a plain write share the buffer of `input`.
 ///
 /// # Errors
-/// When the bytes are no command of a known version, or break a limit.
+/// Fails if the input is malformed, has an unknown version, or exceeds a limit.
 pub(crate) fn decode_command(input: &Bytes) -> Result<Command, DecodeError> {
     let (mut requester, lease) = (None, Attach::None);
     let (kind, fields) = split(COMMAND, COMMAND_VERSION, unwrapped(input))?;

@@ -1,7 +1,7 @@
-//! Layout of configurations and of the genesis.
+//! The binary encoding of configurations (members and quorum sizes) and of the genesis, which holds
+//! the cluster's id and initial configuration.
 //!
-//! Decoding validates again: a configuration whose quorums could miss each other is refused,
-//! whichever program wrote it.
+//! Decoding validates each configuration again, and rejects it if its quorums might not intersect.
 
 use crate::paxos::ballot::{ClusterId, NodeId, ProposerId, VoterGeneration};
 use crate::paxos::configuration::{Configuration, ConfigurationNumber, Genesis, Member, Roles};
@@ -12,7 +12,8 @@ use std::collections::BTreeMap;
 
 const CONFIGURATION: &str = "configuration";
 
-/// number, members, phase 1 size, phase 2 size; from cluster version 4 on the removed ids, if any.
+/// Fields: configuration number, members, phase 1 quorum size, phase 2 quorum size, ids of removed
+/// nodes. The last field requires cluster version 4, and is omitted when empty.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct WireConfiguration<'a>(
     u64,
@@ -22,11 +23,12 @@ pub(crate) struct WireConfiguration<'a>(
     #[serde(default, skip_serializing_if = "Vec::is_empty")] Vec<u64>,
 );
 
-/// id, name, address, proposer id, voter generation, learner.
+/// Fields: node id, name, address, proposer id (proposers only), voter generation (acceptors only),
+/// whether the node is a learner.
 #[derive(Serialize, Deserialize)]
 struct WireMember<'a>(u64, &'a str, &'a str, Option<u64>, Option<u64>, bool);
 
-/// cluster id (big-endian), configuration, window α.
+/// Fields: cluster id (big-endian), initial configuration, window α (the limit on slots in flight).
 #[derive(Serialize, Deserialize)]
 pub(crate) struct WireGenesis<'a>(
     #[serde(with = "serde_bytes")] [u8; 16],

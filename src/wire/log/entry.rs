@@ -1,7 +1,7 @@
-//! Layout of log entries, ballots and votes: the parts that messages and records share.
+//! The encoding of log entries, ballots and votes, shared by peer messages and on-disk records.
 //!
-//! An entry carries a version and a kind of its own besides those of the message around it, because
-//! entries outlive messages: they stay in logs and are passed on by nodes of later versions.
+//! An entry has its own version and kind, separate from those of the enclosing message, because
+//! entries outlive messages: they stay in logs and are forwarded by nodes that run later versions.
 
 use super::configuration::WireConfiguration;
 use crate::paxos::ballot::{Ballot, ClusterTime, Incarnation, ProposalNumber, Slot};
@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 const ENTRY: &str = "log entry";
 
-/// The one layout of entries there is so far.
+/// The format version of entries. There is only one so far.
 const ENTRY_VERSION: u8 = 1;
 
 const NOOP: u8 = 0;
@@ -23,18 +23,18 @@ const COMMAND: u8 = 1;
 const CONFIGURATION: u8 = 2;
 const TRUNCATION_POINT: u8 = 3;
 
-/// number, incarnation.
+/// Fields: proposal number, incarnation of the proposer.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct WireBallot(u64, u64);
 flat_struct!(WireBallot: 0 1);
 
-/// version, kind, stamp in nanoseconds, payload: nothing for a no-op, the command's bytes as they
-/// are, or the MessagePack of a configuration or a truncation point.
+/// Fields: format version, kind, timestamp in nanoseconds, payload. The payload is empty for a
+/// no-op, raw bytes for a command, and MessagePack for a configuration or a truncation point.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct WireEntry<'a>(u8, u8, u64, #[serde(borrow, with = "serde_bytes")] Cow<'a, [u8]>);
 flat_struct!(WireEntry<'a>: 0 1 2 3);
 
-/// slot, ballot, entry.
+/// Fields: slot, ballot, entry.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct WireVote<'a>(u64, WireBallot, #[serde(borrow)] WireEntry<'a>);
 flat_struct!(WireVote<'a>: 0 1 2);
@@ -71,7 +71,7 @@ fn packed(value: &impl Serialize) -> Vec<u8> {
 }
 
 impl WireEntry<'_> {
-    /// Checks the entry; a command stays a slice of `input`.
+    /// Validates and converts the entry. A command payload shares the buffer of `input`.
     pub(crate) fn check(self, input: &Bytes) -> Result<Arc<Entry<Bytes>>, DecodeError> {
         let WireEntry(version, kind, stamp, payload) = self;
         if version != ENTRY_VERSION {

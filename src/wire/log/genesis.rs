@@ -1,8 +1,9 @@
-//! The genesis file: the controller delivers it once to each founding node, which consumes it.
+//! The genesis file, which bootstraps a new cluster with its id and initial members. The controller
+//! (`paxos-ctl`) delivers it once to each initial member, which consumes it at startup.
 //!
-//! YAML, so that a person can read what a cluster was founded with. It must never be written for a
-//! cluster that was formed before; that is the controller's promise, and the node refuses one that
-//! does not fit the log it has.
+//! The file is YAML so that operators can read it. The controller must never write it for a cluster
+//! that has already been formed. As a safeguard, a node rejects a genesis file that does not match
+//! its existing log.
 
 use super::members::{self, MemberText};
 use crate::advice::Advise;
@@ -10,23 +11,25 @@ use crate::paxos::ballot::{Slot, VoterGeneration};
 use crate::paxos::configuration::{ConfigurationNumber, Genesis};
 use serde::{Deserialize, Serialize};
 
-/// The one layout there is so far.
+/// The format version. There is only one so far.
 const GENESIS_VERSION: u32 = 1;
 
-/// Windows (α) that make sense: with one open slot a cluster waits for each write; with far more
-/// than this, a new leader would take seconds to take up what an old one left.
+/// The valid range of the window α, the number of slots that may be in flight. With a window of 1,
+/// writes are not pipelined. Far above the maximum, a new leader would need seconds to recover the
+/// slots that its predecessor left open.
 const WINDOW_RANGE: std::ops::RangeInclusive<u32> = 1..=1 << 20;
 
-/// The backup that a node of a restored cluster begins with, beside the genesis file.
+/// The name of the backup from which a node of a restored cluster loads its initial state. It is in
+/// the same directory as the genesis file.
 pub const BACKUP_FILE: &str = "restore.snapshot";
 
-/// The backup that a cluster is formed from, and where its log therefore begins.
+/// Describes the backup that a cluster is restored from, which determines where its log begins.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Restored {
-    /// The last slot that the backup includes. The log goes on after it.
+    /// The last slot that the backup includes. The new log starts at the next slot.
     pub slot: u64,
-    /// Replicated time at that slot.
+    /// The cluster's replicated clock at `slot`.
     pub time: u64,
     /// The initial cluster version.
     pub cluster_version: u16,
@@ -35,24 +38,25 @@ pub struct Restored {
 }
 
 impl Restored {
-    /// The last slot that the backup includes; none if no slot could follow it.
+    /// Returns the last slot that the backup includes, or `None` if the next slot would overflow.
     pub fn last_slot(&self) -> Option<Slot> {
         (self.slot < u64::MAX).then_some(Slot(self.slot))
     }
 }
 
-/// What the file holds.
+/// The contents of a genesis file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GenesisFile {
-    /// Where the cluster starts.
+    /// The cluster's id, initial configuration and window.
     pub genesis: Genesis,
-    /// The voter generation of the node that consumes the file; none for a node without a vote.
+    /// The receiving node's voter generation, a random id that ties its votes to its current log.
+    /// `None` if the node is not an acceptor.
     pub generation: Option<VoterGeneration>,
-    /// The backup that the cluster is formed from; none for one that begins empty.
+    /// The backup that the cluster is restored from, or `None` if the cluster starts empty.
     pub restored: Option<Restored>,
 }
 
-/// Why a text is not a valid genesis.
+/// The error for an invalid genesis file.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 #[error("the genesis is not usable: {0}; {hint}", hint = self.hint())]
 pub struct GenesisError(String);
@@ -63,8 +67,8 @@ impl Advise for GenesisError {
     }
 }
 
-/// Ids of 64 random bits and more are hexadecimal text: not every reader of YAML keeps such numbers
-/// exact.
+/// The YAML form of the file. Random ids of 64 bits or more are hexadecimal strings, because some
+/// YAML parsers lose precision on such large numbers.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct GenesisText {
@@ -74,7 +78,8 @@ struct GenesisText {
     generation: Option<String>,
     phase1: u16,
     phase2: u16,
-    /// Programs that know no backups refuse a file that has it: they would begin with nothing.
+    /// Versions without backup support reject a file that has this field. That is intended, because
+    /// they would otherwise start with an empty store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     restored: Option<Restored>,
     /// The revision at which the store of a restored cluster continues.
@@ -83,15 +88,15 @@ struct GenesisText {
     members: Vec<MemberText>,
 }
 
-/// The file's text.
+/// Encodes a genesis file as YAML.
 ///
 /// # Errors
-/// Never for what [`decode_genesis`] accepts; the writer of YAML has an error type of its own.
+/// Passes on serializer errors, which do not occur for any value that [`decode_genesis`] accepts.
 pub fn encode_genesis(file: &GenesisFile) -> Result<String, GenesisError> {
     encode_genesis_at(file, None)
 }
 
-/// As [`encode_genesis`], with the revision at which a restored cluster continues.
+/// Like [`encode_genesis`], but also writes the revision at which a restored cluster continues.
 pub(crate) fn encode_genesis_at(
     file: &GenesisFile,
     revision: Option<u64>,
@@ -112,15 +117,15 @@ pub(crate) fn encode_genesis_at(
     serde_saphyr::to_string(&text).map_err(|error| GenesisError(error.to_string()))
 }
 
-/// Reads the file's text.
+/// Parses a genesis file.
 ///
 /// # Errors
-/// When it is not YAML of this layout, or holds an invalid configuration.
+/// Fails if the text is not YAML in the expected format, or if the configuration is invalid.
 pub fn decode_genesis(text: &str) -> Result<GenesisFile, GenesisError> {
     decode_genesis_at(text).map(|(file, _revision)| file)
 }
 
-/// As [`decode_genesis`], with the revision at which a restored cluster continues.
+/// Like [`decode_genesis`], but also returns the revision at which a restored cluster continues.
 pub(crate) fn decode_genesis_at(text: &str) -> Result<(GenesisFile, Option<u64>), GenesisError> {
     let text: GenesisText =
         serde_saphyr::from_str(text).map_err(|error| GenesisError(error.to_string()))?;

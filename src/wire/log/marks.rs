@@ -1,20 +1,25 @@
-//! Layout 2 of commands, from cluster version 4 on: wrappers around a command of layout 1, and
-//! commands that belong to no client.
+//! Command format 2, which requires cluster version 4. It has wrappers that add metadata to another
+//! command, and internal commands that no client sends. Client commands use format 1.
 //!
-//! | kind | fields | then | where |
-//! |---|---|---|---|
-//! | 0, marked | configuration, ballot, incarnation, applied slot | a command, or nothing | log |
-//! | 1, timed | microseconds left | a command | on the way to the leader |
-//! | 2, version | the cluster version | | log |
-//! | 3, drop request ids | | | log |
-//! | 4, revision jump | the revision | | log |
-//! | 5, compact | the first revision that is kept | | log |
-//! | 6, end leases | | | log |
-//! | 7, renewal | the node's incarnation, its batch, the leases | | log |
-//! | 8, history limit | the node, bytes | | log, from cluster version 5 on |
-//! | 9, timed and alone | as 1 | a command | on the way to the leader, from cluster version 5 on |
+//! A wrapper is a header followed by the unchanged inner command, so unwrapping copies nothing:
 //!
-//! A wrapper holds its command as it is, so unwrapping copies nothing.
+//! * Kind 0, *marked*, is stored in the log. Its *mark* identifies the leader that first proposed
+//!   the entry: configuration, ballot, incarnation and applied slot. The inner command may be
+//!   empty.
+//! * Kind 1, *timed*, is used while a command is sent to the leader. It holds the microseconds
+//!   until the client's deadline.
+//! * Kind 9, *timed and alone*, is like kind 1, but the leader keeps only one such command in
+//!   flight. It requires cluster version 5.
+//!
+//! The internal commands are stored in the log:
+//!
+//! * Kind 2 holds the cluster version.
+//! * Kind 3 drops request ids, and has no fields.
+//! * Kind 4 raises the store's revision to the given revision.
+//! * Kind 5 compacts the history, and holds the first revision to keep.
+//! * Kind 6 expires leases, and has no fields.
+//! * Kind 7 renews leases, and holds the node's incarnation, its batch number and the lease ids.
+//! * Kind 8 holds a node's id and its history limit in bytes. It requires cluster version 5.
 
 use crate::paxos::ballot::{Ballot, Incarnation, NodeId, ProposalNumber, Slot};
 use crate::paxos::configuration::ConfigurationNumber;
@@ -42,14 +47,14 @@ const RENEWAL: u8 = 7;
 const HISTORY_LIMIT: u8 = 8;
 const TIMED_ALONE: u8 = 9;
 
-/// No wrapper is longer: layout, kind, an array of four numbers.
+/// The maximum size of a wrapper: the format and kind bytes, and an array of four integers.
 pub(super) const WRAPPER_BYTES_MAX: usize = 2 + 1 + 4 * 9;
 
-/// configuration, ballot, incarnation, applied slot.
+/// Fields: configuration, ballot, incarnation, applied slot.
 struct WireMark(u64, u64, u64, u64);
 flat_struct!(WireMark: 0 1 2 3);
 
-/// The fields of a mark, and what it wraps.
+/// Splits a marked command into the mark's fields and the inner command.
 #[inline]
 fn unwrap_mark(input: &[u8]) -> Option<(WireMark, &[u8])> {
     let [LAYOUT, MARKED, rest @ ..] = input else { return None };
@@ -57,7 +62,8 @@ fn unwrap_mark(input: &[u8]) -> Option<(WireMark, &[u8])> {
     Some((WireMark::unpack(&mut rest)?, rest))
 }
 
-/// The command under a mark; without a command, a tick or a leader's first no-op.
+/// Wraps `command` with `mark`. The command is empty for a tick, which only advances the replicated
+/// clock, and for a new leader's first no-op.
 pub fn marked(mark: Mark, command: &[u8]) -> Bytes {
     let Mark { leadership: Leadership { configuration, ballot }, applied } = mark;
     let fields = WireMark(configuration.0, ballot.number.value(), ballot.incarnation.0, applied.0);
@@ -67,7 +73,7 @@ pub fn marked(mark: Mark, command: &[u8]) -> Bytes {
     Bytes::from(out)
 }
 
-/// The mark of what a slot holds, if it has one, and the command under it.
+/// Splits a log entry's payload into its mark, if it has one, and the inner command.
 pub fn split_mark(input: &[u8]) -> (Option<Mark>, &[u8]) {
     let Some((WireMark(configuration, number, incarnation, applied), command)) = unwrap_mark(input)
     else {
@@ -82,12 +88,13 @@ pub fn split_mark(input: &[u8]) -> (Option<Mark>, &[u8]) {
     )
 }
 
-/// Begins a command whose client waits for so long; the command follows in `out`.
+/// Appends a timed wrapper, where `left` is the time until the client's deadline. The caller then
+/// appends the inner command.
 pub(super) fn begin_timed(left: Duration, out: &mut Vec<u8>) {
     flat::encode(LAYOUT, TIMED, &u64::try_from(left.as_micros()).unwrap_or(u64::MAX), out);
 }
 
-/// How long the command's client still waits, if it says so, and the command itself.
+/// Returns the time until the client's deadline, if the command is timed, and the inner command.
 pub(crate) fn split_time_left(input: &[u8]) -> (Option<Duration>, &[u8]) {
     let [LAYOUT, TIMED | TIMED_ALONE, fields @ ..] = input else { return (None, input) };
     let mut rest = fields;
@@ -97,7 +104,8 @@ pub(crate) fn split_time_left(input: &[u8]) -> (Option<Duration>, &[u8]) {
     }
 }
 
-/// Tells the leader to propose a timed command only when no other such waits to be applied.
+/// Flags a timed command so that the leader proposes it only after every earlier command with this
+/// flag has been applied.
 pub(crate) fn alone(command: Bytes) -> Bytes {
     let mut command = Vec::from(command);
     if let [LAYOUT, kind @ TIMED, ..] = &mut command[..] {
@@ -106,12 +114,12 @@ pub(crate) fn alone(command: Bytes) -> Bytes {
     command.into()
 }
 
-/// Whether [`alone`] made it.
+/// Returns whether the command was flagged by [`alone`].
 pub(crate) fn goes_alone(input: &[u8]) -> bool {
     input.starts_with(&[LAYOUT, TIMED_ALONE])
 }
 
-/// The command without its wrapper.
+/// Returns the command without its wrapper.
 pub(super) fn unwrapped(input: &[u8]) -> &[u8] {
     match input.get(1) {
         Some(&(TIMED | TIMED_ALONE)) => split_time_left(input).1,
@@ -119,7 +127,7 @@ pub(super) fn unwrapped(input: &[u8]) -> &[u8] {
     }
 }
 
-/// The command as one slot's bytes.
+/// Encodes an internal command as the payload of a log entry.
 pub fn encode_upkeep(upkeep: Upkeep) -> Bytes {
     let mut out = Vec::new();
     match upkeep {
@@ -135,7 +143,7 @@ pub fn encode_upkeep(upkeep: Upkeep) -> Bytes {
     Bytes::from(out)
 }
 
-/// A renewal on its way to the leader, with the time for which a client still waits.
+/// Encodes a batch of lease renewals for the leader. `left` is the time until the deadline.
 pub(crate) fn encode_renewal(renewal: &Renewal, left: Duration) -> Bytes {
     let leases: Vec<i64> = renewal.leases.iter().map(|id| id.0).collect();
     let mut out = Vec::new();
@@ -144,12 +152,12 @@ pub(crate) fn encode_renewal(renewal: &Renewal, left: Duration) -> Bytes {
     Bytes::from(out)
 }
 
-/// Whether the command is a renewal, without reading it.
+/// Returns whether the command is a lease renewal, without decoding its fields.
 pub(crate) fn is_renewal(input: &[u8]) -> bool {
     unwrapped(input).starts_with(&[LAYOUT, RENEWAL])
 }
 
-/// The renewal in a command, if it is one.
+/// Decodes a lease renewal. Returns `None` for any other command.
 pub(crate) fn decode_renewal(input: &[u8]) -> Option<Renewal> {
     let fields = unwrapped(input).strip_prefix(&[LAYOUT, RENEWAL])?;
     let (incarnation, number, leases): (u64, u64, Vec<i64>) = decode(COMMAND, fields).ok()?;
@@ -159,15 +167,15 @@ pub(crate) fn decode_renewal(input: &[u8]) -> Option<Renewal> {
     })
 }
 
-/// The leases that a command renews; none if it is another command.
+/// Returns the leases that a command renews, or `None` if it is not a renewal.
 pub fn renewed_leases(input: &[u8]) -> Option<Vec<LeaseId>> {
     decode_renewal(input).map(|renewal| renewal.leases)
 }
 
-/// Reads a command of no client back, with or without a mark.
+/// Decodes an internal command, with or without a mark.
 ///
 /// # Errors
-/// When the bytes are something else.
+/// Fails if the input is not a valid `Upkeep` command.
 pub fn decode_upkeep(input: &[u8]) -> Result<Upkeep, DecodeError> {
     match split(COMMAND, LAYOUT, unwrapped(input))? {
         (VERSION, fields) => decode(COMMAND, fields).map(Upkeep::Version),
@@ -181,7 +189,7 @@ pub fn decode_upkeep(input: &[u8]) -> Result<Upkeep, DecodeError> {
     }
 }
 
-/// The command with which a recovered cluster continues at a higher revision.
+/// Encodes the command that raises the store's revision to `to` after a disaster recovery.
 pub fn revision_jump(to: u64) -> Bytes {
     encode_upkeep(Upkeep::RevisionJump(to))
 }

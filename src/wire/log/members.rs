@@ -1,7 +1,8 @@
-//! Members and quorums as they appear in the genesis and recovery files.
+//! The YAML form of members and quorum sizes, shared by the genesis file, which bootstraps a
+//! cluster, and the file for disaster recovery.
 //!
-//! YAML, so that a person can read it. Ids of 64 random bits and more are hexadecimal text: not
-//! every reader of YAML keeps such numbers exact.
+//! These files are YAML so that operators can read them. Random ids of 64 bits or more are
+//! hexadecimal strings, because some YAML parsers lose precision on such large numbers.
 
 use crate::paxos::ballot::{ClusterId, NodeId, ProposerId, VoterGeneration};
 use crate::paxos::configuration::{Configuration, ConfigurationNumber, Member, Roles};
@@ -33,7 +34,7 @@ pub(crate) fn texts(configuration: &Configuration) -> Vec<MemberText> {
     configuration.members().iter().map(text).collect()
 }
 
-/// The sizes of quorums for phase 1 and 2.
+/// Returns the quorum sizes of phase 1 and phase 2.
 pub(crate) fn sizes(configuration: &Configuration) -> Result<(u16, u16), String> {
     let size = |size: usize| u16::try_from(size).map_err(said);
     let quorums = configuration.quorums();

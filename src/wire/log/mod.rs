@@ -1,8 +1,9 @@
-//! Layouts of what a node stores.
+//! The encodings of the data that a node stores on disk.
 //!
-//! * In the log: `record`, `entry`, `configuration`, and `command` with its `marks`.
-//! * In snapshots: `snapshot_head`.
-//! * Files from the controller: `genesis` and `recovery_file`, which share `members`.
+//! * `record`, `entry`, `configuration`, `command` and `marks` encode the contents of the log.
+//! * `snapshot_head` encodes the header of a snapshot file.
+//! * `genesis` and `recovery_file` encode the files with which `paxos-ctl` bootstraps and recovers
+//!   a cluster. Both use `members` for the member list.
 
 pub mod command;
 pub mod configuration;

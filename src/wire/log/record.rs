@@ -1,6 +1,8 @@
-//! Layout of the log's records.
+//! The encoding of the records in a node's write-ahead log.
 //!
-//! `disk` frames each record with a length and a checksum; this module defines the bytes inside.
+//! The `disk` module frames each record with a length and a checksum; this module defines the bytes
+//! inside. The *genesis* holds the cluster's id and initial configuration. A *checkpoint*
+//! summarises the Paxos state of all earlier records, so that older log segments can be deleted.
 
 use super::configuration::{WireConfiguration, WireGenesis};
 use super::entry::{WireBallot, WireEntry, WireVote};
@@ -16,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 const RECORD: &str = "log record";
 
-/// The one layout of records there is so far.
+/// The format version of records. There is only one so far.
 const RECORD_VERSION: u8 = 1;
 
 const GENESIS: u8 = 0;
@@ -26,29 +28,30 @@ const LEARNED: u8 = 3;
 const CHOSEN: u8 = 4;
 const TRUNCATION_POINT: u8 = 5;
 const FENCED: u8 = 6;
-/// Only from cluster version [`crate::wire::build::SNAPSHOTS_VERSION`] on, like the kinds that
-/// follow.
+/// This kind and all higher kinds require cluster version
+/// [`crate::wire::build::SNAPSHOTS_VERSION`].
 const INSTALLED: u8 = 7;
 const CHECKPOINT: u8 = 8;
 const VOTER: u8 = 9;
 
-/// genesis, voter generation.
+/// Fields: genesis, voter generation.
 #[derive(Serialize, Deserialize)]
 struct WireFirst<'a>(#[serde(borrow)] WireGenesis<'a>, Option<u64>);
 
-/// slot, entry.
+/// Fields: slot, entry.
 #[derive(Serialize, Deserialize)]
 struct WireLearned<'a>(u64, #[serde(borrow)] WireEntry<'a>);
 
-/// A configuration, and the first slot that it governs.
+/// Fields: the first slot to which the configuration applies, the configuration.
 #[derive(Serialize, Deserialize)]
 struct WireGoverning<'a>(u64, #[serde(borrow)] WireConfiguration<'a>);
 
-/// The last slot of a snapshot, and the configurations that govern later ones.
+/// Fields: the last slot in a snapshot, the configurations that apply to later slots.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct WirePoint<'a>(u64, #[serde(borrow)] Vec<WireGoverning<'a>>);
 
-/// genesis, voter generation, whether it is fenced, promise, truncation point; what is chosen.
+/// Fields: genesis, voter generation, whether the acceptor is fenced (barred from voting), promised
+/// ballot, truncation point, end of the chosen prefix with the configurations that apply after it.
 #[derive(Serialize, Deserialize)]
 struct WireCheckpoint<'a>(
     #[serde(borrow)] WireGenesis<'a>,
@@ -100,10 +103,10 @@ pub fn encode_checkpoint(checkpoint: &Checkpoint, out: &mut Vec<u8>) {
     encode(RECORD_VERSION, CHECKPOINT, &fields, out);
 }
 
-/// Reads a checkpoint back.
+/// Decodes a checkpoint.
 ///
 /// # Errors
-/// When the bytes are not a checkpoint of a known version.
+/// Fails if the input is not a valid checkpoint of a known version.
 pub fn decode_checkpoint(input: &Bytes) -> Result<Checkpoint, DecodeError> {
     let (kind, fields) = split(RECORD, RECORD_VERSION, input)?;
     if kind != CHECKPOINT {
@@ -144,10 +147,10 @@ pub fn encode_record(record: &Record<Bytes>, out: &mut Vec<u8>) {
     }
 }
 
-/// Reads a record back. A value stays a slice of `input`.
+/// Decodes a record. A command in the record shares the buffer of `input`.
 ///
 /// # Errors
-/// When the bytes are not a record of a known version.
+/// Fails if the input is not a valid record of a known version.
 pub fn decode_record(input: &Bytes) -> Result<Record<Bytes>, DecodeError> {
     let (kind, fields) = split(RECORD, RECORD_VERSION, input)?;
     match kind {

@@ -1,7 +1,8 @@
-//! The file of an unsafe recovery: the controller writes it for the one survivor whose log the
-//! cluster continues from, and the node applies it; see [`crate::paxos::members::unsafe_recovery`].
+//! The file for an unsafe recovery, which forces a new configuration after a permanent loss of
+//! quorum; see [`crate::paxos::members::unsafe_recovery`]. `paxos-ctl` writes the file for one
+//! surviving node. That node applies it, and the cluster continues from that node's log.
 //!
-//! It is YAML like the genesis, so that people can read it; votes are log records in base64.
+//! The file is YAML so that operators can read it. Votes are stored as base64-encoded log records.
 
 use super::members::{self, MemberText};
 use super::record::{decode_record, encode_record};
@@ -18,7 +19,7 @@ use serde::{Deserialize, Serialize};
 /// The file's name in the data directory.
 pub const RECOVERY_FILE: &str = "decree.yaml";
 
-/// The one layout there is so far.
+/// The format version. There is only one so far.
 const RECOVERY_VERSION: u32 = 1;
 
 /// Why a recovery file cannot be used.
@@ -37,22 +38,22 @@ impl Advise for RecoveryFileError {
 struct RecoveryText {
     version: u32,
     cluster_id: String,
-    /// The last slot that is taken over.
+    /// The last slot that the recovered cluster keeps from the old log.
     last: u64,
     configuration: u64,
     phase1: u16,
     phase2: u16,
     members: Vec<MemberText>,
-    /// From cluster version 4 on.
+    /// The ids of removed nodes. This field requires cluster version 4.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     removed: Vec<u64>,
     votes: Vec<String>,
 }
 
-/// The file's text.
+/// Encodes a recovery file as YAML.
 ///
 /// # Errors
-/// Never for what [`decode_recovery`] accepts; the writer of YAML has an error type of its own.
+/// Passes on serializer errors, which do not occur for any value that [`decode_recovery`] accepts.
 pub fn encode_recovery(recovery: &UnsafeRecovery<Bytes>) -> Result<String, RecoveryFileError> {
     let (phase1, phase2) = members::sizes(&recovery.configuration).map_err(RecoveryFileError)?;
     let text = RecoveryText {
@@ -73,10 +74,10 @@ pub fn encode_recovery(recovery: &UnsafeRecovery<Bytes>) -> Result<String, Recov
     serde_saphyr::to_string(&text).map_err(|error| RecoveryFileError(error.to_string()))
 }
 
-/// Reads the file's text.
+/// Parses a recovery file.
 ///
 /// # Errors
-/// When it is not YAML of this layout, or holds an invalid configuration or vote.
+/// Fails if the text is not YAML in the expected format, or has an invalid configuration or vote.
 pub fn decode_recovery(text: &str) -> Result<UnsafeRecovery<Bytes>, RecoveryFileError> {
     let text: RecoveryText =
         serde_saphyr::from_str(text).map_err(|error| RecoveryFileError(error.to_string()))?;
@@ -110,10 +111,10 @@ pub fn encode_vote(vote: &Vote<Bytes>) -> Vec<u8> {
     bytes
 }
 
-/// Reads a vote back.
+/// Decodes a vote from a log record.
 ///
 /// # Errors
-/// When the bytes are not a vote.
+/// Fails if the bytes are not a valid `Accepted` record.
 pub fn decode_vote(bytes: &Bytes) -> Result<Vote<Bytes>, String> {
     match decode_record(bytes) {
         Ok(Record::Accepted(vote)) => Ok(vote),

@@ -1,4 +1,4 @@
-//! Layout of the head of a snapshot file, which comes before the rows.
+//! The encoding of a snapshot file's header, which precedes the store's rows.
 
 use super::record::WirePoint;
 use crate::paxos::ballot::{ClusterId, ClusterTime};
@@ -8,33 +8,34 @@ use serde::{Deserialize, Serialize};
 
 const HEAD: &str = "snapshot's head";
 
-/// The one layout there is so far.
+/// The format version. There is only one so far.
 const VERSION: u8 = 1;
 
-/// The kind of a scheduled snapshot, and of a backup.
+/// The kind byte of a regularly scheduled snapshot or a backup.
 const DUE: u8 = 0;
 
-/// The kind of a snapshot that replaces a damaged one: the same head, and the bytes counted.
+/// The kind byte of an unscheduled snapshot, which replaces a damaged snapshot. Its header also
+/// holds `FileHead::counted`.
 const EXTRA: u8 = 1;
 
-/// A snapshot's cluster, its position in the log, and the kind of rows that follow.
+/// The header of a snapshot file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FileHead {
     /// The cluster that the snapshot belongs to.
     pub cluster: ClusterId,
-    /// Replicated time at the last slot that the snapshot includes.
+    /// The cluster's replicated clock at the last slot that the snapshot includes.
     pub time: ClusterTime,
     /// The cluster version.
     pub cluster_version: u16,
-    /// Whether the rows of a store follow; if not, only trust bundles do.
+    /// Whether the snapshot contains the key-value store. If not, it contains only trust bundles.
     pub has_store: bool,
     /// The snapshot's position in the log.
     pub point: SnapshotPoint,
-    /// Bytes of entries since the last snapshot that was due.
+    /// The total size of the log entries since the last scheduled snapshot, in bytes.
     pub counted: u64,
 }
 
-/// cluster id (big-endian), time, cluster version, whether there is a store, point.
+/// Fields: cluster id (big-endian), time, cluster version, `has_store`, position in the log.
 #[derive(Serialize, Deserialize)]
 struct WireHead<'a>(
     #[serde(with = "serde_bytes")] [u8; 16],
@@ -44,7 +45,7 @@ struct WireHead<'a>(
     #[serde(borrow)] WirePoint<'a>,
 );
 
-/// Appends the head to `out`.
+/// Appends the encoded header to `out`.
 pub fn encode_head(head: &FileHead, out: &mut Vec<u8>) {
     let FileHead { cluster, time, cluster_version, has_store, point, counted } = head;
     let cluster = cluster.0.to_be_bytes();
@@ -55,10 +56,10 @@ pub fn encode_head(head: &FileHead, out: &mut Vec<u8>) {
     }
 }
 
-/// Reads a head back.
+/// Decodes a snapshot header.
 ///
 /// # Errors
-/// When the bytes are not a head of a known version.
+/// Fails if the input is not a valid header of a known version.
 pub fn decode_head(input: &[u8]) -> Result<FileHead, DecodeError> {
     let (head, counted) = match split(HEAD, VERSION, input)? {
         (DUE, fields) => (decode(HEAD, fields)?, 0),

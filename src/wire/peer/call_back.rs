@@ -1,10 +1,14 @@
-//! How a node that cannot be dialled is asked to make the connection, from protocol 6 on.
+//! The messages for call-backs, by which a peer connects to a node that cannot accept incoming
+//! connections, for example because it is behind NAT. They require peer protocol 6.
 //!
-//! 1. The node sends an [`Offer`] on its consensus link to a peer, and again when that changes.
-//! 2. The peer sends a [`Ticket`] back along that link: a frame whose body is the ticket's line.
-//! 3. The node connects to the peer, sends that line, and is the SSH server from then on.
+//! 1. The node sends an [`Offer`] on its outgoing consensus link to the peer, and resends it
+//!    whenever its contents change.
+//! 2. When the peer needs a connection, it sends a [`Ticket`] back on that link, as a frame that
+//!    holds one line of text.
+//! 3. The node opens a TCP connection to the peer, sends the ticket line, and then acts as the SSH
+//!    server on that connection.
 //!
-//! The line is read before any login, so it has one length and one spelling.
+//! The ticket line is parsed before authentication, so it has a fixed length and a strict format.
 
 use crate::paxos::ballot::NodeId;
 use crate::wire::{DecodeError, decode, encode, split};
@@ -12,35 +16,36 @@ use bytes::Bytes;
 
 const WHAT: &str = "offer of call-backs";
 
-/// The one layout there is so far.
+/// The format version. There is only one so far.
 const VERSION: u8 = 1;
 
-/// The kind byte is shared with all other messages between nodes.
+/// The kind byte, which must be unique among all peer messages.
 const OFFER: u8 = 100;
 
-/// Peers that one offer names: far more than a cluster has members with a role.
+/// The maximum number of peers in an offer. It far exceeds the number of members with a Paxos role.
 pub(crate) const DIALLED_MAX: usize = 256;
 
-/// An offer with that many of the longest host names is shorter.
+/// The maximum size of an offer. It fits `DIALLED_MAX` peers with the longest possible host names.
 const OFFER_BYTES_MAX: usize = 128 << 10;
 
-/// How the line begins. Its first byte tells it from the version line of SSH.
+/// The prefix of a ticket line. Its first byte distinguishes it from an SSH version line.
 pub(crate) const LINE_START: &str = "paxos-call-back/1 ";
 
-/// The start, 32 hexadecimal digits, CR and LF.
+/// The length of a ticket line: the prefix, 32 hexadecimal digits, CR and LF.
 pub const LINE_BYTES: usize = LINE_START.len() + 32 + 2;
 
-/// Tells which dial a call-back is for. It proves nothing, and names no address.
+/// Matches an incoming call-back to the connection attempt that requested it. A ticket is not a
+/// credential, and contains no address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Ticket(pub u128);
 
 impl Ticket {
-    /// The first bytes of a call-back.
+    /// Formats the ticket line, which is the first data sent on a call-back connection.
     pub fn line(self) -> String {
         format!("{LINE_START}{:032x}\r\n", self.0)
     }
 
-    /// Reads exactly what [`Ticket::line`] writes.
+    /// Parses a ticket line. Only the exact format of [`Ticket::line`] is accepted.
     pub fn from_line(line: &[u8]) -> Option<Ticket> {
         let digits = line.strip_prefix(LINE_START.as_bytes())?.strip_suffix(b"\r\n")?;
         let is_plain = digits.iter().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'));
@@ -51,16 +56,17 @@ impl Ticket {
     }
 }
 
-/// Says that some peers cannot dial the sender.
+/// Announces that some peers cannot connect to the sender directly.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Offer {
-    /// Whether it answers tickets on this link. It cannot if the link is itself a call-back.
+    /// Whether the sender accepts tickets on this link. False if the link is itself a call-back.
     pub calls_back: bool,
-    /// The other such nodes that it has dialled and is linked to, with the address of each link.
+    /// The other nodes that offer call-backs and that the sender has connected to directly, with
+    /// the address that it used for each.
     pub dialled: Vec<(NodeId, String)>,
 }
 
-/// The body of a frame.
+/// Encodes an offer as the body of a frame.
 pub fn encode_offer(offer: &Offer) -> Bytes {
     let dialled: Vec<_> = offer.dialled.iter().map(|(id, address)| (id.0, address)).collect();
     let mut out = Vec::new();
@@ -68,15 +74,15 @@ pub fn encode_offer(offer: &Offer) -> Bytes {
     Bytes::from(out)
 }
 
-/// Whether a frame's body is meant as an offer.
+/// Returns whether a frame's body has the version and kind bytes of an offer.
 pub(crate) fn is_offer(input: &[u8]) -> bool {
     input.starts_with(&[VERSION, OFFER])
 }
 
-/// Reads an offer back.
+/// Decodes an offer.
 ///
 /// # Errors
-/// When the bytes are not an offer of a known version.
+/// Fails if the input is not a valid offer of a known version.
 pub fn decode_offer(input: &Bytes) -> Result<Offer, DecodeError> {
     match split(WHAT, VERSION, input)? {
         (OFFER, fields) if fields.len() <= OFFER_BYTES_MAX => {

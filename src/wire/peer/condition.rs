@@ -1,6 +1,7 @@
-//! What a node tells the others of its own faults. A sound node tells nothing.
+//! The message in which a node reports its own faults to its peers, and the padding message that
+//! tests a link's bandwidth. A healthy node sends no reports.
 //!
-//! It goes only to peers whose greeting names protocol 4.
+//! These messages are sent only to peers that support peer protocol 4.
 
 use super::message::{disk_kind, disk_of};
 use crate::paxos::ballot::NodeId;
@@ -13,40 +14,41 @@ pub use crate::released::v0_4::report::{Report, decode_report, encode_report};
 
 const WHAT: &str = "report of a node's condition";
 
-/// The one layout there is so far.
+/// The format version. There is only one so far.
 const VERSION: u8 = 1;
 
-/// The kind byte is shared with all other messages between nodes.
+/// The kind byte, which must be unique among all peer messages.
 pub(crate) const CONDITION: u8 = 82;
 pub(crate) const PADDING: u8 = 83;
 
-/// Stalled lanes that one report names: more than a cluster has voters.
+/// The maximum length of `Condition::stalled_lanes`. It exceeds the number of voters in a cluster.
 pub(crate) const STALLED_LANES_MAX: usize = 32;
 
-/// The faults that a node has found in itself. The default has none.
+/// The faults that a node has detected in itself. The default value describes a healthy node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Condition {
     pub(crate) disk: DiskHealth,
-    /// The usual time of its syncs, if that is long.
+    /// The node's typical disk sync latency. Set only if it is high.
     pub(crate) sync_millis: Option<u64>,
-    /// For how much of the time its thread was held up, if it is short of processor time.
+    /// The percentage of time that the node's thread was delayed. Set only if it is starved of CPU.
     pub(crate) held_up_percent: Option<u8>,
-    /// If it lags: by how many seconds,
+    /// How many seconds the node lags behind the cluster. Set only if it is lagging.
     pub(crate) lag_seconds: Option<u64>,
-    /// whether its log is behind, and not only its store,
+    /// Whether a lagging node is behind in receiving the log, and not only in applying it.
     pub(crate) is_log_behind: bool,
-    /// and how many bytes it receives in a second.
+    /// The rate at which a lagging node receives data, in bytes per second.
     pub(crate) receiving_rate: Option<u64>,
-    /// The peers to which its large messages do not get through.
+    /// The peers to which the node's large messages do not get through.
     pub(crate) stalled_lanes: Vec<NodeId>,
     pub(crate) has_expired_certificate: bool,
-    /// It leads, and a batch reaches no quorum.
+    /// Whether the node is the leader and has a batch of entries that is not reaching a quorum.
     pub(crate) is_stuck: bool,
-    /// It gave way a moment ago.
+    /// Whether the node has just stepped down as leader.
     pub(crate) has_given_way: bool,
-    /// Bytes in a second to a quorum. A leader tells its own if that holds batches up, and the
-    /// others then test their lines, and tell theirs to a quorum without the leader.
+    /// The node's bandwidth to a quorum, in bytes per second. The leader reports it when low
+    /// bandwidth delays its batches. The other nodes then measure and report their own bandwidth to
+    /// a quorum that excludes the leader.
     pub(crate) line_rate: Option<u64>,
 }
 

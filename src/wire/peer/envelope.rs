@@ -1,4 +1,5 @@
-//! The body of a frame of kind message: any message that one node sends to another.
+//! `PeerMessage`, the enum of the messages that nodes send to each other. It is encoded as the body
+//! of a `FrameKind::Message` frame, and its second byte selects the module that decodes it.
 
 use super::condition::Condition;
 use super::member_call::MemberMessage;
@@ -16,29 +17,30 @@ use bytes::Bytes;
 /// A message between nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PeerMessage {
-    /// The protocol.
+    /// A message of the Paxos protocol.
     Paxos(Message<Bytes>),
-    /// What the sender saw the receiver's acceptor pledge.
+    /// The highest promise or vote that the sender has seen from the receiver. The receiver uses it
+    /// to detect that its own log was rolled back.
     RollbackCheck(HighestPledge),
-    /// A question to a node with a store.
+    /// A request from a node that stores no data to a learner.
     Call(StoreCall),
-    /// The answer to a call.
+    /// A learner's response to a `Call`.
     Answer(StoreAnswer),
-    /// What the recorders know of a slot.
+    /// A request or response for the recorded protocol events of a slot.
     Trace(TraceMessage),
-    /// About snapshots.
+    /// A message that announces or transfers a snapshot.
     Snapshot(SnapshotMessage),
-    /// About the members.
+    /// A message about cluster membership.
     Members(MemberMessage),
-    /// The sender's own faults. It replaces the sender's previous report.
+    /// A report of the sender's own faults. It replaces the sender's previous report.
     Condition(Condition),
-    /// This many meaningless bytes, which test the bulk lane.
+    /// Filler of the given size, which tests the connection that carries large messages.
     Padding(usize),
-    /// About the distances between nodes.
+    /// A message about round-trip times or leader placement.
     Sites(SiteMessage),
 }
 
-/// The message as a frame's body, for a peer that speaks this protocol.
+/// Encodes a message for a peer that uses version `protocol` of the peer protocol.
 pub fn encode_peer(message: &PeerMessage, protocol: u16) -> Bytes {
     let mut out = Vec::new();
     match message {
@@ -56,10 +58,10 @@ pub fn encode_peer(message: &PeerMessage, protocol: u16) -> Bytes {
     Bytes::from(out)
 }
 
-/// Reads a message back. Values stay slices of `input`.
+/// Decodes a message. Values share the buffer of `input`.
 ///
 /// # Errors
-/// When the bytes are not a message of a known version.
+/// Fails if the input is not a valid message of a known version.
 pub fn decode_peer(input: &Bytes) -> Result<PeerMessage, DecodeError> {
     match input.get(1) {
         Some(

@@ -1,7 +1,8 @@
-//! Layout of gossip: the bodies of frames on a connection for gossip.
+//! The encoding of gossip messages, which spread the status of non-voting nodes. Each message is
+//! the body of a frame on a dedicated gossip connection.
 //!
-//! Only nodes that speak protocol 2 or a later one get them; see [`GOSSIP_PROTOCOL`]. A message
-//! that is too long or breaks a rule is refused whole.
+//! Gossip is sent only to nodes that support peer protocol 2; see [`GOSSIP_PROTOCOL`]. If a message
+//! is too long or any part of it is invalid, the whole message is rejected.
 //!
 //! [`GOSSIP_PROTOCOL`]: crate::wire::frame::GOSSIP_PROTOCOL
 
@@ -15,13 +16,13 @@ use std::sync::Arc;
 
 const GOSSIP: &str = "message of gossip";
 
-/// Most bytes of one message. The longest that a node sends has three quarters of it.
+/// The maximum size of a received message. Nodes send at most three quarters of this size.
 pub const GOSSIP_BYTES_MAX: usize = 16 << 10;
 
-/// The one layout there is so far.
+/// The format version. There is only one so far.
 const VERSION: u8 = 1;
 
-// No other message between nodes has one of these, so none is mistaken for another.
+// These kind bytes are unique among all peer messages, so no message can be mistaken for gossip.
 const DIGEST: u8 = 72;
 const VERSIONS: u8 = 73;
 const RECORDS: u8 = 74;
@@ -30,15 +31,15 @@ const HEALTHY: u8 = 0;
 const DEGRADED: u8 = 1;
 const NO_QUORUM: u8 = 2;
 
-/// id, incarnation, version, age.
+/// Fields: node id, incarnation of the node, version of its record, age of the record.
 #[derive(Serialize, Deserialize)]
 struct WireVersion(u64, u64, u64, u32);
 
-/// buckets, unit, ages.
+/// The encoded form of `Ages`. Fields: set of buckets, unit of the ages, ages (one byte each).
 #[derive(Serialize, Deserialize)]
 struct WireAges<'a>(u32, u32, #[serde(borrow)] &'a serde_bytes::Bytes);
 
-/// version, health, address, program, applied slot.
+/// Fields: record version, health, address, software version, applied slot.
 #[derive(Serialize, Deserialize)]
 struct WireRecord<'a>(WireVersion, u8, &'a str, &'a str, Option<u64>);
 
@@ -83,7 +84,7 @@ impl WireRecord<'_> {
     }
 }
 
-/// The message as a frame's body.
+/// Encodes a message as the body of a frame.
 pub fn encode_gossip(message: &GossipMessage) -> Bytes {
     let mut out = Vec::new();
     match message {
@@ -107,10 +108,10 @@ pub fn encode_gossip(message: &GossipMessage) -> Bytes {
     Bytes::from(out)
 }
 
-/// Reads a message back.
+/// Decodes a message.
 ///
 /// # Errors
-/// When the bytes are not a message of a known version, or are too many.
+/// Fails if the input is too long, or is not a valid message of a known version.
 pub fn decode_gossip(input: &Bytes) -> Result<GossipMessage, DecodeError> {
     if input.len() > GOSSIP_BYTES_MAX {
         let why = format!("it has {} bytes, and {GOSSIP_BYTES_MAX} are allowed", input.len());

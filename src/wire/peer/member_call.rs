@@ -1,7 +1,8 @@
-//! Layout of messages between nodes about membership, outside the protocol.
+//! The encoding of peer messages about membership: member lists, requests for membership changes,
+//! and reports of low space.
 //!
-//! None of this decides who votes; the log does. Messages may get lost or come twice. They are sent
-//! only from cluster version 3 on, because older programs do not know them.
+//! These messages are not part of Paxos, and only the replicated log decides which nodes vote. They
+//! may be lost or duplicated. They require cluster version 3, because older nodes do not know them.
 
 use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::configuration::ConfigurationNumber;
@@ -12,18 +13,18 @@ use serde::{Deserialize, Serialize};
 
 const MEMBERS: &str = "message about the members";
 
-/// The one layout there is so far.
+/// The format version. There is only one so far.
 const VERSION: u8 = 1;
 
-// Kinds share their byte with all other messages between nodes.
+// Kind bytes must be unique among all peer messages.
 const KNOWN: u8 = 64;
 const CHANGE: u8 = 65;
 const PROGRESS: u8 = 66;
 const BECOME_VOTER: u8 = 67;
-// Only for nodes that speak protocol 2: older programs refuse it, and warn each time.
+// Sent only to nodes that support peer protocol 2. Older nodes would log a warning for each one.
 const SPACE: u8 = 68;
 
-/// Kinds from here to [`LAST_KIND`] are about the members.
+/// This module decodes the kinds from `FIRST_KIND` to [`LAST_KIND`].
 pub(super) const FIRST_KIND: u8 = KNOWN;
 pub(super) const LAST_KIND: u8 = SPACE;
 
@@ -44,52 +45,52 @@ const LEARNER: u64 = 1;
 const ACCEPTOR: u64 = 2;
 const PROPOSER: u64 = 4;
 
-/// Where a member is reached.
+/// A member's identity and address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberAddress {
-    /// Its id.
+    /// The member's node id.
     pub id: NodeId,
-    /// Its name.
+    /// The member's name.
     pub name: String,
-    /// `host:port`.
+    /// The member's address, as `host:port`.
     pub address: String,
 }
 
-/// What a node knows of the members.
+/// The sender's view of the cluster's membership.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KnownMembers {
-    /// The newest configuration.
+    /// The newest configuration that the sender knows.
     pub configuration: ConfigurationNumber,
-    /// Everything up to here is chosen.
+    /// The slot up to which the sender knows that all slots are chosen.
     pub chosen: Slot,
-    /// Whether the node itself keeps a store.
+    /// Whether the sender keeps a copy of the key-value store.
     pub keeps_store: bool,
-    /// The members of that configuration that have a role.
+    /// The members of `configuration` that have a Paxos role.
     pub members: Vec<MemberAddress>,
 }
 
 /// A node's remaining capacity for data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MemberSpace {
-    /// Memory that its store takes, in bytes; 0 without one.
+    /// The memory used by the node's store, in bytes, or 0 if the node stores no data.
     pub store_bytes: u64,
-    /// Memory that its store may take, in bytes; 0 without one.
+    /// The memory limit of the node's store, in bytes, or 0 if the node stores no data.
     pub store_bytes_max: u64,
-    /// Whether its disk has room for the next file of the log.
+    /// Whether the node's disk has enough free space for the next log segment.
     pub has_disk: bool,
 }
 
-/// A change of the members that is in force.
+/// The result of a membership change that has taken effect.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MembersChanged {
     /// The configuration that contains the change.
     pub configuration: ConfigurationNumber,
-    /// A member that is now a learner, but keeps no store until it is restarted.
+    /// The name of a member that has become a learner, but must be restarted before it stores data.
     pub restart: Option<String>,
 }
 
 impl MembersChanged {
-    /// The text for people.
+    /// Formats the result as human-readable text.
     pub fn to_text(&self) -> String {
         let restart = self.restart.as_ref();
         let restart =
@@ -101,64 +102,65 @@ impl MembersChanged {
 /// The state of a membership change at the leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ChangeProgress {
-    /// The change is possible. The caller must request it again, to follow exactly this
-    /// configuration.
+    /// The change is valid. The caller must resend it with `follows` set to this configuration.
     Follows(ConfigurationNumber),
-    /// The change is in progress, or cannot be proposed yet.
+    /// The change is in progress or cannot be proposed yet, for the given reason.
     Waits(String),
-    /// The change is in force.
+    /// The change has taken effect.
     Done(MembersChanged),
     /// The change is refused.
     Refused(Failure),
 }
 
-/// A message about the members.
+/// A peer message about membership.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MemberMessage {
     /// The members that the sender knows.
     Known(KnownMembers),
-    /// To the leader: change the members.
+    /// Asks the leader to change the membership.
     Change {
-        /// Matches the answer to the question.
+        /// An id that matches the response to this request.
         token: u64,
-        /// The configuration that the change follows, once the leader has named it. It is made for
-        /// no other, so that it is made once at most.
+        /// The configuration on which the change is based, or `None` until the leader has supplied
+        /// it in `ChangeProgress::Follows`. The leader applies the change only to this
+        /// configuration, so a retried change takes effect at most once.
         follows: Option<ConfigurationNumber>,
         /// The requested change.
         change: MemberChange,
     },
-    /// The leader's answer.
+    /// The leader's response to `Change`.
     Progress {
-        /// The question's token.
+        /// The request's token.
         token: u64,
         /// The state of the change.
         progress: ChangeProgress,
     },
-    /// The leader wants to make the receiver an acceptor, and the receiver's log has no voter
-    /// generation yet.
+    /// Tells the receiver to prepare for promotion to acceptor. Its log does not yet have a voter
+    /// generation, the id that ties an acceptor's votes to its current log.
     BecomeVoter,
-    /// The sender is low on space, or was a moment ago.
+    /// Reports the sender's capacity while it is low on space, and shortly afterwards.
     Space(MemberSpace),
 }
 
-/// id, name, address.
+/// Fields: id, name, address.
 #[derive(Serialize, Deserialize)]
 struct WireAddress<'a>(u64, &'a str, &'a str);
 
-/// configuration, chosen, whether there is a store, members.
+/// Fields: configuration number, chosen slot, `keeps_store`, members.
 #[derive(Serialize, Deserialize)]
 struct WireKnown<'a>(u64, u64, bool, #[serde(borrow)] Vec<WireAddress<'a>>);
 
-/// kind, name, address, and two numbers: id, roles or quorum sizes.
+/// Fields: kind, name, address, and two integers. Depending on the kind, the integers hold a node
+/// id, a bit set of roles, or the two quorum sizes.
 #[derive(Serialize, Deserialize)]
 struct WireChange<'a>(u8, &'a str, &'a str, u64, u64);
 
-/// token, the configuration that it follows, change.
+/// The encoded form of `MemberMessage::Change`. Fields: token, `follows`, change.
 #[derive(Serialize, Deserialize)]
 struct WireAsked<'a>(u64, Option<u64>, #[serde(borrow)] WireChange<'a>);
 
-/// token, kind, configuration, and three texts: what it waits for, which member is to be restarted,
-/// or code, message and hint.
+/// Fields: token, kind, configuration number, and three strings. The strings hold the reason for
+/// `WAITS`, the member to restart for `DONE`, and the error code, message and hint for `REFUSED`.
 #[derive(Serialize, Deserialize)]
 struct WireProgress<'a>(u64, u8, u64, &'a str, &'a str, &'a str);
 
@@ -236,7 +238,7 @@ impl WireProgress<'_> {
                 ChangeProgress::Done(MembersChanged { configuration, restart })
             }
             REFUSED if !hint.is_empty() => {
-                // A newer node may know codes that this program does not.
+                // A newer node may send an error code that this version does not know.
                 let code = Code::from_name(first).unwrap_or(Code::Internal);
                 ChangeProgress::Refused(Failure::new(code, message, hint))
             }

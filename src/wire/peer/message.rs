@@ -1,4 +1,7 @@
-//! Layout of the protocol's messages: the body of a frame of kind message.
+//! The encoding of Paxos messages, as bodies of `FrameKind::Message` frames.
+//!
+//! Each `Wire*` struct holds the fields of one message, in the listed order. The fields themselves
+//! are documented on `Pledge` and `Statement` in `paxos::message`.
 
 use crate::paxos::ballot::{Ballot, NodeId, Slot, VoterGeneration};
 use crate::paxos::configuration::ConfigurationNumber;
@@ -13,7 +16,7 @@ use std::sync::Arc;
 const MESSAGE: &str = "message";
 const DISK_HEALTH: &str = "disk health";
 
-/// The one layout of messages there is so far.
+/// The format version of messages. There is only one so far.
 const MESSAGE_VERSION: u8 = 1;
 
 const PROMISE: u8 = 0;
@@ -38,51 +41,51 @@ const HEALTHY: u8 = 0;
 const STALLED: u8 = 1;
 const FULL: u8 = 2;
 
-/// Room for the fields of a message beside its entries, and of an entry beside its value, so that
-/// the buffer of a message does not grow while it is written.
+/// The buffer space reserved for the fixed fields of a message, and again for those of each entry,
+/// so that the buffer is not reallocated during encoding.
 const OVERHEAD_BYTES: usize = 64;
 
 type WireEntries<'a> = Vec<WireEntry<'a>>;
 
-/// ballot, generation, first_unchosen, votes, part, parts.
+/// Fields: `ballot`, `generation`, `first_unchosen`, `votes`, `part`, `parts`.
 #[derive(Deserialize)]
 struct WirePromise<'a>(WireBallot, u64, u64, #[serde(borrow)] Vec<WireVote<'a>>, u32, u32);
 
-/// ballot, configuration, first, entries, chosen.
+/// Fields: `ballot`, `configuration`, `first`, `entries`, `chosen`.
 #[derive(Deserialize)]
 struct WireAccept<'a>(WireBallot, u64, u64, #[serde(borrow)] WireEntries<'a>, u64);
 flat_struct!(WireAccept<'a>: 0 1 2 3 4);
 
-/// ballot, generation, first, last.
+/// Fields: `ballot`, `generation`, `first`, `last`.
 #[derive(Deserialize)]
 struct WireAccepted(WireBallot, u64, u64, u64);
 flat_struct!(WireAccepted: 0 1 2 3);
 
-/// ballot, round, chosen, configuration.
+/// Fields: `ballot`, `round`, `chosen`, `configuration`.
 #[derive(Deserialize)]
 struct WireHeartbeat(WireBallot, u64, u64, u64);
 flat_struct!(WireHeartbeat: 0 1 2 3);
 
-/// origin, token, index.
+/// Fields: `origin`, `token`, `index`.
 #[derive(Deserialize)]
 struct WireReadIndex(u64, u64, u64);
 flat_struct!(WireReadIndex: 0 1 2);
 
-/// first, entries, chosen, truncation_point, more.
+/// Fields: `first`, `entries`, `chosen`, `truncation_point`, `more`.
 #[derive(Deserialize)]
 struct WireFetched<'a>(u64, #[serde(borrow)] WireEntries<'a>, u64, u64, bool);
 
-/// commands, hops.
+/// Fields: `commands`, `hops`.
 #[derive(Deserialize)]
 struct WireForward<'a>(#[serde(borrow)] Vec<&'a [u8]>, u8);
 flat_struct!(WireForward<'a>: 0 1);
 
-/// ballot, round, generation, promised, hears, disk, chosen.
+/// Fields: `ballot`, `round`, `generation`, `promised`, `hears`, `disk`, `chosen`.
 #[derive(Deserialize)]
 struct WireHeartbeatAck(WireBallot, u64, Option<u64>, WireBallot, Option<WireBallot>, u8, u64);
 flat_struct!(WireHeartbeatAck: 0 1 2 3 4 5 6);
 
-/// round, generation, promised, hears, chosen.
+/// A `PreVoteAnswer`. Fields: `round`, `generation`, `promised`, `hears`, `chosen`.
 #[derive(Serialize, Deserialize)]
 struct WireReport(u64, Option<u64>, WireBallot, Option<WireBallot>, u64);
 
@@ -101,7 +104,7 @@ impl Serialize for List<'_, Vote<Bytes>> {
     }
 }
 
-/// The message as a frame's body.
+/// Encodes a message as the body of a frame.
 pub fn encode_message(message: &Message<Bytes>) -> Bytes {
     let mut out = Vec::with_capacity(OVERHEAD_BYTES + payload_bytes(message));
     match message {
@@ -111,10 +114,10 @@ pub fn encode_message(message: &Message<Bytes>) -> Bytes {
     Bytes::from(out)
 }
 
-/// Reads a message back. Values stay slices of `input`.
+/// Decodes a message. Commands share the buffer of `input`.
 ///
 /// # Errors
-/// When the bytes are not a message of a known version.
+/// Fails if the input is not a valid message of a known version.
 pub fn decode_message(input: &Bytes) -> Result<Message<Bytes>, DecodeError> {
     let (kind, fields) = split(MESSAGE, MESSAGE_VERSION, input)?;
     match kind {
@@ -358,7 +361,7 @@ impl WireHeartbeatAck {
     }
 }
 
-/// About how many bytes the entries or commands of a message take.
+/// Estimates the encoded size of the entries or commands in a message.
 fn payload_bytes(message: &Message<Bytes>) -> usize {
     let entry_bytes = |entry: &Arc<Entry<Bytes>>| match &entry.payload {
         Payload::Command(command) => OVERHEAD_BYTES + command.len(),

@@ -1,18 +1,20 @@
-//! Everything that one node may send to another.
+//! The encodings of all messages between nodes.
 //!
-//! `envelope` is what a frame of kind message holds. Its second byte gives the kind:
+//! `envelope` decodes the body of a `FrameKind::Message` frame. The second byte of the body is the
+//! message's kind, which selects one of these modules:
 //!
-//! * `message`: the protocol.
-//! * `rollback`: the highest pledge that the sender saw from the receiver.
-//! * `store_call`: requests of a node without a store, and the answers. `store_question` lays out
-//!   the questions among them.
-//! * `trace_call`: recorded events about a slot.
-//! * `snapshot_call` and `store_claim`: snapshots and the state of stores.
+//! * `message`: the Paxos protocol.
+//! * `rollback`: the check that detects an acceptor whose log was rolled back.
+//! * `store_call` and `store_question`: requests that a node without data forwards to a learner,
+//!   and their responses.
+//! * `trace_call`: the recorded protocol events of a slot.
+//! * `snapshot_call` and `store_claim`: snapshot transfer, and reports on the state of a store.
 //! * `member_call`: membership.
-//! * `condition`: a node's own faults, and padding that tests a link.
-//! * `sites`: distances, and the leader's place.
+//! * `condition`: reports of a node's own faults, and padding that tests a link.
+//! * `sites`: round-trip times and leader placement.
 //!
-//! `call_back` has kinds of its own in such frames. `gossip` has connections of its own.
+//! Two modules bypass `envelope`. `call_back`, which sets up connections to nodes behind NAT, uses
+//! the same frames with a separate kind byte. `gossip` uses separate connections.
 
 pub mod call_back;
 pub mod condition;

@@ -1,4 +1,6 @@
-//! Layout of the rollback check: the highest pledge that the sender saw from the receiver.
+//! The encoding of the rollback check. The message holds the highest pledge (promise or vote) that
+//! the sender has seen from the receiver. If the receiver's log lacks that pledge, the log was
+//! rolled back, and the receiver must stop voting.
 
 use crate::paxos::ballot::{Slot, VoterGeneration};
 use crate::paxos::rollback::HighestPledge;
@@ -8,13 +10,13 @@ use serde::{Deserialize, Serialize};
 
 const ROLLBACK_CHECK: &str = "rollback check";
 
-/// The one layout there is so far.
+/// The format version. There is only one so far.
 const VERSION: u8 = 1;
 
-/// The kind byte is shared with all other messages between nodes.
+/// The kind byte, which must be unique among all peer messages.
 pub(super) const KIND: u8 = 48;
 
-/// voter generation, ballot, last slot.
+/// Fields: the receiver's voter generation (the id of its log), ballot, last accepted slot.
 #[derive(Serialize, Deserialize)]
 struct WireRollbackCheck(u64, WireBallot, u64);
 

@@ -1,6 +1,7 @@
-//! What nodes tell each other of the lines between them and of the leader's place.
+//! The encoding of peer messages that measure round-trip times and explain leader placement. They
+//! are used to choose a good leader in a cluster that spans several sites.
 //!
-//! It goes only to peers whose greeting names protocol 6.
+//! These messages are sent only to peers that support peer protocol 6.
 
 use crate::paxos::ballot::{Ballot, NodeId};
 use crate::wire::log::entry::WireBallot;
@@ -10,10 +11,10 @@ use std::time::Duration;
 
 const WHAT: &str = "message about sites";
 
-/// The one layout there is so far.
+/// The format version. There is only one so far.
 const VERSION: u8 = 1;
 
-/// The kind byte is shared with all other messages between nodes.
+/// The range of kind bytes that this module decodes. Kinds must be unique among all peer messages.
 pub(super) const FIRST_KIND: u8 = SURVEY;
 pub(super) const LAST_KIND: u8 = PLACED;
 const SURVEY: u8 = 84;
@@ -22,40 +23,43 @@ const ECHO: u8 = 86;
 const DISTANCES: u8 = 87;
 const PLACED: u8 = 88;
 
-/// Round trips in one message: one to each proposer.
+/// The maximum number of round-trip times in a message, which has one for each proposer.
 const ROUND_TRIPS_MAX: usize = 100;
 
-/// A message about the lines between nodes.
+/// A message about round-trip times or leader placement.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SiteMessage {
-    /// The leader asks for [`Distances`].
+    /// The leader's request for the receiver's [`Distances`].
     Survey {
-        /// Whether it shares its votes.
+        /// Whether the leader's latency to a quorum is high. If so, the leader sends its own votes
+        /// to the other nodes.
         are_lines_long: bool,
     },
-    /// The microseconds on the sender's clock, to be sent back.
+    /// A ping with the sender's clock in microseconds, which the receiver returns in an `Echo`.
     Probe(u64),
-    /// The answer to a probe.
+    /// The response to a `Probe`.
     Echo(u64),
-    /// The answer to a survey.
+    /// The response to a `Survey`.
     Distances(Distances),
-    /// Why the leader is where it is.
+    /// The reason why leadership was transferred to the current leader.
     Placed(Placed),
 }
 
-/// Why leadership was handed to a node.
+/// The reason why leadership was transferred. `from` is the previous leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reason {
-    /// `paxos leader transfer NODE`.
+    /// An operator ran `paxos leader transfer NODE`.
     Operator,
-    /// `leader.zone`.
+    /// The new leader is in the preferred zone, which is set by `leader.zone`.
     Zone { from: NodeId },
-    /// The mean time that requests spend on the lines, by the old leader's estimate.
+    /// The transfer reduces latency. `before` and `after` are the previous leader's estimates of
+    /// the mean network delay of a request.
     Latency { from: NodeId, before: Duration, after: Duration },
 }
 
-/// The reason for a leadership. The node that asked for it tells the leader, which tells all.
+/// The reason for the leadership under `ballot`. The node that initiated the transfer sends this to
+/// the new leader, which broadcasts it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Placed {
     pub(crate) ballot: Ballot,
@@ -63,14 +67,15 @@ pub struct Placed {
     pub(crate) age_seconds: u32,
 }
 
-/// How far a node is from the proposers, and how many requests it needs the leader for.
+/// A node's round-trip times to the proposers, and counts of its requests that involve the leader.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Distances {
     pub(crate) round_trips: BTreeMap<NodeId, Duration>,
-    /// Writes and linearizable reads since its last answer.
+    /// The number of writes since the previous survey. `reads` counts linearizable reads likewise.
     pub(crate) writes: u64,
     pub(crate) reads: u64,
-    /// It gave way as leader, and has not found its lines faster since.
+    /// Whether the node stepped down as leader because of slow links, and has not measured an
+    /// improvement since.
     pub(crate) has_slow_lines: bool,
 }
 

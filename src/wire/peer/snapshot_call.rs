@@ -1,7 +1,7 @@
-//! Layout of messages between nodes about snapshots.
+//! The encoding of peer messages that announce and transfer snapshots.
 //!
-//! None of this is part of the protocol. Messages may get lost or come twice; a piece that does not
-//! continue the received data is dropped.
+//! These messages are not part of Paxos, and may be lost or duplicated. The receiver drops a chunk
+//! that does not start exactly where the data received so far ends.
 
 use crate::paxos::ballot::Slot;
 use crate::wire::{DecodeError, decode, encode, share, split};
@@ -10,51 +10,53 @@ use serde::{Deserialize, Serialize};
 
 const SNAPSHOT: &str = "message about a snapshot";
 
-/// The one layout there is so far.
+/// The format version. There is only one so far.
 const VERSION: u8 = 1;
 
-// Kinds share their byte with the messages of the protocol, the calls to a store and the traces.
+// Kind bytes must be unique among all peer messages.
 const ASK: u8 = 56;
 const PIECE: u8 = 57;
 const HELD: u8 = 58;
 
-/// Kinds from here to [`LAST_KIND`] are about snapshots.
+/// This module decodes the kinds from `FIRST_KIND` to [`LAST_KIND`].
 pub(super) const FIRST_KIND: u8 = ASK;
 pub(super) const LAST_KIND: u8 = HELD;
 
 /// A message about snapshots.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SnapshotMessage {
-    /// Requests a part of a snapshot.
+    /// Requests a chunk of a snapshot file.
     Ask {
-        /// The last slot of the wanted snapshot; none for the newest.
+        /// The last slot of the requested snapshot, or `None` for the newest snapshot.
         slot: Option<Slot>,
-        /// The first byte wanted.
+        /// The file offset of the requested chunk.
         offset: u64,
     },
-    /// A part of a snapshot's file.
+    /// A chunk of a snapshot file.
     Piece {
         /// The last slot that the snapshot includes.
         slot: Slot,
-        /// How long the whole file is; zero if the sender has no snapshot.
+        /// The size of the whole file, or 0 if the sender has no snapshot.
         file_bytes: u64,
-        /// Where the piece begins.
+        /// The file offset of this chunk.
         offset: u64,
-        /// The CRC32C of the bytes.
+        /// The CRC32C of `bytes`.
         checksum: u32,
-        /// Empty if the sender has no such snapshot any more; `slot` is then that of its newest.
+        /// The chunk's data. It is empty if the sender no longer has the requested snapshot. In
+        /// that case, `slot` identifies the sender's newest snapshot.
         bytes: Bytes,
     },
-    /// The sender has a durable snapshot; see `store_claim` for what else it can say.
+    /// Announces that the sender has a durable snapshot. The `store_claim` module also encodes
+    /// other reports in this message.
     Held {
-        /// The last slot that it includes.
+        /// The last slot that the snapshot includes.
         slot: Slot,
-        /// Equal on all nodes whose stores are equal.
+        /// A digest of the store's contents, which nodes compare to detect divergence.
         digest: u64,
     },
 }
 
-/// slot, file bytes, offset, checksum, bytes.
+/// Fields: slot, file size, offset, checksum, data.
 #[derive(Serialize, Deserialize)]
 struct WirePiece<'a>(u64, u64, u64, u32, #[serde(borrow)] &'a serde_bytes::Bytes);
 
@@ -74,7 +76,7 @@ pub(super) fn encode_snapshot(message: &SnapshotMessage, out: &mut Vec<u8>) {
     }
 }
 
-/// Reads a message back. A piece stays a slice of `input`.
+/// Decodes a message. A chunk's data shares the buffer of `input`.
 pub(super) fn decode_snapshot(input: &Bytes) -> Result<SnapshotMessage, DecodeError> {
     let (kind, fields) = split(SNAPSHOT, VERSION, input)?;
     Ok(match kind {

@@ -1,8 +1,13 @@
-//! Layout of the calls that a node without a store makes to a node with one, and of the answers.
+//! The encoding of the requests (*calls*) that a node without a key-value store sends to a learner,
+//! and of the learner's responses.
 //!
-//! None of this is part of the protocol: it decides nothing and promises nothing. Outcomes are what
-//! the log says, wherever it was applied; a read is served by the rules of the node that serves it.
-//! Calls and answers may get lost or come twice.
+//! A node that stores no data can still serve clients. It forwards reads to a learner, and fetches
+//! the *outcome* of each write, which is the result of applying it. A *view* is a snapshot of the
+//! store that the learner keeps open for a paginated read.
+//!
+//! These messages are not part of Paxos, and may be lost or duplicated. Outcomes are determined by
+//! the log, so every learner reports the same outcome. A learner serves a forwarded read by the
+//! same rules as its own reads.
 
 use super::store_question::{self, WireAnswer, WireQuestion};
 use crate::store::answer::{Answer, Question};
@@ -19,19 +24,21 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::time::Duration;
 
-/// Sequence numbers in one question: a quarter of the writes that may wait at a node. Outcomes of
-/// those beyond it are sent as they come. A longer question is refused.
+/// The maximum number of sequence numbers in `AskOutcomes`; a longer list is rejected. It is a
+/// quarter of the limit on a node's pending writes. The outcomes of unlisted writes are still sent
+/// when those writes are applied.
 pub const SEQUENCES_MAX: usize = 1024;
 
-/// Keys in one answer, whatever limit was asked for: as many as a list takes at a time.
+/// The maximum number of keys in one response, whatever limit was requested. It is the page size of
+/// a `list` request.
 pub const LISTED_MAX: usize = 256;
 
 const STORE_CALL: &str = "call to a store";
 
-/// The one layout of calls there is so far.
+/// The format version. There is only one so far.
 const VERSION: u8 = 1;
 
-// Kinds share their byte with the messages of the protocol, which have the lower numbers.
+// Kind bytes must be unique among all peer messages. Paxos messages use the lower numbers.
 const ASK_OUTCOMES: u8 = 32;
 const READ: u8 = 33;
 const LEAVE: u8 = 34;
@@ -39,64 +46,65 @@ const OUTCOMES: u8 = 35;
 const FOUND: u8 = 36;
 const UNREADABLE: u8 = 37;
 const KEEP: u8 = 38;
-/// From protocol 3 on.
+/// `ASK` and `ANSWERED` require peer protocol 3.
 pub(super) const ASK: u8 = 80;
 pub(super) const ANSWERED: u8 = 81;
 
-/// Kinds from here to [`LAST_KIND`] are calls and answers, and so are two later ones.
+/// This module decodes the kinds from `FIRST_KIND` to [`LAST_KIND`], plus `ASK` and `ANSWERED`.
 pub(super) const FIRST_KIND: u8 = ASK_OUTCOMES;
 pub(super) const LAST_KIND: u8 = KEEP;
 
-/// A call from a node without a store.
+/// A request to a learner from a node that stores no data.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StoreCall {
-    /// Subscribes to the outcomes of the caller's session, and asks for those of the listed
-    /// commands. The subscription is short, so the caller repeats it while it awaits any.
+    /// Subscribes to the outcomes of the caller's session, and requests the outcomes of the listed
+    /// commands. The subscription expires quickly, so the caller renews it while writes are
+    /// pending.
     AskOutcomes {
         /// The nonce under which the session was opened.
         nonce: u128,
-        /// The session, once it is known to be open; [`SessionId::NONE`] before.
+        /// The session id, or [`SessionId::NONE`] if the caller does not know it yet.
         session: SessionId,
         /// The sequence numbers of the commands whose outcomes are awaited.
         sequences: Vec<u64>,
     },
-    /// Look something up.
+    /// Reads one key, or one page of keys.
     Read {
-        /// Names the view that is read, and with the page matches the answer to the question. No
-        /// two of a caller's views have one token, even across restarts.
+        /// Identifies the view to read. Together with `page`, it matches the response to this
+        /// request. A caller never reuses a token for another view, even after a restart.
         token: u64,
-        /// How many answers under this token came before. All pages come from the view of the
-        /// first.
+        /// The page number, counted from 0. All pages are read from the view that page 0 opened.
         page: u64,
-        /// Whether the store must first be as new as anything acknowledged before the call.
+        /// Whether the read must reflect every write that was acknowledged before the call.
         linearizable: bool,
-        /// How long the caller waits.
+        /// The caller's timeout.
         patience: Duration,
-        /// What to look up.
+        /// The key or keys to read.
         query: Query,
     },
-    /// Answer a question. It is repeated, and moved to other nodes, like a look-up.
+    /// Forwards any other type of request. As with `Read`, the caller retries it and fails over to
+    /// other learners.
     Ask {
-        /// Matches the answer to the question.
+        /// An id that matches the response to this request.
         token: u64,
-        /// How long the caller waits.
+        /// The caller's timeout.
         patience: Duration,
-        /// The question.
+        /// The forwarded request.
         question: Question,
     },
-    /// Keep the view of this token: its reader is slow, and not gone.
+    /// Keeps a view open, because a slow client is still reading it.
     Keep {
-        /// The token.
+        /// The view's token.
         token: u64,
     },
-    /// Let go of the view that was kept for this token.
+    /// Releases a view.
     Leave {
-        /// The token.
+        /// The view's token.
         token: u64,
     },
 }
 
-/// What to look up.
+/// The key or keys that a `StoreCall::Read` requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Query {
     /// One key.
@@ -104,27 +112,27 @@ pub enum Query {
         /// The key.
         key: Bytes,
     },
-    /// Keys in order. The view is kept for more of them.
+    /// A page of keys, in key order. The learner keeps the view open for further pages.
     List {
         /// The prefix of the keys.
         prefix: Bytes,
         /// List only keys after this one.
         after: Option<Bytes>,
-        /// The most keys wanted; capped at [`LISTED_MAX`].
+        /// The maximum number of keys to return. It is capped at [`LISTED_MAX`].
         limit: u64,
         /// Whether to leave out the values.
         keys_only: bool,
     },
 }
 
-/// What a node with a store answers.
+/// A learner's response to a `StoreCall`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StoreAnswer {
     /// Outcomes of the caller's session.
     Outcomes {
         /// The nonce under which the session was opened.
         nonce: u128,
-        /// The session of that nonce; [`SessionId::NONE`] if there is none so far.
+        /// The session that was opened with `nonce`, or [`SessionId::NONE`] if it is not open yet.
         session: SessionId,
         /// Sequence numbers and their outcomes.
         outcomes: Vec<(u64, OutcomeCode)>,
@@ -135,41 +143,41 @@ pub enum StoreAnswer {
         token: u64,
         /// The call's page.
         page: u64,
-        /// What was found.
+        /// The records that were read.
         found: Found,
     },
-    /// The answer to a question.
+    /// The response to `StoreCall::Ask`.
     Answered {
         /// The call's token.
         token: u64,
-        /// The answer.
+        /// The result of the forwarded request.
         answer: Answer,
     },
-    /// The read or the question failed.
+    /// A `Read` or an `Ask` failed.
     Unreadable {
         /// The call's token.
         token: u64,
         /// The call's page.
         page: u64,
-        /// Whether the node is overloaded; otherwise no quorum confirmed the read in time.
+        /// True if the learner is overloaded, and false if no quorum confirmed the read in time.
         busy: bool,
-        /// What went wrong, and what to do.
+        /// An error message for the user, including advice.
         why: String,
     },
 }
 
-/// What a look-up found.
+/// The result of a `StoreCall::Read`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Found {
     /// The store's revision in the view that was read.
     pub revision: u64,
     /// The records, in key order.
     pub records: Vec<Record>,
-    /// Whether the last record is the end of the list.
+    /// Whether this is the last page.
     pub ended: bool,
 }
 
-/// kind, number.
+/// The `kind` and `number` fields of an `OutcomeCode`.
 #[derive(Serialize, Deserialize)]
 struct WireOutcome(u8, u64);
 
@@ -189,11 +197,12 @@ impl WireOutcome {
 
 type Text<'a> = &'a serde_bytes::Bytes;
 
-/// nonce (high, low), session, sequences.
+/// Fields: high and low halves of the nonce, session id, sequence numbers.
 #[derive(Serialize, Deserialize)]
 struct WireAskOutcomes(u64, u64, u64, #[serde(deserialize_with = "sequences")] Vec<u64>);
 
-/// Reads at most the allowed number of sequences, so that a frame full of them costs no memory.
+/// Deserializes at most `SEQUENCES_MAX` numbers, so that an oversized list is rejected before
+/// memory is allocated for all of it.
 fn sequences<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<u64>, D::Error> {
     struct Sequences;
 
@@ -219,8 +228,8 @@ fn sequences<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<u64>, D::Error> {
     from.deserialize_seq(Sequences)
 }
 
-/// token, page, linearizable, patience in microseconds, the key of a `get` or else none, and
-/// of a list prefix, after, limit and whether only keys are wanted.
+/// Fields: token, page, linearizable, timeout in microseconds, key, prefix, after, limit, keys
+/// only. The key is set for a `Get`. For a `List` it is `None`, and the last four fields apply.
 #[derive(Serialize, Deserialize)]
 struct WireRead<'a>(
     u64,
@@ -234,15 +243,15 @@ struct WireRead<'a>(
     bool,
 );
 
-/// nonce (high, low), session, outcomes.
+/// Fields: high and low halves of the nonce, session id, outcomes.
 #[derive(Serialize, Deserialize)]
 struct WireOutcomes(u64, u64, u64, Vec<(u64, WireOutcome)>);
 
-/// key, value if wanted, revision, create revision, version.
+/// Fields: key, value (if requested), revision, create revision, version.
 #[derive(Serialize, Deserialize)]
 struct WireRecord<'a>(#[serde(borrow)] Text<'a>, #[serde(borrow)] Option<Text<'a>>, u64, u64, u64);
 
-/// token, page, revision, records, ended.
+/// Fields: token, page, revision, records, whether this is the last page.
 #[derive(Serialize, Deserialize)]
 struct WireFound<'a>(u64, u64, u64, #[serde(borrow)] Vec<WireRecord<'a>>, bool);
 
@@ -279,7 +288,8 @@ pub(super) fn encode_call(call: &StoreCall, protocol: u16, out: &mut Vec<u8>) {
                 WireRead(token, page, linearizable, micros, key, prefix, after, limit, keys_only);
             encode(VERSION, READ, &fields, out);
         }
-        // In this form a program that does not know the request still answers.
+        // For an older peer, embed the request in a `Read` (see `store_question`). The peer then
+        // responds even if it does not understand the request.
         StoreCall::Ask { token, patience, question }
             if protocol < QUESTIONS_PROTOCOL
                 || (protocol < TENANTS_PROTOCOL
@@ -335,13 +345,13 @@ pub(crate) fn encode_answer(answer: &StoreAnswer, protocol: u16, out: &mut Vec<u
     }
 }
 
-/// A call or an answer.
+/// A decoded request or response.
 pub(crate) enum Either {
     Call(StoreCall),
     Answer(StoreAnswer),
 }
 
-/// Decodes a call or an answer. Keys and values stay slices of `input`.
+/// Decodes a request or a response. Keys and values share the buffer of `input`.
 pub(super) fn decode_either(input: &Bytes) -> Result<Either, DecodeError> {
     let (kind, fields) = split(STORE_CALL, VERSION, input)?;
     Ok(match kind {
@@ -404,7 +414,8 @@ impl WireRead<'_> {
 }
 
 impl StoreCall {
-    /// The question that a look-up holds below protocol 3, or else the call itself.
+    /// Converts a `Read` that has an embedded request, as sent below peer protocol 3, to an `Ask`.
+    /// Any other call is returned unchanged.
     pub(crate) fn unwrapped(self) -> StoreCall {
         if let StoreCall::Read { token, patience, query, .. } = &self
             && let Some(question) = store_question::in_list(query)
@@ -416,7 +427,8 @@ impl StoreCall {
 }
 
 impl StoreAnswer {
-    /// What a look-up found, or the answer that it holds below protocol 3.
+    /// Returns `Answered` if `found` has an embedded response, as sent below peer protocol 3, and
+    /// otherwise returns `Found`.
     pub(crate) fn found(token: u64, page: u64, found: Found) -> StoreAnswer {
         match store_question::in_record(&found) {
             Some(answer) => StoreAnswer::Answered { token, answer },

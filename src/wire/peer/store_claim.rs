@@ -1,7 +1,8 @@
-//! The state of a node's store, as reported in a [`SnapshotMessage::Held`].
+//! Packs a node's report on its key-value store into a [`SnapshotMessage::Held`].
 //!
-//! The message has a slot and a digest. Slot 0 says that the sender holds no snapshot with rows.
-//! From cluster version 4 on, the four highest bits of the slot are flags; no log reaches them.
+//! That message has only a slot and a digest. Slot 0 means that the sender has no snapshot of the
+//! store. Since cluster version 4, the four highest bits of the slot are used as flags, because
+//! real slot numbers never grow that large.
 
 use super::snapshot_call::SnapshotMessage;
 use crate::paxos::ballot::Slot;
@@ -12,14 +13,15 @@ const DURABLE: u64 = 1 << 61;
 const WANTED: u64 = 1 << 60;
 const FLAGS: u64 = COPY | DISPUTED | DURABLE | WANTED;
 
-/// A durable snapshot with rows.
+/// Describes a durable snapshot of the sender's store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Holding {
     pub(crate) slot: Slot,
     pub(crate) digest: u64,
-    /// The store was copied, and has not yet agreed with a store other than its source.
+    /// Whether the store was copied from a peer, and its digest has not yet matched the store of
+    /// any node other than that peer.
     pub(crate) is_copy: bool,
-    /// The store differs from another, and no majority backs it.
+    /// Whether the store differs from another node's store, and no majority shares its digest.
     pub(crate) is_disputed: bool,
 }
 
@@ -28,16 +30,16 @@ pub(crate) struct Holding {
 pub(crate) enum StoreClaim {
     /// The sender no longer has the store that it may have reported earlier.
     Nothing,
-    /// Its newest snapshot.
+    /// The sender's newest snapshot.
     Snapshot(Holding),
-    /// After a crash its store would include this slot.
+    /// The sender could recover its store up to this slot after a crash.
     Durable(Slot),
-    /// It needs the stores to take a snapshot of this slot or a later one.
+    /// The sender asks the learners to take a snapshot at this slot or a later slot.
     Wanted(Slot),
 }
 
 impl StoreClaim {
-    /// Reads the fields of a message.
+    /// Decodes a report from the slot and digest of a `Held` message.
     pub(crate) fn of(Slot(word): Slot, digest: u64) -> StoreClaim {
         let (slot, has) = (Slot(word & !FLAGS), |flag| word & flag != 0);
         if has(WANTED) {
@@ -64,7 +66,7 @@ impl StoreClaim {
         }
     }
 
-    /// Whether only a cluster of version 4 or later sends it.
+    /// Returns whether the encoding uses flag bits, and therefore requires cluster version 4.
     pub(crate) fn has_flags(self) -> bool {
         self.fields().0 & FLAGS != 0
     }

@@ -1,9 +1,14 @@
-//! Layout of the questions that a node without a store passes on, and of their answers.
+//! The encoding of a `Question`, which is a client request that a node without data forwards to a
+//! learner, and of the learner's `Answer`.
 //!
-//! Below protocol 3 they have no messages of their own. A question travels as a list of no keys
-//! whose prefix holds it, and the answer as the value of a record without a key. A program that
-//! knows no questions answers with no record. That form names no user, and has no checks: an
-//! empty transaction takes their place, whose response shows that the cluster is at version 4.
+//! Peer protocols before version 3 have no messages for these types, so a legacy form is used:
+//!
+//! * The question is embedded in the prefix of a `List` query with a limit of 0.
+//! * The answer is embedded in the value of a record with an empty key. A peer that is too old to
+//!   understand the question returns no records.
+//! * The user's identity is not sent.
+//! * `Purpose::Check`, which validates a write before it is proposed, is not available. An empty
+//!   transaction is sent instead, whose success shows that the cluster has reached version 4.
 
 use super::store_call::{Found, Query};
 use crate::store::answer::{Answer, Purpose, Question};
@@ -20,13 +25,14 @@ use serde::{Deserialize, Serialize};
 
 const QUESTION: &str = "question to a store";
 
-/// The layout and the kinds of what lists and records hold.
+/// The version and kind bytes of a question or answer in the legacy form.
 const VERSION: u8 = 1;
 const ASKED: u8 = 0;
 const ANSWERED: u8 = 1;
 const REFUSED: u8 = 2;
 
-/// request, purpose, user, the start and the end of each range of its scope, insight, login name.
+/// Fields: request, purpose, user, key ranges that the user may write, which lease holders the user
+/// may see (`Insight`), login name.
 #[derive(Serialize, Deserialize)]
 pub(super) struct WireQuestion(
     #[serde(with = "RequestMirror")] Request,
@@ -129,7 +135,7 @@ impl WireAnswer {
     }
 }
 
-/// request, the number in its outcome.
+/// A question in the legacy form. Fields: request, packed `TxnOutcome` (for `Purpose::Results`).
 #[derive(Serialize, Deserialize)]
 struct Listed(#[serde(with = "RequestMirror")] Request, Option<u64>);
 
@@ -151,7 +157,7 @@ pub(crate) fn as_list(question: &Question) -> Query {
     Query::List { prefix: encoded(ASKED, &listed), after: None, limit: 0, keys_only: true }
 }
 
-/// None for an ordinary look-up.
+/// Extracts a question in the legacy form. Returns `None` for an ordinary query.
 pub(super) fn in_list(query: &Query) -> Option<Question> {
     let Query::List { prefix, limit: 0, .. } = query else { return None };
     let (ASKED, fields) = split(QUESTION, VERSION, prefix).ok()? else { return None };
@@ -164,7 +170,7 @@ pub(super) fn in_list(query: &Query) -> Option<Question> {
 pub(crate) fn as_record(answer: &Answer) -> Found {
     let value = Some(match answer {
         Answer::Response(response) => encoded(ANSWERED, &Recorded(response.clone())),
-        // No question of this form gets it.
+        // These answers only result from `Purpose::Check`, which the legacy form cannot express.
         Answer::Passed { .. } | Answer::NoSpace(_) => {
             return Found { ended: true, ..Found::default() };
         }
@@ -174,7 +180,7 @@ pub(crate) fn as_record(answer: &Answer) -> Found {
     Found { revision: 0, records: vec![record], ended: true }
 }
 
-/// None for ordinary records.
+/// Extracts an answer in the legacy form. Returns `None` for ordinary records.
 pub(super) fn in_record(found: &Found) -> Option<Answer> {
     let [Record { key, value: Some(value), .. }] = &found.records[..] else { return None };
     match split(QUESTION, VERSION, value).ok().filter(|_| key.is_empty())? {

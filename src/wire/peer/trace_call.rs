@@ -1,7 +1,8 @@
-//! Layout of the queries to other nodes' recorders, and of the answers.
+//! The encoding of the messages with which `paxos trace` collects the events of a slot from each
+//! node's *recorder*, an in-memory ring buffer of protocol events. They are not part of Paxos.
 //!
-//! None of this is part of the protocol. An event travels as the JSON object that programs get:
-//! that form is a contract already, to which fields may be added, and a slot has a handful of them.
+//! Each event is sent as the same JSON object that the CLI prints. That format is already stable
+//! and extensible, and its size does not matter because a slot has only a few events.
 
 use crate::wire::show::event::ProtocolEvent;
 use crate::wire::{DecodeError, decode, encode, split};
@@ -9,50 +10,50 @@ use serde::{Deserialize, Serialize};
 
 const TRACE: &str = "trace of a slot";
 
-/// The one layout there is so far.
+/// The format version. There is only one so far.
 const VERSION: u8 = 1;
 
-// Kinds share their byte with the messages of the protocol and the calls to a store.
+// Kind bytes must be unique among all peer messages.
 const ASK: u8 = 40;
 const TOLD: u8 = 41;
 
-/// Kinds from here to [`LAST_KIND`] are traces.
+/// This module decodes the kinds from `FIRST_KIND` to [`LAST_KIND`].
 pub(super) const FIRST_KIND: u8 = ASK;
 pub(super) const LAST_KIND: u8 = TOLD;
 
-/// The most events that one node reports for one slot. A slot that is chosen at the first attempt
-/// has a dozen.
+/// The maximum number of events that one node reports for one slot. A slot that is chosen at the
+/// first attempt has about a dozen.
 pub const EVENTS_MAX: usize = 256;
 
-/// The longest event: names of as many members as a cluster has.
+/// The maximum size of an encoded event. It allows for an event that lists every member's name.
 const EVENT_BYTES_MAX: usize = 64 << 10;
 
-/// A question, or an answer.
+/// A trace request or response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TraceMessage {
     /// Asks for the events about a slot.
     Ask {
-        /// Matches the answer to the question.
+        /// An id that matches the response to this request.
         token: u64,
         /// The slot to trace.
         slot: u64,
     },
-    /// The events about the slot.
+    /// The response to `Ask`.
     Told {
-        /// The question's token.
+        /// The request's token.
         token: u64,
-        /// In order; at most [`EVENTS_MAX`].
+        /// The slot's events, in the order in which they were recorded. At most [`EVENTS_MAX`].
         events: Vec<ProtocolEvent>,
-        /// Whether the recorder may have dropped further events.
+        /// Whether the recorder may have dropped some of the slot's events.
         forgot: bool,
     },
 }
 
-/// token, slot.
+/// Fields: token, slot.
 #[derive(Serialize, Deserialize)]
 struct WireAsk(u64, u64);
 
-/// token, events, whether there may have been more.
+/// Fields: token, events as JSON, whether events may have been dropped.
 #[derive(Serialize, Deserialize)]
 struct WireTold(u64, Vec<String>, bool);
 

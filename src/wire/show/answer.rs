@@ -1,7 +1,7 @@
-//! What a request gets, as types, and the two forms in which people and programs see it.
+//! `Answer`, the result of a `paxos` command, and its rendering as text or JSON.
 //!
-//! Rendering touches nothing but memory. A value goes out as it was stored: the table form of `get`
-//! is its bytes, the JSON form is `value` if they are UTF-8 and `value_base64` if not.
+//! Rendering does no I/O. `get` returns a value exactly as it was stored: text output has the raw
+//! bytes, and JSON output has the field `value` if they are UTF-8, or `value_base64` otherwise.
 
 use super::coordination::{self, CoordinationReport};
 use super::escape::{harmless, printable, visible, visible_value};
@@ -24,94 +24,94 @@ use bytes::Bytes;
 use serde::{Serialize, Serializer, ser::SerializeMap};
 use std::io::Write;
 
-/// A request that was granted.
+/// The result of a successful command.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Answer {
-    /// To `status`; from cluster version 4 on, also about history, watches and leases.
+    /// The result of `status`. Since cluster version 4, it also covers history, watches and leases.
     Status(
         Box<StatusReport>,
         Option<CoordinationReport>,
         Option<LastBackupReport>,
         Option<Box<PlacementReport>>,
     ),
-    /// To `users`.
+    /// The result of `users`.
     Users(UsersReport),
-    /// To `health`.
+    /// The result of `health`.
     Health(HealthReport),
-    /// To `health` with a flag.
+    /// The result of `health` with `--live`, `--ready` or `--startup`.
     Probed(ProbeReport),
-    /// To `members`.
+    /// The result of `members`.
     Members(Vec<MemberReport>),
-    /// To a change of them.
+    /// The result of a membership change.
     MembersChanged(MembersChanged),
-    /// To `put` and `delete`.
+    /// The result of `put` and `delete`.
     Written {
         /// The key.
         key: Bytes,
-        /// The store's revision with the change in it.
+        /// The store's revision after the write.
         revision: u64,
     },
-    /// To `get`.
+    /// The result of `get`.
     Value {
-        /// What is stored.
+        /// The key with its value and metadata.
         record: Record,
-        /// Without the newline.
+        /// Whether to print the value without a trailing newline.
         raw: bool,
     },
-    /// To `list`.
+    /// The result of `list`.
     Listed(Page),
-    /// To any other request about keys or leases, with that request.
+    /// Any other request about keys or leases, together with its response.
     Response(Box<(Request, Response)>),
-    /// To a recipe: fields for programs, and a line for people.
+    /// The result of a multi-step command such as `lock`, as JSON fields and as one line of text.
     Short(Fields, String),
-    /// To `leader`, and to a transfer.
+    /// The result of `leader`, or of a leadership transfer.
     Leader {
-        /// Its name.
+        /// The leader's name.
         name: String,
-        /// Its id.
+        /// The leader's node id.
         id: u64,
     },
-    /// Text under a name: `metrics`, `help`, `version`.
+    /// Plain text, which is the result of `metrics`, `help` and `version`.
     Text {
-        /// The field's name in JSON.
+        /// The name of the field that holds the text in JSON output.
         name: &'static str,
         /// The text.
         text: String,
     },
-    /// To `logs`.
+    /// The result of `logs`.
     Lines(Vec<String>),
-    /// To `logs --protocol` in a batch.
+    /// The result of `logs --protocol` in a batch.
     Events(Vec<ProtocolEvent>),
-    /// To `trace`.
+    /// The result of `trace`.
     Trace(Box<TraceReport>),
-    /// To `snapshot info`.
+    /// The result of `snapshot info`.
     Snapshot(SnapshotReport),
-    /// To `snapshot info FILE`.
+    /// The result of `snapshot info FILE`.
     SnapshotFile(Box<SnapshotFileReport>),
-    /// To `config show`.
+    /// The result of `config show`.
     Settings(Box<SettingsReport>),
-    /// To `config explain`.
+    /// The result of `config explain`.
     SettingHelp(Box<SettingHelp>),
-    /// To `config diff` and `config reload`.
+    /// The result of `config diff` and `config reload`.
     SettingChanges {
-        /// What the file changes.
+        /// The settings that the file changes.
         report: ChangesReport,
-        /// Whether it was taken up.
+        /// True if the file was reloaded, and false if it was only compared.
         taken_up: bool,
     },
 }
 
-/// What an answer to a line of a batch is called.
+/// The id that matches a response to its input line in `paxos batch`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LineId {
-    /// As the line itself said.
+    /// The id that the line specified with `@ID`.
     Given(String),
-    /// The line's number, from 1.
+    /// The line number, counted from 1.
     Number(u64),
 }
 
 impl Answer {
-    /// The answer for a response. `raw` leaves out the newline of a value.
+    /// Converts a response from the store. If `raw` is set, a value is printed without a newline.
     pub(crate) fn of(request: Request, response: Response, raw: bool) -> Answer {
         let key = request.facts().key.clone();
         match response {
@@ -122,8 +122,8 @@ impl Answer {
         }
     }
 
-    /// The exit status: 0, unless the answer is about health, changes to come, or a failed
-    /// condition.
+    /// Returns the exit status. It is 0 except for bad health, a transaction whose comparisons
+    /// failed, or a `config diff` that found changes.
     pub(crate) fn exit(&self) -> u8 {
         match self {
             Answer::Status(report, ..) => report::status_exit(&report.health),
@@ -133,7 +133,7 @@ impl Answer {
             },
             Answer::Health(report) => report::health_exit(&report.health),
             Answer::Probed(report) => report.exit(),
-            // As for a plan with changes.
+            // Exit with 2 if there are changes, as for a deployment plan in `paxos-ctl`.
             Answer::SettingChanges { report, taken_up: false } => {
                 2 * u8::from(!report.changes.is_empty())
             }
@@ -141,7 +141,7 @@ impl Answer {
         }
     }
 
-    /// The bytes for standard output.
+    /// Renders the result for standard output.
     pub(crate) fn render(&self, format: Format) -> Bytes {
         match format {
             Format::Json => {
@@ -206,7 +206,8 @@ fn value_with_newline(record: &Record, raw: bool) -> Bytes {
     line.into()
 }
 
-/// A key and its value for people: a tab between them, and no two keys that look alike.
+/// Appends a key and its value as a tab-separated line. Both are escaped, so that different keys
+/// never look the same.
 pub fn write_row(out: &mut Vec<u8>, record: &Record) {
     out.extend_from_slice(visible(&record.key).as_bytes());
     if let Some(value) = &record.value {
@@ -216,7 +217,7 @@ pub fn write_row(out: &mut Vec<u8>, record: &Record) {
     out.push(b'\n');
 }
 
-/// One JSON object and a newline: an answer or a failure, with its id if it is one of a batch.
+/// Writes a result or a failure as one line of JSON. `id` is set for the responses of a batch.
 pub(crate) fn write_line(
     out: &mut impl Write,
     id: Option<&LineId>,
@@ -227,7 +228,7 @@ pub(crate) fn write_line(
     out.write_all(b"\n").expect("writing into memory cannot fail");
 }
 
-/// A failure for standard output (JSON) or standard error (text).
+/// Renders a failure, as JSON for standard output or as text for standard error.
 pub fn render_failure(failure: &Failure, format: Format) -> Bytes {
     match format {
         Format::Table => harmless(&failure.to_text()).into(),
@@ -239,7 +240,7 @@ pub fn render_failure(failure: &Failure, format: Format) -> Bytes {
     }
 }
 
-/// One key of a list as JSON, without a newline.
+/// Appends one record of a `list` result as JSON, without a newline.
 pub fn write_record(out: &mut Vec<u8>, record: &Record) {
     serde_json::to_writer(out, record).expect("strings and numbers into memory cannot fail");
 }
@@ -261,7 +262,7 @@ impl Serialize for AnswerLine<'_> {
     }
 }
 
-/// The fields that every line begins with.
+/// Writes the leading JSON fields: `id` in a batch, and `ok`.
 fn write_head<M: SerializeMap>(
     id: Option<&LineId>,
     is_ok: bool,
@@ -275,8 +276,8 @@ fn write_head<M: SerializeMap>(
     map.serialize_entry("ok", &is_ok)
 }
 
-/// The answer's fields. In a batch `id` is the line's, so a node's own id is called `node_id`
-/// there.
+/// Writes the result's JSON fields. In a batch, `id` identifies the input line, so a node's id is
+/// written as `node_id` instead.
 fn write_answer<M: SerializeMap>(
     answer: &Answer,
     in_batch: bool,
@@ -410,7 +411,7 @@ fn write_record_fields<M: SerializeMap>(record: &Record, map: &mut M) -> Result<
     map.serialize_entry("version", &record.version)
 }
 
-/// The failure for a key that does not exist.
+/// Returns the failure for a key that does not exist.
 pub fn not_found(key: &[u8]) -> Failure {
     let key = printable(key);
     Failure::new(

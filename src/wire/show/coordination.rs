@@ -1,4 +1,4 @@
-//! How transactions, leases and events are shown, as tables and as JSON.
+//! Renders transaction results, leases and watch events as text and as JSON.
 
 use super::escape::{visible, visible_value};
 use super::fields::Fields;
@@ -12,18 +12,19 @@ use crate::store::txn::{Op, OpResult, Txn};
 use crate::wire::client_request::{Contender, Standing, TxnResult};
 use serde::Serialize;
 
-/// History, watches and leases at one node, for `status`.
+/// A node's statistics on its change history, watches and leases, as shown by `paxos status`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct CoordinationReport {
     pub(crate) history_oldest_revision: u64,
     pub(crate) history_seconds: u64,
     pub(crate) history_bytes: u64,
     pub(crate) history_bytes_max: u64,
-    /// Its limit in bytes keeps the history below five minutes.
+    /// Whether the size limit restricts the history to less than five minutes.
     pub(crate) history_short: bool,
-    /// It keeps it below half of `history_keep`.
+    /// Whether the size limit restricts the history to less than half of `history_keep`.
     pub(crate) history_crowded: bool,
-    /// The tenant that wrote most of it then; only for an admin.
+    /// The tenant that wrote most of the history, if the size limit is cutting the history short.
+    /// It is shown only to admins.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) history_most_by: Option<String>,
     pub(crate) watchers: u64,
@@ -59,7 +60,7 @@ impl CoordinationReport {
     }
 }
 
-/// A key with all that is stored about it.
+/// Returns the JSON fields of a key and its metadata, including the value if `has_value` is set.
 pub(crate) fn item_fields(item: &Item, has_value: bool) -> Fields {
     Fields::default()
         .with("key", item.key.clone())
@@ -70,7 +71,7 @@ pub(crate) fn item_fields(item: &Item, has_value: bool) -> Fields {
         .with_some("lease", item.lease.map(|lease| lease.to_string()))
 }
 
-/// `put` or `delete`.
+/// Returns `put` or `delete`.
 pub(crate) fn event_type(event: &Event) -> &'static str {
     if event.item.is_some() { "put" } else { "delete" }
 }
@@ -87,7 +88,7 @@ pub(crate) fn event_fields(event: &Event) -> Fields {
         .with_some("previous", event.previous.as_ref().map(|item| item_fields(item, true)))
 }
 
-/// Type, revision, key, value and previous value, with tabs between them.
+/// Formats an event as a tab-separated line: type, revision, key, value and previous value.
 pub(crate) fn event_row(event: &Event) -> String {
     let mut row = format!("{}\t{}\t{}", event_type(event), event.revision, visible(&event.key));
     let columns = match (&event.item, &event.previous) {
@@ -118,12 +119,12 @@ pub(crate) fn holder_fields(holder: Option<&LeaseHolder>) -> Fields {
         .with_some("note", holder.and_then(|holder| holder.note.clone()))
 }
 
-/// Whole seconds, in two units at most.
+/// Formats an age with at most two units, such as `42s` or `3m05s`.
 pub(crate) fn age(seconds: u64) -> String {
     if seconds < 60 { format!("{seconds}s") } else { span(seconds as f64) }
 }
 
-/// Such as: granted 3m05s ago to alice, who says "backup, pid 7 on web1".
+/// Describes a lease's holder, for example `granted 3m05s ago to alice, who says "backup"`.
 pub(crate) fn holder_text(holder: &LeaseHolder) -> String {
     let LeaseHolder { age_seconds, note, .. } = holder;
     let user = holder.tenant().map(|tenant| tenant.to_string());
@@ -138,7 +139,7 @@ fn lease_row(lease: &LeaseInfo) -> String {
     format!("{id}\t{remaining_seconds} s of {ttl_seconds} s left{holder}\n")
 }
 
-/// The operations of the branch that was taken, each with its result.
+/// Pairs each operation in the executed branch of a transaction with its result.
 fn steps<'a>(
     txn: &'a Txn,
     succeeded: bool,
@@ -202,12 +203,14 @@ fn result_rows(txn: &Txn, succeeded: bool, revision: u64, results: &[OpResult]) 
     rows.collect()
 }
 
-/// None unless its join has shown that the contender holds the lock.
+/// Returns the fencing token if the contender acquired the lock immediately. `joined` is the result
+/// of the transaction that added the contender to the lock's queue.
 fn token(contender: &Contender, joined: &TxnResult) -> Option<u64> {
     if let Standing::Holds(token) = contender.clone().judge(joined) { Some(token) } else { None }
 }
 
-/// The JSON form of a response of cluster version 4.
+/// Returns the JSON fields of a response to a transaction, a lease request, or another request that
+/// needs at least cluster version 4.
 pub(super) fn fields(request: &Request, response: &Response) -> Fields {
     let none = Fields::default();
     match (request, response) {
@@ -244,7 +247,7 @@ pub(super) fn fields(request: &Request, response: &Response) -> Fields {
     }
 }
 
-/// The same for people.
+/// Like `fields`, but formats the response as human-readable text.
 pub(super) fn table(request: &Request, response: &Response) -> String {
     match (request, response) {
         (_, Response::Written { revision } | Response::Deleted { count: None, revision }) => {

@@ -1,26 +1,26 @@
-//! Bytes as a terminal shows them: one line, nothing that moves a cursor, and never the same for
-//! two different keys.
+//! Escapes arbitrary bytes for display in a terminal. An escaped key fits on one line, contains no
+//! control characters, and differs from every other escaped key.
 //!
-//! Escapes are those of a shell's `printf '%b'`, which gives the bytes back: `\n`, `\t`, `\r`, `\\`
-//! and `\xE9`. They stand for control characters, for bytes that are not UTF-8, and for characters
-//! that do not show or that look like others: blanks that are no space, marks without a width.
+//! The escape sequences are `\n`, `\t`, `\r`, `\\` and hexadecimal bytes such as `\xE9`, so a
+//! shell's `printf '%b'` restores the original. They replace control characters, invalid UTF-8, and
+//! invisible or confusable characters such as non-breaking and zero-width spaces.
 
 use std::fmt::Write;
 
-/// Escapes a key or a name. An accent that is a character of its own is escaped as well, since it
-/// looks as if it were part of the letter before it.
+/// Escapes a key or a name. Combining accents are escaped too, because they would look the same as
+/// a precomposed letter.
 pub fn visible(bytes: &[u8]) -> String {
     shown(bytes, |character| is_plain(character) || character.escape_debug().len() == 1)
 }
 
-/// Escapes a value. Accents and vowel signs are left to the terminal.
+/// Escapes a value. Combining accents and vowel signs are not escaped.
 pub fn visible_value(bytes: &[u8]) -> String {
     shown(bytes, |character| is_plain(character) || shows_behind_another(character))
 }
 
-/// Escapes and shortens a word for a message.
+/// Escapes and truncates user input so that it can be quoted in a message.
 pub fn printable(word: &[u8]) -> String {
-    // Enough to recognise what was typed; a message is one line.
+    // This is enough to recognise the input, and keeps the message on one line.
     const CHARS_MAX: usize = 40;
     let lengths = word.utf8_chunks().flat_map(|chunk| {
         let bad = (!chunk.invalid().is_empty()).then_some(chunk.invalid().len());
@@ -57,7 +57,7 @@ fn shown(bytes: &[u8], shows: impl Fn(char) -> bool) -> String {
     let inner = bytes.trim_ascii();
     let first = bytes.len() - bytes.trim_ascii_start().len();
     let mut shown = String::with_capacity(bytes.len());
-    // Blanks at the ends would not be seen.
+    // Leading and trailing whitespace would be invisible, so it is escaped.
     escape(&bytes[..first], &mut shown);
     for chunk in inner.utf8_chunks() {
         for character in chunk.valid().chars() {
@@ -89,8 +89,8 @@ fn is_plain(character: char) -> bool {
     matches!(character, ' '..='~')
 }
 
-/// `str::escape_debug` leaves marks that belong to a letter, and escapes all else that does not
-/// show.
+/// Returns whether `character` is visible when it follows a letter. In that position,
+/// `str::escape_debug` keeps combining marks but escapes all unprintable characters.
 fn shows_behind_another(character: char) -> bool {
     let mut pair = [b'a'; 5];
     let length = 1 + character.encode_utf8(&mut pair[1..]).len();

@@ -1,8 +1,9 @@
-//! One event of the protocol as people and programs see it: a line, or a JSON object.
+//! A recorded event of the Paxos protocol, and its rendering as a line of text or a JSON object.
 //!
-//! A node's recorder fills these, `paxos logs --protocol` shows them, and the controller reads them
-//! back to merge those of many nodes. Fields may be added; none changes its meaning. The wall clock
-//! in here serves to put events of several nodes in order for a reader, and nothing else.
+//! Each node keeps recent events in its *recorder*, an in-memory ring buffer.
+//! `paxos logs --protocol` prints them, and `paxos-ctl` parses the JSON to merge the events of
+//! several nodes. Fields may be added, but existing fields never change their meaning. The
+//! wall-clock timestamps are used only to sort events for display.
 
 use super::report::JsonId;
 use crate::paxos::ballot::ProposalNumber;
@@ -10,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use std::fmt::Write;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// The last microsecond of the year 9999, where the format of [`Moment`] ends.
+/// The last microsecond of the year 9999, the latest [`Moment`] that RFC 3339 can represent.
 const LAST_MICROSECOND: u64 = 253_402_300_799_999_999;
 
 /// A point of wall-clock time: microseconds since the Unix epoch.
@@ -18,18 +19,18 @@ const LAST_MICROSECOND: u64 = 253_402_300_799_999_999;
 pub struct Moment(pub u64);
 
 impl Moment {
-    /// The moment this long after the Unix epoch.
+    /// Returns the time that is `span` after the Unix epoch.
     pub fn since_epoch(span: Duration) -> Moment {
         Moment(u64::try_from(span.as_micros()).unwrap_or(u64::MAX))
     }
 
-    /// As in `2026-11-25T01:02:03.123456Z`; times after the year 9999 show as its last moment.
+    /// Formats the time as in `2026-11-25T01:02:03.123456Z`, clamped to the end of the year 9999.
     fn text(self) -> String {
         let at = Duration::from_micros(self.0.min(LAST_MICROSECOND));
         humantime::format_rfc3339_micros(UNIX_EPOCH + at).to_string()
     }
 
-    /// The time of day in UTC, as in `01:02:03.123456`.
+    /// Formats the time of day in UTC, as in `01:02:03.123456`.
     pub fn time_of_day(self) -> String {
         let text = self.text();
         let time = text.split_once('T').map_or(&*text, |(_, time)| time);
@@ -48,8 +49,8 @@ impl<'de> Deserialize<'de> for Moment {
         let text = String::deserialize(deserializer)?;
         let time: SystemTime = humantime::parse_rfc3339(&text).map_err(serde::de::Error::custom)?;
         let span = time.duration_since(UNIX_EPOCH).map_err(serde::de::Error::custom)?;
-        // A leap second at the very end exceeds the last moment, and would be written as another
-        // time.
+        // A leap second at the end of the year 9999 is out of range. Clamp it, so that the value
+        // survives a round trip.
         Ok(Moment(Moment::since_epoch(span).0.min(LAST_MICROSECOND)))
     }
 }
@@ -58,15 +59,15 @@ impl<'de> Deserialize<'de> for Moment {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Direction {
-    /// To others. A promise or an acceptance that was sent is durable.
+    /// A message sent to other nodes. `Promise` and `Accepted` are sent only once they are durable.
     Sent,
-    /// From another.
+    /// A message received from another node.
     Received,
-    /// Within the node.
+    /// A state change within the node.
     Local,
 }
 
-/// What happened: a message of the protocol, or a step of the node's own.
+/// The type of an event: either a protocol message or a local state change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum What {
@@ -78,59 +79,59 @@ pub enum What {
     Accept,
     /// Phase 2b.
     Accepted,
-    /// A higher ballot was promised.
+    /// An acceptor rejects a request because it has promised a higher ballot.
     Refused,
-    /// Asks whether the acceptor has a leader.
+    /// A pre-vote request, which asks whether the acceptor still has a live leader.
     #[serde(rename = "inquire")]
     PreVoteRequest,
-    /// The answer to a pre-vote request.
+    /// The response to a pre-vote request.
     #[serde(rename = "report")]
     PreVoteAnswer,
     /// The leader asks a node to take over.
     #[serde(rename = "hand_over")]
     TransferLeadership,
-    /// A node asks the leader to pass leadership on.
+    /// A node asks the leader to transfer leadership.
     #[serde(rename = "ask_hand_over")]
     RequestTransfer,
     /// A node asks for chosen entries.
     Fetch,
-    /// Chosen entries.
+    /// The response to `Fetch`, with chosen entries.
     Fetched,
-    /// How far slots are chosen.
+    /// An announcement that all slots up to a given slot are chosen.
     Chosen,
-    /// Commands on their way to the leader.
+    /// Commands that are forwarded to the leader.
     Forward,
     /// The node starts a pre-vote.
     #[serde(rename = "inquiring")]
     PreVoting,
     /// The node begins phase 1.
     Campaigns,
-    /// Phase 1 was given up.
+    /// The node abandons phase 1.
     CampaignLost,
-    /// Phase 1 is complete.
+    /// The node completes phase 1 and becomes the leader.
     Leads,
-    /// The node leads no longer.
+    /// The node steps down as leader.
     StepsDown,
     /// The node follows a leader.
     Follows,
-    /// The leader fell silent, or its process seems to be dead.
+    /// The leader has timed out, or its process appears to have died.
     LeaderLost,
-    /// Slots became known chosen here.
+    /// The node learns that slots are chosen.
     Learned,
     /// A peer sent an invalid message.
     RefusedMessage,
     /// Another process uses this node's proposer id.
     ProposerClash,
-    /// The node's acceptor forgot what it pledged, and votes no more.
+    /// The node's acceptor has lost promises or votes from its log, and stops voting.
     Fenced,
-    /// A dead acceptor is replaced. Only nodes whose autopilot is switched on record it: older
-    /// programs do not know the word.
+    /// The autopilot replaces a dead acceptor. Only nodes with the autopilot enabled record this
+    /// event, because older versions cannot parse it.
     Autopilot,
 }
 
 impl What {
-    /// Whether an event of this kind about `first..=last` shows how the slot was chosen. Phase 1 is
-    /// about every slot from the first on.
+    /// Returns whether an event of this type for the slots `first..=last` belongs in the trace of
+    /// `slot`. Phase 1 messages apply to every slot from `first` onwards.
     pub fn covers(self, first: Option<u64>, last: Option<u64>, slot: u64) -> bool {
         match (self, first, last) {
             (What::Prepare | What::Promise, Some(first), _) => first <= slot,
@@ -143,7 +144,7 @@ impl What {
         }
     }
 
-    /// The word in a line for people: the protocol's own, as the papers write it.
+    /// Returns the label used in text output. Paxos messages have their names from the literature.
     pub fn word(self) -> &'static str {
         match self {
             What::Prepare => "Prepare",
@@ -178,21 +179,22 @@ impl What {
 /// One event of the protocol.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProtocolEvent {
-    /// When, by the node's wall clock.
+    /// The time of the event, according to the node's wall clock.
     pub at: Moment,
     /// The node that recorded the event.
     pub node: String,
-    /// The event's number in the node's recorder, from 0 in each process. None from a node that
-    /// does not report it.
+    /// The event's sequence number in the node's recorder, which restarts at 0 with each process.
+    /// `None` if the node does not report sequence numbers.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub seq: Option<u64>,
     /// Sent, received or local.
     pub event: Direction,
     /// The kind of event.
     pub what: What,
-    /// The receivers, the sender, or the nodes that it is about.
+    /// The recipients of a sent message, the sender of a received message, or the nodes that a
+    /// local event concerns.
     pub peers: Vec<String>,
-    /// The ballot that it is about.
+    /// The ballot that the event concerns.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub ballot: Option<JsonId>,
     /// The ballot's election counter.
@@ -201,16 +203,17 @@ pub struct ProtocolEvent {
     /// The ballot's proposer id.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub proposer: Option<u8>,
-    /// The first slot; of a promise the first that the acceptor does not know to be chosen.
+    /// The first slot that the event concerns. For a promise, this is the first slot that the
+    /// acceptor does not know to be chosen.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub first: Option<u64>,
-    /// The last slot.
+    /// The last slot that the event concerns.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub last: Option<u64>,
     /// How many votes a promise reports.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub votes: Option<u64>,
-    /// The ballot that was promised instead.
+    /// The higher ballot that the acceptor has already promised.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub promised: Option<JsonId>,
     /// Further details.
@@ -218,13 +221,14 @@ pub struct ProtocolEvent {
     pub detail: Option<String>,
 }
 
-/// The width of the column of protocol words; the longest one of a round fits.
+/// The width of the event type column. It fits the names of the four phase 1 and phase 2 messages.
 const WORD_WIDTH: usize = 8;
 
-/// No column of peers is wider: names of a large cluster run over, and the lines stay readable.
+/// The maximum width of the peers column. In a large cluster, a long list of names overflows the
+/// column instead of widening every line.
 const PEERS_WIDTH_MAX: usize = 32;
 
-/// How wide the columns of names are, so that lines align.
+/// The widths of the node and peers columns in text output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Columns {
     node: usize,
@@ -232,7 +236,8 @@ pub struct Columns {
 }
 
 impl Columns {
-    /// Wide enough for these members; a message goes to all of them but one at most.
+    /// Computes the widths for a cluster with these members. The peers column must fit all members
+    /// except the sender.
     pub fn for_names<'a>(names: impl IntoIterator<Item = &'a str>) -> Columns {
         let widths: Vec<usize> = names.into_iter().map(|name| name.chars().count()).collect();
         let node = widths.iter().copied().max().unwrap_or(0);
@@ -246,7 +251,7 @@ impl Columns {
 }
 
 impl ProtocolEvent {
-    /// The line for people, with a newline.
+    /// Formats the event as a line of text, including the newline.
     pub fn to_line(&self, columns: Columns) -> String {
         let Columns { node, peers } = columns;
         let (time, name, word) = (self.at.time_of_day(), &self.node, self.what.word());
@@ -266,7 +271,7 @@ impl ProtocolEvent {
         line
     }
 
-    /// The JSON object, with a newline.
+    /// Formats the event as a line of JSON, including the newline.
     pub fn to_json(&self) -> String {
         let mut line =
             serde_json::to_string(self).expect("strings and numbers into memory cannot fail");
@@ -274,7 +279,7 @@ impl ProtocolEvent {
         line
     }
 
-    /// Whether the event shows how that slot was chosen.
+    /// Returns whether the event belongs in the trace of `slot`.
     pub fn covers(&self, slot: u64) -> bool {
         self.what.covers(self.first, self.last, slot)
     }

@@ -1,4 +1,5 @@
-//! A JSON object whose fields keep their order. It shares keys and values with the store.
+//! Builds JSON objects whose fields keep their insertion order. Strings are held as `Bytes`, so
+//! keys and values from the store are not copied.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
@@ -12,7 +13,8 @@ pub(crate) struct Fields(Vec<(&'static str, Field)>);
 /// The value of a field.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Field {
-    /// Text, or else base64 under a name that says so.
+    /// A string. If it is not UTF-8, it is written as base64, and `_base64` is appended to the
+    /// field's name.
     Bytes(Bytes),
     Number(u64),
     Flag(bool),
@@ -40,7 +42,7 @@ impl Fields {
         self.with_some(name, Some(value))
     }
 
-    /// Leaves the field out if there is no value.
+    /// Adds the field only if `value` is `Some`.
     pub(crate) fn with_some(
         mut self,
         name: &'static str,
@@ -81,7 +83,8 @@ impl Serialize for Fields {
     }
 }
 
-/// Under `name` if the bytes are text, else under `name_base64`.
+/// Writes `bytes` as the field `name` if they are UTF-8, and otherwise as base64 in
+/// `{name}_base64`.
 pub(super) fn write_bytes<M: SerializeMap>(
     name: &str,
     bytes: &[u8],

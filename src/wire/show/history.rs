@@ -1,4 +1,4 @@
-//! Past changes as lines of JSON, and as a table that is printed page by page.
+//! Renders the output of `paxos history`, as JSON lines or as a table that is printed page by page.
 
 use super::coordination::{age, item_fields};
 use super::escape::{visible, visible_value};
@@ -7,12 +7,12 @@ use crate::store::history::lookback::{Change, Changes};
 
 const HEAD: [&str; 6] = ["REVISION", "AGO", "USER", "CHANGE", "KEY", "VALUE"];
 
-/// `put` or `delete`.
+/// Returns `put` or `delete`.
 pub(crate) fn change_type(change: &Change) -> &'static str {
     if change.item.is_some() { "put" } else { "delete" }
 }
 
-/// A user, with the login name that it has claimed.
+/// Formats a user, followed in parentheses by the login name that the client reported, if any.
 pub(crate) fn user_text(user: &str, login: Option<&str>) -> String {
     let login = login.map(|login| format!(" ({})", visible(login.as_bytes()))).unwrap_or_default();
     if user.is_empty() { "-".to_owned() } else { visible(user.as_bytes()) + &login }
@@ -30,7 +30,8 @@ pub(crate) fn change_fields(change: &Change, has_values: bool) -> Fields {
         .with_some("previous", change.previous.as_ref().map(|it| item_fields(it, has_values)))
 }
 
-/// The last line: where the history begins and ends, and whether a limit has cut the list.
+/// Returns the fields of the final JSON line: the history's range of revisions, and whether the
+/// output was truncated by a limit.
 pub(crate) fn end_fields(page: &Changes, more: bool) -> Fields {
     Fields::default()
         .with("type", "end")
@@ -40,14 +41,15 @@ pub(crate) fn end_fields(page: &Changes, more: bool) -> Fields {
         .with("more", more)
 }
 
-/// The rows of a history. Without values, the changes of one kind in one revision share a row.
+/// Builds the table incrementally. Unless values are shown, consecutive changes with the same
+/// revision and type are merged into one row.
 #[derive(Default)]
 pub(crate) struct HistoryTable {
     has_values: bool,
-    /// The first change of the row that may still grow, and how many more it stands for.
+    /// The unfinished row: its first change, and the number of further changes merged into it.
     open: Option<(Change, u64)>,
     rows: Vec<Vec<String>>,
-    /// They only grow, from one page to the next. Empty until the head is printed.
+    /// The column widths, which never shrink between pages. Empty until the header is printed.
     widths: Vec<usize>,
 }
 
@@ -85,7 +87,7 @@ impl HistoryTable {
         self.rows.push(row);
     }
 
-    /// The rows that are complete.
+    /// Formats and removes the finished rows.
     pub(crate) fn take(&mut self) -> String {
         if let Some(columns) = self.rows.first().map(Vec::len).filter(|_| self.widths.is_empty()) {
             self.rows.insert(0, HEAD[..columns].iter().map(|&name| name.to_owned()).collect());
@@ -102,7 +104,7 @@ impl HistoryTable {
         self.rows.drain(..).map(line).collect()
     }
 
-    /// The rest, and the line that says where the history begins.
+    /// Formats the remaining rows, and a footer with the oldest revision in the history.
     pub(crate) fn finish(mut self, page: &Changes, more: bool) -> String {
         self.close_row();
         let rows = self.take();

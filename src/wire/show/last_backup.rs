@@ -1,18 +1,20 @@
-//! The age of the last backup, in `status` and `top`.
+//! The age of the last backup, as shown by `paxos status` and `paxos top`.
 
 use super::coordination::age;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// What a node knows of backups. Older programs report none of this.
+/// A node's record of the last backup. Older versions do not send this report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LastBackupReport {
-    /// Since a backup was last confirmed to it; none if that never happened.
+    /// The time since a client last told the node of a completed backup, or `None` if none ever
+    /// did.
     pub(crate) age_seconds: Option<u64>,
 }
 
 impl LastBackupReport {
-    /// The newest that some nodes know of: one of them may have been down.
+    /// Returns the report with the most recent backup. Reports can differ, because a node may have
+    /// been down during a backup.
     pub(crate) fn newest(reports: impl Iterator<Item = Self>) -> Option<Self> {
         reports.min_by_key(|report| report.age_seconds.unwrap_or(u64::MAX))
     }

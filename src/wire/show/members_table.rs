@@ -1,9 +1,9 @@
-//! The table of members, as `paxos members` and `paxos status` show it to people.
+//! Renders the table of members for `paxos members` and `paxos status`.
 
 use super::report::{MemberReport, roles};
 use super::table::{span, table};
 
-/// The table of members, with two more columns if there is gossip data.
+/// Formats the table. The `HEALTH` and `VERSION` columns are added if any member has gossip data.
 pub fn members_table(members: &[MemberReport]) -> String {
     let rows = members.iter().map(member_row);
     if members.iter().all(|member| member.gossip.is_none()) {

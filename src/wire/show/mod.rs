@@ -1,10 +1,12 @@
-//! What people and programs are shown: answers and reports, as tables and as JSON.
+//! Renders the output of `paxos` commands as text and as JSON.
 //!
-//! * `answer` has the answers to requests; `coordination` shows
-//!   transactions, leases and events.
-//! * Reports: `report` and `members_table` (status), `probe` (health), `settings_report`,
-//!   `snapshot_file`, `event` and `trace`.
-//! * Formatting: `table` lays out columns, `fields` builds JSON, `escape` makes bytes safe for a
+//! * `answer` defines the result of a command, and dispatches to the other modules.
+//! * `coordination`, `history`, `usage` and `users` render transactions, leases, watch events, past
+//!   changes and usage statistics.
+//! * `report`, `members_table`, `last_backup`, `placement` and `probe` render status and health.
+//! * `settings_report` and `snapshot_file` render settings and snapshot metadata.
+//! * `event` and `trace` render recorded Paxos events.
+//! * `table` aligns columns, `fields` builds JSON objects, `escape` makes bytes safe for a
 //!   terminal, and `redact` removes private keys.
 
 pub mod answer;

@@ -1,10 +1,11 @@
-//! Why the leader is where it is.
+//! The part of `paxos status` that explains why leadership was transferred to the current leader.
 
 use super::coordination::age;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// A part of the status, unless the leader came by an election or an ordinary hand-over.
+/// The reason for a deliberate choice of leader: an operator's request, the preferred zone, or
+/// lower latency. The status has no such report after an election or any other transfer.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct PlacementReport {
     pub(crate) leader: String,

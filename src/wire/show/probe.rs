@@ -1,5 +1,5 @@
-//! The health probes that supervisors send to a node, and their answers: the same over HTTP, over
-//! ssh and over the node's own socket.
+//! Liveness, readiness and startup probes, and their results. The probes are the same over HTTP,
+//! SSH and the node's Unix socket.
 
 use super::escape::one_line;
 use crate::wire::error::Code;
@@ -20,7 +20,7 @@ impl Probe {
     /// All probes.
     pub const ALL: [Probe; 3] = [Probe::Live, Probe::Ready, Probe::Startup];
 
-    /// The flag of `paxos health` that selects the probe.
+    /// Returns the flag of `paxos health` that selects this probe.
     pub fn flag(self) -> &'static str {
         match self {
             Probe::Live => "--live",
@@ -33,7 +33,7 @@ impl Probe {
 /// One condition that a probe checks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Check {
-    /// Its name: `disk`.
+    /// The name of the check, such as `disk`.
     pub name: String,
     /// Whether the check passed.
     pub passed: bool,
@@ -42,37 +42,37 @@ pub struct Check {
 }
 
 impl Check {
-    /// A check that fails with this reason, or passes if there is none.
+    /// Creates a failed check if `problem` is set, and a passed check otherwise.
     pub fn new(name: &str, problem: Option<String>) -> Check {
         let passed = problem.is_none();
         Check { name: name.to_owned(), passed, why: problem.unwrap_or_default() }
     }
 }
 
-/// The answer: yes if every check passed.
+/// The result of a probe. The probe succeeds if all its checks passed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProbeReport {
-    /// In the order in which they are shown.
+    /// The checks, in display order.
     pub checks: Vec<Check>,
 }
 
 impl ProbeReport {
-    /// Whether all checks passed.
+    /// Returns whether all checks passed.
     pub fn passed(&self) -> bool {
         self.checks.iter().all(|check| check.passed)
     }
 
-    /// The result as one word.
+    /// Returns `ok` or `failed`.
     pub fn word(&self) -> &'static str {
         if self.passed() { "ok" } else { "failed" }
     }
 
-    /// The exit status of `paxos health` with one of the flags.
+    /// Returns the exit status of `paxos health` for this probe.
     pub fn exit(&self) -> u8 {
         if self.passed() { 0 } else { Code::NoQuorum.exit() }
     }
 
-    /// A line for each check, and the word at the end.
+    /// Formats one line for each check, followed by a line with `ok` or `failed`.
     pub fn lines(&self) -> String {
         let line = |check: &Check| {
             let (name, why) = (&check.name, one_line(&check.why));

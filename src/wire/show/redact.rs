@@ -1,23 +1,24 @@
-//! Takes private keys out of texts that are printed or stored: errors, journals, and the output of
-//! other programs.
+//! Removes private keys from text that is printed or stored, such as errors, journals and the
+//! output of subprocesses.
 //!
-//! What must never happen: a part of a private key stays because the text was cut or encoded.
+//! No part of a key may remain, even if the text was truncated or the key was encoded.
 
 use std::borrow::Cow;
 
-/// Replaces the text that was removed.
+/// The placeholder for removed text.
 pub(crate) const REDACTED: &str = "[redacted]";
 
-/// The end of the line that begins or ends a private key in PEM.
+/// The common suffix of the `BEGIN` and `END` lines of a PEM private key.
 const PEM_MARK: &str = "PRIVATE KEY-----";
 
-/// How a private key of OpenSSH begins, and how a PEM file begins in base64.
+/// The base64 prefixes of an OpenSSH private key and of a whole PEM file.
 const ENCODED_MARKS: [&str; 2] = ["b3BlbnNzaC1rZXktdjE", "LS0tLS1CRUdJTi"];
 
-/// A run of base64 of this length is not a word. Lines of keys have 64 or 70 characters.
+/// The length from which a run of base64 characters is treated as key material rather than as an
+/// ordinary word. The lines of a key have 64 or 70 characters.
 const ENCODED_CHARS_MIN: usize = 40;
 
-/// The text without the private keys in it. A text that shows no sign of one stays as it is.
+/// Redacts all private keys in `text`. Text that contains no key marker is returned unchanged.
 pub(crate) fn without_private_keys(text: &str) -> Cow<'_, str> {
     if !text.contains(PEM_MARK) && !ENCODED_MARKS.iter().any(|mark| text.contains(mark)) {
         return Cow::Borrowed(text);
@@ -25,7 +26,7 @@ pub(crate) fn without_private_keys(text: &str) -> Cow<'_, str> {
     let (mut kept, mut rest) = (String::new(), text);
     while let Some((before, after)) = rest.split_once(PEM_MARK) {
         let (before, label) = before.rsplit_once("-----").unwrap_or((before, ""));
-        // What lies before an end mark is the key.
+        // The text before an `END` line is the key itself, so it is dropped.
         if !label.starts_with("END") {
             kept.push_str(before);
         }
@@ -38,7 +39,7 @@ pub(crate) fn without_private_keys(text: &str) -> Cow<'_, str> {
     Cow::Owned(without_encoded(&kept, |_run| false))
 }
 
-/// The text without long runs of base64, and without the shorter ones that `is_secret` names.
+/// Redacts all long runs of base64 characters, and any shorter run for which `is_secret` is true.
 pub(crate) fn without_encoded(text: &str, is_secret: impl Fn(&str) -> bool) -> String {
     let is_base64 = |c: char| c.is_ascii_alphanumeric() || matches!(c, '+' | '/' | '=');
     let mut kept = String::with_capacity(text.len());

@@ -1,8 +1,7 @@
-//! What `paxos status` and `paxos members` say, as types with the JSON field names of the contract.
+//! The output of `paxos status`, `paxos health` and `paxos members`, as JSON and as text.
 //!
-//! The node fills them, the controller and other programs read them; the table for people is made
-//! from the very same values, so that the two never differ. Fields may be added; none changes its
-//! meaning.
+//! Both forms are rendered from the same values, so they always agree. `paxos-ctl` and scripts
+//! parse the JSON, so fields may be added but existing fields never change their meaning.
 
 use super::escape::{harmless, one_line};
 pub use super::members_table::members_table;
@@ -11,8 +10,8 @@ pub use super::table::{mebibytes, table};
 pub use crate::wire::error::{health_exit, status_exit};
 use serde::{Deserialize, Serialize};
 
-/// An id as JSON can hold it: text, because many readers keep integers exactly only up to 2⁵³, and
-/// because a field that is a number for some values only breaks programs that compare it.
+/// An id that is always written as a JSON string. Many JSON parsers lose precision above 2⁵³, and
+/// using strings only for large ids would break scripts that compare them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct JsonId(pub u64);
 
@@ -32,103 +31,103 @@ impl<'de> Deserialize<'de> for JsonId {
 /// The highest ballot that a node knows.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BallotReport {
-    /// `counter` × 100 + `proposer`.
+    /// The ballot number, which is `counter` × 100 + `proposer`.
     pub number: JsonId,
-    /// Number of the election.
+    /// The election counter.
     pub counter: u64,
-    /// Id of the proposer.
+    /// The id of the proposer that owns the ballot.
     pub proposer: u8,
 }
 
 /// An acceptor that this node cannot reach.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct UnreachableMember {
-    /// Its name.
+    /// The acceptor's name.
     pub name: String,
-    /// Time since its last message; null if there was none.
+    /// The time since the acceptor's last message, or null if none has been received.
     pub since_seconds: Option<f64>,
     /// The connection error.
     pub error: Option<String>,
 }
 
-/// Quorum sizes, and the acceptors within reach.
+/// The quorum sizes, and which acceptors are reachable.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct QuorumReport {
-    /// Promises needed to lead.
+    /// The number of promises needed to become leader.
     pub phase1: u64,
-    /// Votes needed to choose a value.
+    /// The number of votes needed to choose a value.
     pub phase2: u64,
-    /// Number of acceptors.
+    /// The total number of acceptors.
     pub acceptors: u64,
-    /// Acceptors that this node reaches, itself included.
+    /// The number of acceptors that this node can reach, including itself.
     pub reachable: u64,
-    /// The acceptors out of reach.
+    /// The acceptors that this node cannot reach.
     pub unreachable_members: Vec<UnreachableMember>,
 }
 
-/// What a node without a vote last said of itself. It reaches all nodes by gossip.
+/// The latest status that a non-voting member has published through gossip.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct GossipReport {
-    /// healthy, degraded or no_quorum; that other nodes are missing does not count.
+    /// The member's own health, ignoring missing peers: `healthy`, `degraded` or `no_quorum`.
     pub health: String,
-    /// `host:port` at which it listens.
+    /// The address that the member listens on, as `host:port`.
     pub address: String,
-    /// The version of its program.
+    /// The member's software version.
     pub version: String,
-    /// Last slot that it had applied; null on a node without a store.
+    /// The last slot that the member has applied, or null if it stores no data.
     pub applied_slot: Option<u64>,
-    /// Time since any node last heard of it.
+    /// The time since any node last heard from the member.
     pub last_heard_seconds: f64,
 }
 
 /// One member as the node sees it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct MemberReport {
-    /// Its name.
+    /// The member's name.
     pub name: String,
-    /// Its id.
+    /// The member's node id.
     pub id: JsonId,
-    /// Among proposer, acceptor and learner; empty for a client.
+    /// Any of `proposer`, `acceptor` and `learner`. Empty for a member that is only a client.
     pub roles: Vec<String>,
-    /// `host:port`.
+    /// The member's address, as `host:port`.
     pub address: String,
-    /// up, suspect, down or unknown.
+    /// The member's reachability: `up`, `suspect`, `down` or `unknown`.
     pub state: String,
-    /// Smoothed round-trip time.
+    /// The smoothed round-trip time to the member.
     pub rtt_seconds: Option<f64>,
-    /// Last slot up to which it knows the log to be chosen, as last reported.
+    /// The slot up to which the member last reported the log as chosen.
     pub chosen_slot: Option<u64>,
-    /// Last slot that it has applied; null for other members than this node.
+    /// The last applied slot. It is null for every member except this node.
     pub applied_slot: Option<u64>,
-    /// Time since its last message.
+    /// The time since the member's last message.
     pub last_heard_seconds: Option<f64>,
-    /// What it last said of itself; null for acceptors.
+    /// The status that the member last published through gossip, or null for an acceptor.
     #[serde(default)]
     pub gossip: Option<GossipReport>,
 }
 
-/// A stalled loop of the node's process.
+/// An event loop in the node's process that has stopped making progress.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct StallReport {
-    /// Its name, as in the metrics.
+    /// The name of the event loop, as used in the metrics.
     #[serde(rename = "loop")]
     pub name: String,
-    /// How long it has been stalled.
+    /// How long the loop has been stalled.
     pub for_seconds: f64,
-    /// The step that does not finish.
+    /// The operation in which the loop is stuck.
     pub what: String,
 }
 
-/// The active trust bundle of a node.
+/// A node's active trust bundle, the signed list of certificate authorities and revocations.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BundleReport {
-    /// Its number.
+    /// The trust bundle's version number.
     pub epoch: u64,
-    /// Number of revocations in it.
+    /// The number of revocations in the bundle.
     pub revocations: u64,
-    /// Why the bundle in the node's keys directory is not active; null if it is.
+    /// Why the bundle in the node's keys directory is not active, or null if it is active.
     pub problem: Option<String>,
-    /// Number of the newest valid bundle in the cluster's log; null if there is none.
+    /// The version of the newest valid bundle in the replicated log, or null if there is none.
     #[serde(default)]
     pub in_log: Option<u64>,
 }
@@ -136,47 +135,47 @@ pub struct BundleReport {
 /// A certificate of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CertificateReport {
-    /// Its serial number.
+    /// The certificate's serial number.
     pub serial: JsonId,
-    /// Time until it expires; negative afterwards.
+    /// The time until the certificate expires. It is negative if the certificate has expired.
     pub remaining_seconds: i64,
 }
 
 /// The certificates of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CertificatesReport {
-    /// For incoming connections.
+    /// The host certificate, which is used for incoming connections.
     pub host: CertificateReport,
-    /// For outgoing connections.
+    /// The peer certificate, which is used for outgoing connections.
     pub peer: CertificateReport,
 }
 
 /// Where a node serves its health and its metrics over HTTP.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HttpReport {
-    /// `host:port`.
+    /// The HTTP address, as `host:port`.
     pub address: String,
-    /// Why nothing is served there; null while it is.
+    /// Why the node cannot serve HTTP on this address, or null if HTTP is working.
     pub problem: Option<String>,
 }
 
 /// The newest snapshot of a node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SnapshotReport {
-    /// The last slot in it.
+    /// The last slot that the snapshot includes.
     pub slot: u64,
-    /// Time since that slot was applied; at least that long if the node restarted since.
+    /// The time since the snapshot's last slot was applied. After a restart it is a lower bound.
     pub age_seconds: f64,
-    /// Size of its file; null if it was written before the process started.
+    /// The size of the snapshot file, or null if it was written before the node last started.
     pub bytes: Option<u64>,
 }
 
-/// The memory of a node's store.
+/// The memory usage of a node's key-value store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreReport {
-    /// Memory that it takes.
+    /// The memory that the store uses.
     pub bytes: u64,
-    /// Memory that it may take: `store_bytes_max` in the node's settings.
+    /// The store's memory limit, from the setting `store_bytes_max`.
     pub bytes_max: u64,
 }
 
@@ -186,85 +185,85 @@ impl StoreReport {
     }
 }
 
-/// A snapshot on its way to a node.
+/// The progress of a snapshot that a node is receiving.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SnapshotTransferReport {
-    /// Name of the node that sends it.
+    /// The name of the node that is sending the snapshot.
     pub from: String,
-    /// The last slot in it.
+    /// The last slot that the snapshot includes.
     pub slot: u64,
-    /// Bytes received so far.
+    /// The number of bytes received so far.
     pub received_bytes: u64,
-    /// Size of its file.
+    /// The total size of the snapshot file.
     pub bytes: u64,
 }
 
-/// What a node's autopilot does.
+/// The state of a node's autopilot, which replaces dead acceptors with learners.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct AutopilotReport {
-    /// on or dry_run.
+    /// The autopilot's mode: `on` or `dry_run`.
     pub mode: String,
-    /// What it does, or would do in a dry run, and why; only the leader's decides.
+    /// What the autopilot is doing, or would do in a dry run, and why. It acts only on the leader.
     pub decision: String,
-    /// The last replacement that it made while this node led; null if there was none.
+    /// The last replacement made while this node was the leader, or null if there was none.
     pub last_change: Option<String>,
-    /// Time since then.
+    /// The time since the last replacement.
     pub last_change_seconds: Option<f64>,
 }
 
-/// The answer to `paxos health`; the table shows only the first field.
+/// The output of `paxos health`. Text output shows only the `health` field.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct HealthReport {
-    /// healthy, degraded or no_quorum.
+    /// The cluster's health as this node sees it: `healthy`, `degraded` or `no_quorum`.
     pub health: String,
-    /// Why it is not healthy.
+    /// The reason why the cluster is not healthy.
     pub why: String,
-    /// Stalled loops of the process.
+    /// The node's event loops that have stopped making progress.
     pub stalled: Vec<StallReport>,
 }
 
-/// The answer to `paxos status`.
+/// The output of `paxos status`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct StatusReport {
     /// The cluster's name.
     pub cluster: String,
-    /// The cluster's identity, 32 hexadecimal digits; none before genesis.
+    /// The cluster's id as 32 hexadecimal digits, or null before the cluster is formed.
     pub cluster_id: Option<String>,
     /// This node's name.
     pub node: String,
     /// This node's id.
     pub id: JsonId,
-    /// Among proposer, acceptor and learner.
+    /// This node's roles: any of `proposer`, `acceptor` and `learner`.
     pub roles: Vec<String>,
-    /// leader, follower, candidate, acceptor, learner or client.
+    /// This node's state: `leader`, `follower`, `candidate`, `acceptor`, `learner` or `client`.
     pub state: String,
-    /// The leader's name, if one is known.
+    /// The leader's name, or null if no leader is known.
     pub leader: Option<String>,
-    /// The highest ballot known.
+    /// The highest ballot that this node has seen.
     pub ballot: BallotReport,
-    /// Last slot of the chosen prefix of the log.
+    /// The slot up to which this node knows that all slots are chosen.
     pub chosen_slot: u64,
-    /// Last applied slot.
+    /// The last slot that this node has applied.
     pub applied_slot: u64,
-    /// Last slot of the chosen prefix that is durable in the node's log.
+    /// The slot up to which all slots are both chosen and durable in this node's log.
     #[serde(default)]
     pub durable_slot: u64,
-    /// The store's revision; null on a node without a store.
+    /// The store's revision, or null if this node stores no data.
     pub revision: Option<u64>,
-    /// Quorum sizes and reachable acceptors.
+    /// The quorum sizes, and which acceptors are reachable.
     pub quorum: QuorumReport,
-    /// Acceptors that have no vote, because their logs were lost or are outdated.
+    /// The acceptors that cannot vote because their logs were lost or are outdated.
     #[serde(default)]
     pub voteless: Vec<String>,
-    /// Every member.
+    /// All members of the cluster.
     pub members: Vec<MemberReport>,
-    /// healthy, degraded or no_quorum.
+    /// The cluster's health as this node sees it: `healthy`, `degraded` or `no_quorum`.
     pub health: String,
-    /// Why it is not healthy.
+    /// The reason why the cluster is not healthy.
     pub why: String,
-    /// What to do about it.
+    /// The recommended action if the cluster is not healthy.
     pub next: String,
-    /// Stalled loops of the process.
+    /// The node's event loops that have stopped making progress.
     #[serde(default)]
     pub stalled: Vec<StallReport>,
     /// The active trust bundle.
@@ -273,53 +272,53 @@ pub struct StatusReport {
     /// The node's certificates.
     #[serde(default)]
     pub certificates: Option<CertificatesReport>,
-    /// Where health and metrics are served over HTTP; null if nowhere.
+    /// The HTTP endpoint for health checks and metrics, or null if HTTP is off.
     #[serde(default)]
     pub http: Option<HttpReport>,
-    /// The node's newest snapshot; null before there is one.
+    /// The node's newest snapshot, or null if it has none.
     #[serde(default)]
     pub snapshot: Option<SnapshotReport>,
-    /// The snapshot that this node gets from another one; null if none.
+    /// The snapshot that this node is receiving from a peer, or null if no transfer is running.
     #[serde(default)]
     pub snapshot_transfer: Option<SnapshotTransferReport>,
-    /// The memory of the store; null on a node without a store.
+    /// The store's memory usage, or null if this node stores no data.
     #[serde(default)]
     pub store: Option<StoreReport>,
-    /// First slot that the log holds.
+    /// The oldest slot that is still in this node's log.
     #[serde(default)]
     pub log_first_slot: u64,
-    /// Nodes whose store was different at the same slot: data was damaged.
+    /// The nodes whose data differed from this node's at the same slot, which indicates corruption.
     #[serde(default)]
     pub stores_differing: Vec<String>,
-    /// The node's autopilot; null while it is off.
+    /// The state of the node's autopilot, or null if it is off.
     #[serde(default)]
     pub autopilot: Option<AutopilotReport>,
-    /// Age of this information; more than a moment only if the node's thread is stalled.
+    /// The age of this status. It is close to zero unless the node's main loop is stalled.
     #[serde(default)]
     pub age_seconds: f64,
-    /// Time since the process started.
+    /// The time since the node's process started.
     pub uptime_seconds: f64,
-    /// The program's version.
+    /// The node's software version.
     pub version: String,
-    /// The cluster version; null on a node without a store.
+    /// The cluster version, which gates new features, or null if this node stores no data.
     #[serde(default)]
     pub cluster_version: Option<u16>,
-    /// The oldest and the newest cluster version that the program supports.
+    /// The oldest and the newest cluster version that the node's software supports.
     #[serde(default)]
     pub cluster_versions: (u16, u16),
 }
 
-/// A status older than this is shown with its age; the node's thread renews it a hundred times a
-/// second, and more than once where there are thousands of members.
+/// A status older than this is shown with its age. A node normally refreshes its status a hundred
+/// times per second, and still more than once per second with thousands of members.
 const OLD_SECONDS: f64 = 1.0;
 
 impl StatusReport {
-    /// The text for people.
+    /// Formats the report as human-readable text.
     pub fn to_table(&self) -> String {
         self.table_with(Vec::new())
     }
 
-    /// The same with more rows after that of the store.
+    /// Like `to_table`, but inserts the rows in `newer` after the `store` row.
     pub(super) fn table_with(&self, newer: Vec<(&'static str, String)>) -> String {
         let or_dash = |text: &Option<String>| text.clone().unwrap_or_else(|| "-".to_owned());
         let q = &self.quorum;
@@ -388,7 +387,7 @@ impl StatusReport {
         text
     }
 
-    /// The row with the status's age, if it is old.
+    /// Returns a row with the age of the status, if the status is stale.
     fn age_row(&self) -> Option<(&'static str, String)> {
         let age = span(self.age_seconds);
         let text = format!("{age} ago: the node's thread has reported nothing since");
@@ -404,7 +403,7 @@ impl AutopilotReport {
     fn row(&self) -> (&'static str, String) {
         let last = self.last_change.iter().zip(self.last_change_seconds);
         let last: String = last.map(|(what, ago)| format!("\n{} ago: {what}", span(ago))).collect();
-        // The name fills its column.
+        // The label "autopilot" fills its whole column, so the value needs a leading space.
         ("autopilot", format!(" {}: {}{last}", self.mode, self.decision))
     }
 }

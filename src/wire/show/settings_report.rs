@@ -1,82 +1,82 @@
-//! What `paxos config` says, as types with the JSON field names of the contract, and as tables for
-//! people.
+//! The output of `paxos config`, as JSON and as text. The JSON field names are a stable interface.
 
 use super::report::table;
 use serde::Serialize;
 use std::fmt::Write as _;
 
-/// The answer to `paxos config show`.
+/// The output of `paxos config show`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct SettingsReport {
-    /// The settings file.
+    /// The path of the settings file.
     pub file: String,
-    /// Why the file as it is now was refused; null if it is in force.
+    /// Why the node rejected the current file, or null if the file was accepted.
     pub problem: Option<String>,
-    /// Every setting.
+    /// All settings of the node.
     pub settings: Vec<SettingReport>,
 }
 
 /// One setting of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct SettingReport {
-    /// Its name, behind that of its section.
+    /// The setting's name, prefixed with its section, such as `ssh.dial_timeout`.
     pub key: String,
-    /// The value in force, as it can be written.
+    /// The value in effect, in the syntax of the settings file.
     pub value: String,
-    /// default, file or environment.
+    /// Where the value comes from: `default`, `file` or `environment`.
     pub source: String,
-    /// The value in the file that waits for the next start; null if none does.
+    /// A new value in the file that takes effect at the next restart, or null if there is none.
     pub next_start: Option<String>,
 }
 
-/// The answer to `paxos config diff` and `paxos config reload`.
+/// The output of `paxos config diff` and `paxos config reload`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct ChangesReport {
-    /// The settings file.
+    /// The path of the settings file.
     pub file: String,
-    /// Settings whose value in the file was another than the one in force.
+    /// The settings whose value in the file differs from the value that was in effect.
     pub changes: Vec<ChangeReport>,
 }
 
-/// A setting whose value in the file is another than the one in force.
+/// A setting whose value in the file differs from the value that was in effect.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct ChangeReport {
-    /// Its name, behind that of its section.
+    /// The setting's name, prefixed with its section, such as `ssh.dial_timeout`.
     pub key: String,
-    /// The value in force before.
+    /// The value in effect before the change.
     pub before: String,
     /// The value in the file.
     pub after: String,
-    /// Since when it is in force: now, for new connections, after a reload, after a restart, or
-    /// "never: the log decides".
+    /// When the new value takes effect: `now`, `for new connections`, `after a reload` or
+    /// `after a restart`. Quorum sizes are taken from the replicated log instead, so they show
+    /// `never: the log decides`.
     pub in_force: String,
 }
 
-/// The answer to `paxos config explain`.
+/// The output of `paxos config explain`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct SettingHelp {
-    /// Its name, behind that of its section.
+    /// The setting's name, prefixed with its section, such as `ssh.dial_timeout`.
     pub key: String,
-    /// What it is for.
+    /// A description of the setting.
     pub meaning: String,
-    /// What can be written.
+    /// A description of the accepted values.
     pub value: String,
-    /// The default, or what it follows from; null if the setting is required.
+    /// The default value or how it is derived, or null if the setting is required.
     pub default: Option<String>,
-    /// The least value; null where there are no bounds.
+    /// The minimum value, or null if the setting has no bounds.
     pub least: Option<String>,
-    /// The greatest value.
+    /// The maximum value, or null if the setting has no bounds.
     pub most: Option<String>,
-    /// The reason of the bounds.
+    /// The reason for the bounds.
     pub bounds_reason: Option<String>,
-    /// The variable that overrules the file.
+    /// The environment variable that overrides the file.
     pub variable: String,
-    /// Whether a running node takes up a new value.
+    /// Whether a new value takes effect without a restart.
     pub reloads: bool,
 }
 
 impl SettingsReport {
-    /// The text for people.
+    /// Formats the report as human-readable text.
     pub fn to_table(&self) -> String {
         let rows = self.settings.iter().map(|setting| {
             let SettingReport { key, value, source, next_start } = setting.clone();
@@ -92,7 +92,7 @@ impl SettingsReport {
 }
 
 impl ChangesReport {
-    /// The text for people.
+    /// Formats the report as human-readable text.
     pub fn to_table(&self) -> String {
         if self.changes.is_empty() {
             return format!("{} has the values in force\n", self.file);
@@ -106,7 +106,7 @@ impl ChangesReport {
 }
 
 impl SettingHelp {
-    /// The text for people.
+    /// Formats the report as human-readable text.
     pub fn to_text(&self) -> String {
         let mut text = format!("{}: {}\n\n", self.key, self.meaning);
         let bounds = match (&self.least, &self.most, &self.bounds_reason) {

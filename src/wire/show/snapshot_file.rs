@@ -1,4 +1,4 @@
-//! Reports about snapshots and their files, including backups.
+//! Renders the output of `paxos snapshot info`, for a node's snapshot or for a backup file.
 
 use super::escape::one_line;
 use super::report::SnapshotReport;
@@ -6,7 +6,7 @@ use super::table::{mebibytes, span};
 use serde::{Serialize, Serializer, ser::SerializeMap};
 
 impl SnapshotReport {
-    /// Formats the report for people, without a newline.
+    /// Formats the report as one line of text, without a newline.
     pub fn to_text(&self) -> String {
         let SnapshotReport { slot, age_seconds, bytes } = self;
         let size = bytes.map(|bytes| format!(", {}", mebibytes(bytes)));
@@ -14,29 +14,29 @@ impl SnapshotReport {
     }
 }
 
-/// A snapshot's file.
+/// The metadata of a snapshot or backup file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnapshotFileReport {
-    /// The cluster that it was taken of, 32 hexadecimal digits.
+    /// The id of the cluster that the snapshot comes from, as 32 hexadecimal digits.
     pub cluster_id: String,
-    /// The members of that cluster.
+    /// The cluster's members at the time of the snapshot.
     pub members: Vec<String>,
-    /// The version that the cluster was at.
+    /// The cluster version at the time of the snapshot.
     pub cluster_version: u16,
-    /// The last slot that it includes.
+    /// The last slot that the snapshot includes.
     pub slot: u64,
-    /// The store's revision; none if it comes from a node without a store, and has no keys.
+    /// The store's revision, or `None` if the snapshot comes from a node that stores no keys.
     pub revision: Option<u64>,
-    /// How many keys it has.
+    /// The number of keys in the snapshot.
     pub keys: u64,
-    /// How long the file is.
+    /// The size of the file.
     pub bytes: u64,
-    /// Equal in all snapshots of equal stores: 16 hexadecimal digits.
+    /// A digest of the store's contents, as 16 hexadecimal digits. Equal stores have equal digests.
     pub digest: String,
 }
 
 impl SnapshotFileReport {
-    /// The text for people.
+    /// Formats the report as human-readable text.
     pub fn to_text(&self) -> String {
         let revision = self.revision.map_or("-".to_owned(), |revision| revision.to_string());
         let size = mebibytes(self.bytes);
@@ -58,7 +58,7 @@ impl SnapshotFileReport {
     /// Writes each field into a JSON object.
     ///
     /// # Errors
-    /// Any error of the serialiser.
+    /// Returns any error from the serialiser.
     pub fn write_fields<M: SerializeMap>(&self, map: &mut M) -> Result<(), M::Error> {
         map.serialize_entry("cluster_id", &self.cluster_id)?;
         map.serialize_entry("members", &self.members)?;

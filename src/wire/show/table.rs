@@ -1,9 +1,9 @@
-//! Tables for people, as all verbs print them, and the sizes and times in them.
+//! Formats tables, sizes and durations for the text output of all commands.
 
 use super::escape::one_line;
 
-/// Columns wide enough for what is in them, parted by two blanks, no blanks at the ends of lines.
-/// Text that users wrote stays in its cell: control characters are escaped.
+/// Formats a table with aligned columns, separated by two spaces and without trailing whitespace.
+/// Control characters are escaped, so that user-supplied text cannot break out of its cell.
 pub fn table<const N: usize>(
     head: [&str; N],
     rows: impl IntoIterator<Item = [String; N]>,
@@ -21,12 +21,12 @@ pub fn table<const N: usize>(
     text
 }
 
-/// A size as a person would say it.
+/// Formats a size in mebibytes, such as `1.5 MiB`.
 pub fn mebibytes(bytes: u64) -> String {
     format!("{:.1} MiB", bytes as f64 / 1_048_576.0)
 }
 
-/// A span of time in two units at most, as a person would say it.
+/// Formats a duration with at most two units, such as `20.0ms` or `1h02m`.
 pub(crate) fn span(seconds: f64) -> String {
     let whole = seconds as u64;
     let (days, hours, minutes) = (whole / 86_400, whole / 3600 % 24, whole / 60 % 60);

@@ -1,4 +1,5 @@
-//! How one slot was chosen: every event about it, of all members in order of time, and a summary.
+//! The output of `paxos trace`, which shows how one slot was chosen. It merges the protocol events
+//! that all members have recorded for the slot, and summarises them.
 
 use super::event::{Columns, Direction, ProtocolEvent, What};
 use super::report::JsonId;
@@ -10,53 +11,54 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct ProposalReport {
     /// The proposal's ballot.
     pub ballot: JsonId,
-    /// The node that made it.
+    /// The node that made the proposal.
     pub proposer: String,
 }
 
-/// A node came to know that the slot is chosen.
+/// Records when a node learned that the slot is chosen.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct LearnedReport {
     /// The node's name.
     pub node: String,
-    /// The time since the first proposal; none if no proposal is known.
+    /// The time since the first proposal, or `None` if the events contain no proposal.
     pub after_seconds: Option<f64>,
 }
 
 /// A summary of the events.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct TraceSummary {
-    /// Whether a quorum is seen to have voted, or a node to have learned it.
+    /// Whether the events show a quorum of votes, or a node learning that the slot is chosen.
     pub chosen: bool,
-    /// The ballot under which it was chosen, if the events show it.
+    /// The ballot under which the slot was chosen, if the events show it.
     pub ballot: Option<JsonId>,
-    /// The node that proposed it under that ballot.
+    /// The node that proposed the value under `ballot`.
     pub proposer: Option<String>,
-    /// The acceptors that voted for it under that ballot.
+    /// The acceptors that voted under `ballot`.
     pub voters: Vec<String>,
-    /// Every attempt, in order of time.
+    /// All proposals for the slot, in chronological order.
     pub proposals: Vec<ProposalReport>,
-    /// The nodes that know it to be chosen, in order of time.
+    /// The nodes that learned that the slot is chosen, in chronological order.
     pub learned: Vec<LearnedReport>,
 }
 
-/// The answer to `paxos trace`.
+/// The output of `paxos trace`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct TraceReport {
     /// The slot.
     pub slot: u64,
-    /// In order of time.
+    /// The events of all members, in chronological order.
     pub events: Vec<ProtocolEvent>,
     /// A summary of the events.
     pub summary: TraceSummary,
-    /// Members whose events are not in here, because they did not answer.
+    /// The members that did not respond, and whose events are therefore missing.
     pub silent: Vec<String>,
-    /// Members whose recorders began later or may have dropped events about the slot.
+    /// The members whose events may be incomplete, because they started recording too late or have
+    /// since dropped old events.
     pub forgotten: Vec<String>,
 }
 
 impl TraceReport {
-    /// Sorts the events of several members and summarises them; `quorum` acceptors choose a value.
+    /// Sorts and summarises the events of several members. `quorum` is the phase 2 quorum size.
     pub fn new(
         slot: u64,
         mut events: Vec<ProtocolEvent>,
@@ -70,12 +72,13 @@ impl TraceReport {
         TraceReport { slot, events, summary, silent, forgotten }
     }
 
-    /// Whether anything is known of the slot itself, beyond a phase 1 for all slots.
+    /// Returns true if there are no events specific to this slot. Phase 1 messages do not count,
+    /// because they cover all slots.
     pub fn is_empty(&self) -> bool {
         !self.events.iter().any(|e| !matches!(e.what, What::Prepare | What::Promise))
     }
 
-    /// The text for people.
+    /// Formats the report as human-readable text.
     pub fn to_table(&self) -> String {
         let names = self.events.iter().flat_map(|event| {
             let peers = event.peers.iter().map(String::as_str);
@@ -120,7 +123,7 @@ fn summary(events: &[ProtocolEvent], quorum: usize) -> TraceSummary {
     let mut begun = None;
     for event in events {
         let Some(ballot) = event.ballot else { continue };
-        // What a silent member sent is known from the receiver.
+        // Received messages count too, in case their sender's own events are missing.
         let sender = match (event.event, event.peers.first()) {
             (Direction::Sent, _) => event.node.as_str(),
             (Direction::Received, Some(peer)) => peer.as_str(),
@@ -144,9 +147,9 @@ fn summary(events: &[ProtocolEvent], quorum: usize) -> TraceSummary {
             after_seconds: begun.map(|begun| (event.at.0 as f64 - begun.0 as f64) / 1e6),
         })
         .collect();
-    // The lowest ballot with a quorum: whatever comes under a higher one is the same value. Where
-    // votes are missing, the last one that was voted for before any node knew the slot to be
-    // chosen.
+    // The deciding ballot is the lowest ballot with a quorum of votes, because higher ballots can
+    // only repeat its value. If too few votes were recorded, use the ballot of the last vote before
+    // any node learned that the slot was chosen.
     let whole = votes.iter().find(|(_, voters)| voters.len() >= quorum.max(1));
     let known_at = learnings().next().map(|event| event.at);
     let last = events.iter().rfind(|event| {

@@ -1,11 +1,11 @@
-//! The answer of `paxos usage`.
+//! Renders the output of `paxos usage`: the number of keys and bytes under each key prefix.
 
 use super::escape::visible;
 use super::fields::Fields;
 use super::table::{mebibytes, table};
 use crate::store::usage::{Usage, UsagePart};
 
-/// The parts that are not listed, if there are any.
+/// Returns one row that sums up all unlisted prefixes, or `None` if every prefix is listed.
 fn rest(Usage { total, parts, .. }: &Usage) -> Option<UsagePart> {
     let left =
         |of: fn(&UsagePart) -> u64| parts.iter().map(of).fold(of(total), u64::saturating_sub);
@@ -32,7 +32,7 @@ pub(super) fn text(usage: &Usage) -> String {
     table(["SIZE", "KEYS", "PREFIX"], usage.parts.iter().chain(&rest).chain([&total]).map(row))
 }
 
-/// In the unit that fits.
+/// Formats a size in B, KiB or MiB, depending on its magnitude.
 pub(crate) fn size(bytes: u64) -> String {
     match bytes {
         ..1024 => format!("{bytes} B"),

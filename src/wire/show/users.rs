@@ -1,4 +1,5 @@
-//! The answer of `paxos users`, with the field names of its JSON.
+//! The output of `paxos users`, which shows the load that each user puts on the cluster. The struct
+//! fields have the same names as the JSON fields.
 
 use super::escape::{one_line, visible};
 use super::table::table;
@@ -11,29 +12,29 @@ pub(crate) const HEAD: [&str; 8] =
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct UsersReport {
-    /// The heaviest first.
+    /// The users, sorted by descending load.
     pub(crate) users: Vec<UserRow>,
-    /// Whether lighter ones are left out.
+    /// Whether users with less load were omitted.
     pub(crate) more: bool,
-    /// The nodes whose figures are missing.
+    /// The nodes that did not report their statistics.
     pub(crate) silent: Vec<String>,
 }
 
-/// The sums of one tenant over the nodes.
+/// One user's statistics, summed over all nodes.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct UserRow {
-    /// Not escaped.
+    /// The user's name. It must be escaped before it is displayed.
     pub(crate) user: String,
     pub(crate) connections: u64,
     pub(crate) watches: u64,
-    /// None if no store has counted them.
+    /// The number of leases that the user holds, or `None` if no learner reported a count.
     pub(crate) leases: Option<u64>,
     pub(crate) requests_per_second: u64,
     pub(crate) bytes_per_second: u64,
     pub(crate) rows_per_second: u64,
     pub(crate) refusals_per_second: u64,
     pub(crate) refusals: u64,
-    /// The cause of the last one at some node.
+    /// The reason for the user's most recent rejected request, as reported by one of the nodes.
     pub(crate) refused_by: Option<String>,
 }
 
@@ -54,7 +55,7 @@ impl UserRow {
 }
 
 impl UsersReport {
-    /// What the rows lack, a line for each.
+    /// Returns footnotes for the table about omitted users and about nodes that did not report.
     pub(crate) fn notes(&self) -> impl Iterator<Item = String> {
         let silent = || format!("no figures came from {}", one_line(&self.silent.join(", ")));
         let more = self.more.then(|| "lighter users are left out".to_owned());

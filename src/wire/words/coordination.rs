@@ -1,4 +1,5 @@
-//! The words of `watch`, `lease`, `lock`, `elect`, `export` and `import`.
+//! The syntax, help text and argument parsing of the subcommands `watch`, `lease`, `lock`, `elect`,
+//! `export` and `import`.
 
 use super::grammar::{FlagSpec, VerbSpec, forms, option, switch};
 use super::keys::{REQUEST_ID, REVISION};
@@ -19,7 +20,8 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
-/// Long enough to outlast an election and a slow disk, short enough for a standby to wait for.
+/// The default TTL of a lock's lease. It is long enough to survive a leader election or a slow
+/// disk, and short enough that a standby takes over soon after the holder dies.
 pub(crate) const LOCK_TTL_SECONDS: u64 = 15;
 
 const TTL: FlagSpec =
@@ -42,7 +44,7 @@ const IGNORE_RELOAD: FlagSpec =
     switch("--ignore-reload", "while waiting, ignore SIGHUP, SIGUSR1 and SIGUSR2");
 const SHOW: FlagSpec = switch("--show", "print who holds it and who waits, and do not take it");
 
-/// The flags of a contender.
+/// The flags that apply only when acquiring a lock, and so conflict with `--show` and `--observe`.
 const OF_CONTENDER: [&str; 10] = [
     "--signal-group",
     "--ignore-reload",
@@ -56,7 +58,7 @@ const OF_CONTENDER: [&str; 10] = [
     "--conflict-exit-code",
 ];
 
-/// 255 is what ssh exits with when it fails.
+/// The largest value of `--conflict-exit-code`. 255 is excluded because `ssh` uses it for errors.
 const CONFLICT_EXIT_MAX: u64 = 254;
 
 const UNDER_LEASE: FlagSpec =
@@ -241,8 +243,9 @@ pub(super) fn parse_watch(given: &Arguments<'_>) -> Result<Meaning, Failure> {
     Ok(Recipe::Watch(plan).into())
 }
 
-/// The command behind so many operands, or nothing. If those stand behind a `--` themselves, a
-/// second one stands before it.
+/// Returns the child command that follows the first `operands` operands, or an empty list. A `--`
+/// before the command is removed. It occurs if an earlier `--` already ended the flags, as in
+/// `watch -- KEY -- COMMAND`.
 pub(super) fn command_after(
     given: &Arguments<'_>,
     operands: usize,
@@ -361,7 +364,7 @@ fn parse_show(given: &Arguments<'_>, verb: &VerbSpec) -> Result<Meaning, Failure
     Ok(Recipe::Show { name, is_election }.into())
 }
 
-/// The failure for a `--` without a command, as an unset variable leaves it.
+/// Returns the error for a `--` with no command after it, as an unset shell variable can cause.
 pub(super) fn empty_command() -> Failure {
     let hint = "name a command; to hold the lock until standard input ends, leave out the --";
     Failure::usage("the command after -- is empty", hint)

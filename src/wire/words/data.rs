@@ -1,5 +1,5 @@
-//! The verbs about keys: each with its help, and how its words are read. The match is exhaustive,
-//! so a new request does not compile without its words.
+//! Maps each kind of data request to the syntax and the parser of its subcommand (*verb*). The
+//! match is exhaustive, so a new kind of request does not compile until it has a subcommand.
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
@@ -10,18 +10,18 @@ use super::{coordination, history, keys, register, txn};
 use crate::store::request::Kind;
 use crate::wire::error::Failure;
 
-/// The words of one kind of request.
+/// The syntax and the parser of one data subcommand.
 pub(crate) struct DataVerb {
     pub(crate) spec: VerbSpec,
     pub(super) input: Option<Input>,
     pub(crate) parse: fn(&Arguments<'_>) -> Result<Meaning, Failure>,
 }
 
-/// An operand for which `-` stands for standard input.
+/// The operand that is read from standard input if it is given as `-`.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Input {
     pub(super) operand: usize,
-    /// Takes its place until standard input is read.
+    /// A placeholder value, used to parse the command before standard input has been read.
     pub(super) stand_in: &'static [u8],
 }
 

@@ -1,4 +1,5 @@
-//! A request about keys together with its words, whose value may still come from standard input.
+//! A parsed data request together with its original command-line arguments. The arguments are kept
+//! to forward the command to a node, and to parse it again once its value has been read from stdin.
 
 use super::data;
 use super::grammar::Sorted;
@@ -10,17 +11,17 @@ use crate::wire::client_request::{ClientRequest, Detail, Kind, Request, Scan};
 use crate::wire::error::Failure;
 use bytes::Bytes;
 
-/// The operand that stands for standard input.
+/// The operand that means "read the value from standard input".
 pub(super) const STDIN: &[u8] = b"-";
 
-/// A request about keys, and the words that it was made of.
+/// A data request, and the arguments that it was parsed from.
 #[derive(Debug)]
 pub(crate) struct DataWords {
     pub(crate) asked: ClientRequest,
-    /// A value is shown without a newline.
+    /// Whether to print the value without a trailing newline.
     pub(crate) raw: bool,
     pub(super) sorted: Sorted,
-    /// The value is still to be read from standard input.
+    /// Whether the value still has to be read from standard input.
     reads_stdin: bool,
 }
 
@@ -48,18 +49,19 @@ impl DataWords {
         self.reads_stdin
     }
 
-    /// The most that standard input may hold.
+    /// Returns the maximum size of standard input for this request.
     pub(crate) fn stdin_bytes_max(&self) -> usize {
         if self.kind() == Kind::Txn { TXN_TEXT_BYTES_MAX } else { LARGE_VALUE_BYTES_MAX }
     }
 
-    /// The list that it prints, which may have any length.
+    /// Returns the scan if this is a `list` that prints keys, so that its output may be unbounded.
     pub(crate) fn listing(&self) -> Option<&Scan> {
         let Request::List(scan) = &self.asked.request else { return None };
         (scan.detail != Detail::Count).then_some(scan)
     }
 
-    /// This is what standard input held, or its beginning if that is too long already.
+    /// Sets the value that was read from standard input, and parses the request again. The caller
+    /// may stop reading once the input exceeds `stdin_bytes_max`, because such a value is rejected.
     pub(crate) fn set_value(&mut self, value: Vec<u8>) -> Result<(), Failure> {
         if value.len() > self.stdin_bytes_max() {
             let too_large = if self.kind() == Kind::Txn { text_too_large } else { large_value };
@@ -76,7 +78,9 @@ impl DataWords {
         Ok(())
     }
 
-    /// Takes the value out of the words, to be sent as standard input, unless it `fits` there.
+    /// Replaces the value operand with `-`, and returns the value so that it can be sent on
+    /// standard input. Returns `None` if the value `fits` on the command line and is not itself
+    /// `-`.
     pub(crate) fn take_value(&mut self, fits: impl Fn(&[u8]) -> bool) -> Option<Bytes> {
         let value = self.value_mut().filter(|value| **value == STDIN || !fits(value))?;
         Some(std::mem::replace(value, STDIN.to_vec()).into())

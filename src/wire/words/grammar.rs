@@ -1,43 +1,43 @@
-//! The words of `paxos …`: which verbs there are, what each takes, and how words are sorted into
-//! flags and operands. Help texts are made from this same table (`wire/words/help.rs`), typed
-//! requests in `wire/words/request.rs`.
+//! The grammar of the `paxos` command: the table of subcommands (*verbs*), and the first parsing
+//! pass, which separates the arguments into verb, flags and operands. `wire/words/help.rs`
+//! generates the help from this table, and `wire/words/request.rs` builds typed requests.
 //!
-//! It is written by hand and not with clap because it also runs inside a node, on words from
-//! strangers: it must never end the process, never print, and say things that only we know (what
-//! ssh does to quotes). The cost is about as much code as clap's definitions would be.
+//! The parser does not use clap, because it also runs inside a node on untrusted input. It must
+//! never exit the process or print anything, and it gives specific hints, such as how ssh handles
+//! quotes. It needs about as much code as clap definitions would.
 
 use super::{data, other_tools};
 use crate::store::request::Kind;
 use crate::wire::error::Failure;
 use crate::wire::show::escape::printable;
 
-/// A flag.
+/// The definition of a flag.
 #[derive(Debug, PartialEq, Eq)]
 pub struct FlagSpec {
-    /// With its two dashes.
+    /// The long name, including the two dashes.
     pub long: &'static str,
-    /// With its dash, where there is one.
+    /// The optional short name, including the dash.
     pub short: Option<&'static str>,
-    /// What its value is called in help; none for a switch.
+    /// The placeholder for the flag's value in help text, or `None` if the flag takes no value.
     pub value: Option<&'static str>,
-    /// What it does, in a line.
+    /// A one-line description.
     pub summary: &'static str,
 }
 
-/// A verb.
+/// The definition of a subcommand.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct VerbSpec {
-    /// The word.
+    /// The subcommand's name.
     pub name: &'static str,
-    /// Its operands, one row for each form.
+    /// The usage lines, without the leading `paxos VERB`.
     pub forms: &'static [&'static str],
-    /// What it does, in a line.
+    /// A one-line description.
     pub summary: &'static str,
-    /// Its own flags; [`COMMON_FLAGS`] come on top.
+    /// The flags that this subcommand accepts in addition to [`COMMON_FLAGS`].
     pub flags: &'static [FlagSpec],
-    /// The fewest and the most operands.
+    /// The minimum and maximum number of operands.
     pub operands: (usize, usize),
-    /// A line or more on what is not obvious; may be empty.
+    /// Additional help text, which may be empty.
     pub details: &'static str,
 }
 
@@ -59,7 +59,7 @@ pub(super) const CONSISTENCY: FlagSpec = option(
     "local answers at once from this node, perhaps stale (default: linearizable)",
 );
 
-/// Flags that every verb takes, before or after it.
+/// The flags that every verb accepts. They may appear before or after the verb.
 pub const COMMON_FLAGS: &[FlagSpec] = &[
     FlagSpec {
         long: "--timeout",
@@ -100,7 +100,7 @@ pub const VERBS: &[VerbSpec] = &{
     verbs
 };
 
-/// The verbs that are listed before those about keys, which are in `data.rs`.
+/// The verbs that are listed before the data verbs, which `data.rs` defines.
 const FIRST_VERBS: &[VerbSpec] = &[
     VerbSpec {
         name: "status",
@@ -173,7 +173,7 @@ const FIRST_VERBS: &[VerbSpec] = &[
     },
 ];
 
-/// The verbs that are listed after those about keys.
+/// The verbs that are listed after the data verbs.
 const LAST_VERBS: &[VerbSpec] = &[
     super::tenants::USAGE,
     super::tenants::USERS,
@@ -307,17 +307,16 @@ const LAST_VERBS: &[VerbSpec] = &[
     },
 ];
 
-/// The verb of that name, in small or capital letters. `--version` is what people type to every
-/// program.
+/// Looks up a verb by name, ignoring case. The customary `--version` and `-V` mean `version`.
 pub fn verb(name: &[u8]) -> Option<&'static VerbSpec> {
     let name = if is_version_flag(name) { b"version" } else { name };
     VERBS.iter().find(|spec| spec.name.as_bytes().eq_ignore_ascii_case(name))
 }
 
-/// The verb that a user asks about.
+/// Looks up a verb that the user typed.
 ///
 /// # Errors
-/// `usage`, with the verb that is meant, as far as that can be told.
+/// Returns a `usage` error for an unknown verb, with a suggestion if possible.
 pub fn named(name: &[u8]) -> Result<&'static VerbSpec, Failure> {
     verb(name).ok_or_else(|| unknown_verb(name))
 }
@@ -326,34 +325,35 @@ fn is_version_flag(word: &[u8]) -> bool {
     matches!(word, b"--version" | b"-V")
 }
 
-/// Words sorted, and nothing yet understood.
+/// Arguments that have been separated into verb, flags and operands, but not yet interpreted.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Sorted {
-    /// The verb; none if there was no word that is not a flag.
+    /// The verb, or `None` if there were only flags.
     pub verb: Option<&'static VerbSpec>,
-    /// Flags in the order given, each at most once, with the value if it takes one.
+    /// The flags in command-line order, each with its value. No flag appears twice.
     pub flags: Vec<(&'static FlagSpec, Vec<u8>)>,
-    /// What is left: the verb's operands.
+    /// The positional arguments after the verb.
     pub operands: Vec<Vec<u8>>,
 }
 
 impl Sorted {
-    /// Whether the switch or option was given.
+    /// Returns whether the flag was given.
     pub fn has(&self, long: &str) -> bool {
         self.value(long).is_some()
     }
 
-    /// The value given with an option; empty for a switch.
+    /// Returns the flag's value if the flag was given. A flag without a value yields an empty
+    /// slice.
     pub fn value(&self, long: &str) -> Option<&[u8]> {
         self.flags.iter().find(|(spec, _)| spec.long == long).map(|(_, value)| value.as_slice())
     }
 }
 
-/// Sorts words (without the leading `paxos`) into verb, flags and operands.
+/// Separates the arguments after `paxos` into verb, flags and operands.
 ///
 /// # Errors
-/// `usage` for an unknown verb or flag, a flag given twice, a value missing or not wanted, and for
-/// fewer or more operands than the verb takes.
+/// Returns a `usage` error for an unknown verb or flag, a repeated flag, a missing or unexpected
+/// flag value, or a wrong number of operands.
 pub fn sort(words: &[Vec<u8>]) -> Result<Sorted, Failure> {
     let mut sorted = Sorted { verb: None, flags: Vec::new(), operands: Vec::new() };
     let mut words = words.iter();
@@ -382,7 +382,7 @@ pub fn sort(words: &[Vec<u8>]) -> Result<Sorted, Failure> {
     if let Some(spec) = sorted.verb
         && !sorted.has("--help")
     {
-        // Over ssh an empty prefix is no word at all.
+        // ssh drops empty arguments, so treat `--prefix` without an operand as an empty prefix.
         let is_switch =
             |(flag, _): &(&FlagSpec, _)| flag.long == "--prefix" && flag.value.is_none();
         let is_empty_prefix = sorted.operands.is_empty() && sorted.flags.iter().any(is_switch);
@@ -392,8 +392,8 @@ pub fn sort(words: &[Vec<u8>]) -> Result<Sorted, Failure> {
     Ok(sorted)
 }
 
-/// Whether the words ask for JSON, told without understanding them: so that an error about the
-/// words can itself be JSON.
+/// Returns whether the arguments request JSON output. This does not fully parse them, so that a
+/// parse error can also be reported as JSON.
 pub fn asks_for_json(words: &[Vec<u8>]) -> bool {
     let flags = || words.iter().map(Vec::as_slice).take_while(|word| *word != b"--");
     let pairs = flags().zip(flags().skip(1));
@@ -403,7 +403,7 @@ pub fn asks_for_json(words: &[Vec<u8>]) -> bool {
             .any(|(flag, value)| matches!(flag, b"-o" | b"--output") && value == b"json")
 }
 
-/// The flag that a word names, and the value glued to it by `=` or, for a short one, by nothing.
+/// Looks up the flag in `word`. Also returns an attached value, as in `--output=json` or `-ojson`.
 fn find_flag<'w>(
     verb: Option<&'static VerbSpec>,
     word: &'w [u8],
@@ -437,7 +437,7 @@ fn find_flag<'w>(
     Err(Failure::usage(format!("{name} is no flag{of}"), hint))
 }
 
-/// What to say of a flag that exists, but not here.
+/// Returns a hint if `name` is a connection flag, which is valid only before the verb.
 fn misplaced_flag(verb: Option<&'static VerbSpec>, name: &str) -> Option<String> {
     if name.starts_with("-F") || matches!(name, "--to" | "--socket") {
         let verb = verb.map_or("VERB", |verb| verb.name);
@@ -498,7 +498,8 @@ pub(super) fn check_operands(spec: &VerbSpec, operands: &[Vec<u8>]) -> Result<()
     Err(Failure::usage(message, hint))
 }
 
-/// The hint for quotes that got lost: ssh joins its words by blanks, and the far end cuts anew.
+/// Returns the hint about lost quotes. ssh joins its arguments with spaces, and the node splits
+/// them again, so one level of quoting is not enough.
 fn quotes_hint(spec: &VerbSpec) -> String {
     let plain = "Quotes do not survive ssh: \
                  your own shell takes them off and the far end cuts the line at blanks again. \
@@ -509,7 +510,7 @@ fn quotes_hint(spec: &VerbSpec) -> String {
     }
 }
 
-/// The verb's forms, each as a line to type.
+/// Returns the verb's usage lines as complete commands.
 pub fn forms(spec: &VerbSpec) -> Vec<String> {
     let verb = spec.name;
     let line = |operands: &&str| paxos_hint!("{}", "{verb} {operands}").trim_end().to_owned();
@@ -528,11 +529,11 @@ fn unknown_verb(word: &[u8]) -> Failure {
     Failure::usage(format!("there is no verb \"{name}\""), hint)
 }
 
-/// The candidate most like `word`, if any is like it at all.
+/// Returns the candidate that is most similar to `word`, or `None` if none is similar enough.
 pub fn nearest<'c>(word: &str, candidates: impl Iterator<Item = &'c str>) -> Option<&'c str> {
-    // 0.75 lets one slip pass in a word of four letters and none of the unrelated verbs.
+    // 0.75 tolerates one typo in a four-letter word, but does not match unrelated verbs.
     const LIKENESS_MIN: f64 = 0.75;
-    // A slip does not make a word much longer; comparing costs the product of the lengths.
+    // Skip long input: it cannot be a typo, and a comparison costs the product of both lengths.
     const WORD_CHARS_MAX: usize = 32;
     if word.chars().count() > WORD_CHARS_MAX {
         return None;

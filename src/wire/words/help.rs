@@ -48,12 +48,12 @@ condition failed), 64 wrong usage or too large, 65 damaged data, 69 no quorum
 77 denied, 78 bad settings, 130 interrupted.
 ";
 
-/// What the program is, and one line for each command.
+/// Returns the top-level help: an introduction, and a one-line summary of each command.
 pub fn overview() -> String {
     overview_with("")
 }
 
-/// The overview, with more sections after the list of commands.
+/// Returns the top-level help, with `sections` inserted after the list of commands.
 pub(crate) fn overview_with(sections: &str) -> String {
     let mut text = String::from(INTRODUCTION);
     for (heading, names) in GROUPS {
@@ -70,11 +70,11 @@ pub(crate) fn overview_with(sections: &str) -> String {
     text
 }
 
-/// The help of one command.
+/// Returns the help of one command.
 pub fn about(spec: &VerbSpec) -> String {
     let mut text = format!("{}: {}\n\n", spec.name, spec.summary);
     for form in forms(spec) {
-        // What follows `--` belongs to the child command, and a redirection to the shell.
+        // Insert `[FLAGS]` before any `--` or shell redirection, which end the command's arguments.
         let end = [" -- ", " <", " >"].iter().filter_map(|mark| form.find(mark)).min();
         let (arguments, rest) = form.split_at(end.unwrap_or(form.len()));
         let flags = if spec.flags.is_empty() { "" } else { " [FLAGS]" };
@@ -92,7 +92,7 @@ pub fn about(spec: &VerbSpec) -> String {
     text
 }
 
-/// The answer to a client that asks for a shell.
+/// Returns the message for an SSH client that requests an interactive shell.
 pub fn no_shell() -> &'static str {
     "There is no shell here. Give a command: ssh NODE paxos status\n\
      All commands: ssh NODE paxos help\n"
@@ -107,7 +107,7 @@ fn flags(text: &mut String, specs: &[FlagSpec]) {
     }
 }
 
-/// A name and what it is, in two columns; a name too long for its column gets a line of its own.
+/// Appends a name and its summary in two columns. A name that is too long gets its own line.
 fn line(text: &mut String, name: &str, summary: &str) {
     const NAME_WIDTH: usize = 20;
     let _ = if name.len() <= NAME_WIDTH {

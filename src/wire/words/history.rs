@@ -1,4 +1,4 @@
-//! The words of `history` and `undo`.
+//! The syntax, help text and argument parsing of the subcommands `history` and `undo`.
 
 use super::grammar::{VerbSpec, forms, option, switch};
 use super::operands::{Arguments, number, operand, parse_key, parse_prefix};

@@ -1,5 +1,5 @@
-//! Reads JSON objects that people write, strictly: each field is taken once, and one that is left
-//! over or given twice is a mistake.
+//! A strict parser for JSON objects that users write. The caller removes each field that it knows,
+//! and `Object::end` rejects any remaining field. Duplicate fields are also rejected.
 
 use super::txn::TXN_TEXT_BYTES_MAX;
 use crate::wire::error::{Code, Failure};
@@ -11,10 +11,12 @@ use std::fmt;
 
 const HINT: &str = "docs/use/coordination.md lists the fields";
 
-/// Values of one text. A legal transaction has fewer: more than six bytes of text for each.
+/// The maximum number of values in one document. A valid transaction stays below this limit,
+/// because it needs more than six bytes of text per value.
 const VALUES_MAX: usize = TXN_TEXT_BYTES_MAX / 6;
 
-/// Fields of one object; the largest has a dozen. They are searched one by one.
+/// The maximum number of fields in an object, which keeps the linear search for a field cheap. The
+/// largest valid object has about a dozen.
 const FIELDS_MAX: usize = 64;
 
 enum Value {
@@ -27,10 +29,10 @@ enum Value {
     Other,
 }
 
-/// The fields that are not taken yet.
+/// The fields of a JSON object that the caller has not yet consumed.
 pub(crate) struct Object(Vec<(String, Value)>);
 
-/// Reads a value, and counts it and those in it.
+/// A serde visitor that builds a `Value`, and counts all nested values to enforce `VALUES_MAX`.
 #[derive(Clone, Copy)]
 struct AnyValue<'a>(&'a Cell<usize>);
 
@@ -106,7 +108,7 @@ pub(crate) fn mistake(message: impl Into<String>) -> Failure {
     Failure::usage(message, HINT)
 }
 
-/// The value of a field that must be there.
+/// Returns the value of a required field, or an error if it is missing.
 pub(crate) fn needed<T>(name: &str, value: Option<T>) -> Result<T, Failure> {
     value.ok_or_else(|| mistake(format!("\"{name}\" is missing")))
 }
@@ -159,7 +161,7 @@ impl Object {
         self.take(name, "string", read)
     }
 
-    /// From `name`, or from `name_base64`.
+    /// Takes a byte string from the field `name`, or else decodes the field `{name}_base64`.
     pub(crate) fn bytes(&mut self, name: &str) -> Result<Option<Vec<u8>>, Failure> {
         if let Some(text) = self.text(name)? {
             return Ok(Some(text.into_bytes()));
@@ -171,7 +173,7 @@ impl Object {
         self.take(&format!("{name}_base64"), "string in base64", decode)
     }
 
-    /// Empty if the field is missing.
+    /// Takes an array of objects. A missing field yields an empty list.
     pub(crate) fn objects(&mut self, name: &str) -> Result<Vec<Object>, Failure> {
         let object = |value| if let Value::Object(object) = value { Some(object) } else { None };
         let read = |value| match value {
@@ -181,7 +183,7 @@ impl Object {
         Ok(self.take(name, "list of objects", read)?.unwrap_or_default())
     }
 
-    /// Refuses fields that were not taken.
+    /// Fails if any field has not been consumed.
     pub(crate) fn end(self) -> Result<(), Failure> {
         self.0.iter().map(|(name, _)| name).min().map_or(Ok(()), |name| {
             Err(mistake(format!("\"{}\" has no meaning here", printable(name.as_bytes()))))

@@ -1,4 +1,5 @@
-//! The words of `put`, `get`, `delete`, `list` and `compact`.
+//! The syntax, help text and argument parsing of the subcommands `put`, `get`, `delete`, `list` and
+//! `compact`.
 
 use super::grammar::{CONSISTENCY, FlagSpec, VerbSpec, option, switch};
 use super::operands::{

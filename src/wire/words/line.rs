@@ -1,8 +1,8 @@
-//! One command of `paxos`, parsed: from `ssh node paxos …`, the local program, or a line of a
-//! batch.
+//! Parses one `paxos` command, which may come from `ssh node paxos …`, from the local command line,
+//! or from a line of `paxos batch`.
 //!
-//! A [`Line`] that exists is well-formed: keys within their limits, numbers in range, flags that
-//! agree. Parsing touches nothing: no files, no standard input, no clock.
+//! A [`Line`] is always valid: its keys are within their limits, its numbers are in range, and its
+//! flags do not conflict. Parsing is pure, and does not read files, standard input or the clock.
 
 use super::coordination::empty_command;
 use super::data_words::{DataWords, STDIN};
@@ -18,24 +18,24 @@ use crate::wire::error::Failure;
 use crate::wire::show::escape::printable;
 use std::time::Duration;
 
-/// A well-formed command.
+/// A parsed and validated command.
 #[derive(Debug)]
 pub(crate) struct Line {
     pub(crate) verb: Verb,
     pub(crate) timeout: Duration,
-    /// How to answer; none if the words do not say.
+    /// The output format, or `None` if the command does not specify one.
     pub(crate) format: Option<Format>,
 }
 
 impl Line {
-    /// The whole command line, as ssh sends it.
+    /// Formats the command as a command line to send over SSH.
     pub(crate) fn to_line(&self) -> Vec<u8> {
         let words = spelling::of_verb(&self.verb);
         spelling::line(&[spelling::common_flags(self.timeout, self.format), words].concat())
     }
 }
 
-/// Parses the words of a verb about keys.
+/// Parses the arguments of a data subcommand, such as `put` or `lock`.
 pub(crate) fn of_kind(kind: Kind, mut sorted: Sorted) -> Result<Verb, Failure> {
     let verb = data::verb(kind);
     if verb.input.is_some_and(|input| input.operand == sorted.operands.len()) {
@@ -51,7 +51,7 @@ pub(crate) fn of_kind(kind: Kind, mut sorted: Sorted) -> Result<Verb, Failure> {
     })
 }
 
-/// Parses the words after `paxos`.
+/// Parses the arguments after `paxos`.
 pub(crate) fn of_words(words: &[Vec<u8>]) -> Result<Line, Failure> {
     parse_within(words, TIMEOUT_DEFAULT)
 }
@@ -87,7 +87,8 @@ fn parse_within(words: &[Vec<u8>], timeout_default: Duration) -> Result<Line, Fa
     Ok(Line { verb, timeout, format })
 }
 
-/// Further operands are a command only behind a `--`: a key with a blank must run nothing.
+/// Rejects extra operands unless they follow `--`. Otherwise, the second half of an unquoted key
+/// that contains a space would be run as a command.
 fn check_command(spec: &VerbSpec, words: &[Vec<u8>], operands: &[Vec<u8>]) -> Result<(), Failure> {
     let (own, _) = spec.operands;
     let behind = words.iter().skip_while(|word| *word != b"--").skip(1).count();
@@ -97,14 +98,14 @@ fn check_command(spec: &VerbSpec, words: &[Vec<u8>], operands: &[Vec<u8>]) -> Re
     grammar::check_operands(&VerbSpec { operands: (own, own), ..*spec }, operands)
 }
 
-/// Whether nothing follows the `--` that ends the flags.
+/// Returns whether the first `--` is also the last argument.
 fn ends_with_dashes(words: &[Vec<u8>]) -> bool {
     words.iter().position(|word| word == b"--").is_some_and(|at| at + 1 == words.len())
 }
 
-/// Parses a whole command line, as ssh brings it: `paxos put k v`.
+/// Parses a whole command line as it arrives over SSH, such as `paxos put k v`.
 ///
-/// `usage` or `too_large`, and the format in which the client asked for its answer.
+/// On failure, returns a `usage` or `too_large` error, and the format in which to report it.
 pub(crate) fn of_command(line: &[u8]) -> Result<Line, (Failure, Format)> {
     let words = super::cut(line, true, WORDS_MAX).map_err(|error| {
         let hint = "close it, or put a backslash before it";
@@ -135,23 +136,24 @@ fn check_count(words: &[Vec<u8>]) -> Result<(), Failure> {
     Err(Failure::usage(message, "put quotes around keys and values"))
 }
 
-/// `paxos`, or a path to it: what an operator's alias or a forced command may say.
+/// Returns whether `word` is `paxos` or a path to it. Aliases and forced commands may use a path.
 fn names_program(word: &[u8]) -> bool {
     word.rsplit(|&byte| byte == b'/').next() == Some(b"paxos")
 }
 
-/// Parses a line of a batch; none if it is blank or a comment.
+/// Parses a line of a batch into its optional `@ID` and its command. Returns `None` for a blank
+/// line or a comment.
 ///
-/// `timeout` is what a line gets that names none of its own.
+/// `timeout` applies unless the line has its own `--timeout`.
 pub(crate) fn of_batch(
     line: &[u8],
     timeout: Duration,
 ) -> Option<(Option<String>, Result<Line, Failure>)> {
-    // Files that were put together have a mark in their middle, too.
+    // Any line may start with a byte-order mark, because files may have been concatenated.
     let line = line.strip_prefix(MARK).unwrap_or(line).trim_ascii();
     let is_blank = || std::str::from_utf8(line).is_ok_and(|text| text.trim().is_empty());
     match line.first() {
-        // With the line ends of old Macs everything would be part of the comment.
+        // With CR-only line endings, a comment would silently swallow the rest of the file.
         Some(b'#') if line.contains(&b'\r') => {
             return Some((None, Err(not_cut(WordsError::Return))));
         }
@@ -194,11 +196,12 @@ fn parse_batch_request(line: &[u8], timeout: Duration) -> Result<Line, Failure> 
     Ok(request)
 }
 
-/// May stand before a command over SSH. A node without a quorum then exits with the status of
-/// `no_quorum`, at once and without output. Older nodes refuse the line.
+/// An optional prefix for a command sent over SSH. If the node has no quorum, the command then
+/// exits immediately with the status of `no_quorum` and no output. Older nodes reject the prefix.
 pub(crate) const IF_QUORUM: &[u8] = b"paxos-if-quorum ";
 
-/// What any other node writes to standard error before it runs that command.
+/// The acknowledgement that a node with a quorum writes to standard error before it runs a command
+/// that has the `IF_QUORUM` prefix.
 pub(crate) const HAS_QUORUM: &[u8] = b"\n";
 
 #[cfg(test)]

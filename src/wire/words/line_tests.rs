@@ -1,5 +1,5 @@
-//! The words of `paxos …`: what they mean, what is refused and in which words, and that no input
-//! whatever makes the parser panic.
+//! Tests of the `paxos` command parser: valid commands, the error messages for invalid commands,
+//! and the absence of panics on arbitrary input.
 
 use super::line::{Line, of_batch, of_command, of_words};
 use super::request::TIMEOUT_DEFAULT;
@@ -24,7 +24,7 @@ fn verb(line: &str) -> Verb {
     parse(line).unwrap_or_else(|failure| panic!("{line}: {failure:?}")).verb
 }
 
-/// The request of a verb about keys, and whether `--raw` is given.
+/// Returns the request of a data command, and whether `--raw` was given.
 fn data(verb: Verb) -> (ClientRequest, bool) {
     let Verb::Data(words) = verb else { panic!("{verb:?} is not about keys") };
     (words.asked, words.raw)
@@ -34,7 +34,7 @@ fn put(key: &'static str, value: &'static str, condition: Condition) -> (ClientR
     (ClientRequest::put_if(key.into(), value.into(), condition), false)
 }
 
-/// Verbs are equal if they mean the same, however they were spelled.
+/// Compares the parsed meaning of two commands, ignoring how their arguments were written.
 impl PartialEq for Verb {
     fn eq(&self, other: &Verb) -> bool {
         let meaning = |verb: &Verb| match verb {
@@ -212,7 +212,7 @@ fn common_flags_stand_before_or_after_the_verb() {
     assert_eq!(parse("status -o table").unwrap().format, Some(Format::Table));
 }
 
-/// Every refusal of the grammar, in its words.
+/// Checks the exact message and hint of each parse error.
 #[test]
 fn refusals() {
     let cases = [
@@ -336,7 +336,7 @@ fn refusals() {
     }
 }
 
-/// What people know from etcdctl, consul, zkCli, redis-cli and their shell.
+/// Commands from etcdctl, consul, zkCli, redis-cli and the shell get a hint with our equivalent.
 #[test]
 fn words_of_other_tools_are_answered_with_ours() {
     for (line, hint) in [
@@ -475,7 +475,7 @@ fn lines_of_a_batch() {
     assert!(line("get k -o json").unwrap().1.is_ok());
 }
 
-/// What the local program sends means what was typed.
+/// The command line that `paxos` forwards to a node parses to the command that the user typed.
 #[test]
 fn requests_become_words_and_come_back() {
     for line in [
@@ -530,7 +530,7 @@ proptest! {
         let _parsed = of_batch(&line, TIMEOUT_DEFAULT);
     }
 
-    /// Near misses reach further into the parser than noise does.
+    /// Combinations of plausible arguments exercise more of the parser than random bytes do.
     #[test]
     fn no_words_make_it_panic(
         words in proptest::collection::vec(

@@ -1,30 +1,30 @@
-//! Which lines of a node's log to show: the operands of `paxos logs`.
+//! Parses the options of `paxos logs`, which shows a node's log file or its protocol events.
 
 use super::grammar::Sorted;
 use super::request::parse_number;
 use crate::wire::error::Failure;
 
-/// Lines of the node's log shown if no number is given: a few screens.
+/// The default of `--lines`, which fills a few screens.
 pub const LOG_LINES_DEFAULT: usize = 100;
 
-/// The most lines of the node's log shown at once: all events of the protocol that a node keeps.
+/// The maximum of `--lines`. It equals the number of protocol events that a node keeps in memory.
 pub const LOG_LINES_MAX: usize = 32_768;
 
-/// The longest text to look for in a log.
+/// The maximum length of the `--grep` text.
 pub const GREP_BYTES_MAX: usize = 256;
 
-/// Which lines of a node's log.
+/// The options of `paxos logs`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogQuery {
-    /// How many from its end.
+    /// The number of lines to show, counted from the end of the log.
     pub lines: usize,
-    /// The protocol's events instead of the log file.
+    /// Whether to show recorded protocol events instead of the log file.
     pub protocol: bool,
-    /// Only lines that hold this text.
+    /// If set, only lines that contain this text are shown.
     pub grep: Option<String>,
-    /// And what comes, until the client goes away.
+    /// Whether to keep streaming new lines until the client disconnects.
     pub follow: bool,
-    /// Of this node and no other.
+    /// The name of the node whose log is requested, if the user specified one.
     pub node: Option<String>,
 }
 
@@ -36,7 +36,7 @@ impl Default for LogQuery {
 }
 
 impl LogQuery {
-    /// Whether a line is wanted. Large and small ASCII letters count as the same.
+    /// Returns whether `line` passes the `--grep` filter, ignoring ASCII case.
     pub fn wants(&self, line: &str) -> bool {
         let Some(text) = self.grep.as_ref().filter(|text| !text.is_empty()) else { return true };
         line.as_bytes().windows(text.len()).any(|part| part.eq_ignore_ascii_case(text.as_bytes()))

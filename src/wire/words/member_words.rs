@@ -1,4 +1,5 @@
-//! The words of `paxos members …` that change the members, and refusals of such changes.
+//! Parses and formats the arguments of `paxos members`, and builds the error for a rejected
+//! membership change.
 
 use super::grammar::{Sorted, VerbSpec};
 use super::request::{not_so, number};
@@ -8,7 +9,7 @@ use crate::paxos::members::change::{ChangeError, MemberChange, RoleSet};
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::escape::printable;
 
-/// All flags of the verb, of which each form takes some.
+/// All flags of `paxos members`. Each of its subcommands accepts only some of them.
 const FLAGS: [&str; 5] = ["--id", "--address", "--to", "--phase1", "--phase2"];
 
 pub(crate) fn parse(spec: &VerbSpec, sorted: &Sorted) -> Result<Verb, Failure> {
@@ -51,7 +52,7 @@ pub(crate) fn parse(spec: &VerbSpec, sorted: &Sorted) -> Result<Verb, Failure> {
     Ok(Verb::ChangeMembers(change))
 }
 
-/// Too few or too many words behind one that is known, or one that is not.
+/// Returns the error for an unknown subcommand, or for a wrong number of operands.
 fn misused(spec: &VerbSpec, word: &[u8], words: usize) -> Failure {
     let is_form = |form: &&&str| form.split(' ').next().is_some_and(|name| name.as_bytes() == word);
     let Some(form) = spec.forms.iter().find(is_form) else { return not_so(spec, word) };
@@ -74,7 +75,7 @@ fn size(sorted: &Sorted, flag: &str) -> Result<u16, Failure> {
     Ok(u16::try_from(size).unwrap_or(u16::MAX))
 }
 
-/// The roles behind `--to`, with commas between them; `more` is a word for all or none of them.
+/// Parses the comma-separated roles in `--to`. `more` lists extra names, such as `all` or `client`.
 fn roles(sorted: &Sorted, more: &[(&str, RoleSet)]) -> Result<RoleSet, Failure> {
     let none = RoleSet::default();
     let plain = [
@@ -96,7 +97,7 @@ fn roles(sorted: &Sorted, more: &[(&str, RoleSet)]) -> Result<RoleSet, Failure> 
     Ok(roles)
 }
 
-/// The words behind `paxos members` that mean this change.
+/// Returns the arguments of `paxos members` that request this change.
 pub(super) fn spell(change: &MemberChange) -> Vec<String> {
     let words = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect();
     match change {
@@ -115,7 +116,7 @@ pub(super) fn spell(change: &MemberChange) -> Vec<String> {
     }
 }
 
-/// The error that a client gets for a change of the members that is refused.
+/// Converts a rejected membership change to the error that the client receives.
 pub fn refusal(error: &ChangeError) -> Failure {
     let code = match error {
         ChangeError::BadName(_) | ChangeError::BadAddress(_) => Code::Usage,

@@ -1,12 +1,13 @@
-//! One line of text to words and back, by the quoting rules of a POSIX shell.
+//! Parses `paxos` commands. This file splits a command line into words, and joins words into a
+//! command line, using POSIX shell quoting. The submodules interpret the words.
 //!
-//! `ssh node paxos put k v` reaches a node as one string; a batch is one string per line. Both are
-//! cut here. Words are bytes, not text, so that a key or a value may hold anything. What a shell
-//! does beyond quoting (variables, wildcards, `;`, `|`, comments) means nothing here: such
-//! characters stand for themselves, because nothing is ever handed to a shell.
+//! `ssh node paxos put k v` reaches a node as a single string, and so does each line of a batch.
+//! Only quoting is interpreted. Variables, wildcards, `;`, `|` and `#` are ordinary characters,
+//! because the command is never passed to a shell.
 //!
-//! The cost of not using a ready-made splitter is this file; the gain is bytes instead of UTF-8,
-//! and that `#` at the start of a key is a character and not the silent end of the request.
+//! A custom splitter is used for two reasons. It works on bytes rather than UTF-8, so keys and
+//! values can hold any data. And it does not treat a key that starts with `#` as a comment, which
+//! would silently truncate the request.
 
 pub(crate) mod coordination;
 pub(crate) mod data;
@@ -35,7 +36,7 @@ pub mod verb;
 
 use thiserror::Error;
 
-/// Why a line is not a row of words.
+/// An error in splitting a command line into words.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum WordsError {
     /// A quote was opened and never closed.
@@ -44,36 +45,40 @@ pub enum WordsError {
     /// The line ends in a backslash that escapes nothing.
     #[error("the line ends in a backslash that escapes nothing")]
     Backslash,
-    /// A line end of old Macs, which would make one request of many.
+    /// The line contains a bare carriage return. Accepting CR-only line endings would merge several
+    /// requests into one.
     #[error("it holds a carriage return without a line feed")]
     Return,
 }
 
-/// Cuts a line into words. Words are parted by spaces, tabs, line feeds and carriage returns; `'…'`
-/// keeps everything, `"…"` keeps all but `\"`, `\\`, `\$` and `` \` ``, and a backslash elsewhere
-/// keeps the byte after it.
+/// Splits a command line into words at spaces, tabs, line feeds and carriage returns.
+///
+/// Within single quotes, every byte is literal. Within double quotes, a backslash escapes only a
+/// double quote, a backslash, a dollar sign or a backtick. Outside quotes, it escapes any byte.
 ///
 /// # Errors
-/// [`WordsError`] when a quote or a backslash has no end.
+/// Returns [`WordsError`] for an unclosed quote or a trailing backslash.
 pub fn split(line: &[u8]) -> Result<Vec<Vec<u8>>, WordsError> {
     cut(line, true, usize::MAX)
 }
 
-/// As [`split`], for a line of a file, in which a carriage return parts lines and not words.
+/// Like [`split`], but for one line of a file, where a carriage return does not separate words.
 ///
 /// # Errors
-/// Also [`WordsError::Return`].
+/// Fails like `split`, and with [`WordsError::Return`] for an unquoted carriage return mid-line.
 pub fn split_line(line: &[u8]) -> Result<Vec<Vec<u8>>, WordsError> {
     cut(line.trim_ascii_end(), false, usize::MAX)
 }
 
-/// Words of a command that a node reads; none has nearly as many. A word takes 50 bytes at least.
+/// The maximum number of words that a node parses in one command, far above any real command. It
+/// bounds memory use, because even a short word occupies at least 50 bytes.
 const WORDS_MAX: usize = 16 * 1024;
 
-/// Stops once it has more than `most` words.
+/// Splits `line` into words, stopping early once there are more than `most`. An unquoted carriage
+/// return separates words if `may_return` is set, and is an error otherwise.
 fn cut(line: &[u8], may_return: bool, most: usize) -> Result<Vec<Vec<u8>>, WordsError> {
     let mut words = Vec::new();
-    // `None` between words; `''` is a word, and an empty one.
+    // `None` between words. This differs from an empty word, which `''` produces.
     let mut word: Option<Vec<u8>> = None;
     let mut bytes = line;
     while let from @ [byte, rest @ ..] = bytes {
@@ -89,7 +94,7 @@ fn cut(line: &[u8], may_return: bool, most: usize) -> Result<Vec<Vec<u8>>, Words
                 word.get_or_insert_default().push(escaped);
             }
             _ => {
-                // All bytes with a meaning, and a few others.
+                // Copy ordinary bytes in bulk. The pattern matches a superset of the special bytes.
                 let plain = rest.iter().position(|byte| matches!(byte, 0..=b'\'' | b'\\'));
                 let plain = 1 + plain.unwrap_or(rest.len());
                 word.get_or_insert_default().extend_from_slice(&from[..plain]);
@@ -123,8 +128,8 @@ fn double_quoted(bytes: &mut &[u8], word: &mut Vec<u8>) -> Result<(), WordsError
     Err(WordsError::Unclosed('"'))
 }
 
-/// Writes words as one line that [`split`] takes apart into the same words. Words of harmless
-/// characters stay as they are; all others go between single quotes.
+/// Joins words into a command line, as the inverse of [`split`]. A word is single-quoted unless it
+/// consists only of safe characters.
 pub fn join<'a>(words: impl IntoIterator<Item = &'a [u8]>) -> Vec<u8> {
     let mut line = Vec::new();
     for (index, word) in words.into_iter().enumerate() {

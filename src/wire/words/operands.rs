@@ -1,4 +1,4 @@
-//! Keys, values, numbers, leases and durations, as verbs take them.
+//! Parsers for the argument types that subcommands share: keys, values, numbers, ids and durations.
 
 use super::grammar::{Sorted, VerbSpec, forms};
 use crate::store::command::REQUEST_ID_BYTES_MAX;
@@ -13,17 +13,17 @@ use bytes::Bytes;
 use std::ops::Deref;
 use std::time::Duration;
 
-/// The most keys that one list may ask for by number. Without `--limit` a list is bounded by bytes
+/// The maximum of `list --limit`. Without `--limit`, a list response is bounded by its size
 /// instead.
 pub const LIST_LIMIT_MAX: u64 = 1_000_000;
 
 /// UTF-8's byte-order mark.
 pub(super) const MARK: &[u8] = b"\xEF\xBB\xBF";
 
-/// The flags and operands of a verb, from a command line or from an HTTP request.
+/// The flags and operands of a subcommand, from a command line or from an HTTP request.
 pub(crate) struct Arguments<'a> {
     pub(crate) sorted: &'a Sorted,
-    /// How the client wrote a flag, for messages.
+    /// Converts a flag's name to the form that the client used, for error messages.
     pub(crate) spelling: fn(&str) -> String,
 }
 
@@ -53,7 +53,7 @@ impl Deref for Arguments<'_> {
     }
 }
 
-/// Empty if it is not given.
+/// Returns the operand at index `at`, or an empty slice if it is missing.
 pub(super) fn operand(sorted: &Sorted, at: usize) -> &[u8] {
     sorted.operands.get(at).map_or(&[], Vec::as_slice)
 }
@@ -81,7 +81,8 @@ pub(crate) fn parse_value(word: &[u8]) -> Result<Bytes, Failure> {
     Ok(Bytes::copy_from_slice(word))
 }
 
-/// The failure for a value above the limit of the newest cluster version; `bytes` is its size.
+/// Returns the error for a value that exceeds the size limit of the newest cluster version. `bytes`
+/// is the value's size, as text.
 pub(crate) fn large_value(bytes: &str) -> Failure {
     let message = format!("the value has {bytes} bytes, more than {LARGE_VALUE_BYTES_MAX}");
     Failure::new(Code::TooLarge, message, "split it over several keys, or store where it is kept")
@@ -99,7 +100,7 @@ pub(crate) fn parse_lease(word: &[u8]) -> Result<LeaseId, Failure> {
     }
 }
 
-/// Reads `30s`, `500ms`, `1h30m` or plain seconds; zero too.
+/// Parses a duration such as `30s`, `500ms` or `1h30m`, or a number of seconds. Zero is allowed.
 pub(super) fn parse_duration(word: &[u8], what: &str) -> Result<Duration, Failure> {
     let text = std::str::from_utf8(word).unwrap_or_default();
     let span = if text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.') {
@@ -115,7 +116,7 @@ pub(super) fn parse_duration(word: &[u8], what: &str) -> Result<Duration, Failur
     })
 }
 
-/// The time of a lease, rounded up to seconds.
+/// Parses a lease's TTL, and rounds it up to whole seconds.
 pub(crate) fn parse_ttl(word: &[u8], what: &str) -> Result<u64, Failure> {
     match whole_seconds(parse_duration(word, what)?) {
         0 => Err(Failure::usage(format!("{what} is zero"), "a lease lasts at least 2s")),
@@ -123,12 +124,12 @@ pub(crate) fn parse_ttl(word: &[u8], what: &str) -> Result<u64, Failure> {
     }
 }
 
-/// Rounded up.
+/// Converts a duration to seconds, rounding up.
 pub(crate) fn whole_seconds(span: Duration) -> u64 {
     span.as_secs().saturating_add(u64::from(span.subsec_nanos() > 0))
 }
 
-/// Refuses `others` beside `flag`.
+/// Fails if `flag` is combined with any of the flags in `others`.
 pub(super) fn alone(sorted: &Sorted, flag: &str, others: &[&str]) -> Result<(), Failure> {
     match others.iter().find(|other| sorted.has(flag) && sorted.has(other)) {
         Some(other) => Err(Failure::usage(
@@ -139,7 +140,7 @@ pub(super) fn alone(sorted: &Sorted, flag: &str, others: &[&str]) -> Result<(), 
     }
 }
 
-/// A verb was given a word that it does not take in this place.
+/// Returns the error for an argument that the subcommand does not accept in this position.
 pub(super) fn not_so(spec: &VerbSpec, word: &[u8]) -> Failure {
     Failure::usage(
         format!("{} does not take \"{}\" so", spec.name, printable(word)),
@@ -155,10 +156,10 @@ pub(crate) fn check_note_length(bytes: usize) -> Result<(), Failure> {
     Err(Failure::new(Code::TooLarge, message, "shorten it"))
 }
 
-/// Refuses a key over its limit.
+/// Checks the length of a key.
 ///
 /// # Errors
-/// `too_large`.
+/// Returns a `too_large` error if the key exceeds the limit.
 pub fn check_key_length(bytes: usize) -> Result<(), Failure> {
     if bytes <= KEY_BYTES_MAX {
         return Ok(());
@@ -187,7 +188,7 @@ pub(super) fn parse_number(
     sorted.value(flag).map(|word| number(word, flag, least, most)).transpose()
 }
 
-/// A whole number in a range; `what` names it in the failure.
+/// Parses an integer in `least..=most`. `what` describes the argument in the error message.
 pub(crate) fn number(word: &[u8], what: &str, least: u64, most: u64) -> Result<u64, Failure> {
     // `parse` alone would let a leading plus sign through.
     let digits = std::str::from_utf8(word).ok().filter(|t| t.bytes().all(|b| b.is_ascii_digit()));
@@ -203,7 +204,8 @@ pub(crate) fn number(word: &[u8], what: &str, least: u64, most: u64) -> Result<u
     }
 }
 
-/// Ids are stored, echoed and logged, so they are short and visible.
+/// Parses a request id or the id of a batch line. Ids are stored, echoed and logged, so they must
+/// be short and contain no whitespace or control characters.
 pub(crate) fn parse_id(word: &[u8], what: &str) -> Result<String, Failure> {
     match std::str::from_utf8(word) {
         Ok(id)

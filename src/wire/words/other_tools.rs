@@ -1,11 +1,12 @@
-//! What other tools call things that are here as well: etcdctl, consul, zkCli, redis-cli, a shell.
-//! And signs that word processors and web pages put in the place of those that were typed.
+//! Hints for mistyped commands. This module recognises the commands and flags of etcdctl, consul,
+//! zkCli, redis-cli and the shell, and suggests the `paxos` equivalent. It also detects lookalike
+//! characters, such as curly quotes, that come from word processors and web pages.
 
 use super::grammar::VerbSpec;
 
 type Hint = fn() -> String;
 
-/// Verbs, in small letters, and what to type instead.
+/// The commands of other tools, in lower case, each with a hint on what to type instead.
 const VERBS: &[(&[&str], Hint)] = &[
     (&["set", "create", "write", "store", "save", "update", "setnx"], || {
         paxos_hint!("write {}", "put KEY VALUE")
@@ -64,13 +65,13 @@ const VERBS: &[(&[&str], Hint)] = &[
     ),
 ];
 
-/// What to type in the place of another tool's verb.
+/// Returns a hint if `name` is a command of another tool.
 pub(crate) fn verb(name: &str) -> Option<String> {
     let row = VERBS.iter().find(|(names, _)| names.contains(&name));
     row.map(|(_, hint)| hint())
 }
 
-/// What to type in the place of another tool's flag, given with its dashes.
+/// Returns a hint if `name`, which includes its leading dashes, is a flag of another tool.
 pub(crate) fn flag(verb: Option<&VerbSpec>, name: &str) -> Option<String> {
     let verb = verb.map_or("VERB", |verb| verb.name);
     let hint = match (verb, name.trim_start_matches('-')) {
@@ -119,7 +120,8 @@ pub(crate) fn flag(verb: Option<&VerbSpec>, name: &str) -> Option<String> {
     Some(hint.to_owned())
 }
 
-/// Names a sign in one of the words that looks like another one, which has a meaning here.
+/// Returns a hint if an argument contains an invisible character, or a Unicode lookalike of a
+/// space, a quote or a dash.
 pub(crate) fn sign<'w>(words: impl IntoIterator<Item = &'w [u8]>) -> Option<String> {
     let texts = words.into_iter().filter_map(|word| std::str::from_utf8(word).ok());
     let (sign, plain) = texts.flat_map(str::chars).find_map(|sign| {

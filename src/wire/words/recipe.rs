@@ -1,4 +1,5 @@
-//! Commands that are made of several requests, as types. `src/recipes/` runs them.
+//! The parsed form of *recipes*: commands such as `lock` and `watch` that need several requests.
+//! The code that runs them is in `src/recipes/`.
 
 use super::operands::{check_key_length, parse_key};
 use crate::store::history::lookback::Lookback;
@@ -13,7 +14,7 @@ use bytes::Bytes;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// What the words of a verb about keys mean.
+/// The result of parsing a data command: either a single request or a recipe.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Meaning {
     Request(Request),
@@ -32,43 +33,44 @@ impl From<Recipe> for Meaning {
     }
 }
 
-/// A command that takes several requests.
+/// A command that needs several requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Recipe {
     Watch(WatchPlan),
-    /// Runs a command with the state of some keys, and again after changes.
+    /// Runs a child command with the current values of the watched keys, and again after changes.
     Follow(FollowPlan),
-    /// Keeps a key while a command runs.
+    /// Keeps a key in the store for as long as a child command runs.
     Register(Box<RegisterPlan>),
     History(Box<HistoryPlan>),
     Undo(UndoPlan),
-    /// Deletes a range and says how to undo that, or only says what it would do.
+    /// Deletes a range of keys and prints how to undo the deletion. A dry run only counts the keys.
     Delete {
         keys: KeyRange,
         is_dry: bool,
     },
-    /// Renews a lease until it is ended.
+    /// Keeps renewing a lease until the command is interrupted.
     Keep(LeaseId),
-    /// Counts some leases, and revokes them if confirmed.
+    /// Counts the leases that match a filter, and revokes them if `--yes` was given.
     Prune {
         filter: LeaseFilter,
         is_confirmed: bool,
     },
-    /// Takes a lock under a lease of its own, and holds it.
+    /// Acquires a lock with a new lease, and keeps running while it holds the lock.
     Hold(HoldPlan),
-    /// Takes a lock under the client's lease, and leaves it to that.
+    /// Acquires a lock with an existing lease, and returns. The lock lasts as long as the lease.
     Take(LockPlan, LeaseId),
-    /// Tells who holds a lock, and who waits.
+    /// Shows the holders and waiters of a lock.
     Show {
         name: Bytes,
-        /// It has one leader, whatever its values are.
+        /// Whether this is an election. An election always has a single holder, regardless of the
+        /// values stored in its keys.
         is_election: bool,
     },
-    /// Follows the leader of an election.
+    /// Prints each successive leader of an election.
     Observe {
         name: Bytes,
         limit: Option<u64>,
-        /// It also says when there is none.
+        /// Whether to also report when the election has no leader.
         vacancies: bool,
     },
     Export {
@@ -78,50 +80,50 @@ pub(crate) enum Recipe {
         file: Option<Bytes>,
     },
     Import {
-        /// Keys that had a lease are written too, without one.
+        /// Whether to also import keys that had a lease. They are written without a lease.
         with_leased: bool,
     },
     FromEtcd(Box<EtcdSource>),
 }
 
-/// An etcd to import from.
+/// The options of `import --from-etcd`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct EtcdSource {
     pub(crate) endpoint: String,
     pub(crate) prefix: Bytes,
-    /// The file with its CAs.
+    /// The file with the CA certificates that verify the etcd server.
     pub(crate) authorities: Option<PathBuf>,
     /// The files with the client's certificate and key.
     pub(crate) identity: Option<(PathBuf, PathBuf)>,
-    /// A user, and the file with the password.
+    /// An etcd user name, and the file with that user's password.
     pub(crate) login: Option<(String, PathBuf)>,
-    /// Into a store that is in use.
+    /// Whether to add the keys to a store that already holds data.
     pub(crate) adds: bool,
     pub(crate) is_dry_run: bool,
-    /// A file with certificates of its clients, for a dry run.
+    /// A file with the certificates of etcd's clients, which a dry run checks.
     pub(crate) clients: Option<PathBuf>,
 }
 
 impl Recipe {
-    /// Whether its output is more than one answer.
+    /// Returns whether the recipe streams its output, rather than producing a single response.
     pub(crate) fn is_stream(&self) -> bool {
         !matches!(self, Recipe::Take(..) | Recipe::Show { .. })
     }
 
-    /// How a command ends with this failure.
+    /// Returns the exit status for `failure`, and whether to suppress its message.
     pub(crate) fn ending(&self, failure: &Failure) -> Ending {
         let exit = match (self, failure.code) {
             (Recipe::Hold(HoldPlan { lock, .. }) | Recipe::Take(lock, _), Code::NotAcquired) => {
                 return lock.conflict;
             }
-            // Their own status would say that the lock was lost.
+            // These codes normally exit with 75, which for `lock` means that the lock was lost.
             (Recipe::Hold(_), Code::NoSpace | Code::Busy) => Code::NoQuorum.exit(),
             (_, code) => code.exit(),
         };
         Ending { exit, is_quiet: false }
     }
 
-    /// The verb under which it is counted.
+    /// Returns the subcommand name under which this recipe is counted in metrics.
     pub(crate) fn verb(&self) -> &'static str {
         match self {
             Recipe::Watch(_) | Recipe::Follow(_) => "watch",
@@ -143,87 +145,87 @@ impl Recipe {
     }
 }
 
-/// How a command ends that has failed.
+/// How a failed command exits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Ending {
     pub(crate) exit: u8,
-    /// The failure is not printed.
+    /// Whether to suppress the error message.
     pub(crate) is_quiet: bool,
 }
 
-/// What to watch.
+/// The options of a `watch` that prints events.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct WatchPlan {
     pub(crate) keys: KeyRange,
-    /// The first revision whose changes are wanted; none for the next one.
+    /// The first revision whose changes are reported, or `None` to start at the next revision.
     pub(crate) from: Option<u64>,
-    /// The keys come first as they were before that, as puts.
+    /// Whether to first report the keys that existed before the start revision, as put events.
     pub(crate) initial: bool,
     pub(crate) previous: bool,
-    /// Ends after so many events.
+    /// The number of events after which the watch exits.
     pub(crate) limit: Option<u64>,
-    /// Says how far it has come, at the start and while nothing changes.
+    /// Whether to report the current revision at the start and while there are no changes.
     pub(crate) progress: bool,
 }
 
-/// A command that follows some keys.
+/// The options of a `watch` that runs a child command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct FollowPlan {
     pub(crate) keys: KeyRange,
-    /// It also runs for one key that does not exist.
+    /// Whether to run the command even if the single watched key does not exist.
     pub(crate) runs_if_absent: bool,
-    /// Ends after so many runs have succeeded.
+    /// The number of successful runs after which the watch exits.
     pub(crate) limit: Option<u64>,
     pub(crate) command: Vec<Vec<u8>>,
 }
 
-/// A key that follows a command.
+/// The options of `register`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct RegisterPlan {
     pub(crate) key: Bytes,
     pub(crate) value: Bytes,
     pub(crate) ttl_seconds: u64,
-    /// A line for the shell, and the pause between its runs.
+    /// A shell command that serves as a health check, and the pause between its runs.
     pub(crate) check: Option<(Vec<u8>, Duration)>,
     pub(crate) command: Vec<Vec<u8>>,
 }
 
-/// Which past changes to list.
+/// The options of `history`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct HistoryPlan {
     pub(crate) asked: Lookback,
-    /// Ends after so many changes.
+    /// The maximum number of changes to list.
     pub(crate) limit: Option<u64>,
 }
 
-/// What to undo.
+/// The options of `undo`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct UndoPlan {
     pub(crate) goal: Goal,
     pub(crate) prefix: Bytes,
     pub(crate) is_confirmed: bool,
     pub(crate) skips_changed: bool,
-    /// A file for the old values.
+    /// A file in which to save the old values first.
     pub(crate) save: Option<PathBuf>,
 }
 
-/// Which lock to take.
+/// The options for acquiring a lock or campaigning in an election.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct LockPlan {
     pub(crate) name: Bytes,
-    /// What a candidate of an election proclaims.
+    /// The value that a candidate publishes in an election, or `None` for a plain lock.
     pub(crate) value: Option<Bytes>,
     pub(crate) holders: u64,
-    /// None waits without a limit.
+    /// How long to wait for the lock, or `None` to wait indefinitely.
     pub(crate) wait: Option<Duration>,
-    /// Its client may take `--timeout` for that limit.
+    /// Whether to tell the user that `--timeout` does not limit the wait for the lock.
     pub(crate) explains_wait: bool,
-    /// For a lock that is not acquired.
+    /// How the command exits if the lock is not acquired.
     pub(crate) conflict: Ending,
 }
 
 impl LockPlan {
-    /// For one holder, who waits without a limit.
+    /// Creates the options for an exclusive lock, with no limit on the wait.
     pub(crate) fn new(name: Bytes, value: Option<Bytes>) -> LockPlan {
         let conflict = Ending { exit: Code::NotAcquired.exit(), is_quiet: false };
         LockPlan { name, value, holders: 1, wait: None, explains_wait: false, conflict }
@@ -236,9 +238,10 @@ impl LockPlan {
         }
     }
 
-    /// Refuses what no key can be made of, before a lease is granted for it.
+    /// Validates the name and the number of holders, so that no lease is granted for an invalid
+    /// lock.
     pub(crate) fn check(&self) -> Result<(), Failure> {
-        // A slash, a sign and sixteen digits follow the name.
+        // The lock's key is the name, a slash, and the lease id (a sign and up to 16 digits).
         const SUFFIX_BYTES: usize = 18;
         parse_key(&self.name)?;
         check_key_length(self.name.len() + SUFFIX_BYTES)?;
@@ -251,18 +254,18 @@ impl LockPlan {
     }
 }
 
-/// A lock, and for how long it is held.
+/// The options of `lock` and `elect` when they hold the lock with their own lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct HoldPlan {
     pub(crate) lock: LockPlan,
     pub(crate) ttl_seconds: u64,
     pub(crate) at_least: Duration,
-    /// What others are told about the holder; none leaves that to the program that holds it.
+    /// A description of the holder for other clients. If `None`, the holder supplies a default.
     pub(crate) note: Option<String>,
-    /// Without one the lock is held until standard input ends.
+    /// The child command. If it is empty, the lock is held until standard input is closed.
     pub(crate) command: Vec<Vec<u8>>,
-    /// Signals go to the command's whole process group.
+    /// Whether signals are forwarded to the child command's whole process group.
     pub(crate) signals_group: bool,
-    /// While it waits, the signals of a reload do not end it.
+    /// Whether to ignore SIGHUP, SIGUSR1 and SIGUSR2 while waiting for the lock.
     pub(crate) ignores_reload: bool,
 }

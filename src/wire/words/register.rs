@@ -1,4 +1,4 @@
-//! The words of `register`.
+//! The syntax, help text and argument parsing of the subcommand `register`.
 
 use super::coordination::{LOCK_TTL_SECONDS, command_after};
 use super::grammar::{VerbSpec, forms, option};
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 
-/// With less, the checks would keep a processor busy.
+/// The minimum of `--check-every`. More frequent checks would keep a CPU busy.
 const CHECK_EVERY_MIN: Duration = Duration::from_millis(100);
 
 pub(super) const REGISTER: VerbSpec = VerbSpec {

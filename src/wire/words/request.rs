@@ -1,4 +1,5 @@
-//! Parses the verbs about a node and the flags of all verbs, and has the limits of a command.
+//! Parses the administrative subcommands, such as `status` and `config`, and the flags that all
+//! subcommands share. Also defines the limits that apply to commands.
 
 use super::grammar::{self, Sorted, VerbSpec};
 use super::logs;
@@ -20,28 +21,28 @@ use std::time::Duration;
 #[doc(hidden)]
 pub use crate::released::wire_verb::SnapshotVerb;
 
-/// How long a request may take if nothing else is said. Long enough for an election and a retry,
-/// short enough for a person who waits at a terminal.
+/// The default request timeout. It is long enough for an election and a retry, and short enough for
+/// interactive use.
 pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
 
-/// A request that may take longer than this is a request without a deadline, which nothing here is.
+/// The maximum request timeout. It ensures that every request has a meaningful deadline.
 pub const TIMEOUT_MAX: Duration = Duration::from_secs(3600);
 
-/// The longest request id and batch id; they are stored and echoed.
+/// The maximum length of a request id or of a batch line's id. Ids are stored and echoed back.
 pub const ID_BYTES_MAX: usize = REQUEST_ID_BYTES_MAX;
 
-/// The most requests of one batch that may run at once: what one client may have in flight.
+/// The maximum of `batch --window`. It equals the number of requests a client may have in flight.
 pub const BATCH_WINDOW_MAX: usize = 1024;
 
-/// The longest line of a batch: the longest value with a backslash before each byte, and room for
-/// the other words.
+/// The maximum length of a batch line. It fits a value of `VALUE_BYTES_MAX` bytes in which every
+/// byte is escaped with a backslash, plus the other arguments.
 pub const LINE_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX + 64 * 1024;
 
-/// Bytes of keys and values in one answer that is not streamed, as in a batch; the answer says that
-/// there is more.
+/// The maximum size of the keys and values in a `list` response that is not streamed, such as a
+/// response in a batch. A truncated response has its `more` field set.
 pub const LIST_ANSWER_BYTES_MAX: usize = 4 << 20;
 
-/// The ID of a line that starts with `@ID`, and the rest of the line.
+/// Splits a batch line into its optional leading `@ID` and the rest of the line.
 pub fn split_id(line: &[u8]) -> Result<(Option<String>, &[u8]), Failure> {
     let Some(tail) = line.strip_prefix(MARK).unwrap_or(line).trim_ascii_start().strip_prefix(b"@")
     else {
@@ -52,7 +53,7 @@ pub fn split_id(line: &[u8]) -> Result<(Option<String>, &[u8]), Failure> {
     Ok((Some(id), &tail[end..]))
 }
 
-/// The verbs that are not about keys.
+/// Parses an administrative subcommand.
 pub(super) fn parse_verb(spec: &'static VerbSpec, sorted: &Sorted) -> Result<Verb, Failure> {
     let operand = |index: usize| sorted.operands.get(index).map(Vec::as_slice);
     Ok(match spec.name {
@@ -218,10 +219,10 @@ pub(super) fn parse_format(sorted: &Sorted) -> Result<Option<Format>, Failure> {
     }
 }
 
-/// Reads a span of time: `5s`, `500ms`, `1m30s`, or plain seconds as `5` or `0.5`.
+/// Parses a timeout such as `5s`, `500ms` or `1m30s`, or a number of seconds such as `5` or `0.5`.
 ///
 /// # Errors
-/// `usage`, also for zero and for more than [`TIMEOUT_MAX`].
+/// Returns a `usage` error if the timeout is malformed, zero or greater than [`TIMEOUT_MAX`].
 pub fn parse_timeout(word: &[u8]) -> Result<Duration, Failure> {
     let text = std::str::from_utf8(word).unwrap_or_default();
     let plain_seconds = text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');

@@ -1,5 +1,5 @@
-//! A request spelt out: the words that mean it. The other direction of `wire/words/line.rs`, for
-//! the local program, which parses what was typed before it asks a node.
+//! Converts a parsed command back to arguments, as the inverse of `wire/words/line.rs`. The local
+//! `paxos` command needs this because it parses the user's input before forwarding it to a node.
 
 use super::data_words::DataWords;
 use super::grammar::{COMMON_FLAGS, Sorted};
@@ -29,7 +29,7 @@ pub(crate) fn line(words: &[Vec<u8>]) -> Vec<u8> {
     super::join(std::iter::once(&b"paxos"[..]).chain(words.iter().map(Vec::as_slice)))
 }
 
-/// Words being put together.
+/// A builder for an argument list.
 pub(crate) struct Words(pub(crate) Vec<Vec<u8>>);
 
 impl Words {
@@ -91,7 +91,7 @@ impl Words {
         }
     }
 
-    /// The verb's own flags and its operands, as they were typed.
+    /// Appends the subcommand's flags and operands as the user gave them, except the common flags.
     fn sorted(&mut self, sorted: &Sorted) {
         for (flag, value) in sorted.flags.iter().filter(|(flag, _)| !COMMON_FLAGS.contains(flag)) {
             self.word(flag.long.as_bytes());

@@ -1,4 +1,5 @@
-//! The words of the verbs that show who uses a cluster, and for what.
+//! The syntax and help text of the subcommands `usage` (storage per key prefix) and `users` (load
+//! per user).
 
 use super::grammar::VerbSpec;
 

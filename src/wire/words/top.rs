@@ -1,11 +1,11 @@
-//! The words of `paxos top`.
+//! Parses the arguments of `paxos top`, the live terminal view of the cluster.
 
 use super::grammar::Sorted;
 use super::operands::check_key_length;
 use crate::wire::error::Failure;
 use crate::wire::show::escape::printable;
 
-/// A page of the view.
+/// A tab of the live view.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum Tab {
     #[default]
@@ -39,18 +39,18 @@ impl Tab {
     }
 }
 
-/// What a view shows.
+/// The options of `paxos top`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct TopQuery {
     pub(crate) tab: Tab,
     pub(crate) prefix: Vec<u8>,
     pub(crate) no_color: bool,
-    /// The key that is shown whole.
+    /// The key whose full value is shown.
     pub(crate) key: Option<Vec<u8>>,
 }
 
 impl TopQuery {
-    /// A prefix without a tab opens the keys.
+    /// Creates a query. The default tab is `keys` if there is a prefix, and `overview` otherwise.
     pub(crate) fn new(tab: Option<&[u8]>, prefix: &[u8], no_color: bool) -> Result<Self, Failure> {
         check_key_length(prefix.len())?;
         let usual = if prefix.is_empty() { Tab::Overview } else { Tab::Keys };
@@ -58,7 +58,7 @@ impl TopQuery {
         Ok(TopQuery { tab, prefix: prefix.to_vec(), no_color, key: None })
     }
 
-    /// Opens this key, in the tab of the keys.
+    /// Selects `key`, if it is given, and switches to the `keys` tab.
     pub(crate) fn with_key(self, key: Option<&[u8]>) -> Result<Self, Failure> {
         let Some(key) = key else { return Ok(self) };
         check_key_length(key.len())?;
@@ -70,7 +70,7 @@ impl TopQuery {
         Ok(TopQuery { tab: Tab::Keys, key: Some(key.to_vec()), ..self })
     }
 
-    /// The command that asks a node for this data.
+    /// Returns the command line that fetches this view's data from a node as JSON.
     pub(crate) fn to_line(&self) -> Vec<u8> {
         let words = ["-o", "json", "top", "--tab", self.tab.name()].map(Vec::from);
         let prefix = [b"--".to_vec(), self.prefix.clone()];

@@ -1,4 +1,5 @@
-//! The words of `txn`, and its lines: `if …`, `then …`, `else …`. `txn_json` reads the other form.
+//! The subcommand `txn`, and the parser for transactions that are written as `if …`, `then …` and
+//! `else …` lines. Transactions written as JSON are parsed by `txn_json`.
 
 use super::grammar::{self, CONSISTENCY, Sorted, VerbSpec};
 use super::keys::{self, REQUEST_ID};
@@ -16,10 +17,11 @@ use crate::wire::show::escape::printable;
 use std::borrow::Cow;
 use std::sync::Arc;
 
-/// The longest text of a transaction: twice its bytes, for quotes and base64.
+/// The maximum size of a transaction's text. It is twice the limit of the parsed transaction, to
+/// allow for quoting and base64.
 pub(crate) const TXN_TEXT_BYTES_MAX: usize = 2 * TXN_BYTES_MAX;
 
-/// Words of one line; the longest has a dozen.
+/// The maximum number of words on a line. The longest valid line has about a dozen.
 const LINE_WORDS_MAX: usize = 32;
 
 pub(super) const TXN: VerbSpec = VerbSpec {
@@ -50,7 +52,8 @@ pub(super) fn parse(sorted: &Sorted) -> Result<Request, Failure> {
     Ok(Request::Txn { txn, consistency: parse_consistency(sorted)? })
 }
 
-/// Input as UTF-8, if it shows that it is text; other input may hold any bytes.
+/// Converts the input to plain UTF-8 if it has a byte-order mark or is UTF-16. Any other input is
+/// returned unchanged, because it may contain binary data.
 pub(crate) fn as_text(input: &[u8]) -> Cow<'_, [u8]> {
     let (mut decoder, mut text) = (encoding::Decoder::default(), Vec::new());
     decoder.push(input, &mut text);
@@ -79,7 +82,7 @@ fn parse_text(input: &[u8]) -> Result<Txn, Failure> {
     Ok(txn)
 }
 
-/// Says where the mistake is.
+/// Prefixes the failure's message with a location, such as a line number.
 pub(crate) fn at(place: &str, failure: Failure) -> Failure {
     Failure { message: format!("{place}: {}", failure.message), ..failure }
 }
@@ -225,7 +228,7 @@ mod tests {
     fn text_with_more_values_or_words_than_any_request_is_refused_before_they_are_built() {
         let values = format!("{{\"if\":[{}0]}}", "0,".repeat(TXN_TEXT_BYTES_MAX / 4));
         assert_eq!(parse_text(values.as_bytes()).unwrap_err().code, Code::TooLarge);
-        // The quote at its end would be another mistake.
+        // If the parser read the whole line, it would report the unclosed quote at the end instead.
         let words = format!("then {}'", "a ".repeat(100_000));
         assert!(parse_text(words.as_bytes()).unwrap_err().message.contains("too many words"));
         let line = super::super::line::of_batch(words.as_bytes(), std::time::Duration::ZERO);

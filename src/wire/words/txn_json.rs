@@ -1,4 +1,4 @@
-//! A transaction as JSON. `docs/use/coordination.md` lists the fields.
+//! Parses a transaction that is written as JSON. `docs/use/coordination.md` lists the fields.
 
 use super::json::{Object, mistake, needed};
 use super::operands::{parse_key, parse_lease, parse_prefix, parse_value};
@@ -26,7 +26,8 @@ pub(super) fn parse_relation(word: &[u8]) -> Result<Relation, Failure> {
     }
 }
 
-/// Recurses no deeper than the JSON parser did, which stops at 128 levels.
+/// Parses a possibly nested transaction. The JSON parser's limit of 128 levels bounds the
+/// recursion.
 fn txn(object: &mut Object) -> Result<Txn, Failure> {
     Ok(Txn {
         compares: each(object, "if", compare)?,

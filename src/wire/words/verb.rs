@@ -1,6 +1,8 @@
-//! What can be asked for, as types. Words become one of them in [`line`](super::line), and
-//! they become words again in [`spelling`](super::spelling). What a verb is (a write, endless,
-//! worth asking again) is said here once, and nowhere by its name.
+//! `Verb`, the parsed form of a `paxos` subcommand. [`line`](super::line) parses arguments into a
+//! `Verb`, and [`spelling`](super::spelling) converts it back to arguments.
+//!
+//! The properties of a subcommand, such as whether it writes or can be retried, are defined only
+//! here. Other code must call these methods instead of checking the subcommand's name.
 
 use super::data_words::DataWords;
 use super::grammar::{Sorted, VerbSpec};
@@ -17,65 +19,65 @@ use std::path::PathBuf;
 #[doc(hidden)]
 pub use crate::released::wire_verb::SnapshotVerb;
 
-/// How to answer.
+/// The output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Format {
-    /// For people; `-o table`.
+    /// Human-readable text, selected by `-o table`.
     #[default]
     Table,
-    /// For programs; `-o json`.
+    /// JSON, selected by `-o json`.
     Json,
 }
 
-/// In which text format metrics are shown.
+/// The text format of metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum MetricsFormat {
-    /// What Prometheus asks servers for.
+    /// OpenMetrics, which Prometheus requests when it scrapes a server.
     #[default]
     OpenMetrics,
-    /// The older one, which node_exporter reads from files.
+    /// The older Prometheus text format, which node_exporter reads from files.
     Prometheus,
 }
 
-/// What is asked about settings.
+/// A subcommand of `paxos config`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ConfigVerb {
-    /// The values in force.
+    /// Shows the settings in effect.
     Show,
-    /// What a setting is for.
+    /// Describes one setting.
     Explain {
-        /// Which.
+        /// The setting's name.
         key: String,
     },
-    /// Whether a file is in order.
+    /// Validates a settings file.
     Check {
-        /// Its path.
+        /// The path of the file.
         file: Bytes,
     },
-    /// In what the node's file differs from the values in force.
+    /// Compares the node's settings file with the settings in effect.
     Diff,
-    /// Have the node take up its file.
+    /// Reloads the node's settings file.
     Reload,
 }
 
-/// What is asked about snapshots.
+/// A subcommand of `paxos snapshot`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum SnapshotCommand {
-    /// The node's newest.
+    /// Describes the node's newest snapshot.
     Newest,
-    /// What a file holds, and whether it is in order.
+    /// Verifies and describes a snapshot file.
     Check {
-        /// Its path.
+        /// The path of the file.
         file: Bytes,
     },
-    /// A snapshot's file, to standard output.
+    /// Streams a snapshot to standard output.
     Save {
-        /// How fresh.
+        /// Whether the snapshot must be linearizable, or may be stale.
         consistency: Consistency,
     },
-    /// The same into a file or folder, which the local program does.
+    /// Saves a snapshot to a file or directory. This runs in the local `paxos` process.
     SaveTo(SaveTo),
-    /// A backup was checked and stored just now.
+    /// Records that a backup has just been verified and stored.
     Confirm,
 }
 
@@ -86,75 +88,75 @@ pub(crate) struct SaveTo {
     pub(crate) consistency: Consistency,
 }
 
-/// What is asked for.
+/// A parsed subcommand.
 #[derive(Debug)]
 pub(crate) enum Verb {
-    /// One request about keys or leases.
+    /// Sends a single request about keys or leases.
     Data(DataWords),
-    /// Several of them, and the words that asked for it.
+    /// Runs a command that needs several requests. The second field holds its original arguments.
     Recipe(Recipe, Sorted),
-    /// The live view.
+    /// Shows the live view of the cluster.
     Top(TopQuery, Sorted),
-    /// What the keys under this prefix take.
+    /// Shows the storage used by the keys under a prefix.
     Usage(Bytes),
-    /// What each tenant holds and does.
+    /// Shows each user's resources and load.
     Users,
-    /// The cluster as the node sees it.
+    /// Shows the cluster's status as this node sees it.
     Status,
-    /// In one word.
+    /// Shows the cluster's health as a single word.
     Health,
-    /// A question of yes or no about the node, for supervisors.
+    /// Runs a liveness, readiness or startup probe.
     Probe(Probe),
-    /// The registered nodes.
+    /// Lists the members.
     Members,
-    /// Register a node, or change or end what it is there for.
+    /// Changes the members, their roles or addresses, or the quorum sizes.
     ChangeMembers(MemberChange),
-    /// Many requests from standard input.
+    /// Runs one request for each line of standard input.
     Batch {
-        /// How many may run at once; at least 1.
+        /// The maximum number of concurrent requests. It is at least 1.
         window: usize,
-        /// Lines are bytes in no encoding.
+        /// Whether to treat the input as raw bytes, without detecting its text encoding.
         raw: bool,
     },
-    /// Which node leads.
+    /// Shows the leader.
     Leader,
-    /// Hand leadership over, to that member or to the best-placed one.
+    /// Transfers leadership.
     Transfer {
-        /// A member's name or id.
+        /// The name or id of the new leader, or `None` to pick the most suitable member.
         to: Option<String>,
     },
-    /// Metrics as text.
+    /// Shows the node's metrics.
     Metrics(MetricsFormat),
-    /// The node's own log, or its protocol's events.
+    /// Shows the node's log file or its recorded protocol events.
     Logs(LogQuery),
-    /// How a slot was chosen.
+    /// Shows how a slot was chosen.
     Trace {
-        /// Which.
+        /// The slot to trace.
         slot: u64,
     },
-    /// How the latest write of this key was chosen.
+    /// Shows how the latest write to a key was chosen.
     TraceKey(Bytes),
-    /// The settings.
+    /// Inspects or reloads the settings.
     Config(ConfigVerb),
-    /// Snapshots of the store.
+    /// Inspects or saves snapshots of the store.
     Snapshot(SnapshotCommand),
-    /// The program's version.
+    /// Shows the software version.
     Version,
-    /// Raise the cluster version.
+    /// Raises the cluster version, which enables newer features and formats.
     RaiseVersion {
-        /// To this one, the next.
+        /// The new version, which must be the successor of the current version.
         to: u16,
     },
-    /// The active trust bundle.
+    /// Shows the active trust bundle, which lists the trusted CAs and the revocations.
     Trust,
-    /// Put that bundle into the log.
+    /// Publishes the active trust bundle in the replicated log.
     PublishTrust,
-    /// The manual: all of it in short, or one verb.
+    /// Shows the help of one subcommand, or the overview if `None`.
     Help(Option<&'static VerbSpec>),
 }
 
 impl Verb {
-    /// Whether standard input belongs to the request.
+    /// Returns whether the command reads its request or value from standard input.
     pub(crate) fn reads_stdin(&self) -> bool {
         self.is_batch() || matches!(self, Verb::Data(words) if words.reads_stdin())
     }
@@ -163,7 +165,7 @@ impl Verb {
         matches!(self, Verb::Batch { .. })
     }
 
-    /// Whether it goes on for as long as its client reads, whatever its timeout is.
+    /// Returns whether the command keeps running while the client reads, regardless of its timeout.
     pub(crate) fn is_endless(&self) -> bool {
         matches!(
             self,
@@ -173,7 +175,7 @@ impl Verb {
         )
     }
 
-    /// Its name, as in the grammar.
+    /// Returns the subcommand's name.
     pub(crate) fn name(&self) -> &'static str {
         match self {
             Verb::Data(DataWords { sorted, .. }) | Verb::Recipe(_, sorted) => {
@@ -198,7 +200,8 @@ impl Verb {
         }
     }
 
-    /// Whether it can be asked again, elsewhere, without anything happening twice.
+    /// Returns whether the command can be retried, even on another node, without being applied
+    /// twice.
     pub(crate) fn is_repeatable(&self) -> bool {
         match self {
             Verb::Data(words) => words.asked.is_repeatable(),
@@ -210,13 +213,13 @@ impl Verb {
         }
     }
 
-    /// Whether it is about what the cluster keeps, and not about how a node is: for that it is
-    /// worth waiting until a node is there.
+    /// Returns whether the command accesses the cluster's data, rather than inspecting one node.
+    /// For such a command, the client waits for a node to become available.
     pub(crate) fn wants_keys(&self) -> bool {
         self.is_write() || matches!(self, Verb::Data(_) | Verb::Usage(_) | Verb::TraceKey(_))
     }
 
-    /// The verb for a person at a terminal, who is told how to undo the deletion of a range.
+    /// Adapts the command for interactive use: a range deletion then also prints how to undo it.
     pub(crate) fn at_terminal(self) -> Verb {
         match self {
             Verb::Data(DataWords {
@@ -228,7 +231,7 @@ impl Verb {
         }
     }
 
-    /// Whether it may change anything.
+    /// Returns whether the command may change any state.
     pub(crate) fn is_write(&self) -> bool {
         match self {
             Verb::Data(words) => words.asked.writes(),
@@ -243,7 +246,8 @@ impl Verb {
         }
     }
 
-    /// Whether it is for any node that has a quorum, and certainly fails at one that has none.
+    /// Returns whether any node with a quorum can run the command, and no node without a quorum
+    /// can.
     pub(crate) fn needs_quorum(&self) -> bool {
         match self {
             Verb::Data(words) => {

@@ -1,8 +1,8 @@
-//! Keeps a seed with every variant in `fuzz/seeds`. Variants of requests are encoded by name, which
-//! a fuzzer would take long to guess.
+//! Checks that the corpus in `fuzz/seeds` covers every enum variant. Request variants are encoded
+//! by name, and a fuzzer would take a long time to guess the names.
 //!
-//! After a change to a generator, `UPDATE_SEEDS=1 cargo test --lib fuzz_seeds` rewrites the files.
-//! If they differ although no generator has changed, a layout has changed.
+//! After changing a generator, run `UPDATE_SEEDS=1 cargo test --lib fuzz_seeds` to rewrite the
+//! files. If the test fails although no generator has changed, then an encoding has changed.
 
 use super::generate::{Generate, Variant, for_all};
 use super::written;
@@ -23,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// How the names of these seeds begin.
+/// The file name prefix of generated seeds.
 const GENERATED: &str = "generated-";
 
 /// A fuzz target, and the first byte that selects its decoder; see `fuzz/checks/message.rs`.
@@ -46,7 +46,8 @@ struct Seeds {
 }
 
 impl Seeds {
-    /// Adds seeds for the variants within `T` that have none yet. `encode` may skip a value.
+    /// Adds a seed for each variant, in `T` or its nested types, that is not covered yet. `encode`
+    /// returns `None` to skip a value.
     fn add<T: Generate>(
         &mut self,
         (target, selector): Target,
@@ -63,7 +64,8 @@ impl Seeds {
                 candidates.push((bytes, variants.to_vec()));
             }
         });
-        // Later candidates have the rare variants, and make many earlier ones unnecessary.
+        // Consider the last candidates first: they contain the rare variants, and often make
+        // earlier candidates redundant.
         candidates.reverse();
         candidates.retain(|(_, variants)| {
             let before = self.covered.len();
@@ -88,7 +90,7 @@ fn generated() -> BTreeMap<PathBuf, Vec<u8>> {
     seeds.add(RECORD, "head", |head| Some(written(|out| encode_head(&head, out))));
     seeds.add(RECORD, "checkpoint", |point| Some(written(|out| encode_checkpoint(&point, out))));
     seeds.add(RECORD, "record", |record| Some(written(|out| encode_record(&record, out))));
-    // Clients send writes in other layouts than the log has.
+    // Writes are encoded differently in RPC frames than in the log, so cover them again.
     seeds.covered.clear();
     seeds.add(REQUEST, "request", |Framed { id, timeout, asked }| {
         Some(written(|out| encode_framed(id, timeout, &asked, out)))

@@ -1,5 +1,5 @@
 //! Generates random values from a list of each type's variants and fields, and tracks which
-//! variants have occurred. Strategies of proptest for so many types would be slow to compile.
+//! variants have occurred. Proptest strategies for this many types would be slow to compile.
 
 use bytes::Bytes;
 use std::any::type_name;
@@ -7,40 +7,42 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Cases of each property, even if all variants occur sooner.
+/// The minimum number of cases per property, even if all variants occur sooner.
 const CASES_MIN: usize = 5_000;
 
-/// The rarest variants occur about once in 10,000 cases. One that is missing after this many cases
-/// cannot be generated.
+/// The maximum number of cases per property. The rarest variants occur about once in 10,000 cases,
+/// so a variant that is still missing at this limit is assumed to be unreachable.
 const CASES_MAX: usize = 1_000_000;
 
-/// Items in all lists of one value. This ends recursion, and keeps a failing case readable.
+/// The maximum total number of list items in one value. It bounds recursive types, and keeps a
+/// failing case readable.
 const ITEMS_MAX: u64 = 24;
 
-/// Attempts to generate a value that meets a condition. Most first attempts do.
+/// The maximum number of attempts in `Source::such_that`. The first attempt usually succeeds.
 const ATTEMPTS_MAX: usize = 1_000;
 
 /// The name of a type, and of one of its variants.
 pub(super) type Variant = (&'static str, &'static str);
 
-/// A type of which random values can be made.
+/// A type that can be generated randomly.
 pub(super) trait Generate {
     fn generate(source: &mut Source) -> Self;
 }
 
-/// Random choices, and a record of the variants that were chosen.
+/// A random number generator that also records which variants have been generated.
 #[derive(Default)]
 pub(super) struct Source {
     state: u64,
     items_left: u64,
     /// The variants in the value that is being generated.
     chosen: Vec<Variant>,
-    /// For each type that has occurred, the variants that have not.
+    /// The variants that have not been generated yet, for each type seen so far.
     missing: BTreeMap<&'static str, BTreeSet<&'static str>>,
 }
 
 impl Source {
-    /// SplitMix64. The stored fuzz seeds depend on it, so it must not change with a dependency.
+    /// Returns 64 random bits from SplitMix64. The algorithm is implemented here so that a
+    /// dependency update cannot change the stored fuzz seeds.
     fn bits(&mut self) -> u64 {
         self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mix = |bits: u64, shift: u32, factor| (bits ^ (bits >> shift)).wrapping_mul(factor);
@@ -59,7 +61,7 @@ impl Source {
         T::generate(self)
     }
 
-    /// A value that meets a condition. The variants of rejected values do not count as generated.
+    /// Generates a value that satisfies `is_valid`. Variants in rejected values are not recorded.
     pub(super) fn such_that<T: Generate>(&mut self, is_valid: impl Fn(&T) -> bool) -> T {
         let (chosen, items_left) = (self.chosen.len(), self.items_left);
         for _ in 0..ATTEMPTS_MAX {
@@ -73,15 +75,15 @@ impl Source {
         panic!("no valid {} was generated", type_name::<T>());
     }
 
-    /// Records that one of `all` variants of `T` was generated.
+    /// Records that `variant` of `T` was generated. `all` lists every variant of `T`.
     pub(super) fn record<T>(&mut self, variant: &'static str, all: &[&'static str]) {
         self.missing.entry(type_name::<T>()).or_insert_with(|| all.iter().copied().collect());
         self.chosen.push((type_name::<T>(), variant));
     }
 }
 
-/// Calls `check` with values and the variants in them, until every variant of every type within
-/// `T` has occurred. Panics if one never does.
+/// Calls `check` with random values and the variants that each contains, until every variant of `T`
+/// and its nested types has occurred. Panics if some variant never occurs.
 pub(super) fn for_all<T: Generate>(seed: u64, mut check: impl FnMut(T, &[Variant])) {
     let mut source = Source { state: seed, ..Source::default() };
     for case in 1..=CASES_MAX {
@@ -98,8 +100,8 @@ pub(super) fn for_all<T: Generate>(seed: u64, mut check: impl FnMut(T, &[Variant
     panic!("never generated: {:?}", source.missing);
 }
 
-/// Implements [`Generate`] for enums and structs, which are written without the types of their
-/// fields. `field = function` generates a field for which not every value of its type is valid.
+/// Implements [`Generate`] for enums and structs. List each type's variants and fields, without the
+/// field types. Write `field = function` to use a custom generator for a field with constraints.
 macro_rules! generators {
     (@field $source:ident $field:tt) => { $source.any() };
     (@field $source:ident $field:tt $custom:path) => { $custom($source) };
@@ -133,7 +135,8 @@ macro_rules! generators {
 }
 pub(super) use generators;
 
-/// MessagePack has a form for each width of a number, so all widths and their limits are frequent.
+/// Implements `Generate` for integers. MessagePack encodes each integer width differently, so the
+/// generator covers all widths and favours the boundaries between them.
 macro_rules! numbers {
     ($($number:ty),*) => {$(
         impl Generate for $number {
@@ -164,7 +167,7 @@ conversions! {
     i64 = |(bits, is_inverted): (u64, bool)| if is_inverted { !bits } else { bits }.cast_signed();
     u128 = |(high, low): (u64, u64)| u128::from(high) << 64 | u128::from(low);
     Arc<str> = |text: String| text.into();
-    // What every layout that counts in microseconds can hold.
+    // `u32` microseconds fit into every format that stores a duration in microseconds.
     Duration = |micros: u32| Duration::from_micros(micros.into());
 }
 
@@ -176,13 +179,13 @@ impl Generate for bool {
 
 impl Generate for Bytes {
     fn generate(source: &mut Source) -> Bytes {
-        // From 256 bytes on, the length takes two bytes.
+        // Sometimes test the boundary at 256 bytes, where the length prefix grows to two bytes.
         let length = if source.below(32) == 0 { 255 + source.below(2) } else { source.below(6) };
         (0..length).map(|_| source.bits() as u8).collect()
     }
 }
 
-/// At most 64 bytes, which is within the limit of every name.
+/// Generates at most 64 bytes, which is within the length limit of every kind of name.
 impl Generate for String {
     fn generate(source: &mut Source) -> String {
         let letters = ['a', 'Z', '0', ' ', '"', '\\', '\n', '\0', 'é', '\u{85}', '語', '𝄞', '𐍈'];
@@ -208,7 +211,7 @@ impl<T: Generate, E: Generate> Generate for Result<T, E> {
 
 impl<T: Generate> Generate for Vec<T> {
     fn generate(source: &mut Source) -> Self {
-        // From 16 items on, the length takes bytes of its own.
+        // Sometimes use 16 items, where the length no longer fits into the array's marker byte.
         let length = if source.below(32) == 0 { 16 } else { source.below(4) };
         let length = length.min(source.items_left);
         source.items_left -= length;

@@ -1,9 +1,9 @@
-//! Property tests of every request, response, message between nodes and log record.
+//! Property tests for the encodings of all requests, responses, peer messages and log records.
 //!
-//! They are inside the crate because only there can a `match` on a `#[non_exhaustive]` enum be
-//! exhaustive. A new variant or field does not compile until it is listed in `paxos_values`,
-//! `store_values` or `peer_values`. From then on `round_trips` tests its encoding, and `fuzz_seeds`
-//! requires a seed that contains it.
+//! The tests are inside the crate, because a `#[non_exhaustive]` enum can be matched exhaustively
+//! only in its own crate. After a variant or field is added, the tests do not compile until it is
+//! listed in `paxos_values`, `store_values` or `peer_values`. Then `round_trips` tests its
+//! encoding, and `fuzz_seeds` requires a seed that contains it.
 
 mod fuzz_seeds;
 mod generate;
@@ -14,7 +14,7 @@ mod store_values;
 
 use bytes::Bytes;
 
-/// The output of an encoder that appends to a buffer.
+/// Runs an encoder on an empty buffer, and returns the bytes that it appended.
 fn written(encode: impl FnOnce(&mut Vec<u8>)) -> Bytes {
     let mut out = Vec::new();
     encode(&mut out);

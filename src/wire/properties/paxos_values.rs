@@ -1,4 +1,4 @@
-//! Generators of the protocol's messages and of the log's records.
+//! Random generators of Paxos messages and log records, for the property tests.
 
 use super::generate::{Generate, Source, conversions, generators};
 use crate::paxos::ballot::*;
@@ -93,7 +93,8 @@ impl Generate for Configuration {
     }
 }
 
-/// The configurations are in order, and one of them governs the slot after the snapshot.
+/// Generates a valid point: its configurations are sorted by their first slot, and one of them
+/// applies to the slot after the snapshot.
 impl Generate for SnapshotPoint {
     fn generate(source: &mut Source) -> SnapshotPoint {
         let slot = source.such_that(|slot: &Slot| slot.0 < u64::MAX);

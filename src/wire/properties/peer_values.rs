@@ -1,4 +1,4 @@
-//! Generators of the messages between nodes, other than those of the protocol.
+//! Random generators of the peer messages that are not part of Paxos, for the property tests.
 
 use super::generate::{Generate, Source, conversions, generators, not_empty};
 use crate::gossip::message::{AgedRecord, Ages, Buckets, Digest, GossipMessage, Version};
@@ -25,10 +25,10 @@ use crate::wire::peer::trace_call::TraceMessage;
 use crate::wire::show::event::{Direction, Moment, ProtocolEvent, What};
 use crate::wire::show::report::JsonId;
 
-/// The end of the year 9999 in microseconds: RFC 3339 has no later time.
+/// The end of the year 9999 in Unix microseconds, which is the latest time that RFC 3339 allows.
 const MOMENT_MAX: u64 = 253_402_300_799_999_999;
 
-/// Some layouts keep flags or a kind in the same number as a revision or a slot, in up to 8 bits.
+/// The largest revision or slot for formats that pack up to 8 bits of flags into the same `u64`.
 const PACKED_MAX: u64 = u64::MAX >> 8;
 
 conversions! {
@@ -169,7 +169,7 @@ fn packed(source: &mut Source) -> u64 {
     source.any::<u64>().min(PACKED_MAX)
 }
 
-/// Slot 0 stands for [`StoreClaim::Nothing`].
+/// Generates a nonzero slot, because slot 0 encodes [`StoreClaim::Nothing`].
 fn claimed_slot(source: &mut Source) -> Slot {
     Slot(packed(source).max(1))
 }
@@ -178,7 +178,8 @@ fn optional_name(source: &mut Source) -> Option<String> {
     source.any::<bool>().then(|| not_empty(source))
 }
 
-/// A change of members is not about keys or leases, so it has a general code and no revision.
+/// Generates the failure of a membership change. It has no revision and only a general error code,
+/// because the more specific codes concern keys and leases.
 fn refusal(source: &mut Source) -> Failure {
     let Failure { code, message, hint, .. } = source.any();
     Failure::new(code.general(), message, hint)

@@ -1,5 +1,5 @@
-//! Decoding returns what was encoded. Where a layout leaves something out on purpose, the test
-//! states exactly what.
+//! Tests that decoding an encoded value returns the same value. Where a format deliberately drops
+//! information, the test removes exactly that information from the expected value.
 
 use super::generate::{Generate, for_all};
 use super::written;
@@ -42,12 +42,12 @@ use std::time::Duration;
 
 type Decode<T> = fn(&Bytes) -> Result<T, DecodeError>;
 
-/// The bytes decode to `expected`. A truncated or extended copy is refused, and a corrupted copy
-/// causes no panic.
+/// Checks that `bytes` decodes to `expected`, that a truncated or extended copy is rejected, and
+/// that a corrupted copy causes no panic.
 #[track_caller]
 fn check_decoding<T: Debug + PartialEq>(bytes: &Bytes, decode: Decode<T>, expected: &T) {
     assert_eq!(decode(bytes).as_ref(), Ok(expected));
-    // The checksum serves as a random number that is the same when the case is repeated.
+    // Use the checksum as a reproducible random number.
     let random = crc32c::crc32c(bytes);
     let (at, byte) = ((random >> 8) as usize % bytes.len(), random as u8);
     for end in [at, bytes.len() - 1] {
@@ -71,7 +71,7 @@ fn round_trip<T: Generate + Debug + PartialEq>(
 fn check_request(mut framed: Framed) {
     let bytes = written(|out| encode_framed(framed.id, framed.timeout, &framed.asked, out));
     assert_eq!(rpc_size::refusal(&bytes), Ok(None));
-    // The first release's reads have no request id, and an empty `after` means none.
+    // The first release's read formats have no request id, and decode an empty `after` as `None`.
     if framed.asked.request.facts().cluster_version == 1 && !framed.asked.writes() {
         framed.asked.request_id = None;
         if let Request::List(scan) = &mut framed.asked.request {
@@ -86,7 +86,7 @@ fn check_response(id: u64, mut response: Result<Response, Failure>, dialect: Dia
     if let (Err(failure), Dialect::First) = (&mut response, dialect) {
         failure.message = general::message(failure).into_owned();
     }
-    // Clients get no login names, and in the first dialect no holders at all.
+    // Clients never receive a lease holder's login name. `Dialect::First` omits the whole holder.
     let leases = match &mut response {
         Ok(Response::Lease(lease)) => std::slice::from_mut(lease),
         Ok(Response::Leases { leases, .. }) => &mut leases[..],
@@ -101,7 +101,8 @@ fn check_response(id: u64, mut response: Result<Response, Failure>, dialect: Dia
     check_decoding(&bytes, decode_response, &(id, response));
 }
 
-/// Checks a command on its way to the leader, and then in the log, where it may have a mark.
+/// Checks a command as it is sent to the leader, and as it is stored in the log. In the log it may
+/// be wrapped in a `Mark`, which identifies the leader that proposed it.
 fn check_command(mut command: Command, left: Option<Duration>, mark: Option<Mark>) {
     let forwarded = encode_command(&command, left);
     let (decoded_left, bare) = split_time_left(&forwarded);
@@ -113,7 +114,8 @@ fn check_command(mut command: Command, left: Option<Duration>, mark: Option<Mark
         assert!(decode_command(&logged).is_err(), "a read is accepted: {command:?}");
         return;
     }
-    // Only requests carry their requester, and not in the layouts of the first release.
+    // The requester is encoded only for client requests, and only in formats that are newer than
+    // the first release.
     let requester = command.requester.take().unwrap_or_default();
     let is_newer = left.is_some() || requester.scope.is_some() || requester.login.is_some();
     command.requester = facts.filter(|it| is_newer || it.cluster_version > 1).map(|_| requester);
@@ -139,7 +141,8 @@ fn check_peer_message(message: &PeerMessage) {
     }
 }
 
-/// What remains of a message in an older protocol. None for answers that the protocol lacks.
+/// Returns the message as a peer decodes it under `protocol`, without the fields that this version
+/// drops. Returns `None` for responses that the version cannot represent.
 fn as_received(mut message: PeerMessage, protocol: u16) -> Option<PeerMessage> {
     match &mut message {
         PeerMessage::Call(StoreCall::Ask { question, .. }) if protocol < TENANTS_PROTOCOL => {
@@ -219,7 +222,7 @@ proptest! {
     }
 }
 
-/// Checks a write in all three places where requests are encoded.
+/// Checks a write in all three encodings: RPC frame, log command and forwarded peer request.
 fn check_everywhere(request: Request) {
     let (timeout, requester) = (Duration::from_secs(1), Requester::default());
     check_request(Framed { id: 1, timeout, asked: request.clone().into() });

@@ -1,4 +1,4 @@
-//! Generators of requests, responses, failures and the commands in the log.
+//! Random generators of requests, responses, failures and log commands, for the property tests.
 
 use super::generate::{Generate, Source, conversions, generators, not_empty};
 use crate::store::command::{Condition, SessionId};
@@ -195,7 +195,7 @@ impl Generate for Contender {
     }
 }
 
-/// Both items of an event have the event's key.
+/// Generates an event whose new and previous items both have the event's key.
 impl Generate for Event {
     fn generate(source: &mut Source) -> Event {
         let key: Bytes = not_empty(source);

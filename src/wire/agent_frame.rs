@@ -1,20 +1,20 @@
-//! What a controller and its agent on a host say to one another, as bytes: four of length,
-//! big-endian, and a MessagePack value with named fields.
+//! The framing between the controller (`paxos-ctl`) and its agent, the helper process that it runs
+//! on each host. A frame is a four-byte big-endian length followed by a MessagePack value.
 //!
-//! Names, and not places, because the two ends may be of different versions until an upgrade is
-//! over; a field more is passed over.
+//! Fields are encoded by name rather than by position, and unknown fields are ignored, because the
+//! two sides may run different versions during an upgrade.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::io::{self, Write};
 
-/// No frame is longer: files of settings and keys, and the last lines of a log.
+/// The maximum size of a frame. The largest frames carry settings, key files or the tail of a log.
 pub const FRAME_BYTES_MAX: usize = 16 << 20;
 
 /// Writes one frame.
 ///
 /// # Errors
-/// When it cannot be written, or is longer than [`FRAME_BYTES_MAX`].
+/// Fails on an I/O error, or if the encoded value is larger than [`FRAME_BYTES_MAX`].
 pub fn write_frame(to: &mut impl Write, value: &impl Serialize) -> io::Result<()> {
     let body = rmp_serde::to_vec_named(value).map_err(io::Error::other)?;
     let length = u32::try_from(body.len()).ok().filter(|_| body.len() <= FRAME_BYTES_MAX);
@@ -27,10 +27,10 @@ pub fn write_frame(to: &mut impl Write, value: &impl Serialize) -> io::Result<()
     to.flush()
 }
 
-/// Reads one frame by way of `read_exact`.
+/// Reads one frame, using `read_exact` to get the bytes.
 ///
 /// # Errors
-/// When it cannot be read, is longer than [`FRAME_BYTES_MAX`], or is something else.
+/// Fails on an I/O error, or if the frame exceeds [`FRAME_BYTES_MAX`] or is not a valid `T`.
 pub fn read_frame<T: DeserializeOwned>(
     mut read_exact: impl FnMut(&mut [u8]) -> io::Result<()>,
 ) -> io::Result<T> {

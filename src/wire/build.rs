@@ -1,9 +1,9 @@
-//! The lines of text by which an executable describes itself, so that a controller can judge a
-//! program for another architecture without running it.
+//! Version markers embedded in the executable. They let the controller (`paxos-ctl`) check a binary
+//! without running it, even a binary for another architecture.
 //!
-//! The first line has the version and the cluster versions; the second lists capabilities. Both are
-//! found by searching the file's bytes, so no executable format has to be parsed. The cost: the
-//! whole file is read.
+//! The *build marker* holds the release version and the supported cluster versions. The *capability
+//! marker* lists the optional settings that the binary accepts. Both are found by searching the
+//! file's bytes. This means reading the whole file, but avoids parsing any executable format.
 
 pub(crate) use crate::store::versions::COORDINATION_VERSION;
 pub use crate::store::versions::SNAPSHOTS_VERSION;
@@ -11,59 +11,62 @@ use memchr::memmem;
 use std::hint::black_box;
 use std::sync::LazyLock;
 
-/// The first line. Its form is fixed: released controllers refuse a longer one. A test compares the
-/// cluster versions with [`CLUSTER_VERSIONS`].
+/// The build marker. It cannot be extended, because released controllers reject extra fields. A
+/// test checks that its cluster versions match [`CLUSTER_VERSIONS`].
 static MARK: &str =
     concat!("paxos-build/1 version=", env!("CARGO_PKG_VERSION"), " cluster-versions=1-6;");
 
-/// The second line: a word for each [`Capability`]. Readers ignore words that they do not know.
+/// The capability marker, with the name of each [`Capability`]. Readers ignore unknown names.
 static CAPABILITIES: &str = "paxos-supports/1 live-settings store-limit autopilot history \
                              log-file history-keep leader limits dials-out;";
 
-/// The length of the second line's prefix, with its space.
+/// The length of the capability marker's prefix, including the trailing space.
 const CAPABILITIES_PREFIX_BYTES: usize = 17;
 
-/// No second line is longer.
+/// The maximum length of a capability marker.
 const CAPABILITIES_BYTES_MAX: usize = 4096;
 
-/// Stands for [`Capability::LiveSettings`] in programs without the second line. Their controllers
-/// search for it, so every later program must contain it too.
+/// The string that indicates [`Capability::LiveSettings`] in old binaries, which have no capability
+/// marker. Old controllers search for this string, so every newer binary must contain it too.
 static OLD_LIVE_SETTINGS: &str = "paxos-settings/1 http;";
 
-/// The same for [`Capability::StoreLimit`] and [`Capability::Autopilot`]: the name of a setting.
+/// The string that indicates [`Capability::StoreLimit`] and [`Capability::Autopilot`] in old
+/// binaries. It is the name of a setting, and newer binaries must also keep it.
 static OLD_AUTOPILOT: &str = "autopilot.dead_after";
 
-/// The prefix of the first line.
+/// The prefix of the build marker.
 const BEGINNING: &str = "paxos-build/1 version=";
 
-/// No first line is longer.
+/// The maximum length of a build marker.
 const MARK_BYTES_MAX: usize = 128;
 
-/// The oldest and the newest cluster version that this source can run. The cluster version stands
-/// in the log, and what an older program would not understand is written only once all members run
-/// programs that do, and the cluster version was raised.
+/// The oldest and the newest cluster version that this build supports.
+///
+/// The cluster version is stored in the replicated log, and determines which formats nodes may
+/// write. A new format is used only after all members have been upgraded and the cluster version
+/// has been raised.
 pub const CLUSTER_VERSIONS: (u16, u16) = (1, crate::store::versions::NEWEST);
 
-/// Something that a program supports, whatever the cluster version.
+/// A feature of a binary that does not depend on the cluster version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Capability {
-    /// It accepts more settings than the first release, such as `http`, and reloads them.
+    /// Accepts settings that the first release lacked, such as `http`, and can reload settings.
     LiveSettings,
-    /// It accepts the setting `store_bytes_max`.
+    /// Accepts the setting `store_bytes_max`.
     StoreLimit,
-    /// It accepts the settings under `autopilot`.
+    /// Accepts the settings under `autopilot`.
     Autopilot,
-    /// It accepts the setting `history_bytes_max`.
+    /// Accepts the setting `history_bytes_max`.
     History,
-    /// It accepts the setting `log_file_bytes_max`.
+    /// Accepts the setting `log_file_bytes_max`.
     LogFile,
-    /// It accepts the setting `history_keep`.
+    /// Accepts the setting `history_keep`.
     HistoryKeep,
-    /// It accepts the settings under `leader`.
+    /// Accepts the settings under `leader`.
     Leader,
-    /// It accepts the settings `quotas` and `limits`.
+    /// Accepts the settings `quotas` and `limits`.
     Limits,
-    /// It accepts the setting `dials_out`, and asks such nodes to call back.
+    /// Accepts the setting `dials_out`, and can ask a peer with that setting to connect back.
     DialsOut,
 }
 
@@ -80,7 +83,7 @@ impl Capability {
         Self::DialsOut,
     ];
 
-    /// Its word in the second line. A released word never changes.
+    /// Returns the name used in the capability marker. A released name must never change.
     fn word(self) -> &'static str {
         match self {
             Self::LiveSettings => "live-settings",
@@ -95,7 +98,7 @@ impl Capability {
         }
     }
 
-    /// The text that shows it in a program without the second line.
+    /// Returns the string that indicates this capability in a binary without a capability marker.
     fn old_text(self) -> Option<&'static str> {
         black_box(match self {
             Self::LiveSettings => Some(OLD_LIVE_SETTINGS),
@@ -110,17 +113,18 @@ impl Capability {
     }
 }
 
-/// What a program supports; by default nothing, like the first release.
+/// The capabilities of a binary. The default is the empty set, which describes the first release.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Capabilities(Vec<Capability>);
 
 impl Capabilities {
-    /// Those of this program.
+    /// Returns the capabilities of this binary.
     pub(crate) fn own() -> Capabilities {
         Capabilities(Capability::ALL.to_vec())
     }
 
-    /// Those of an executable: from its second line, or from the old texts if it has none.
+    /// Reads the capabilities of an executable from its capability marker. If it has no such
+    /// marker, searches for the `OLD_*` strings instead.
     pub(crate) fn of(executable: &[u8]) -> Capabilities {
         let listed = Self::words(executable);
         let is_supported = |capability: &Capability| match listed {
@@ -137,10 +141,10 @@ impl Capabilities {
         self.0.contains(&capability)
     }
 
-    /// The words of the second line, if there is a well-formed one.
+    /// Returns the space-separated names in the capability marker, if there is a valid marker.
     fn words(executable: &[u8]) -> Option<&str> {
-        // Taken from the line itself. That keeps the line in the executable, and avoids a second
-        // copy of the prefix, which other strings would follow.
+        // Slice the prefix out of our own marker, which keeps the marker in the binary. A separate
+        // constant would be a second match in the binary, followed by unrelated strings.
         let prefix = &black_box(CAPABILITIES).as_bytes()[..CAPABILITIES_PREFIX_BYTES];
         let is_plain = |byte: &&u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b' ');
         memmem::find_iter(executable, prefix).find_map(|place| {
@@ -151,38 +155,39 @@ impl Capabilities {
     }
 }
 
-/// Whether a program accepts settings that the first release does not know.
+/// Returns whether the executable accepts settings that were added after the first release.
 pub fn knows_new_settings(executable: &[u8]) -> bool {
     Capabilities::of(executable).has(Capability::LiveSettings)
 }
 
-/// Whether a program accepts the settings of the store's limit and of the autopilot.
+/// Returns whether the executable accepts `store_bytes_max` and the `autopilot` settings.
 pub fn knows_newest_settings(executable: &[u8]) -> bool {
     let capabilities = Capabilities::of(executable);
     capabilities.has(Capability::StoreLimit) && capabilities.has(Capability::Autopilot)
 }
 
-/// The content of the first line.
+/// A parsed build marker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Build {
-    /// Such as `0.2.0`.
+    /// The release version, such as `0.2.0`.
     pub version: String,
-    /// The oldest and the newest cluster version that it can run.
+    /// The oldest and the newest cluster version that the binary supports.
     pub cluster_versions: (u16, u16),
 }
 
 static OWN: LazyLock<Build> = LazyLock::new(|| {
-    // Read from the executable's data, so that the compiler cannot drop the line.
+    // Parse the marker at run time, so that the compiler cannot optimise it out of the binary.
     Build::read(black_box(MARK).as_bytes()).expect("the line is one of ours")
 });
 
 impl Build {
-    /// This program's.
+    /// Returns the build marker of this binary.
     pub fn own() -> &'static Build {
         &OWN
     }
 
-    /// Reads the first line of an executable; none if it has no such line, or two that differ.
+    /// Finds the build marker in an executable. Returns `None` if there is no valid marker, or if
+    /// there are two different markers.
     pub fn of(executable: &[u8]) -> Option<Build> {
         let mut found = None;
         let mut rest = executable;
@@ -198,7 +203,7 @@ impl Build {
         found
     }
 
-    /// Reads a line at the start of these bytes.
+    /// Parses a build marker at the start of `bytes`.
     fn read(bytes: &[u8]) -> Option<Build> {
         let bytes = bytes.get(..bytes.len().min(MARK_BYTES_MAX))?;
         let end = bytes.iter().position(|byte| *byte == b';')?;
@@ -213,7 +218,7 @@ impl Build {
         sound.then(|| Build { version: version.to_owned(), cluster_versions })
     }
 
-    /// Whether it can run in a cluster of this version.
+    /// Returns whether the binary supports `cluster_version`.
     pub fn runs(&self, cluster_version: u16) -> bool {
         (self.cluster_versions.0..=self.cluster_versions.1).contains(&cluster_version)
     }
@@ -234,7 +239,7 @@ mod tests {
         assert_eq!(Capabilities::of(&executable), Capabilities::own());
     }
 
-    /// A second line with this rest, assembled so that the test's executable does not contain it.
+    /// Builds a capability marker at run time, so that the test binary has no extra marker in it.
     fn second_line(rest: &str) -> String {
         format!("{}{rest}", &black_box(CAPABILITIES)[..CAPABILITIES_PREFIX_BYTES])
     }
@@ -268,7 +273,7 @@ mod tests {
     #[test]
     fn a_missing_malformed_or_ambiguous_first_line_is_refused() {
         let mark = |version: &str, versions: &str| {
-            // Assembled here, so that the test's executable does not contain it.
+            // Built at run time, so that the test binary has no extra marker in it.
             format!("{BEGINNING}{version} cluster-versions={versions};")
         };
         let both = [mark("0.2.0", "1-2"), "\0".to_owned(), mark("0.2.0", "1-2")].concat();

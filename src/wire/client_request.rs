@@ -1,4 +1,5 @@
-//! A client's request as all interfaces hand it on, and its limits.
+//! `ClientRequest`, the common form into which every client interface converts a request, and the
+//! validation of its limits. This module also re-exports the store's request and response types.
 
 use super::error::{Code, Failure};
 use super::show::escape::printable;
@@ -33,10 +34,10 @@ pub use crate::store::txn::{Attach, Compare, Op, OpResult, Relation, Target, Txn
 use crate::store::txn::{TXN_DEPTH_MAX, TxnError};
 pub(crate) use crate::store::versions::{IMPORT_SOURCES_VERSION, IMPORT_STEPS_VERSION};
 
-/// A request, and the id under which a write can be repeated.
+/// A client's request, with an optional id that makes a write safe to retry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClientRequest {
-    /// What is asked.
+    /// The operation to perform.
     pub request: Request,
     /// A retry with the same id gets the outcome of the first attempt.
     pub request_id: Option<String>,
@@ -53,12 +54,13 @@ impl ClientRequest {
         self.request.facts().writes()
     }
 
-    /// Whether it can be asked again, elsewhere, without anything happening twice.
+    /// Returns whether the request can be retried, even on another node, without being applied
+    /// twice.
     pub(crate) fn is_repeatable(&self) -> bool {
         self.request_id.is_some() || !self.writes()
     }
 
-    /// Refuses what is beyond a limit, with `usage` or `too_large`.
+    /// Validates the request against the limits. Fails with the error code `usage` or `too_large`.
     pub(crate) fn check(&self) -> Result<(), Failure> {
         self.request.check_lengths(LARGE_VALUE_BYTES_MAX).map_err(too_long)?;
         if self.request.facts().cluster_version > 1 {
@@ -90,7 +92,7 @@ fn too_long(error: LimitError) -> Failure {
     })
 }
 
-/// The rules of transactions and leases.
+/// Validates the transactions and leases in a request.
 fn check_newer(request: &Request) -> Result<(), Failure> {
     if let Request::Txn { txn, .. } = request {
         txn.check().map_err(refused_txn)?;

@@ -1,5 +1,7 @@
-//! The layout of a page of events on `paxos-rpc`. Every change is sent to each of its watchers, so
-//! this layout names a key once, and neither side copies keys or values.
+//! The encoding of a page of watch events in the binary client protocol (`paxos-rpc`).
+//!
+//! Every change is sent to each of its watchers, so events have their own efficient encoding. It
+//! stores an event's key only once, and both the encoder and the decoder borrow keys and values.
 
 use super::flat::flat_struct;
 use super::share;
@@ -9,12 +11,12 @@ use bytes::Bytes;
 use serde::Deserialize;
 use std::sync::Arc;
 
-/// id, the next revision and its offset, events.
+/// Fields: request id, revision and offset at which the watch continues, events.
 #[derive(Deserialize)]
 pub(super) struct EventsFields<'a>(u64, u64, u64, #[serde(borrow)] Vec<EventFields<'a>>);
 flat_struct!(EventsFields<'a>: 0 1 2 3);
 
-/// key, revision, user, what the key holds, what it held.
+/// Fields: key, revision, user who made the change, new row, previous row.
 #[derive(Deserialize)]
 struct EventFields<'a>(
     #[serde(with = "serde_bytes")] &'a [u8],
@@ -25,7 +27,7 @@ struct EventFields<'a>(
 );
 flat_struct!(EventFields<'a>: 0 1 2 3 4);
 
-/// value, revision, create revision, version, lease.
+/// Fields: value, revision, create revision, version, lease id.
 #[derive(Deserialize)]
 struct RowFields<'a>(#[serde(with = "serde_bytes")] &'a [u8], u64, u64, u64, Option<i64>);
 flat_struct!(RowFields<'a>: 0 1 2 3 4);
@@ -43,7 +45,7 @@ impl<'a> EventsFields<'a> {
         EventsFields(id, page.next.revision, page.next.offset, events)
     }
 
-    /// Keys and values stay slices of `body`.
+    /// Returns the request id and the events. Keys and values share the buffer of `body`.
     pub(super) fn into_page(self, body: &Bytes) -> (u64, Events) {
         let (EventsFields(id, revision, offset, events), mut last) = (self, Arc::<str>::default());
         let event = |EventFields(key, revision, user, item, previous)| {

@@ -1,8 +1,9 @@
-//! MessagePack without serde, for the layouts that every request passes through. Serde takes about
-//! four times as many instructions for them.
+//! A fast MessagePack codec that bypasses serde, for the messages on the path of every request.
+//! Serde needs about four times as many CPU instructions for them.
 //!
-//! Serde still defines each layout: the same bytes are written here, and [`decode`] leaves input
-//! in any other form to it. The markers are those of the
+//! The serde derives still define each format. This module writes exactly the same bytes as serde,
+//! and [`decode`] falls back to serde for any input that the fast path does not recognise. The
+//! marker bytes come from the
 //! [specification](https://github.com/msgpack/msgpack/blob/master/spec.md#formats).
 
 use super::DecodeError;
@@ -21,20 +22,21 @@ const UINT16: u8 = 0xcd;
 const UINT32: u8 = 0xce;
 const UINT64: u8 = 0xcf;
 
-/// Room for the items of a list before they are read: a lying length costs no more than this.
+/// The maximum number of list items to preallocate, so that a forged length cannot waste memory.
 const RESERVED_ITEMS_MAX: usize = 64;
 
 const IN_MEMORY: &str = "writing to memory cannot fail";
 
-/// A value with one usual form.
+/// A value that can be encoded and decoded without serde.
 pub(super) trait Flat<'a>: Sized {
     fn pack(&self, out: &mut Vec<u8>);
 
-    /// Takes the value from the front of the input; none if something else comes next.
+    /// Decodes a value from the front of `input`, and advances `input` past it. Returns `None` if
+    /// the input does not have the expected encoding.
     fn unpack(input: &mut &'a [u8]) -> Option<Self>;
 }
 
-/// Like [`super::encode`].
+/// Like [`super::encode`], but without serde.
 #[inline]
 pub(super) fn encode<'a>(version: u8, kind: u8, fields: &impl Flat<'a>, out: &mut Vec<u8>) {
     out.push(version);
@@ -42,7 +44,7 @@ pub(super) fn encode<'a>(version: u8, kind: u8, fields: &impl Flat<'a>, out: &mu
     fields.pack(out);
 }
 
-/// Like [`super::decode`].
+/// Like [`super::decode`], but tries the fast path first.
 #[inline]
 pub(super) fn decode<'a, T>(what: &'static str, input: &'a [u8]) -> Result<T, DecodeError>
 where
@@ -55,7 +57,7 @@ where
     }
 }
 
-/// Implements [`Flat`] for a tuple struct, given the numbers of its fields.
+/// Implements [`Flat`] for a tuple struct, given the indices of its fields.
 macro_rules! flat_struct {
     ($name:ty: $($field:tt)+) => {
         impl<'a> $crate::wire::flat::Flat<'a> for $name {
@@ -76,13 +78,13 @@ macro_rules! flat_struct {
 }
 pub(super) use flat_struct;
 
-/// The marker of an array with so many items.
+/// Returns the marker byte of an array with `items` elements.
 pub(super) const fn short_array(items: usize) -> u8 {
     assert!(items < 16);
     FIXARRAY + items as u8
 }
 
-/// Takes this marker from the input, if it comes next.
+/// Consumes `marker` if it is the next byte of `input`, and otherwise returns `None`.
 #[inline]
 pub(super) fn skip(marker: u8, input: &mut &[u8]) -> Option<()> {
     *input = input.split_first().filter(|(first, _)| **first == marker)?.1;

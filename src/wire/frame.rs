@@ -1,75 +1,76 @@
-//! Frames: how messages stand one after another in a channel's byte stream.
+//! Length-prefixed framing of messages on an SSH channel, and the `Hello` handshake between nodes.
 //!
 //! ```text
 //! u32 big-endian: length of what follows | u8 format version | u8 kind | body
 //! ```
 //!
-//! The channel below is encrypted and authenticated, so a frame has no checksum of its own. The
-//! decoder takes bytes as they come, in pieces of any size, and gives every body as an allocation
-//! of exactly its size: a small value that is kept for years must not keep the 64 KiB alive in
-//! which it arrived. The cost is one copy per frame, which is small beside the decryption that came
-//! before it.
+//! Frames have no checksum, because SSH already encrypts and authenticates the channel.
 //!
-//! Nothing here trusts a length: a body's memory grows with the bytes that really arrived.
+//! The decoder accepts input in chunks of any size, and copies each body into an allocation of
+//! exactly its size. Otherwise a small, long-lived value would pin the whole 64 KiB buffer in which
+//! it arrived. One copy per frame is cheap compared with decrypting the frame.
+//!
+//! The length field is not trusted: a body's buffer grows as its bytes actually arrive.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::de::{Error as _, IgnoredAny, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::fmt;
 
-/// Most bytes that may follow the length field. A batch of commands of 1 MiB each fits; a peer that
-/// claims more is broken or hostile.
+/// The maximum value of the length field. It is enough for a batch of 1 MiB commands. A peer that
+/// sends a larger length is broken or hostile.
 pub const FRAME_BYTES_MAX: usize = 16 << 20;
 
-/// Most bytes of a body.
+/// The maximum size of a frame's body.
 pub const BODY_BYTES_MAX: usize = FRAME_BYTES_MAX - VERSION_AND_KIND_BYTES;
 
-/// The format of frames that this code writes, and the only one it reads.
+/// The frame format version. No other version is written or accepted.
 pub const FRAME_VERSION: u8 = 1;
 
-/// The oldest and the newest protocol between nodes that this code speaks; [`Hello`] carries both.
+/// The oldest and the newest supported version of the peer protocol. Both are sent in [`Hello`].
 pub const PROTOCOL_VERSIONS: (u16, u16) = (1, CALL_BACKS_PROTOCOL);
 
-/// From this protocol on, nodes take part in gossip, and tell each other when they have little
-/// space left. Older ones would refuse both and log that, so they get neither.
+/// The first protocol version with gossip and with reports of low space. Neither is sent to older
+/// peers, which would reject the messages and log a warning.
 pub const GOSSIP_PROTOCOL: u16 = 2;
 
-/// From this protocol on, a question to a store and its answer are messages of their own.
+/// The first protocol version with dedicated messages for forwarding a query to a learner.
 pub(crate) const QUESTIONS_PROTOCOL: u16 = 3;
 
-/// From this protocol on, nodes tell each other of their own faults.
+/// The first protocol version in which nodes report their own faults to each other.
 pub(crate) const CONDITIONS_PROTOCOL: u16 = 4;
 
-/// The first protocol with messages about distances and the leader's place.
+/// The first protocol version with messages about round-trip times and leader placement.
 pub(crate) const SITES_PROTOCOL: u16 = 6;
 
-/// From this protocol on, a question to a store names the user of a sidecar.
+/// The first protocol version in which a forwarded query identifies the user behind a sidecar.
 pub(crate) const TENANTS_PROTOCOL: u16 = 5;
 
-/// From this protocol on, a node that cannot be dialled offers to call back.
+/// The first protocol version with call-backs, in which a node that cannot accept connections opens
+/// them on its peers' behalf.
 pub(crate) const CALL_BACKS_PROTOCOL: u16 = 6;
 
-/// Bytes before the body.
+/// The size of a frame's header.
 pub const HEADER_BYTES: usize = 4 + VERSION_AND_KIND_BYTES;
 
 const VERSION_AND_KIND_BYTES: usize = 2;
 
-/// Memory set aside for a body before its bytes arrive: a lying length costs no more than this.
+/// The maximum memory to preallocate for a body, so that a forged length cannot waste memory.
 const BODY_RESERVE_BYTES: usize = 64 << 10;
 
-/// Most bytes of the texts in a [`Hello`].
+/// The maximum length of each string in a [`Hello`].
 const HELLO_TEXT_BYTES_MAX: usize = 256;
 
-/// What a frame's body is.
+/// The type of a frame's body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum FrameKind {
     /// The first frame of a link, in each direction: a [`Hello`].
     Hello,
-    /// A message of the protocol between nodes.
+    /// A message between nodes.
     Message,
-    /// A request of a client that speaks frames.
+    /// A request from an RPC client.
     Request,
-    /// The answer to one.
+    /// A response to an RPC client.
     Answer,
 }
 
@@ -97,13 +98,13 @@ impl FrameKind {
 /// One whole frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Frame {
-    /// What the body is.
+    /// The type of the body.
     pub kind: FrameKind,
     /// The body alone, without the header.
     pub body: Bytes,
 }
 
-/// Why bytes are no frame. After one of these the stream cannot be read any further.
+/// A framing error. After any such error, the rest of the stream cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     /// The length field is above [`FRAME_BYTES_MAX`].
@@ -112,26 +113,26 @@ pub enum FrameError {
          the sender is broken, or does not speak this protocol"
     )]
     Oversized(u64),
-    /// The length field does not even cover version and kind.
+    /// The length field is too small to cover the version and kind bytes.
     #[error("a frame claims {0} bytes, too few for its own header; the sender is broken")]
     Undersized(u64),
-    /// A format that this version does not know.
+    /// The format version is unknown.
     #[error(
         "a frame has format version {0}, but this program reads only {FRAME_VERSION}; \
          upgrade the older of the two nodes"
     )]
     Version(u8),
-    /// A kind that this version does not know.
+    /// The frame kind is unknown.
     #[error("a frame has the unknown kind {0}; upgrade the older of the two nodes")]
     Kind(u8),
-    /// The body of a hello does not decode.
+    /// The body of a `Hello` frame is invalid.
     #[error("a hello does not decode ({0}); the sender is broken, or does not speak this protocol")]
     Hello(String),
 }
 
-/// The header of a frame whose body has `body_bytes` bytes.
+/// Returns the header of a frame whose body has `body_bytes` bytes.
 ///
-/// When the body is over [`BODY_BYTES_MAX`]: the code that builds messages splits them before.
+/// Panics if the body exceeds [`BODY_BYTES_MAX`]. Callers must split larger messages first.
 pub fn frame_header(kind: FrameKind, body_bytes: usize) -> [u8; HEADER_BYTES] {
     assert!(body_bytes <= BODY_BYTES_MAX, "a body of {body_bytes} bytes fits in no frame");
     let length = u32::try_from(body_bytes + VERSION_AND_KIND_BYTES).expect("the limit is below");
@@ -139,14 +140,14 @@ pub fn frame_header(kind: FrameKind, body_bytes: usize) -> [u8; HEADER_BYTES] {
     [a, b, c, d, FRAME_VERSION, kind.code()]
 }
 
-/// Appends a frame to `out`; panics as [`frame_header`] does.
+/// Appends a frame to `out`. Like [`frame_header`], panics if the body is too large.
 pub fn put_frame(out: &mut BytesMut, kind: FrameKind, body: &[u8]) {
     out.reserve(HEADER_BYTES + body.len());
     out.put_slice(&frame_header(kind, body.len()));
     out.put_slice(body);
 }
 
-/// Reads frames out of a byte stream that comes in pieces.
+/// An incremental decoder that extracts frames from a byte stream.
 #[derive(Debug, Default)]
 pub struct FrameDecoder {
     header: [u8; HEADER_BYTES],
@@ -157,13 +158,13 @@ pub struct FrameDecoder {
 }
 
 impl FrameDecoder {
-    /// A decoder at the start of a stream.
+    /// Creates a decoder for a new stream.
     pub fn new() -> FrameDecoder {
         FrameDecoder::default()
     }
 
-    /// Takes what it needs from the front of `input` and answers the next whole frame, or `None`
-    /// once `input` is used up. An error is final: it is repeated at each later call.
+    /// Consumes bytes from the front of `input` and returns the next complete frame, or `None` once
+    /// `input` is exhausted. After an error, every later call returns the same error.
     pub fn next(&mut self, input: &mut &[u8]) -> Result<Option<Frame>, FrameError> {
         if let Some(error) = &self.failed {
             return Err(error.clone());
@@ -175,7 +176,8 @@ impl FrameDecoder {
         outcome
     }
 
-    /// How many bytes the body has that is not complete yet.
+    /// Returns the total size of the body that is being received, or 0 before its header is
+    /// complete.
     pub fn awaited(&self) -> usize {
         if self.header_bytes < HEADER_BYTES { 0 } else { self.body_bytes }
     }
@@ -197,7 +199,7 @@ impl FrameDecoder {
         let taken = input.len().min(self.body_bytes - self.body.len());
         let (head, rest) = input.split_at(taken);
         if self.body.capacity() - self.body.len() < taken {
-            // Doubles, but never beyond the body's size: nothing is left over when it is complete.
+            // Double the capacity, but cap it at the body's size, so that no memory is wasted.
             let wanted = (self.body.capacity() * 2).max(self.body.len() + taken);
             self.body.reserve_exact(wanted.min(self.body_bytes) - self.body.len());
         }
@@ -211,8 +213,8 @@ impl FrameDecoder {
         Ok(Some(Frame { kind, body: Bytes::from(std::mem::take(&mut self.body)) }))
     }
 
-    /// Checks the length as soon as it is there, so that no reader waits for a body that may not
-    /// come.
+    /// Validates the length field as soon as its four bytes have arrived, so that the caller does
+    /// not wait for the rest of an invalid frame.
     fn check_length(&mut self) -> Result<(), FrameError> {
         if self.header_bytes < 4 {
             return Ok(());
@@ -243,26 +245,27 @@ impl FrameDecoder {
     }
 }
 
-/// What both ends of a link between nodes send before anything else, so that versions and clusters
-/// that do not belong together find out at once. None of it replaces the certificate.
+/// The first message that each node sends on a peer link. It detects incompatible versions and
+/// mismatched clusters immediately. It is not used for authentication, which certificates provide.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hello {
-    /// Oldest and newest protocol between nodes that the sender speaks.
+    /// The oldest and the newest version of the peer protocol that the sender supports.
     pub protocol: (u16, u16),
-    /// The cluster's identity as text; empty while the sender does not know it yet.
+    /// The cluster id as text, or an empty string if the sender does not know it yet.
     pub cluster: String,
-    /// The id that the sender claims.
+    /// The node id that the sender claims.
     pub node: u64,
-    /// The sender's software, for people who read logs.
+    /// The sender's software version, for log messages.
     pub software: String,
 }
 
-/// The fields of a hello in the order of the array.
+/// The encoded form of `Hello`. Fields: format version, oldest protocol, newest protocol, cluster
+/// id, node id, software version.
 ///
-/// This program reads a longer array and ignores what it does not know. Protocol 1 began with
-/// programs that refuse one, and with it the link. So the hello that is sent keeps these six fields
-/// for as long as [`PROTOCOL_VERSIONS`] includes 1. What a newer protocol has to say beside them
-/// goes into a frame of its own, after both hellos and only if both ends speak that protocol.
+/// This decoder ignores extra fields, but the earliest releases of protocol 1 reject them and close
+/// the link. So no field may be added while [`PROTOCOL_VERSIONS`] includes 1. A newer protocol must
+/// send any extra handshake data in a separate frame, after both hellos and only if both nodes
+/// support that protocol.
 #[derive(Serialize)]
 struct HelloFields(u8, u16, u16, String, u64, String);
 
@@ -304,7 +307,7 @@ impl<'de> Visitor<'de> for HelloVisitor {
 const HELLO_VERSION: u8 = 1;
 
 impl Hello {
-    /// The newest protocol that both ends speak.
+    /// Returns the newest protocol version that both nodes support, if there is one.
     pub fn common_protocol(&self, other: &Hello) -> Option<u16> {
         let newest = self.protocol.1.min(other.protocol.1);
         let oldest = self.protocol.0.max(other.protocol.0);
@@ -312,7 +315,7 @@ impl Hello {
     }
 }
 
-/// The body of a [`FrameKind::Hello`].
+/// Encodes the body of a [`FrameKind::Hello`] frame.
 pub fn encode_hello(hello: &Hello) -> Bytes {
     let (oldest, newest) = hello.protocol;
     let fields = HelloFields(
@@ -326,7 +329,7 @@ pub fn encode_hello(hello: &Hello) -> Bytes {
     Bytes::from(rmp_serde::to_vec(&fields).expect("numbers and texts always encode"))
 }
 
-/// Reads the body of a [`FrameKind::Hello`].
+/// Decodes the body of a [`FrameKind::Hello`] frame.
 pub fn decode_hello(body: &[u8]) -> Result<Hello, FrameError> {
     let fields: HelloFields =
         rmp_serde::from_slice(body).map_err(|error| FrameError::Hello(error.to_string()))?;
@@ -374,7 +377,7 @@ mod tests {
         assert_eq!(decode_hello(&body), Ok(hello));
     }
 
-    /// As the first programs of protocol 1 read it.
+    /// The hello as the earliest releases decode it, with no extra fields allowed.
     #[derive(Serialize, Deserialize)]
     struct FirstHelloFields(u8, u16, u16, String, u64, String);
 

@@ -1,81 +1,84 @@
-//! What the local program and the node say to each other over the node's own socket, and how to
-//! reach that socket.
+//! The protocol between the `paxos` command and a node on the node's Unix socket, and the paths of
+//! that socket.
 //!
-//! The same conversation as on an SSH exec channel, without SSH: the command line first, then
-//! standard input one way, standard output, standard error and the exit status the other way. The
-//! socket's file mode and the peer's user id decide about access, and nothing that is sent here
-//! does.
+//! The protocol mirrors an SSH exec channel. The client sends the command line and then stdin. The
+//! node sends stdout, stderr and finally the exit status. Access depends only on the socket's file
+//! mode and the client's user id, never on anything that the client sends. Each message is a frame
+//! (a `Piece` in the identifiers):
 //!
 //! ```text
 //! u8 kind | u32 big-endian: length | bytes
 //! ```
 //!
-//! Before the command a program may claim a login name, and waits until the node has confirmed it
-//! with an empty claim. An older node closes the connection instead, and is asked again without.
+//! Before the command, the client may send a *claim* frame with its user's login name. It then
+//! waits for the node to acknowledge with an empty claim. An older node closes the connection
+//! instead, and the client reconnects without sending a claim.
 
 use std::fs::File;
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use thiserror::Error;
 
-/// The file's name in a node's data directory.
+/// The name of the socket in a node's data directory.
 pub const SOCKET_NAME: &str = "paxos.sock";
 
-/// Holds a directory for each cluster whose node root has installed, with the socket for all
-/// accounts. Not `/run/paxos`, which is a sidecar's.
+/// The parent directory of the sockets that all Unix accounts can connect to. It has a subdirectory
+/// for each cluster whose node was installed by root. `/run/paxos` is taken by the sidecar.
 pub(crate) const ACCOUNTS_ROOT: &str = "/run/paxos.accounts";
 
-/// The directory of that socket, whose name is [`SOCKET_NAME`] too.
+/// Returns the directory of the cluster's socket for all Unix accounts. That socket is also called
+/// [`SOCKET_NAME`].
 pub(crate) fn accounts_directory(cluster: &str) -> PathBuf {
     Path::new(ACCOUNTS_ROOT).join(cluster)
 }
 
-/// The kind of a claim, which is no part of a command.
+/// The kind byte of a claim. It is not a `PieceKind`, because a claim precedes the command.
 const CLAIM: u8 = 5;
 
-/// The header of a claim with a name of so many bytes.
+/// Returns the header of a claim whose login name is `bytes` long.
 pub(crate) fn claim_header(bytes: u8) -> [u8; HEADER_BYTES] {
     [CLAIM, 0, 0, 0, bytes]
 }
 
-/// The length of the name, if this is the header of a claim.
+/// Returns the length of the login name, or `None` if `header` does not start a claim.
 pub(crate) fn parse_claim_header(header: [u8; HEADER_BYTES]) -> Option<usize> {
     let [CLAIM, 0, 0, 0, bytes] = header else { return None };
     Some(bytes.into())
 }
 
-/// Bytes before a piece.
+/// The size of a frame's header.
 pub const HEADER_BYTES: usize = 5;
 
-/// Most bytes of a piece: the longest command line, and more than any piece of a stream.
+/// The maximum size of a frame's payload. It fits the longest command line. Stdin, stdout and
+/// stderr are sent in smaller chunks.
 pub const PIECE_BYTES_MAX: usize = 1 << 20;
 
-/// What a piece is.
+/// The type of a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PieceKind {
-    /// The command line, as ssh would send it. The first piece, and only the first.
+    /// The command line, as ssh would send it. It is sent once, before all other frame types.
     Command,
     /// Standard input.
     Stdin,
-    /// Its end.
+    /// The end of standard input.
     StdinEnd,
-    /// Stop, as by Ctrl-C.
+    /// A request to interrupt the command, as Ctrl-C would.
     Interrupt,
     /// Standard output.
     Stdout,
     /// Standard error.
     Stderr,
-    /// The exit status, one byte. The last piece.
+    /// The exit status, as one byte. This is the last frame.
     Exit,
 }
 
-/// Why a header is none.
+/// The error for an invalid frame header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum PieceError {
-    /// A kind that this version does not know.
+    /// The frame kind is unknown.
     #[error("kind {0} of a piece on the local socket is unknown; use the node's own paxos program")]
     Kind(u8),
-    /// Longer than allowed.
+    /// The length exceeds `PIECE_BYTES_MAX`.
     #[error(
         "a piece of {0} bytes on the local socket is over {PIECE_BYTES_MAX}; send less at once"
     )]
@@ -106,9 +109,9 @@ impl PieceKind {
     }
 }
 
-/// The header of a piece with that many bytes.
+/// Returns the header of a frame whose payload is `bytes` long.
 ///
-/// Above [`PIECE_BYTES_MAX`]: the sender cuts first.
+/// Panics if `bytes` exceeds [`PIECE_BYTES_MAX`]. The sender must split larger data first.
 pub fn piece_header(kind: PieceKind, bytes: usize) -> [u8; HEADER_BYTES] {
     assert!(bytes <= PIECE_BYTES_MAX, "a piece of {bytes} bytes was not cut");
     let length = u32::try_from(bytes).expect("the limit is below");
@@ -116,10 +119,10 @@ pub fn piece_header(kind: PieceKind, bytes: usize) -> [u8; HEADER_BYTES] {
     [kind.code(), a, b, c, d]
 }
 
-/// Reads a header: the kind, and how many bytes follow.
+/// Parses a header into the frame's kind and the length of its payload.
 ///
 /// # Errors
-/// [`PieceError`]; the stream cannot be read any further.
+/// Returns [`PieceError`] for an invalid header. The rest of the stream is then unusable.
 pub fn parse_piece_header(header: [u8; HEADER_BYTES]) -> Result<(PieceKind, usize), PieceError> {
     let [code, a, b, c, d] = header;
     let length = u32::from_be_bytes([a, b, c, d]);
@@ -131,11 +134,11 @@ pub fn parse_piece_header(header: [u8; HEADER_BYTES]) -> Result<(PieceKind, usiz
     }
 }
 
-/// A socket's path, short enough for the kernel.
+/// A path to a Unix socket that fits the kernel's limit of 107 bytes.
 ///
-/// The address of a Unix socket holds 107 bytes, and a data directory may be deeper than that. Then
-/// the directory is opened and named by its descriptor; keep this value until bind or connect is
-/// done.
+/// The path of a data directory may be longer than that. In that case the directory is opened, and
+/// the socket is addressed through `/proc/self/fd`. Keep this value alive until `bind` or `connect`
+/// has returned, because it owns the descriptor.
 #[derive(Debug)]
 pub struct SocketPath {
     path: PathBuf,
@@ -143,13 +146,13 @@ pub struct SocketPath {
 }
 
 impl SocketPath {
-    /// Prepares the path.
+    /// Shortens `path` if necessary.
     ///
     /// # Errors
-    /// When the path is long and its directory cannot be opened.
+    /// Fails if the path is too long and its directory cannot be opened.
     pub fn new(path: &Path) -> std::io::Result<SocketPath> {
         const ADDRESS_BYTES_MAX: usize = 107;
-        // macOS has no way around its limit, and reports a longer path.
+        // macOS has no such workaround, so there `bind` or `connect` fails for a long path.
         if path.as_os_str().len() <= ADDRESS_BYTES_MAX || !cfg!(target_os = "linux") {
             return Ok(SocketPath { path: path.to_owned(), _directory: None });
         }
@@ -164,7 +167,7 @@ impl SocketPath {
         Ok(SocketPath { path, _directory: Some(directory) })
     }
 
-    /// What to bind or connect to.
+    /// Returns the path to bind or connect to.
     pub fn path(&self) -> &Path {
         &self.path
     }

@@ -1,10 +1,15 @@
-//! The one encoding of requests and responses from cluster version 4 on.
+//! The general encoding of requests and responses, used since cluster version 4.
 //!
-//! Frames ([`super::rpc`]) and commands ([`super::log::command`]) have released layouts for put,
-//! get, delete and list, and keep writing those. Everything newer is carried as the mirrors here
-//! encode it. A mirror lists every variant, so a new request does not compile without its encoding.
-//! Variants are encoded by name; their fields keep their order. A last field that came with
-//! version 5 or 6 is left out while it is empty, and must be empty for older programs.
+//! A *mirror* is a copy of a store type's definition that derives the type's encoding through
+//! `#[serde(remote)]`. A mirror must list every variant, so a new request type does not compile
+//! until it has an encoding.
+//!
+//! RPC frames ([`super::rpc`]) and log commands ([`super::log::command`]) keep their older,
+//! dedicated formats for put, get, delete and list. All newer requests use the mirrors.
+//!
+//! Variants are encoded by name and fields by position, so fields must not be reordered. A trailing
+//! field that was added in cluster version 5 or 6 is omitted when it is empty. It must be left
+//! empty when the receiver runs an older version.
 
 use crate::store::command::Condition;
 use crate::store::events::{Event, Events, Poll, Position};
@@ -23,13 +28,13 @@ use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::sync::Arc;
 
-/// A type with a mirror, or a container of one.
+/// A type that has a mirror, or a container of such a type.
 trait Mirrored: Sized {
     fn write<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error>;
     fn read<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error>;
 }
 
-/// Lets serde's own containers hold it.
+/// Implements serde's traits for a `Mirrored` type, so that it can be used in a `Vec` or `Option`.
 struct Through<T>(T);
 
 impl<T: Mirrored> Serialize for Through<&T> {
@@ -117,7 +122,7 @@ impl Mirrored for Arc<str> {
     }
 }
 
-/// For `#[serde(with = "via")]`.
+/// Encodes a field through its mirror, when the field is annotated with `#[serde(with = "via")]`.
 mod via {
     use super::{Deserializer, Mirrored, Serializer};
 
@@ -132,6 +137,7 @@ mod via {
     }
 }
 
+/// Defines mirrors and implements `Mirrored` for the original types. The syntax is
 /// `enum Mirror for Type = "Type" { … }`, or the same with `struct`.
 macro_rules! mirrors {
     ($($sight:vis enum $mirror:ident for $kind:ty = $name:literal $body:tt)*) => {$(

@@ -1,17 +1,17 @@
-//! Bytes to types and back: the only serialisation of this program.
+//! All serialisation in this crate: peer messages, log records, client requests and command output.
 //!
-//! Every encoded thing begins with two bytes, a version and a kind (both are MessagePack's positive
-//! fixint), and then one MessagePack array with the fields in a fixed order. The types that derive
-//! serde here are private mirrors: what the program works with may change, what is on disks and
-//! wires may not.
+//! A binary message begins with a version byte and a kind byte, both valid MessagePack positive
+//! fixints. A MessagePack array follows, with the fields in a fixed order. Serde is derived on
+//! private copies of the in-memory types, so those types can change without changing any format.
 //!
-//! Rules for change: a field is never added to, taken from or reordered within a version. A new
-//! layout is a new version of that kind of thing, is written only once the cluster version in the
-//! log allows it, and the old one stays readable. The golden tests hold each layout byte by byte.
+//! Within a format version, fields are never added, removed or reordered. A changed format gets a
+//! new version, which is written only once the cluster version (stored in the replicated log)
+//! allows it. Old versions stay readable. Golden tests check every format byte by byte.
 //!
-//! Decoding is for hostile input. It returns a [`DecodeError`], never panics, and allocates at most
-//! about twenty times its input (a run of one-byte no-ops grows most). Values are not copied: they
-//! are slices that keep the input alive, so code that holds a small value for long copies it first.
+//! Decoders assume hostile input. They return a [`DecodeError`], never panic, and allocate at most
+//! about twenty times the size of the input (the worst case is a run of one-byte no-ops). Decoded
+//! values are slices that keep the whole input buffer alive, so copy a small value before keeping
+//! it for a long time.
 
 pub mod agent_frame;
 pub mod build;
@@ -39,63 +39,63 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::io;
 
-/// MessagePack integers up to here are a single byte, which is what versions and kinds are.
+/// The largest integer that MessagePack encodes as one byte. Versions and kinds must not exceed it.
 const FIXINT_MAX: u8 = 0x7f;
 
-/// How deep an input may nest arrays: three levels for each of a transaction. The decoder is
-/// recursive, so the bound protects the stack.
+/// The maximum nesting depth of the input, which protects the stack of the recursive decoder. Each
+/// level of a nested transaction needs three levels of MessagePack.
 const NESTING_MAX: usize = 16 + 3 * crate::store::txn::TXN_DEPTH_MAX;
 
-/// Why bytes are not what they should be.
+/// An error in decoding a message or a record.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// Not even a version and a kind.
+    /// The input is too short to hold the version and kind bytes.
     #[error("reading a {what} failed: the input ends before its version and kind")]
     Short {
-        /// What was expected.
+        /// The type of message or record that was being decoded.
         what: &'static str,
     },
-    /// A layout of another program version.
+    /// The format version is not supported.
     #[error(
         "reading a {what} failed: its layout has version {found}, this program knows {known}; \
          upgrade this node"
     )]
     Version {
-        /// What was expected.
+        /// The type of message or record that was being decoded.
         what: &'static str,
-        /// The version found.
+        /// The version in the input.
         found: u8,
-        /// The version known.
+        /// The supported version.
         known: u8,
     },
-    /// A kind of thing that this version does not have.
+    /// The kind byte is unknown.
     #[error("reading a {what} failed: there is no kind {found}; upgrade this node")]
     Kind {
-        /// What was expected.
+        /// The type of message or record that was being decoded.
         what: &'static str,
-        /// The kind found.
+        /// The kind byte in the input.
         found: u8,
     },
-    /// Not the fields of this kind.
+    /// The fields do not match the format that the kind byte selects.
     #[error("reading a {what} failed: {why}; the sender or the disk is faulty")]
     Malformed {
-        /// What was expected.
+        /// The type of message or record that was being decoded.
         what: &'static str,
-        /// What the MessagePack decoder said.
+        /// The error message of the MessagePack decoder.
         why: String,
     },
-    /// More bytes than the layout has.
+    /// Extra bytes follow the last field.
     #[error("reading a {what} failed: bytes follow its end; the sender or the disk is faulty")]
     Trailing {
-        /// What was expected.
+        /// The type of message or record that was being decoded.
         what: &'static str,
     },
-    /// Well formed, but against a rule.
+    /// The input is well-formed, but fails validation.
     #[error("reading a {what} failed: {why}; the sender is faulty")]
     Invalid {
-        /// What was expected.
+        /// The type of message or record that was being decoded.
         what: &'static str,
-        /// Which rule.
+        /// The reason why validation failed.
         why: String,
     },
 }
@@ -136,8 +136,8 @@ fn decode<'a, T: Deserialize<'a>>(what: &'static str, input: &'a [u8]) -> Result
     deserializer.set_max_depth(NESTING_MAX);
     let fields = T::deserialize(&mut deserializer)
         .map_err(|error| DecodeError::Malformed { what, why: error.to_string() })?;
-    // The deserialiser does not tell where it stopped; but only at the end is there no next marker.
-    // A unit reads that marker and nothing nested in it.
+    // The deserialiser does not expose its position, so detect trailing bytes by reading one more
+    // value and expecting EOF. Reading `()` consumes only a marker byte, and nothing nested.
     match <()>::deserialize(&mut deserializer) {
         Err(rmp_serde::decode::Error::InvalidMarkerRead(error))
             if error.kind() == io::ErrorKind::UnexpectedEof =>
@@ -148,8 +148,8 @@ fn decode<'a, T: Deserialize<'a>>(what: &'static str, input: &'a [u8]) -> Result
     }
 }
 
-/// `part` as an owner of its own in the buffer that it was decoded from. Empty slices keep nothing
-/// alive.
+/// Converts `part`, a subslice of `input`, to `Bytes` without copying. The result keeps the buffer
+/// of `input` alive, unless `part` is empty.
 fn share(input: &Bytes, part: &[u8]) -> Bytes {
     input.slice_ref(part)
 }

@@ -1,11 +1,14 @@
-//! Layout of what programs say on the subsystem `paxos-rpc`: `[id, …]` asks, `[id, …]` answers,
-//! many at once, answers in any order. Each stands in a frame of its own (`wire/frame.rs`).
+//! The binary client protocol, which runs on the SSH subsystems `paxos-rpc` and `paxos-rpc-2`.
 //!
-//! Only what programs do often is here: reading and writing keys. Everything else has words, and an
-//! exec channel on the same connection.
+//! Each request and response is one frame (see `wire/frame.rs`), and its first field is an id that
+//! the client chooses. Many requests can be in flight, and responses may arrive in any order. That
+//! id is unrelated to the optional *request id*, which makes a write safe to retry.
 //!
-//! On `paxos-rpc-2` the server begins with a frame of the kind `Hello`, and both speak the second
-//! [`Dialect`]. Clients ask for it first, and take `paxos-rpc` where it is not offered.
+//! The protocol covers only frequent operations, such as reading and writing keys. For anything
+//! else, a client runs a text command on an exec channel of the same connection.
+//!
+//! On `paxos-rpc-2`, the server first sends a `Hello` frame, called the greeting, and both sides
+//! use the second [`Dialect`]. Clients try that subsystem first, and fall back to `paxos-rpc`.
 
 use super::client_request::{self, At, Attach, ClientRequest, Consistency, Detail, Response, Scan};
 use super::error::{Code, Failure, general};
@@ -29,7 +32,7 @@ pub use crate::released::wire_rpc::*;
 pub(crate) const REQUEST: &str = "rpc request";
 const ANSWER: &str = "rpc answer";
 
-/// The one layout of requests and answers there is so far.
+/// The format version of requests and responses. There is only one so far.
 pub(crate) const RPC_VERSION: u8 = 1;
 
 const PUT: u8 = 1;
@@ -46,19 +49,20 @@ const ANY_RESPONSE: u8 = 5;
 const EVENTS: u8 = 6;
 const FAILED_EXACTLY: u8 = 7;
 
-/// What both ends of a channel know.
+/// The variant of the protocol that a channel uses.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Dialect {
-    /// That of cluster version 4 and before, with the [`general`] error codes.
+    /// The protocol of releases up to cluster version 4. It has only the [`general`] error codes.
     #[default]
     First,
-    /// Exact error codes, and the notes and holders of leases.
+    /// Adds more specific error codes, and the holders and notes of leases.
     Second,
 }
 
 impl Dialect {
-    /// What a server sends before its first answer: the newest cluster version whose requests it
-    /// can read. It ends the channel at any other request.
+    /// Returns the greeting frame that the server sends first, if this dialect has one. It holds
+    /// the newest cluster version whose requests the server can decode. The server closes the
+    /// channel if it receives a newer request.
     pub(crate) fn greeting(self) -> Option<Bytes> {
         (self == Dialect::Second).then(|| {
             let mut out = Vec::new();
@@ -68,24 +72,24 @@ impl Dialect {
     }
 }
 
-/// The cluster version of the programs whose greeting is empty.
+/// The newest cluster version of a server that sends an empty greeting.
 pub(crate) const EMPTY_GREETING_VERSION: u16 = 5;
 
-/// The cluster version in the body of a greeting.
+/// Returns the cluster version that the body of a greeting announces.
 pub(crate) fn greeted_version(body: &[u8]) -> u16 {
     body.first_chunk().map_or(EMPTY_GREETING_VERSION, |bytes| u16::from_be_bytes(*bytes))
 }
 
-/// A request on its way.
+/// A decoded request frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Framed {
-    /// Chosen by the client; the answer carries it.
+    /// An id that the client chooses and the response echoes.
     pub(crate) id: u64,
     pub(crate) timeout: Duration,
     pub(crate) asked: ClientRequest,
 }
 
-/// id, timeout in milliseconds, request id, request.
+/// Fields: id, timeout in milliseconds, request id, request.
 #[derive(Serialize, Deserialize)]
 struct AnyRequestFields<'a>(
     u64,
@@ -94,11 +98,11 @@ struct AnyRequestFields<'a>(
     #[serde(with = "RequestMirror")] client_request::Request,
 );
 
-/// id, response.
+/// Fields: id, response.
 #[derive(Serialize, Deserialize)]
 struct AnyResponseFields(u64, #[serde(with = "ResponseMirror")] Response);
 
-/// id, timeout in milliseconds, key, value, condition, request id.
+/// Fields: id, timeout in milliseconds, key, value, condition, request id.
 #[derive(Deserialize)]
 struct PutFields<'a>(
     u64,
@@ -110,7 +114,7 @@ struct PutFields<'a>(
 );
 flat_struct!(PutFields<'a>: 0 1 2 3 4 5);
 
-/// id, timeout in milliseconds, key, condition, request id.
+/// Fields: id, timeout in milliseconds, key, condition, request id.
 #[derive(Serialize, Deserialize)]
 struct DeleteFields<'a>(
     u64,
@@ -120,13 +124,13 @@ struct DeleteFields<'a>(
     Option<&'a str>,
 );
 
-/// id, timeout in milliseconds, key, whether a local read will do.
+/// Fields: id, timeout in milliseconds, key, whether a local (possibly stale) read is allowed.
 #[derive(Deserialize)]
 struct GetFields<'a>(u64, u32, #[serde(with = "serde_bytes")] &'a [u8], bool);
 flat_struct!(GetFields<'a>: 0 1 2 3);
 
-/// id, timeout in milliseconds, prefix, after (empty for none), limit, keys only, whether a local
-/// read will do.
+/// Fields: id, timeout in milliseconds, prefix, key to start after (empty if none), limit, whether
+/// to omit values, whether a local (possibly stale) read is allowed.
 #[derive(Serialize, Deserialize)]
 struct ListFields<'a>(
     u64,
@@ -138,21 +142,21 @@ struct ListFields<'a>(
     bool,
 );
 
-/// id, revision.
+/// Fields: id, revision.
 #[derive(Deserialize)]
 struct WrittenFields(u64, u64);
 flat_struct!(WrittenFields: 0 1);
 
-/// id, value, revision, create revision, version.
+/// Fields: id, value, revision, create revision, version.
 #[derive(Deserialize)]
 struct ValueFields<'a>(u64, #[serde(with = "serde_bytes")] &'a [u8], u64, u64, u64);
 flat_struct!(ValueFields<'a>: 0 1 2 3 4);
 
-/// id, revision, whether there is more, items.
+/// Fields: id, revision, whether more keys follow, items.
 #[derive(Serialize, Deserialize)]
 struct ListedFields<'a>(u64, u64, bool, #[serde(borrow)] Vec<ItemFields<'a>>);
 
-/// key, value, revision, create revision, version.
+/// Fields: key, value, revision, create revision, version.
 #[derive(Serialize, Deserialize)]
 struct ItemFields<'a>(
     #[serde(with = "serde_bytes")] &'a [u8],
@@ -162,16 +166,16 @@ struct ItemFields<'a>(
     u64,
 );
 
-/// id, code, message, hint, revision.
+/// Fields: id, code, message, hint, revision.
 #[derive(Serialize, Deserialize)]
 struct FailedFields<'a>(u64, &'a str, &'a str, &'a str, Option<u64>);
 
-/// Appends a whole frame with a request.
+/// Appends a complete request frame to `out`.
 pub(crate) fn put_request(id: u64, timeout: Duration, asked: &ClientRequest, out: &mut Vec<u8>) {
     put_frame(FrameKind::Request, out, |out| encode_framed(id, timeout, asked, out));
 }
 
-/// Appends a whole frame with an answer.
+/// Appends a complete response frame to `out`.
 pub(crate) fn put_response(
     id: u64,
     answer: Result<&Response, &Failure>,
@@ -189,14 +193,14 @@ fn put_frame(kind: FrameKind, out: &mut Vec<u8>, body: impl FnOnce(&mut Vec<u8>)
     out[start..start + HEADER_BYTES].copy_from_slice(&header);
 }
 
-/// Whether a node of cluster version 3 or before ended a channel with these words because it does
-/// not know a request. They are frozen in those programs.
+/// Returns whether `said`, the error text with which a node closed the channel, means that the node
+/// is too old for the request. It matches the messages of releases up to cluster version 3.
 pub(crate) fn is_unknown_to_node(said: &str) -> bool {
     const SAID: [&str; 2] = ["rpc request failed: there is no kind", "\"paxos-rpc\" is no command"];
     SAID.iter().any(|words| said.contains(words))
 }
 
-/// The failure for an answer that belongs to another kind of request.
+/// Returns the failure for a response whose type does not match the request.
 pub(crate) fn mismatch() -> Failure {
     let hint = "use a client of the same version as the node";
     Failure::new(Code::Internal, "the node answered another kind of call", hint)
@@ -236,7 +240,8 @@ pub(crate) fn encode_framed(id: u64, timeout: Duration, asked: &ClientRequest, o
     }
 }
 
-/// Reads a request's body. Limits are not looked at, so that their failure can be answered.
+/// Decodes a request's body. Limits are checked later, so that an oversized request can receive an
+/// error response.
 pub(crate) fn decode_framed(body: &Bytes) -> Result<Framed, DecodeError> {
     use client_request::Request::{Delete, Get, List, Put};
     let (kind, fields) = split(REQUEST, RPC_VERSION, body)?;
@@ -284,7 +289,7 @@ fn consistency(local: bool) -> Consistency {
     if local { Consistency::Local } else { Consistency::Linearizable }
 }
 
-/// Appends an answer's body.
+/// Appends a response's body.
 pub(crate) fn encode_response(
     id: u64,
     answer: Result<&Response, &Failure>,
@@ -337,7 +342,7 @@ fn item_fields(record: &Record) -> ItemFields<'_> {
     ItemFields(key, value.as_deref(), *revision, *create_revision, *version)
 }
 
-/// Reads an answer's body: the id it carries, and the answer. Values stay slices of it.
+/// Decodes a response's body into its id and result. Values share the buffer of `body`.
 pub(crate) fn decode_response(
     body: &Bytes,
 ) -> Result<(u64, Result<Response, Failure>), DecodeError> {
@@ -370,7 +375,7 @@ pub(crate) fn decode_response(
         }
         FAILED | FAILED_EXACTLY => {
             let FailedFields(id, code, message, hint, revision) = decode(ANSWER, fields)?;
-            // A newer node may know codes that this program does not; it is a failure all the same.
+            // A newer node may send an unknown error code, which must still count as a failure.
             let code = Code::from_exact_name(code).unwrap_or(Code::Internal);
             let code = if kind == FAILED { general::exact(code, message) } else { code };
             let (message, hint) = (message.to_owned(), hint.to_owned());
@@ -401,7 +406,7 @@ mod tests {
         }
     }
 
-    /// The bytes are those of 0.4.0. The greeting of 0.3.0 has no body.
+    /// The bytes are the greeting of release 0.4.0. Release 0.3.0 sends an empty body.
     #[test]
     fn greetings_of_releases_are_understood() {
         let (header, body) = b"\0\0\0\x04\x01\x01\0\x06".split_at(HEADER_BYTES);

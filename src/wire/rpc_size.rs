@@ -1,5 +1,6 @@
-//! Refuses a frame with more parts than any legal request has, before they are built. A frame can
-//! hold millions of them, which would take thirty times its size.
+//! Rejects an RPC request that has too many parts, such as transaction operations, before it is
+//! decoded. One frame can hold millions of tiny parts, and decoding them would take thirty times
+//! the frame's size in memory.
 
 use super::error::{Code, Failure};
 use super::rpc::ANY_REQUEST;
@@ -8,17 +9,19 @@ use crate::store::request::TXN_BYTES_MAX;
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use std::fmt;
 
-/// Each part of a request counts at least 16 bytes towards its limit.
+/// The maximum number of parts in a valid request. Each part counts as at least 16 bytes towards
+/// `TXN_BYTES_MAX`.
 const PARTS_MAX: usize = TXN_BYTES_MAX / 16;
 
-/// Lists and maps of a request. A read in a transaction has most: six.
+/// The maximum number of MessagePack arrays and maps in a valid request. A part needs at most six,
+/// which is the count for a read in a transaction.
 const CONTAINERS_MAX: usize = 6 * PARTS_MAX;
 
-/// Goes through MessagePack and keeps nothing.
+/// A serde visitor that counts the arrays and maps in its input, without building any values.
 #[derive(Default)]
 struct Counter {
     containers: usize,
-    /// The first number, which is the request's id.
+    /// The first integer in the input, which is the id that the response must echo.
     id: Option<u64>,
 }
 
@@ -63,7 +66,8 @@ impl<'de> Visitor<'de> for &mut Counter {
         let (before, length) = (self.containers, list.size_hint().unwrap_or(0));
         self.add(1)?;
         while list.next_element_seed(&mut *self)?.is_some() {}
-        // A long list of numbers is a value; one of anything else has too many parts.
+        // A long array of integers is just a byte string. A long array that contains arrays or maps
+        // has too many parts.
         let is_too_long = length > PARTS_MAX && self.containers > before + 1;
         self.add(if is_too_long { CONTAINERS_MAX } else { 0 })
     }
@@ -77,15 +81,16 @@ impl<'de> Visitor<'de> for &mut Counter {
     }
 }
 
-/// Whether a request's body has the layout that may hold many parts. Others are not copied.
+/// Returns whether the request has the `ANY_REQUEST` format, the only format that can hold many
+/// parts. The other formats are decoded without copying, and need no check.
 pub(crate) fn may_have_parts(body: &[u8]) -> bool {
     body.get(1) == Some(&ANY_REQUEST)
 }
 
-/// The id of a request that has too many parts, and its refusal.
+/// Returns the request's id and an error response if it has too many parts, and otherwise `None`.
 ///
 /// # Errors
-/// If the body is no MessagePack that a request could be.
+/// Fails if the body is not valid MessagePack, or contains a type that no request uses.
 pub(crate) fn refusal(body: &[u8]) -> Result<Option<(u64, Failure)>, super::DecodeError> {
     let mut reader = rmp_serde::Deserializer::from_read_ref(body.get(2..).unwrap_or_default());
     reader.set_max_depth(NESTING_MAX);

@@ -1,11 +1,11 @@
-//! What a starting node writes to its log. A controller of any release reads these words to tell
-//! how far the node has come, so they never change.
+//! The log messages that a node writes during startup. Every release of `paxos-ctl` parses them to
+//! follow the node's progress, so they must never change.
 
-/// The message of the first line, before the field `node`.
+/// The first message that a node logs. It is followed by the field `node`.
 pub(crate) const STARTS: &str = "starts";
 
-/// The message of a node that listens, before the field `node`.
+/// The message that a node logs once it is listening. It is followed by the field `node`.
 pub(crate) const READY: &str = "ready";
 
-/// The steps in which a node reads its disk, in order. A comma and a percentage follow.
+/// The stages of loading state from disk, in order. Each is logged with a comma and a percentage.
 pub(crate) const STEPS: [&str; 3] = ["reading the log", "reading the snapshot", "applying the log"];

@@ -1,7 +1,8 @@
-//! Failures for programs that know only the general codes: those of cluster version 4 and before.
+//! Converts error codes for old clients and nodes, which support only cluster version 4 or earlier.
 //!
-//! They tell the exact codes by the start of the message. These words are frozen here, whatever the
-//! message of a failure says today.
+//! Those versions know only the *general* codes, such as `ConditionFailed`. They recognise a more
+//! specific *exact* code, such as `Compacted`, by the prefix of the error message. The prefixes in
+//! this file must therefore never change, even if the messages are reworded.
 
 use super::{Code, Failure};
 use std::borrow::Cow;
@@ -13,7 +14,8 @@ const STARTS: [(Code, &str); 4] = [
     (Code::NoLease, "there is no lease"),
 ];
 
-/// The message that goes with the general code of this failure.
+/// Returns the message to send with the failure's general code. The prefix that identifies the
+/// exact code is added if the message does not already have it.
 pub(crate) fn message(Failure { code, message, .. }: &Failure) -> Cow<'_, str> {
     match STARTS.iter().find(|(exact, _)| exact == code) {
         Some((_, start)) if !message.starts_with(start) => format!("{start}: {message}").into(),
@@ -21,7 +23,7 @@ pub(crate) fn message(Failure { code, message, .. }: &Failure) -> Cow<'_, str> {
     }
 }
 
-/// The code that such a program means by this one and its message.
+/// Recovers the exact code from a general code and the prefix of its message.
 pub(crate) fn exact(code: Code, message: &str) -> Code {
     let is_meant =
         |(exact, start): &&(Code, &str)| exact.general() == code && message.starts_with(start);

@@ -1,8 +1,9 @@
-//! How a request fails: one code out of a closed list, what happened, and what to do next.
+//! `Failure`, the error that users see: a code from a fixed list, a message, and a hint on what to
+//! do next.
 //!
-//! The code and its exit status are a contract with scripts and never change their meaning. A
-//! failure never claims more than is known: `no_quorum` means certainly not applied,
-//! `unknown_outcome` means perhaps.
+//! Scripts depend on the codes and their exit statuses, so their meanings never change. A code
+//! never claims more than is known: `no_quorum` means that the request was definitely not applied,
+//! while `unknown_outcome` means that it may have been applied.
 
 pub(crate) mod general;
 
@@ -12,25 +13,26 @@ use serde::ser::SerializeStruct;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::borrow::Cow;
 
-/// The end of every message about a defect of this program. The folder is that of the packages.
+/// The closing text of every message about an internal bug. The packages install the documentation
+/// in `share/doc/paxos-ssh`.
 pub(crate) const REPORT_DEFECT: &str =
     "report this as a defect (see CONTRIBUTING.md in the sources or in share/doc/paxos-ssh)";
 
-/// What kind of failure it is, in the words that programs compare.
+/// The machine-readable error code of a failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Code {
-    /// A defect, or something that no other code names.
+    /// A bug, or an error that no other code covers.
     Internal,
     /// There is no such key, member or file.
     NotFound,
     /// The condition of a write did not hold; nothing was written.
     ConditionFailed,
-    /// Another client holds it.
+    /// Another client holds the lock.
     NotAcquired,
-    /// The request is not in the grammar.
+    /// The request's syntax or arguments are invalid.
     Usage,
-    /// A key, a value or a line is over its limit.
+    /// A key, a value or an input line exceeds its size limit.
     TooLarge,
     /// Stored or received bytes are damaged.
     Corrupt,
@@ -38,30 +40,31 @@ pub enum Code {
     NoQuorum,
     /// The request may have been applied.
     UnknownOutcome,
-    /// Too much at once; certainly not applied, try again.
+    /// The node is overloaded. The request was not applied, and can be retried.
     Busy,
-    /// No space for more data; certainly not applied. Deletions work.
+    /// There is no space for more data, and the request was not applied. Deletes still work.
     NoSpace,
-    /// The key that asks may not do this.
+    /// The client does not have permission for this request.
     Denied,
-    /// The session is over; nothing was applied.
+    /// The session has expired, and the request was not applied.
     SessionExpired,
-    /// A file of settings, or an inventory, is missing or wrong.
+    /// A settings file or an inventory is missing or invalid.
     BadSettings,
-    /// The user stopped it.
+    /// The user interrupted the command.
     Interrupted,
-    /// The history no longer has the revision.
+    /// The requested revision has been compacted out of the history.
     Compacted,
-    /// The cluster has not reached the revision.
+    /// The requested revision is newer than the cluster's current revision.
     FutureRevision,
-    /// A lock or a lease ended while it was held.
+    /// A lock or a lease expired or was revoked while the client was holding it.
     Lost,
     /// There is no such lease.
     NoLease,
 }
 
 impl Code {
-    /// The codes that are no special case of another, in the order of their exit statuses.
+    /// The general codes, ordered by exit status. Every other code is a special case of one of
+    /// them.
     pub const GENERAL: [Code; 15] = [
         Code::Internal,
         Code::NotFound,
@@ -80,10 +83,11 @@ impl Code {
         Code::Interrupted,
     ];
 
-    /// The others.
+    /// The exact codes, each of which is a special case of a general code.
     const EXACT: [Code; 4] = [Code::Compacted, Code::FutureRevision, Code::Lost, Code::NoLease];
 
-    /// The code of which this one is a special case, or itself. Metrics count by it.
+    /// Returns the general code that this code is a special case of. A general code returns itself.
+    /// Metrics are labelled with the general code.
     pub fn general(self) -> Code {
         match self {
             Code::Compacted | Code::FutureRevision => Code::ConditionFailed,
@@ -93,7 +97,8 @@ impl Code {
         }
     }
 
-    /// The code in JSON and in text. Scripts expect `not_found` for a lease too.
+    /// Returns the code's name in JSON and text output. `NoLease` is shown as `not_found`, because
+    /// scripts expect that name for a missing lease.
     pub fn name(self) -> &'static str {
         match self {
             Code::Internal => "internal",
@@ -117,12 +122,12 @@ impl Code {
         }
     }
 
-    /// The code of that name.
+    /// Looks up a code by its name.
     pub fn from_name(name: &str) -> Option<Code> {
         Code::GENERAL.into_iter().chain(Code::EXACT).find(|code| code.name() == name)
     }
 
-    /// A name that no other code has, for frames.
+    /// Returns the code's name in RPC frames. Unlike `name`, it is unique for every code.
     pub(crate) fn exact_name(self) -> &'static str {
         if self == Code::NoLease { "no_lease" } else { self.name() }
     }
@@ -131,7 +136,8 @@ impl Code {
         Code::GENERAL.into_iter().chain(Code::EXACT).find(|code| code.exact_name() == name)
     }
 
-    /// The exit status that goes with the code. Never 255, which is ssh's own.
+    /// Returns the process exit status for this code. It is never 255, which `ssh` uses for its own
+    /// errors.
     pub fn exit(self) -> u8 {
         match self {
             Code::Internal => 1,
@@ -149,17 +155,17 @@ impl Code {
     }
 }
 
-/// A request that was not granted.
+/// The error of a failed request or command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Failure {
-    /// What kind.
+    /// The error code.
     pub code: Code,
     /// What was tried and what went wrong, as a sentence without a full stop.
     pub message: String,
     /// What to do next; never empty.
     pub hint: String,
-    /// The key's revision now, for a condition that did not hold on a key that exists.
+    /// The key's current revision, if a conditional write failed and the key exists.
     pub revision: Option<u64>,
 }
 
@@ -194,14 +200,14 @@ impl<'de> Deserialize<'de> for Failure {
     }
 }
 
-/// How the text of a failure begins.
+/// The prefix of the message line in text output.
 const START: &str = "paxos: ";
 
-/// How the line begins that says what to do.
+/// The prefix of the hint line in text output.
 const HINT: &str = "hint: ";
 
 impl Failure {
-    /// Puts a failure together. Private keys that its texts quote are taken out.
+    /// Creates a failure. Any private key in the message or the hint is redacted.
     pub fn new(code: Code, message: impl Into<String>, hint: impl Into<String>) -> Failure {
         let hint = hint.into();
         assert!(!hint.is_empty(), "whoever fails says what to do next");
@@ -212,34 +218,37 @@ impl Failure {
         Failure { code, message: redacted(message.into()), hint: redacted(hint), revision: None }
     }
 
-    /// Of an error with a hint of its own. The message does not repeat the hint.
+    /// Creates a failure from an error that has its own hint. If the error's text ends with the
+    /// hint, that suffix is removed from the message.
     pub(crate) fn of(code: Code, error: &impl Advise) -> Failure {
         let (text, hint) = (error.to_string(), error.hint());
         Failure::new(code, text.strip_suffix(&format!("; {hint}")).unwrap_or(&text), hint)
     }
 
-    /// A request that is not in the grammar.
+    /// Creates a failure with the code `usage`, for invalid syntax or arguments.
     pub fn usage(message: impl Into<String>, hint: impl Into<String>) -> Failure {
         Failure::new(Code::Usage, message, hint)
     }
 
-    /// The failure that a node sent, with this process's flags in the commands of its hint.
+    /// Adapts a failure received from a node, by adding this process's command-line flags to the
+    /// commands that its hint suggests.
     pub(crate) fn received(self) -> Failure {
         Failure { hint: advice::decode(&self.hint), ..self }
     }
 
-    /// Two lines for a person: the message, and the hint below it.
+    /// Formats the failure as two lines: the message with its code, and then the hint.
     pub fn to_text(&self) -> String {
         format!("{START}{} ({})\n{HINT}{}\n", self.message, self.code.name(), self.hint)
     }
 
-    /// Splits a text that ends with a failure, of any code, where its hint begins.
+    /// Splits text that ends with a formatted failure just before the hint line. This works even if
+    /// the failure's code is unknown.
     pub(crate) fn split_at_hint(text: &str) -> Option<(&str, &str)> {
         text.rfind(&format!("\n{HINT}")).map(|at| text.split_at(at))
     }
 
-    /// The failure with which a text ends, as [`Failure::to_text`] writes it; none if it ends
-    /// otherwise.
+    /// Parses a failure at the end of `text`, in the format of [`Failure::to_text`]. Returns `None`
+    /// if the text does not end with a failure.
     pub fn from_text(text: &str) -> Option<Failure> {
         let line = |start: &str| text.starts_with(start).then_some(0);
         let last = |start: &str| text.rfind(&format!("\n{start}")).map(|at| at + 1);
@@ -252,7 +261,7 @@ impl Failure {
     }
 }
 
-/// The exit status that goes with a health: 0 healthy, 2 degraded, 69 no quorum.
+/// Returns the exit status of `paxos status`: 0 if healthy, 2 if degraded, 69 without a quorum.
 pub fn status_exit(health: &str) -> u8 {
     match health {
         "healthy" => 0,
@@ -261,7 +270,7 @@ pub fn status_exit(health: &str) -> u8 {
     }
 }
 
-/// The exit status of `paxos health`: 0 while requests are served.
+/// Returns the exit status of `paxos health`: 0 if requests are being served, even when degraded.
 pub fn health_exit(health: &str) -> u8 {
     match health {
         "no_quorum" => Code::NoQuorum.exit(),

@@ -1,8 +1,9 @@
-//! The memory of the HTTP interface and of the local socket, in bytes.
+//! Limits the memory that the sidecar uses for requests and responses on its HTTP API and its local
+//! socket. Each kind of buffer is charged to an `Account`, which is a byte counter with a limit.
 //!
-//! The size of an answer is unknown until it arrives. So a large answer to a read is dropped if
-//! there is no room for it, and read again once there is. A write cannot be made again, so room for
-//! its largest possible results is reserved first.
+//! The size of a response is unknown until it arrives from the cluster. If a large read response
+//! does not fit, the sidecar drops it and repeats the read when memory is available. A write cannot
+//! be repeated, so the sidecar reserves memory for its largest possible result before sending it.
 
 use super::cluster::Cluster;
 use super::keys;
@@ -18,53 +19,59 @@ use bytes::Bytes;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Bodies and answers together. With one answer beyond it, the copies that parsers make and the
-/// program itself, a sidecar stays within the 128 MiB of `k8s/examples/application.yaml`.
+/// The total limit for request bodies and responses. It keeps a sidecar within the 128 MiB of
+/// `k8s/examples/application.yaml`, allowing for one response over the limit, the copies that
+/// parsers make, and the process's base memory.
 const MEMORY_BYTES_MAX: usize = 40 << 20;
 
-/// The parts of that. Bodies get the smallest, because they are copied while they are parsed.
+/// The limits of the individual accounts within the total. Request bodies have the lowest limit,
+/// because they are copied during parsing.
 const REQUESTS_BYTES_MAX: usize = 8 << 20;
 const ANSWERS_BYTES_MAX: usize = 16 << 20;
 const RESULTS_BYTES_MAX: usize = 24 << 20;
 const RELAYED_BYTES_MAX: usize = 32 << 20;
 
-/// What each part may hold although the others use all memory, so that none stops another.
+/// The memory that each account may use even when the total is exhausted, so that no account can
+/// starve another.
 const RESERVE_BYTES: usize = 2 << 20;
 
-/// How long a stream, or a write that was applied, waits for memory: long enough to outlast
-/// several stalled clients.
+/// How long a stream, or the response to an applied write, waits for memory. This is long enough
+/// for several stalled clients to be disconnected.
 const LONG_WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// How much larger than its data an answer can become: JSON writes a zero byte as `\u0000`.
+/// The largest factor by which data grows when rendered as text: JSON writes a zero byte as
+/// `\u0000`.
 pub(super) const AS_TEXT: usize = 6;
 
-/// The same for data that is passed on as it is.
+/// The growth factor for data that is returned as raw bytes.
 pub(super) const AS_BYTES: usize = 1;
 
-/// The accounts of one sidecar.
+/// The memory accounts of a sidecar.
 #[derive(Debug)]
 pub(super) struct Budget {
     pub(super) requests: Arc<Account>,
-    /// Answers that clients have not read yet.
+    /// Responses that clients have not read yet.
     pub(super) answers: Arc<Account>,
     /// Reserved for the results of writes in progress.
     results: Arc<Account>,
-    /// Output of commands that run at a node, which cannot be held back.
+    /// Output relayed from commands that run on a node. The sidecar cannot apply backpressure to
+    /// this output.
     pub(super) relayed: Arc<Account>,
 }
 
-/// How a request is made.
+/// The time limits of a request, and the growth factor of its response.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Terms {
     timeout: Duration,
-    /// How long it may wait for memory.
+    /// How long the request may wait for memory.
     patience: Duration,
-    /// [`AS_TEXT`] or [`AS_BYTES`].
+    /// The factor by which the response can grow when rendered: [`AS_TEXT`] or [`AS_BYTES`].
     growth: usize,
 }
 
 impl Terms {
-    /// The wait for memory is part of the timeout, and leaves a quarter of it to the cluster.
+    /// Returns the limits for a single request. It may spend three quarters of `timeout` waiting
+    /// for memory, which leaves at least a quarter for the cluster.
     pub(super) fn of_call(timeout: Duration, growth: usize) -> Terms {
         Terms { timeout, patience: timeout - timeout / 4, growth }
     }
@@ -91,8 +98,9 @@ impl Budget {
         Accounts { requests: Arc::clone(&self.requests), answers: Arc::clone(&self.answers) }
     }
 
-    /// Runs a request like [`keys::ask`]. A large response comes with the memory to show it; the
-    /// caller keeps that until the output counts by itself.
+    /// Runs a request like [`keys::ask`], within the memory limits. A large response is returned
+    /// with a `Charge` that reserves the memory to render it. The caller holds that charge until
+    /// the rendered output has been charged separately.
     pub(super) async fn ask(
         &self,
         cluster: &Cluster,
@@ -122,7 +130,8 @@ impl Budget {
         if asked.writes() {
             let charge = self.answers.reserve(bytes * growth, LONG_WAIT_MAX).await.ok();
             if let (Response::Txn(result), None) = (&mut response, &charge) {
-                // It was applied, so the client must learn that, if without the results.
+                // The write was applied and the client must learn that, so omit the results instead
+                // of failing.
                 result.results = None;
             }
             return Ok((response, charge));
@@ -136,7 +145,7 @@ impl Budget {
     }
 }
 
-/// The most bytes that the results of a transaction can have.
+/// Returns an upper bound on the size of a transaction's results, in bytes.
 fn results_bytes_max(txn: &Txn) -> usize {
     const ITEM_BYTES_MAX: usize = KEY_BYTES_MAX + LARGE_VALUE_BYTES_MAX;
     const PAGE_BYTES_MAX: usize = ANSWER_BYTES_MAX + ITEM_BYTES_MAX;
@@ -160,7 +169,7 @@ fn results_bytes_max(txn: &Txn) -> usize {
     of_branch(&txn.then).max(of_branch(&txn.otherwise)).min(PAGE_BYTES_MAX)
 }
 
-/// An answer in pieces that count in its client's account.
+/// Renders a response as chunks that are charged to the `client` account.
 pub(super) fn render(answer: &Answer, format: Format, client: &Arc<Account>) -> Vec<Bytes> {
     match format {
         Format::Table => client.hold_in_pieces(&answer.render(format)),

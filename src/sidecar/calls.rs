@@ -1,9 +1,11 @@
-//! The channel for programs on the sidecar's socket. The program `paxos` runs its watches and locks
-//! over it, and all of them share the sidecar's one channel to a node.
+//! Serves binary RPC channels on the sidecar's local socket. The `paxos` command uses such a
+//! channel for watches and locks. The sidecar forwards the requests of all clients over its single
+//! channel to a node.
 //!
-//! A channel lasts for as long as its program, so it takes a place among the waits. Without one it
-//! gets a single answer and is closed. Its program connects again for the next request, so it can
-//! still renew and revoke a lease; all else is refused.
+//! A channel stays open for as long as its client runs, so it needs one of the permits for
+//! long-lived connections (see `waits.rs`). A channel that gets no permit is closed after one
+//! response, and may only renew or revoke a lease. The client reconnects for its next request, so
+//! it can keep its lease even when the sidecar is full.
 
 use super::budget::{AS_BYTES, Terms};
 use super::cluster::Cluster;
@@ -24,10 +26,11 @@ use std::sync::Arc;
 use std::time::Instant;
 use tokio::sync::Mutex;
 
-/// Requests of one program at a time; a lock needs a few. More are not read meanwhile.
+/// The maximum number of concurrent requests from one client; a lock needs only a few. At the
+/// limit, the sidecar stops reading from the client.
 const UNDER_WAY_MAX: usize = 64;
 
-/// The requests of one program.
+/// Decodes the requests of one client.
 struct Requests<'a> {
     stdin: Stdin,
     unread: Bytes,
@@ -36,7 +39,8 @@ struct Requests<'a> {
 }
 
 impl Requests<'_> {
-    /// The next request, and its memory if it is large. Fails with the exit status at the end.
+    /// Reads the next request. A large request is returned with its memory reservation. When the
+    /// input ends or cannot be read, the error is the channel's exit status.
     async fn next(&mut self) -> Result<(Framed, Option<Charge>), u8> {
         let mut charge = None;
         loop {
@@ -64,7 +68,8 @@ impl Requests<'_> {
     }
 }
 
-/// Serves until the program is gone, and answers the exit status. `unread` counts its answers.
+/// Serves the channel until the client disconnects, and returns the exit status. Responses are
+/// charged to the `unread` account until the client has read them.
 pub(super) async fn serve(
     (cluster, room, metrics): (&Cluster, &Room, &Metrics),
     place: Result<Loan, Failure>,
@@ -76,7 +81,8 @@ pub(super) async fn serve(
     if let Some(greeting) = dialect.greeting() {
         let _gone = send_all(output, unread.hold_in_pieces(&greeting)).await;
     }
-    // Each request waits for its own turn to write, so the answers of the others keep counting.
+    // Responses are written one at a time under the `turn` lock. A response stays charged to the
+    // memory account while it waits for the lock.
     let (turn, budget) = (&Mutex::new(()), &room.budget);
     let refusal = place.as_ref().err();
     let answer = |(Framed { id, timeout, mut asked }, body): (Framed, Option<Charge>)| async move {
@@ -87,7 +93,7 @@ pub(super) async fn serve(
             matches!(asked.request, Request::RenewLease(_) | Request::RevokeLease(_));
         let entered = match refusal {
             Some(busy) if !is_of_holder => Err(busy.clone()),
-            // A poll only waits, so it takes no place.
+            // A watch poll only waits for events, so it does not count against `requests_max`.
             _ => (!is_poll).then(|| room.enter_for(&asked.request)).transpose(),
         };
         let result = match entered {

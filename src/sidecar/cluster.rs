@@ -1,9 +1,9 @@
-//! The cluster as a sidecar reaches it: one client, whose connection stays open, and another as
-//! soon as the files of its keys are replaced.
+//! The sidecar's connection to the cluster. The sidecar keeps one client connected, and replaces
+//! that client when the credential files change.
 //!
-//! A Secret that Kubernetes mounts is replaced by renaming a link to a folder, and an operator may
-//! copy files one by one. So the files are looked at, not watched, and new keys are taken up only
-//! when they can be read and no node refuses them. Until then the old ones serve.
+//! The files are polled instead of watched, because Kubernetes updates a mounted Secret by renaming
+//! a symlink to a directory, and an operator may copy the files one by one. The sidecar keeps using
+//! the old credentials until the new ones can be read and no node rejects them.
 
 use super::delegate::Delegate;
 use super::floor::Floor;
@@ -35,37 +35,41 @@ use tracing::{info, warn};
 #[doc(hidden)]
 pub use crate::released::sidecar_calls::cluster::*;
 
-/// How often files and cluster are looked at. New keys are handed out hours before the old ones
-/// expire, and probes ask every few seconds.
+/// How often the sidecar checks the credential files and the cluster's health. This is frequent
+/// enough, because new credentials are issued hours before the old ones expire, and probes arrive
+/// every few seconds.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
-/// How often the cluster's version is asked for while it is below 4. The answer may be long.
+/// How often the sidecar queries the cluster version while that version is below 4. The interval is
+/// long because the status response can be large.
 const STATUS_EVERY: Duration = Duration::from_secs(30);
 
-/// The list of members grows with the cluster, so a large one is asked less often.
+/// The interval between queries for the member list, per member. A large cluster has a long list,
+/// and is therefore queried less often.
 const PAUSE_FOR_EACH_MEMBER: Duration = Duration::from_millis(100);
 
-/// How long a node may take to say how it is. Nodes answer this from memory.
+/// The timeout of a health or status query. Nodes serve these queries from memory.
 const LOOK_MAX: Duration = Duration::from_secs(5);
 
-/// Keys that nodes refuse are tried again after this time at the latest, also if their files stay
-/// the same: nodes may have to load the CA first that signed them.
+/// The maximum backoff before rejected credentials are retried. They are retried even if the files
+/// have not changed, because the nodes may not have loaded the signing CA yet.
 const REFUSED_WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// The most that a node's answer to a question of the sidecar's own may hold: that to `members`
-/// with thousands of nodes.
+/// The size limit for a node's response to a cluster query. It is large enough for `members` with
+/// thousands of nodes.
 const ANSWER_BYTES_MAX: usize = 4 << 20;
 
-/// Questions of clients about the cluster at a time. Each takes one of the 32 sessions that a node
-/// allows on a connection, and beyond those all requests would have to wait for a new connection.
+/// The maximum number of cluster queries (such as `status`) that run concurrently for clients. Each
+/// query uses one of the 32 SSH sessions that a node allows per connection. If the sessions ran
+/// out, every request would have to wait for a new connection.
 const QUESTIONS_MAX: usize = 8;
 
-/// Reaches the cluster. Shared by all requests.
+/// The connection to the cluster, shared by all requests.
 pub struct Cluster {
     ssh_config: PathBuf,
     login: ArcSwap<Login>,
     floor: ArcSwap<Floor>,
-    /// As a node last reported them; they outlast a change of the credentials.
+    /// The member list that a node last reported. It is kept when the credentials change.
     members: ArcSwap<Vec<Member>>,
     state: Mutex<ClusterHealth>,
     metrics: Arc<Metrics>,
@@ -73,33 +77,33 @@ pub struct Cluster {
     questions: Arc<Pool>,
 }
 
-/// A client, and what its keys were read from.
+/// A client, together with the state of the files that its credentials were read from.
 struct Login {
     client: Client,
-    /// Whether a node has said with these keys that the cluster is at version 4 or above.
+    /// Whether a node has reported cluster version 4 or later to this client.
     is_known: AtomicBool,
     nodes: Arc<[Node]>,
     files: Vec<Stamp>,
-    /// When the certificate is valid, in seconds since 1970.
+    /// The start and end of the certificate's validity, in Unix seconds.
     dates: Option<(u64, u64)>,
 }
 
-/// Tells whether a file is another than before: its path, and its device, inode, size and time of
-/// change, if it is there.
+/// A fingerprint for detecting that a file has changed: the path and, if the file exists, its
+/// device, inode, size and ctime.
 type Stamp = (PathBuf, Option<(u64, u64, u64, i64, i64)>);
 
-/// What the last look at the cluster found.
+/// The result of the latest health check of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ClusterHealth {
     /// Whether a node was ever reached.
     pub has_connected: bool,
-    /// Why the cluster serves no requests, if it does not.
+    /// The reason why the cluster is unavailable, or `None` if it is serving requests.
     pub trouble: Option<String>,
 }
 
 impl ClusterHealth {
-    /// The answer to a probe. Whether the process works does not depend on the cluster: a restart
-    /// would not bring a node back.
+    /// Returns the result of a probe. Liveness does not depend on the cluster, because restarting
+    /// the sidecar would not bring a node back.
     pub fn report(self, probe: Probe) -> ProbeReport {
         let check = match probe {
             Probe::Live => Check::new("process", None),
@@ -110,7 +114,7 @@ impl ClusterHealth {
     }
 }
 
-/// New keys that could not be taken up yet.
+/// The retry state for new credentials that cannot be used yet.
 struct Refused {
     files: Vec<Stamp>,
     reason: String,
@@ -132,7 +136,8 @@ impl Login {
         paths.sort_unstable();
         paths.dedup();
         let files = paths.iter().map(|path| stamp(path)).collect();
-        // Read again behind the stamps: what is replaced from now on shows as a change.
+        // Read the files again after taking their fingerprints, so that any later replacement is
+        // detected.
         let nodes = Client::nodes(ssh_config)?;
         let dates = nodes.iter().find_map(|node| match &node.identity {
             ClientIdentity::Certificate { certificate, .. }
@@ -141,15 +146,15 @@ impl Login {
             }
             _ => None,
         });
-        // A node without files keeps these keys: a new connection must not use others before they
-        // are taken up.
+        // Drop the file paths to pin the credentials that were just read. Otherwise a reconnect
+        // would load newer credentials before the sidecar has validated them.
         let nodes: Vec<Node> = nodes.into_iter().map(Node::without_files).collect();
         let (client, is_known) = (Client::of(nodes.clone()), AtomicBool::new(false));
         Ok(Login { client, is_known, nodes: nodes.into(), files, dates })
     }
 
-    /// Logs in at each node by itself: a client of all takes the first that accepts its key, and
-    /// does not learn what the others say.
+    /// Logs in to each node separately. A client configured with all nodes would stop at the first
+    /// node that accepts the key, and would miss rejections by the others.
     async fn try_each(&self) -> Vec<Result<(), AskError>> {
         let verb = Verb::Health;
         let line = Line { verb, timeout: LOOK_MAX, format: Some(Format::Json) }.to_line();
@@ -160,19 +165,19 @@ impl Login {
         futures::future::join_all(trying).await
     }
 
-    /// The same files as they are now, if any of them was replaced.
+    /// Returns the current fingerprints of the files, or `None` if no file has changed.
     fn replaced(&self) -> Option<Vec<Stamp>> {
         let files: Vec<Stamp> = self.files.iter().map(|(path, _)| stamp(path)).collect();
         (files != self.files).then_some(files)
     }
 }
 
-/// Why new keys are not taken up yet, from what each node answered to them; none if they are.
+/// Decides from each node's login result whether to switch to new credentials. Returns the reason
+/// to wait, or `None` to switch.
 ///
-/// One node that refuses them is reason enough to wait while the old keys serve: it may have to
-/// load their CA first, and could be the only one left when others stop. If the old keys do not
-/// serve, one node that accepts the new ones is better than none. If no node can be reached, that
-/// is not the fault of the new keys.
+/// While the old credentials work, one rejection is enough to wait: that node may not have loaded
+/// the new CA yet, and it could become the only reachable node. If the old credentials do not work,
+/// one successful login is enough to switch. An unreachable node does not count as a rejection.
 fn refusal(answers: Vec<Result<(), AskError>>, old_keys_serve: bool) -> Option<String> {
     if !old_keys_serve && answers.iter().any(Result::is_ok) {
         return None;
@@ -184,10 +189,10 @@ fn refusal(answers: Vec<Result<(), AskError>>, old_keys_serve: bool) -> Option<S
 }
 
 impl Cluster {
-    /// Reads the ssh_config and the keys that it names. Nothing is dialled yet.
+    /// Reads the ssh_config and the credentials that it refers to. Does not connect yet.
     ///
     /// # Errors
-    /// `bad_settings`.
+    /// `bad_settings` if the files cannot be used.
     pub(crate) fn from_config(
         ssh_config: &Path,
         metrics: Arc<Metrics>,
@@ -208,19 +213,22 @@ impl Cluster {
         self.reload.notify_one();
     }
 
-    /// The client with the newest keys. A request uses one to its end.
+    /// Returns the client that has the current credentials. A request keeps the same client until
+    /// it completes.
     pub fn client(&self) -> Client {
         self.login.load().client.clone()
     }
 
-    /// The same for a user of the sidecar, if there is one.
+    /// Returns the client that acts with `user`'s permissions, or the sidecar's own client if
+    /// `user` is `None`.
     pub(super) fn client_for(&self, user: Option<&Delegate>) -> Client {
         let for_user =
             |user: &Delegate| user.client(&self.login.load().nodes, &self.members.load());
         user.map_or_else(|| self.client(), for_user)
     }
 
-    /// Like [`ask`], for a client. The wait for its turn is part of `timeout`, and ends as `busy`.
+    /// Like [`ask`], but limits how many queries run concurrently on behalf of clients. Waiting for
+    /// a permit counts against `timeout`, and fails with `busy` after half of that time.
     pub(super) async fn ask_in_turn(
         &self,
         tenant: &Tenant,
@@ -239,7 +247,7 @@ impl Cluster {
         self.floor.load_full()
     }
 
-    /// What the last look found.
+    /// Returns the result of the latest health check.
     pub fn state(&self) -> ClusterHealth {
         self.lock().clone()
     }
@@ -248,7 +256,7 @@ impl Cluster {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Keeps the connection, and takes up new keys, until it is dropped.
+    /// Keeps the connection open and reloads changed credentials. Runs until the future is dropped.
     pub async fn keep(&self) {
         let (mut refused, mut asked) = (None, None::<Instant>);
         let mut listed = Instant::now();
@@ -265,7 +273,8 @@ impl Cluster {
         }
     }
 
-    /// Asks for the members if that is due at `next`, and sets the next time.
+    /// Refreshes the member list if the time `next` has passed, and sets `next` to the time of the
+    /// following refresh.
     async fn learn_members(&self, next: &mut Instant) {
         if Instant::now() < *next || self.metrics.connected.get() == 0 {
             return;
@@ -278,8 +287,8 @@ impl Cluster {
         }
     }
 
-    /// Finds out which cluster the keys lead to, and whether local reads can name a least revision
-    /// there. True if it has to be asked again.
+    /// Queries the cluster's id and version. The version determines whether local reads can specify
+    /// a minimum revision. Returns true if the query must be repeated later.
     async fn learn_cluster(&self) -> bool {
         let login = self.login.load_full();
         if login.is_known.load(Ordering::Relaxed) {
@@ -299,14 +308,15 @@ impl Cluster {
         !login.is_known.load(Ordering::Relaxed)
     }
 
-    /// Takes up keys that were replaced. Answers why not, if there are some that do not serve.
+    /// Switches to new credentials if the files have changed. Returns the retry state if the new
+    /// credentials cannot be used yet.
     async fn renew(&self, refused: Option<Refused>, is_forced: bool) -> Option<Refused> {
         let unchanged = || is_forced.then(|| self.login.load().files.clone());
         let Some(files) = self.login.load().replaced().or_else(unchanged) else {
             self.metrics.keys_last_reload_successful.set(1);
             return None;
         };
-        // Files that were replaced since then are tried at once.
+        // Skip the backoff if the files have changed again since the last attempt.
         let refused = refused.filter(|refused| refused.files == files);
         if refused.as_ref().is_some_and(|refused| refused.next_try > Instant::now()) {
             return refused;
@@ -333,7 +343,7 @@ impl Cluster {
         Some(Refused { files, reason, next_try: Instant::now() + wait, wait })
     }
 
-    /// Asks a node how the cluster is, which connects if there is no connection.
+    /// Queries a node for the cluster's health, connecting first if necessary.
     async fn look(&self) {
         let asked = ask_node(&self.client(), Verb::Health, LOOK_MAX).await;
         let trouble = match &asked {
@@ -358,24 +368,25 @@ impl Cluster {
     }
 }
 
-/// A node's answer in JSON.
+/// A node's JSON response.
 pub struct Told {
-    /// As the node wrote it.
+    /// The response exactly as the node sent it.
     pub text: Bytes,
-    /// Taken apart.
+    /// The parsed response.
     pub json: Value,
 }
 
-/// Asks a node with a verb that takes no input and has a short answer. One that has no quorum is
-/// left for the next.
+/// Runs a command on a node. The command must take no input and have a short response. If the node
+/// reports that it has no quorum, later requests go to another node.
 ///
 /// # Errors
-/// The node's failure, or `no_quorum` or `denied` if none answers.
+/// The node's error, or `no_quorum` or `denied` if no node responds.
 async fn ask_node(client: &Client, verb: Verb, timeout: Duration) -> Result<Told, Failure> {
     ask_line(client, &Line { verb, timeout, format: Some(Format::Json) }.to_line(), timeout).await
 }
 
-/// The same for a command line that asks for JSON.
+/// Runs a command line on a node and parses the response. The command line must request JSON
+/// output.
 pub(crate) async fn ask_line(
     client: &Client,
     line: &[u8],
@@ -421,7 +432,7 @@ fn unanswered(reason: &str) -> Failure {
     Failure::new(Code::NoQuorum, message, "ask again")
 }
 
-/// Why a command was not taken by any node.
+/// Builds the error for a command that no node accepted.
 pub(crate) fn not_taken(error: AskError) -> Failure {
     match error {
         AskError::Denied(reason) => Failure::new(
@@ -449,7 +460,7 @@ mod tests {
             let state = ClusterHealth { has_connected, trouble: trouble.map(str::to_owned) };
             Probe::ALL.map(|probe| state.clone().report(probe).passed())
         };
-        // Live, ready, startup.
+        // The results are in the order liveness, readiness, startup.
         assert_eq!(passed(false, Some("no node was asked yet")), [true, false, false]);
         assert_eq!(passed(true, None), [true, true, true]);
         assert_eq!(passed(true, Some("no node can be reached")), [true, false, true]);

@@ -1,8 +1,10 @@
-//! `If-Match` and `If-None-Match` (RFC 9110, 13.1). The ETag of a key is its revision.
+//! Conditional HTTP requests: `If-Match` and `If-None-Match` (RFC 9110, 13.1). The ETag of a key is
+//! its revision.
 //!
-//! The cluster checks the condition of a write together with the write. One revision is an ordinary
-//! condition; `*` and lists become a transaction. The same headers always give the same request, so
-//! it can be repeated under its `Idempotency-Key`.
+//! The cluster checks the condition atomically with the write. A condition on a single revision
+//! becomes an ordinary conditional put or delete; other conditions, such as `If-Match: *` or a list
+//! of ETags, become a transaction. The same headers always produce the same request, so a client
+//! can retry with the same `Idempotency-Key`.
 
 use super::key_routes::{Headers, revision_of};
 use crate::api::refusals::condition_failed;
@@ -21,15 +23,15 @@ const ABSENT: u64 = 0;
 /// A revision that no key has.
 const NEVER: u64 = u64::MAX;
 
-/// Some revisions of a key, or all but these.
+/// A set of revisions, given by either the revisions that it includes or those that it excludes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Revisions {
     Only(Vec<u64>),
     Except(Vec<u64>),
 }
 
-/// The revisions that a header names; none if it is malformed. A tag of another server is well
-/// formed, and names none.
+/// Parses a header value into a set of revisions. Returns `None` if the value is malformed. An ETag
+/// from a different kind of server is valid, but matches no revision.
 fn named(text: &[u8], takes_weak: bool) -> Option<Revisions> {
     if text.trim_ascii() == b"*" {
         return Some(Revisions::Except(vec![ABSENT]));
@@ -58,7 +60,8 @@ fn malformed(name: &str, text: &[u8]) -> Failure {
     )
 }
 
-/// The revisions that `If-Match` allows; all without the header.
+/// Returns the revisions that `If-Match` allows. If the header is absent, every revision is
+/// allowed.
 fn matching(headers: Headers<'_>) -> Result<Revisions, Failure> {
     let Some(text) = headers.if_match else { return Ok(Revisions::Except(Vec::new())) };
     named(text, false).ok_or_else(|| malformed("If-Match", text))
@@ -85,7 +88,8 @@ impl Revisions {
         }
     }
 
-    /// Those at which the headers allow a write; none if there is no such header.
+    /// Returns the revisions at which the headers allow a write, or `None` if the request has no
+    /// conditional header.
     pub(super) fn for_write(headers: Headers<'_>) -> Result<Option<Revisions>, Failure> {
         let allowed = matching(headers)?;
         let Some(text) = headers.if_none_match else {
@@ -95,7 +99,7 @@ impl Revisions {
         Ok(Some(allowed.without(known)))
     }
 
-    /// A put or a delete that is made only at these revisions.
+    /// Builds a put or delete that applies only if the key's revision is in this set.
     pub(super) fn guard(
         self,
         key: Bytes,
@@ -126,14 +130,15 @@ impl Revisions {
             target: Target::Revision(*revision),
         };
         let compares = listed.iter().map(differs).collect();
-        // The failure names the key's revision.
+        // If the condition fails, read the key so that the error can report its current revision.
         let look = Op::Get(RangeRead { detail: Detail::Keys, ..RangeRead::new(keys) });
         let (then, otherwise) = if is_only { (look, write) } else { (write, look) };
         Ok(Request::txn(Txn { compares, then: vec![then], otherwise: vec![otherwise] }))
     }
 }
 
-/// What a transaction of [`Revisions::guard`] did, as the answer of a put or a delete.
+/// Converts the result of a transaction built by [`Revisions::guard`] into the response of a put or
+/// delete.
 pub(super) fn outcome(key: Bytes, txn: &Txn, result: &TxnResult) -> Result<Answer, Failure> {
     let first = result.results.as_ref().and_then(|results| results.first());
     match (txn.branch(result.succeeded), first) {
@@ -150,7 +155,8 @@ pub(super) fn outcome(key: Bytes, txn: &Txn, result: &TxnResult) -> Result<Answe
     }
 }
 
-/// Whether the client of a read has this revision already. Fails if `If-Match` does not allow it.
+/// Returns whether `If-None-Match` shows that the client already has `revision`. Fails if
+/// `If-Match` does not allow that revision.
 pub(super) fn is_known(headers: Headers<'_>, key: &[u8], revision: u64) -> Result<bool, Failure> {
     if !matching(headers)?.contains(revision) {
         let key = printable(key);
@@ -158,12 +164,13 @@ pub(super) fn is_known(headers: Headers<'_>, key: &[u8], revision: u64) -> Resul
         let failure = Failure::new(Code::ConditionFailed, message, "read it without If-Match");
         return Err(Failure { revision: Some(revision), ..failure });
     }
-    // A malformed header costs only the transfer.
+    // Ignore a malformed header. At worst, the value is sent to a client that already has it.
     let known = headers.if_none_match.and_then(|text| named(text, true));
     Ok(known.is_some_and(|known| known.contains(revision)))
 }
 
-/// Fails if a condition does not hold on something that is no single key, and so has no ETag.
+/// Checks the conditional headers for a resource that has no ETag, which is any resource other than
+/// a single key.
 pub(super) fn check_untagged(headers: Headers<'_>, is_read: bool) -> Result<(), Failure> {
     let headers = Headers { if_none_match: headers.if_none_match.filter(|_| !is_read), ..headers };
     match Revisions::for_write(headers)? {

@@ -1,5 +1,5 @@
-//! The way to the cluster of one user of a sidecar: a connection of its own, on which the node
-//! judges by the user's rights.
+//! Gives each user of the sidecar's etcd API a separate connection to the cluster. On that
+//! connection, the node enforces the user's permissions.
 
 use crate::client::Client;
 use crate::client::members::Member;
@@ -7,13 +7,13 @@ use crate::client::ssh_config::Node;
 use crate::transport::pki::delegation::Delegation;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Nothing is dialled before its first request.
+/// One user's connection to the cluster. It is opened on the user's first request.
 pub(super) struct Delegate {
     subsystem: Arc<str>,
     kept: Mutex<Option<Kept>>,
 }
 
-/// A client, with the nodes and the members that it was given.
+/// A cached client, with the node configuration and the member list that it currently uses.
 struct Kept {
     client: Client,
     nodes: Arc<[Node]>,
@@ -25,7 +25,8 @@ impl Delegate {
         Delegate { subsystem: delegation.subsystem().into(), kept: Mutex::default() }
     }
 
-    /// The same client for as long as the sidecar has the same nodes and keys.
+    /// Returns the user's client. The client is cached until the sidecar reloads its node
+    /// configuration and credentials.
     pub(super) fn client(&self, nodes: &Arc<[Node]>, members: &Arc<Vec<Member>>) -> Client {
         let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
         kept.take_if(|kept| !Arc::ptr_eq(&kept.nodes, nodes));

@@ -1,4 +1,5 @@
-//! Where etcd's API is served, and who is let in.
+//! Parses and validates the sidecar's settings for the etcd API: listen addresses, TLS and
+//! authentication.
 
 use super::settings::{AWAIT_IMPORT, Given, SidecarSettings, TRUST_NETWORK, Values};
 use crate::api::http::preferences::truth;
@@ -9,7 +10,7 @@ use crate::files::home_path;
 use crate::wire::error::{Code, Failure};
 use std::path::PathBuf;
 
-/// Each setting, and the one without which it has no meaning.
+/// Pairs of settings in which the first requires the second.
 const NEEDS: [(&str, &str); 8] = [
     ("etcd-cert", "etcd-key"),
     ("etcd-key", "etcd-cert"),
@@ -23,22 +24,23 @@ const NEEDS: [(&str, &str); 8] = [
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct AwaitedImport {
-    /// None if any import will do.
+    /// The key prefix whose import the sidecar waits for, or `None` to accept any import.
     pub(super) prefix: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Port {
-    /// At least one.
+    /// The addresses to listen on. Never empty.
     pub(super) listens: Vec<Listen>,
     networks: Option<Networks>,
-    /// Whether the name in a certificate logs its user in.
+    /// Whether the common name in a client certificate authenticates that user without a password.
     pub(super) trusts_names: bool,
     pub(super) tls: Option<TlsFiles>,
     pub(super) login: Login,
-    /// The URL by which other hosts reach it.
+    /// The URL at which other hosts reach this sidecar.
     pub(super) advertised: Option<String>,
-    /// The URLs of all sidecars that advertise, in order; empty unless this one does.
+    /// The sorted URLs of all sidecars in the etcd member list. Empty if this sidecar advertises no
+    /// URL.
     pub(super) members: Vec<String>,
 }
 
@@ -50,7 +52,7 @@ pub(super) struct TlsFiles {
     pub(super) client_crl: Option<PathBuf>,
 }
 
-/// What a client needs beside the handshake.
+/// The authentication that a client needs in addition to any TLS handshake.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Login {
     None,
@@ -59,22 +61,27 @@ pub(super) enum Login {
 }
 
 impl Port {
-    /// The only sources that this port serves. One on loopback beside a plain port for other hosts
-    /// serves its own host, unless the networks say which of its addresses.
+    /// Returns the networks from which `listen` accepts clients, or `None` if there is no
+    /// restriction.
+    ///
+    /// Only plaintext ports are restricted. If there is both an external plaintext port and a
+    /// loopback port, the restriction applies to the loopback port only if it lists a loopback
+    /// network.
     pub(super) fn networks_of(&self, listen: Listen) -> Option<Networks> {
         let is_further =
             !listen.is_wide() && self.listens.iter().any(|it| it.is_wide() && !it.is_tls);
         self.networks.clone().filter(|it| !listen.is_tls && (!is_further || it.has_loopback()))
     }
 
-    /// The list of members at this port. Its clients must be able to follow it.
+    /// Returns the member URLs to report to clients of `listen`. The list is empty if those clients
+    /// might be unable to use the URLs, for example because the scheme differs.
     pub(super) fn members_at(&self, listen: Listen) -> Vec<String> {
         let fits = self.advertised.as_ref().is_some_and(|it| it.starts_with(listen.scheme()));
         let is_further = !listen.is_wide() && self.listens.iter().any(|it| it.is_wide());
         if fits && (listen.is_tls || !is_further) { self.members.clone() } else { Vec::new() }
     }
 
-    /// Its token file, if it has one.
+    /// Returns the token file, if the port uses token authentication.
     pub(super) fn token(&self) -> Option<PathBuf> {
         let Login::Token(file) = &self.login else { return None };
         Some(file.clone())
@@ -125,7 +132,8 @@ impl Values {
             })
         })?;
         let members = self.members(advertised.as_ref())?;
-        // Beside users, the sockets are closed to other accounts: they give all of the rights.
+        // The Unix sockets grant all of the sidecar's permissions. If per-user permissions are
+        // configured, only the sockets' owner may open them.
         let access = if matches!(login, Login::Users(_)) { Access::Owner } else { settings.access };
         let port = Port { listens, networks, trusts_names, tls, login, advertised, members };
         let etcd_port = Some(port).filter(|port| !port.listens.is_empty());

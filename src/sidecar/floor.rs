@@ -1,17 +1,19 @@
-//! The highest revision that a sidecar has shown. Applications take it for one server, so a local
-//! read must not go back when the sidecar changes to a node that lags.
+//! Keeps reads through a sidecar monotonic. Applications treat the sidecar as a single server, so a
+//! local (non-linearizable) read must not return older data after a failover to a lagging node. The
+//! sidecar therefore tracks the highest revision that it has returned, called the floor, and
+//! requires at least that revision for local reads.
 
 use crate::wire::client_request::{At, Consistency, Request, Response};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// It belongs to one cluster.
+/// The revision floor for one cluster.
 #[derive(Debug, Default)]
 pub(super) struct Floor {
     revision: AtomicU64,
-    /// The cluster's id, once a node has named it.
+    /// The cluster's id, once a node has reported it.
     pub(super) cluster: OnceLock<String>,
-    /// Whether nodes can wait for a revision, as they do from cluster version 4 on.
+    /// Whether the nodes support reads with a minimum revision, which requires cluster version 4.
     pub(super) is_understood: AtomicBool,
 }
 

@@ -1,4 +1,5 @@
-//! SIGHUP: the sidecar reads its files at once, whether they look changed or not.
+//! Handles SIGHUP, which makes the sidecar reload its credentials and token file immediately, even
+//! if they appear unchanged.
 
 use super::cluster::Cluster;
 use super::etcd::Token;
@@ -7,7 +8,8 @@ use std::path::Path;
 use tokio::signal::unix::Signal;
 use tracing::{info, warn};
 
-/// Follows the signal for ever. `guard` is that of etcd's port, which keeps the token for a second.
+/// Handles each SIGHUP, and never returns. `guard` is the etcd port's one-second cache of the
+/// token, which each signal clears.
 pub(super) async fn follow(
     mut hangups: Option<Signal>,
     cluster: &Cluster,

@@ -1,6 +1,8 @@
-//! The HTTP interface: keys and the cluster. `docs/use/sidecar.md` is its manual.
+//! The sidecar's HTTP API for keys and cluster information. See `docs/use/sidecar.md` for the user
+//! documentation.
 //!
-//! A value is the body as it is. All other answers are JSON, as the verbs write it with `-o json`.
+//! A key's value is transferred as the raw body. All other responses have the same JSON format as
+//! the `paxos` command with `-o json`.
 
 use super::budget::{self, AS_BYTES, AS_TEXT, Terms};
 use super::key_routes::{Headers, HttpCall, Parts, timeout_alone};
@@ -35,35 +37,37 @@ use std::time::{Duration, Instant};
 const JSON: &str = "application/json";
 const RAW: &str = "application/octet-stream";
 
-/// Seconds after which a request that was certainly not applied is worth another try: an election
-/// takes less.
+/// The `Retry-After` value, in seconds, for a request that was definitely not applied. A leader
+/// election takes less than this.
 const RETRY_AFTER: &str = "1";
 
-/// The methods of places that only tell.
+/// The methods allowed on read-only endpoints.
 const READING: &str = "GET, HEAD";
 
-/// The order in which the header `Allow` names methods.
+/// The order in which the `Allow` header lists methods.
 const METHODS: [&str; 5] = ["GET", "HEAD", "PUT", "POST", "DELETE"];
 
-/// The header that makes a repeated write apply once.
+/// The header that ensures that a retried write is applied only once.
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
 /// The header with which server-sent events are resumed.
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 
-/// Answers HTTP requests.
+/// The handler of the HTTP API.
 pub struct Http {
-    /// Reaches the cluster, counts requests, and answers probes.
+    /// The cluster connection and the metrics, and the health endpoints that report them.
     pub pages: Pages,
-    /// Each takes a place in it.
+    /// Limits the number of concurrent requests and their memory.
     pub room: Arc<Room>,
-    /// Of a request that names none.
+    /// The timeout for requests that do not specify one.
     pub timeout: Duration,
-    /// Holds the token that requests carry; without it the mode of the socket decides who may ask.
+    /// The file with the bearer token that requests must carry. If `None`, access is controlled by
+    /// the socket's file mode.
     pub token_file: Option<PathBuf>,
 }
 
-/// [`Http`] at one listener. Each request gets the listener's places among its extensions.
+/// The [`Http`] handler for one listener. It adds the listener's limit on long-lived requests
+/// (`waits`) to the extensions of each request.
 pub(super) struct Listening {
     pub(super) http: Http,
     pub(super) waits: Arc<Waits>,
@@ -80,7 +84,8 @@ impl Service for Listening {
     }
 }
 
-/// A request that was not granted, the status that says so, and a header that says what to do.
+/// An error response: the HTTP status, the error for the body, and an optional header such as
+/// `Retry-After`.
 pub(super) struct Refusal {
     status: StatusCode,
     failure: Failure,
@@ -93,7 +98,7 @@ impl From<Failure> for Refusal {
     }
 }
 
-/// What a path leads to.
+/// The kind of endpoint that a path refers to.
 enum Target {
     Keys(Vec<Route>, Bytes),
     Told(Verb),
@@ -150,7 +155,7 @@ impl Service for Http {
 }
 
 impl Http {
-    /// Lets a request in and answers it.
+    /// Checks the bearer token if one is required, and then runs `answering`.
     async fn admit(
         &self,
         request: &Request,
@@ -205,12 +210,14 @@ impl Http {
         answered.map_err(|refusal| refusal.explaining(&key))
     }
 
-    /// Counts the answers that the client of this request has not read yet.
+    /// Returns the memory account for the responses that this request's client has not read yet.
     fn unread(&self, request: &Request) -> Arc<Account> {
         request.extensions().get().cloned().unwrap_or_else(|| self.room.budget.answers.client())
     }
 
-    /// It may wait for long, so it takes a place among the waits, not among the requests.
+    /// Runs a recipe, which is a multi-request operation such as a watch or a lock. A recipe can
+    /// run for a long time, so it counts against the limit on long-lived requests instead of
+    /// `requests_max`.
     async fn recipe(
         &self,
         mut recipe: Recipe,
@@ -221,7 +228,8 @@ impl Http {
         let is_events =
             has_events && prefers(request.headers(), EVENT_STREAM, "application/x-ndjson");
         if let (Recipe::Watch(plan), true) = (&mut recipe, is_events) {
-            // A browser that connects again names the last revision that it has whole.
+            // A reconnecting browser sends the last revision that it received completely in
+            // `Last-Event-ID`.
             plan.progress = true;
             if let Some(id) = text_of(request.headers(), &LAST_EVENT_ID) {
                 let last = number(id, "Last-Event-ID", 0, u64::MAX >> 1)?;
@@ -256,7 +264,8 @@ impl Http {
         let terms = Terms::of_call(timeout, if is_raw { AS_BYTES } else { AS_TEXT });
         let (response, _reserved) =
             match self.room.budget.ask(&self.pages.cluster, &mut asked, terms).await {
-                // The conditions of a transaction fail in its result instead.
+                // Transactions are excluded, because they report a failed condition in their result
+                // instead of as an error.
                 Err(failure)
                     if has_precondition && !matches!(asked.request, data::Request::Txn { .. }) =>
                 {
@@ -290,7 +299,7 @@ impl Http {
         })
     }
 
-    /// What a node says of the cluster.
+    /// Forwards a query about the leader or the members to a node.
     async fn ask_node(&self, verb: Verb, request: &Request) -> Result<Response, Refusal> {
         let _place = self.room.enter()?;
         allow(request, READING)?;
@@ -298,7 +307,8 @@ impl Http {
         let told = self.pages.cluster.ask_in_turn(&Tenant::default(), verb, timeout).await;
         let told = told.map_err(|failure| {
             match failure.code {
-                // The place exists, and will have a leader again.
+                // There is no leader at the moment. Return 503 instead of 404, because the
+                // condition is temporary.
                 Code::NotFound => Refusal::new(StatusCode::SERVICE_UNAVAILABLE, failure),
                 _ => failure.into(),
             }
@@ -315,7 +325,8 @@ impl Refusal {
         Refusal { status, failure, header }
     }
 
-    /// A condition that stands in a header has a status of its own.
+    /// Converts the failure of a request with `If-Match` or `If-None-Match`. A failed condition
+    /// gets status 412 instead of 409.
     fn of_precondition(failure: Failure) -> Refusal {
         match failure.code.general() {
             Code::ConditionFailed => Refusal::new(StatusCode::PRECONDITION_FAILED, failure),
@@ -323,7 +334,8 @@ impl Refusal {
         }
     }
 
-    /// A right to `/app/` does not cover the path `/v1/kv/app/x`, which is easy to overlook.
+    /// Adds a hint about a missing leading slash to a `denied` error. The path `/v1/kv/app/x`
+    /// refers to the key `app/x`, which a permission for `/app/` does not cover.
     fn explaining(mut self, key: &[u8]) -> Refusal {
         if self.failure.code == Code::Denied && key.contains(&b'/') && !key.starts_with(b"/") {
             let key = printable(key);
@@ -352,19 +364,20 @@ fn status(code: Code) -> StatusCode {
         Code::Usage => StatusCode::BAD_REQUEST,
         Code::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
         Code::Denied => StatusCode::FORBIDDEN,
-        // Certainly not applied.
+        // The request was definitely not applied.
         Code::NoQuorum | Code::Busy | Code::SessionExpired | Code::Interrupted => {
             StatusCode::SERVICE_UNAVAILABLE
         }
-        // Certainly not applied; a retry does not help before keys are deleted.
+        // The request was definitely not applied, and a retry will fail until keys are deleted.
         Code::NoSpace => StatusCode::INSUFFICIENT_STORAGE,
-        // Perhaps applied.
+        // The request may have been applied.
         Code::UnknownOutcome => StatusCode::GATEWAY_TIMEOUT,
         Code::Internal | Code::Corrupt | Code::BadSettings => StatusCode::INTERNAL_SERVER_ERROR,
     }
 }
 
-/// Refuses a method that is not among these, as the header `Allow` names them.
+/// Rejects the request unless its method is in `methods`, a list in the format of the `Allow`
+/// header.
 pub(super) fn allow(request: &Request, methods: &str) -> Result<(), Refusal> {
     if methods.split(", ").any(|method| method == request.method().as_str()) {
         return Ok(());
@@ -387,21 +400,21 @@ fn text_of<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a [u8]> {
     headers.get(name).map(HeaderValue::as_bytes)
 }
 
-/// A header that may stand on several lines.
+/// Returns all values of a repeatable header, joined with commas.
 fn list_of(headers: &HeaderMap, name: &HeaderName) -> Option<Vec<u8>> {
     let lines: Vec<&[u8]> = headers.get_all(name).iter().map(HeaderValue::as_bytes).collect();
     (!lines.is_empty()).then(|| lines.join(&b','))
 }
 
-/// Reads headers as for a read and for a write, without running a request, and returns the
-/// refusals. For the fuzzer; `lines` has a header on each line.
+/// A fuzzing entry point that validates headers for both a read and a write, and returns the
+/// errors. `lines` contains one header per line. No request is run.
 pub fn header_refusals(lines: &[u8]) -> Vec<Failure> {
     let header = |line: &[u8]| {
         let (name, value) = line.split_at(line.iter().position(|byte| *byte == b':')?);
         let value = HeaderValue::from_bytes(value[1..].trim_ascii()).ok()?;
         Some((HeaderName::from_bytes(name).ok()?, value))
     };
-    // hyper takes no more.
+    // hyper accepts at most 100 headers.
     let headers: HeaderMap =
         lines.split(|byte| *byte == b'\n').filter_map(header).take(100).collect();
     let _either = prefers(&headers, JSON, RAW);
@@ -414,7 +427,8 @@ pub fn header_refusals(lines: &[u8]) -> Vec<Failure> {
     [body, read, conditions::check_untagged(given, false).err()].into_iter().flatten().collect()
 }
 
-/// Without a media type, which would replace the one in a cache.
+/// Builds a 304 response. It has no `Content-Type`, which would overwrite the type stored in a
+/// cache.
 fn not_modified() -> Response {
     let mut response = Response::default();
     *response.status_mut() = StatusCode::NOT_MODIFIED;
@@ -431,7 +445,8 @@ fn tagged(mut response: Response, revision: u64) -> Response {
 mod tests {
     use super::*;
 
-    /// A program repeats what was certainly not applied, and looks before it repeats the rest.
+    /// Clients need to tell the two cases apart: they can retry a request that was definitely not
+    /// applied, but must check first if the outcome is unknown.
     #[test]
     fn what_may_have_been_applied_has_a_status_of_its_own() {
         let answer = |code| Refusal::from(Failure::new(code, "message", "hint")).into_response();

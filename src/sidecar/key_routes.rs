@@ -1,7 +1,7 @@
-//! What an HTTP request asks of the keys.
+//! Translates HTTP requests under `/v1/kv` into get, put, delete and list requests.
 //!
-//! HTTP's own means are used where they fit: `If-Match` and `If-None-Match` are conditions, and
-//! `Idempotency-Key` is the request id.
+//! Standard headers are used where possible: `If-Match` and `If-None-Match` make a request
+//! conditional, and `Idempotency-Key` is the request id that deduplicates retries.
 
 use super::conditions::Revisions;
 use super::target::Query;
@@ -15,7 +15,7 @@ use crate::wire::words::request::{Consistency, LIST_LIMIT_MAX, number, parse_id,
 use bytes::Bytes;
 use std::time::Duration;
 
-/// The headers that matter here, as they came.
+/// The unparsed values of the headers that affect a key request.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Headers<'a> {
     /// `If-Match`.
@@ -26,23 +26,23 @@ pub struct Headers<'a> {
     pub idempotency_key: Option<&'a [u8]>,
 }
 
-/// An HTTP request, taken apart.
+/// The parts of an HTTP request that a route needs.
 pub(crate) struct Parts<'a> {
-    /// Empty on a route without one.
+    /// The key from the path. Empty if the route has no key.
     pub(crate) key: Bytes,
     pub(crate) body: Bytes,
     pub(crate) query: &'a str,
     pub(crate) headers: Headers<'a>,
-    /// For a request that names none.
+    /// The timeout to use if the request does not specify one.
     pub(crate) timeout: Duration,
 }
 
-/// What an HTTP request asks for.
+/// A cluster request translated from HTTP, with the options for its response.
 pub(crate) struct HttpCall {
     pub(crate) asked: ClientRequest,
     pub(crate) timeout: Duration,
     pub(crate) has_precondition: bool,
-    /// Whether a value is wanted as it is, whatever `Accept` says.
+    /// Whether to return the value as raw bytes, regardless of the `Accept` header.
     pub(crate) is_raw: bool,
 }
 
@@ -130,21 +130,22 @@ pub(crate) fn read_list(parts: Parts<'_>) -> Result<HttpCall, Failure> {
     Ok(HttpCall::new(asked, limit(&query, parts.timeout)?))
 }
 
-/// The time of a request that takes no other parameter.
+/// Parses a query string in which `timeout` is the only allowed parameter. The `timeout` argument
+/// is the default.
 ///
 /// # Errors
-/// `usage`.
+/// `usage` if the query string is invalid.
 pub fn timeout_alone(query: &str, timeout: Duration) -> Result<Duration, Failure> {
     limit(&Query::read(query, &["timeout"])?, timeout)
 }
 
-/// The revision in an ETag.
+/// Parses the revision in an ETag.
 pub fn revision_of(tag: &[u8]) -> Option<u64> {
     let digits = tag.strip_prefix(b"\"")?.strip_suffix(b"\"")?;
     number(digits, "an ETag", 1, u64::MAX).ok()
 }
 
-/// With or without the quotes that a structured header has.
+/// Parses an `Idempotency-Key` value. The quotes of the structured header syntax are optional.
 pub(crate) fn request_id(given: &[u8]) -> Result<String, Failure> {
     let inner = given.strip_prefix(b"\"").and_then(|given| given.strip_suffix(b"\""));
     parse_id(inner.unwrap_or(given), "Idempotency-Key")
@@ -165,7 +166,8 @@ pub(crate) fn limit(query: &Query, otherwise: Duration) -> Result<Duration, Fail
     let Some(text) = query.get("timeout") else { return Ok(otherwise) };
     match parse_timeout(text) {
         Ok(timeout) if timeout <= TIMEOUT_MAX => Ok(timeout),
-        // The parser's own hint names the longer limit of commands.
+        // Replace the parser's error, because its hint quotes the higher limit that applies on the
+        // command line.
         _ => Err(Failure::usage(
             format!("\"{}\" cannot be used as timeout", printable(text)),
             format!("write it as 5s or 500ms; above zero, at most {}s", TIMEOUT_MAX.as_secs()),

@@ -1,4 +1,5 @@
-//! Requests about data, for all interfaces. They go as calls over the open connection.
+//! Sends data requests to the cluster on behalf of all the sidecar's interfaces. The requests are
+//! RPC calls on the sidecar's persistent connection.
 
 use super::cluster::Cluster;
 use super::delegate::Delegate;
@@ -14,19 +15,23 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-/// Whether a command on the socket is one call. A list takes many. A command with a longer timeout
-/// is for a node: calls are sent again until their deadline, and the cluster keeps request ids no
-/// longer than that needs.
+/// Returns whether a command from the local socket can run as a single RPC call. A list cannot,
+/// because it needs one call per page.
+///
+/// A command with a timeout above `TIMEOUT_MAX` is forwarded to a node instead. Calls are retried
+/// until their deadline, and the cluster remembers request ids only long enough to deduplicate
+/// retries within `TIMEOUT_MAX`.
 pub(super) fn is_call(line: &Line) -> bool {
     let Verb::Data(words) = &line.verb else { return false };
     words.listing().is_none() && line.timeout <= TIMEOUT_MAX
 }
 
-/// Runs a request, in at most [`TIMEOUT_MAX`]. No answer is older than one that was given before.
+/// Runs a request, with the timeout capped at [`TIMEOUT_MAX`]. The response never reflects an older
+/// revision than an earlier response from this sidecar.
 ///
 /// # Errors
-/// The cluster's answer, `no_quorum`, `busy` or `denied` if nothing was written, and
-/// `unknown_outcome` if it may have been.
+/// Any error that the cluster returns. `no_quorum`, `busy` and `denied` mean that nothing was
+/// written. `unknown_outcome` means that the write may have been applied.
 pub(super) async fn ask(
     cluster: &Cluster,
     asked: &mut ClientRequest,
@@ -35,7 +40,7 @@ pub(super) async fn ask(
     ask_for(cluster, None, asked, timeout).await
 }
 
-/// The same with the rights of a user, if there is one.
+/// Like `ask`, but with `user`'s permissions if a user is given.
 pub(super) async fn ask_for(
     cluster: &Cluster,
     user: Option<&Delegate>,
@@ -46,7 +51,8 @@ pub(super) async fn ask_for(
     let (least, started) = (floor.revision(), Instant::now());
     floor.apply_to(&mut asked.request);
     let mut answer = client.ask(asked, timeout).await;
-    // A transaction cannot name a least revision, so a local one may have to be asked again.
+    // A transaction cannot specify a minimum revision. If a local read-only transaction returned
+    // older data than the sidecar has already served, repeat it as linearizable.
     if matches!(&answer, Ok(Response::Txn(result)) if result.revision < least)
         && !asked.writes()
         && let Request::Txn { consistency: level @ Consistency::Local, .. } = &mut asked.request
@@ -57,28 +63,31 @@ pub(super) async fn ask_for(
     answer.inspect(|response| floor.raise(response))
 }
 
-/// Waits until the node in use has all that the sidecar has shown, and counts the node's revision
-/// as shown. For commands whose output the sidecar passes on unread.
+/// Waits until the connected node has reached the highest revision that the sidecar has served, and
+/// then records the node's revision as served. This keeps reads monotonic for commands whose output
+/// the sidecar relays without parsing.
 pub(super) async fn level_with_node(cluster: &Cluster, timeout: Duration) -> Result<(), Failure> {
     if !cluster.floor().is_understood.load(Ordering::Relaxed) {
         return Ok(());
     }
     let nothing = Request::Txn { txn: Arc::default(), consistency: Consistency::Local };
     match ask(cluster, &mut nothing.into(), timeout.min(TIMEOUT_MAX)).await {
-        // A certificate that may read nothing is shown nothing.
+        // Ignore `denied`: a certificate without read permission cannot observe stale data.
         Err(failure) if failure.code != Code::Denied => Err(failure),
         _ => Ok(()),
     }
 }
 
-/// etcd's errors have fixed texts, so the cause of a refusal and its hint go to the log.
+/// Logs the cause and hint of a rejected request. etcd clients cannot see them, because etcd's
+/// errors have fixed texts.
 pub(super) fn log_refusal(tenant: &Tenant, Failure { code, message, hint, .. }: &Failure) {
     if matches!(code, Code::Denied | Code::NoSpace | Code::TooLarge | Code::Busy) {
         Activity::of(tenant).refused_by(code.name(), &format_args!("{message}; {hint}"));
     }
 }
 
-/// The cluster for a recipe, which outlasts a change of the sidecar's credentials.
+/// A cluster handle for multi-request operations such as watches and locks. It keeps working when
+/// the sidecar's credentials are reloaded.
 pub(super) struct Through {
     pub(super) cluster: Arc<Cluster>,
     pub(super) user: Option<Arc<Delegate>>,

@@ -1,6 +1,8 @@
-//! `paxos list` on the sidecar's socket: page by page at one revision, each page only after the
-//! program has taken the one before. A node would send the whole list at once, whatever the program
-//! reads. The output is that of a node.
+//! Serves `paxos list` on the sidecar's local socket, with the same output as a node.
+//!
+//! The sidecar reads the keys page by page at a fixed revision, and fetches a page only after the
+//! client has read the previous one. Forwarding the command would provide no backpressure, because
+//! the node would send the whole list regardless of how fast the client reads.
 
 use super::budget::{AS_TEXT, Budget, Terms};
 use super::cluster::Cluster;
@@ -17,22 +19,24 @@ use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Keys in a page. A small key takes far more memory than its bytes.
+/// The maximum number of keys per page. A byte limit alone is not enough, because a small key
+/// occupies much more memory than its length.
 const PAGE_KEYS: u64 = 8192;
 
-/// One list for one program.
+/// A `list` command in progress.
 pub(super) struct Listing<'a> {
     pub(super) cluster: &'a Cluster,
     pub(super) budget: &'a Budget,
-    /// The output that the program has not read yet.
+    /// The memory account for output that the client has not read yet.
     pub(super) unread: &'a Arc<Account>,
-    /// What is left of the list.
+    /// The range that remains to be listed.
     pub(super) scan: Scan,
     pub(super) format: Format,
 }
 
 impl Listing<'_> {
-    /// Answers the exit status; none if the program is gone. `timeout` is that of each page.
+    /// Writes the list to `output`. Returns the exit status, or `None` if the client has
+    /// disconnected. `timeout` applies to each page.
     pub(super) async fn stream(
         mut self,
         timeout: Duration,
@@ -48,7 +52,8 @@ impl Listing<'_> {
             }
             page = match self.next(Terms::of_stream(timeout), false).await {
                 Ok(page) => page,
-                // On standard error: what was shown is not even a whole JSON object.
+                // Report the error on standard error even in JSON mode, because standard output
+                // holds an incomplete JSON object.
                 Err(failure) => {
                     let message = format!("the list is incomplete: {}", failure.message);
                     let hint = "list again and read the output at once, or in parts: --limit N \
@@ -60,7 +65,7 @@ impl Listing<'_> {
         }
     }
 
-    /// The output for the next page, and whether that is the last.
+    /// Fetches and renders the next page. Also returns whether it is the last page.
     async fn next(&mut self, terms: Terms, is_first: bool) -> Result<(Vec<Bytes>, bool), Failure> {
         let limit = Some(self.scan.limit.map_or(PAGE_KEYS, |left| left.min(PAGE_KEYS)));
         let asked = &mut Request::List(Scan { limit, ..self.scan.clone() }).into();
@@ -69,7 +74,7 @@ impl Listing<'_> {
             return Err(mismatch());
         };
         (self.scan.at, self.scan.consistency) = (At::Revision(revision), Consistency::Local);
-        // A copy, so that the page is freed.
+        // Copy the key, so that it does not keep the page's buffer alive.
         self.scan.after = items.last().map(|last| Bytes::copy_from_slice(&last.key));
         self.scan.limit = self.scan.limit.map(|left| left.saturating_sub(items.len() as u64));
         let is_last = !more || items.is_empty() || self.scan.limit == Some(0);

@@ -1,4 +1,5 @@
-//! The numbers of a sidecar. Every label value is there from the start, as 0.
+//! The sidecar's Prometheus metrics. Every label combination is exported from startup, with
+//! counters at 0.
 
 use crate::telemetry::histogram::Histogram;
 use crate::wire::build::Build;
@@ -14,17 +15,17 @@ use std::time::Duration;
 #[doc(hidden)]
 pub use crate::released::sidecar_types::Way;
 
-/// What the code of a request is that was granted.
+/// The `code` label of a successful request.
 const GRANTED: &str = "ok";
 
-/// Where a request came in.
+/// The interface on which a request arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Interface {
-    /// On the socket of the program `paxos`.
+    /// The local socket that the `paxos` command uses.
     Socket,
-    /// Over HTTP.
+    /// The HTTP API.
     Http,
-    /// Over etcd's API.
+    /// The etcd API.
     Etcd,
 }
 
@@ -39,22 +40,23 @@ struct InterfaceLabels {
     interface: &'static str,
 }
 
-/// All of them, and the page that shows them.
+/// The sidecar's metrics and their registry.
 #[derive(Debug)]
 pub struct Metrics {
-    /// 1 while a node is reached.
+    /// 1 while the sidecar is connected to a node.
     pub connected: Gauge,
-    /// 1 while that node says that the cluster serves requests.
+    /// 1 while the connected node reports that the cluster is serving requests.
     pub cluster_serves: Gauge,
-    /// 1 if the newest files of keys are in use.
+    /// 1 if the latest credential files are in use.
     pub keys_last_reload_successful: Gauge,
-    /// Times that other keys were taken up.
+    /// The number of times that the credentials were reloaded.
     pub keys_reloads: Counter,
-    /// When the certificate in use began to be valid, in seconds since 1970; 0 without one.
+    /// The start of the current certificate's validity, in Unix seconds. 0 if there is no
+    /// certificate.
     pub certificate_start: Gauge,
-    /// When it expires.
+    /// The expiry time of the current certificate, in Unix seconds.
     pub certificate_expiry: Gauge,
-    /// Requests that are not answered yet.
+    /// The number of requests in progress.
     pub requests_in_progress: Gauge,
     pub(super) awaits_import: Gauge,
     etcd_reloads: Family<[(&'static str, &'static str); 1], Gauge>,
@@ -153,7 +155,8 @@ impl Metrics {
         r.register("request_seconds", "from request to answer", self.seconds.clone());
     }
 
-    /// The newest keys are in use; their certificate is valid between these times.
+    /// Records that the latest credentials are in use. `dates` is the start and end of the
+    /// certificate's validity.
     pub fn keys_in_use(&self, dates: Option<(u64, u64)>) {
         let (start, expiry) = dates.unwrap_or_default();
         let seconds = |time: u64| i64::try_from(time).unwrap_or_default();
@@ -162,8 +165,9 @@ impl Metrics {
         self.keys_last_reload_successful.set(1);
     }
 
-    /// Follows the reloads of one kind of file at etcd's port: it sets the metric, and logs each
-    /// new fault with its `consequence`.
+    /// Returns a callback that records each reload of one of the etcd port's files. The callback
+    /// takes the reload's error, if any, and updates the metric. It logs each new error together
+    /// with `consequence`.
     pub(super) fn reloads(
         &self,
         file: &'static str,
@@ -179,7 +183,7 @@ impl Metrics {
         }
     }
 
-    /// Counts an answer.
+    /// Records the result and duration of a request.
     pub(crate) fn count_answer(
         &self,
         interface: Interface,
@@ -192,7 +196,7 @@ impl Metrics {
         self.seconds.get_or_create_owned(&InterfaceLabels { interface }).observe(took);
     }
 
-    /// The page, in the OpenMetrics text format.
+    /// Renders the metrics in the OpenMetrics text format.
     pub fn render(&self) -> String {
         let mut page = String::new();
         text::encode(&mut page, &self.registry).expect("writing to a string cannot fail");

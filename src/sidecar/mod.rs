@@ -1,19 +1,24 @@
-//! `paxos sidecar`: a process beside an application, which connects it to the cluster. It is no
-//! member: it keeps no data and never votes.
+//! `paxos sidecar`: a proxy that runs next to an application and connects it to the cluster. The
+//! sidecar is not a cluster member: it stores no data and never votes.
 //!
-//! * [`settings`] are flags, variables and a small file, made from one table.
-//! * [`cluster`] keeps the connection, with the newest credentials; [`hangup`] reloads them.
-//! * [`verbs`] answers the program `paxos` on a socket, with [`lists`] and [`calls`].
-//! * [`http`](mod@http) answers HTTP: [`target`] reads the path and the query, [`key_routes`] makes
-//!   a request of them, with its [`conditions`], and [`token`] guards TCP. [`pages`] are for probes
-//!   and Prometheus.
-//! * [`etcd`] serves etcd's API as [`etcd_settings`] say, to each user through a [`delegate`].
-//! * [`keys`] runs what reads and writes data, for all; [`room`] bounds how many requests run at
-//!   once, [`budget`] their memory, and [`waits`] the connections of waits and streams.
+//! * [`settings`] reads the configuration from flags, environment variables and a file.
+//! * [`cluster`] maintains the connection and reloads changed credentials. [`hangup`] forces a
+//!   reload on SIGHUP.
+//! * [`verbs`] serves the `paxos` command on a local socket. It uses [`lists`] for paginated lists
+//!   and [`calls`] for RPC channels.
+//! * [`http`](mod@http) serves the HTTP API. [`target`] parses the path and query, [`key_routes`]
+//!   builds the cluster request, and [`conditions`] handles conditional headers. [`token`]
+//!   authenticates TCP clients, and [`pages`] serves probes and metrics.
+//! * [`etcd`] serves the etcd API, configured by [`etcd_settings`]. [`delegate`] gives each etcd
+//!   user a separate connection to the cluster.
+//! * [`keys`] sends the reads and writes of all interfaces to the cluster.
+//! * [`room`] limits concurrent requests, [`budget`] limits their memory, and [`waits`] limits
+//!   long-lived connections.
 //!
-//! What must hold: a request is answered as granted, as certainly not applied or as perhaps
-//! applied, whatever happens to nodes, credentials and connections meanwhile. A program that can
-//! open the sockets has the rights of the sidecar's certificate, and no others.
+//! The sidecar guarantees two things. First, every request is reported as successful, definitely
+//! not applied, or possibly applied, whatever happens to nodes, credentials and connections.
+//! Second, a process that can open the sockets has exactly the permissions of the sidecar's
+//! certificate.
 
 mod budget;
 mod calls;
@@ -75,18 +80,18 @@ use tracing::{info, warn};
 use verbs::Verbs;
 use waits::Waits;
 
-/// How long requests in progress may take to end when the sidecar stops. Longer than a request's
-/// usual timeout, and shorter than Kubernetes waits before it kills.
+/// How long requests in progress may take to finish at shutdown. This is longer than the usual
+/// request timeout, and shorter than Kubernetes' termination grace period.
 const STOP_MAX: Duration = Duration::from_secs(10);
 
-/// Connections that wait in the kernel until they get a place; a burst must fit. Linux lowers this
-/// to `net.core.somaxconn`.
+/// The listen backlog, which must be large enough for a burst of connections. Linux caps it at
+/// `net.core.somaxconn`.
 const BACKLOG: i32 = 4096;
 
-/// Serves an application until `stopped` resolves and the requests in progress ended.
+/// Runs the sidecar until `stopped` resolves and the requests in progress have finished.
 ///
 /// # Errors
-/// `bad_settings`, `busy` when a socket or an address is in use, `internal`.
+/// `busy` if a socket or an address is in use; otherwise `bad_settings` or `internal`.
 pub(crate) async fn run_until(
     settings: SidecarSettings,
     hangups: Option<Signal>,
@@ -162,7 +167,7 @@ async fn finish(mut serving: JoinSet<()>, room: &Room) {
     }
 }
 
-/// Binds a socket, unless a process serves it.
+/// Binds a Unix socket. Fails if another process is listening on it.
 fn bind<S>(path: &Path, bind: impl FnOnce(&Path) -> Result<S, SocketError>) -> Result<S, Failure> {
     if is_served(path) {
         let message = format!("a process serves the socket {} already", path.display());
@@ -171,8 +176,8 @@ fn bind<S>(path: &Path, bind: impl FnOnce(&Path) -> Result<S, SocketError>) -> R
     bind(path).map_err(|error| Failure::of(Code::BadSettings, &error))
 }
 
-/// Whether a process listens on the socket. Does not wait for it: if its queue is full, the process
-/// is there, and busy or hung.
+/// Returns whether a process is listening on the socket, without blocking. A full backlog counts as
+/// listening, because it means that the process exists but is busy or hung.
 fn is_served(path: &Path) -> bool {
     let Ok(address) = SocketPath::new(path) else { return false };
     let connected = SocketAddrUnix::new(address.path()).and_then(|address| {
@@ -209,7 +214,7 @@ mod tests {
         let path = directory.path().join("paxos.sock");
         assert!(!is_served(&path));
         let listener = UnixListener::bind(&path).unwrap();
-        // Room for one connection that was not accepted.
+        // A backlog of 0 allows one pending connection.
         rustix::net::listen(&listener, 0).unwrap();
         let _first = UnixStream::connect(&path).unwrap();
         assert!(is_served(&path));

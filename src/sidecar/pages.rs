@@ -1,5 +1,5 @@
-//! Health and metrics over HTTP, for probes and Prometheus. They are made from what is known
-//! already, so they come at once, also while no node answers.
+//! The sidecar's HTTP endpoints for health probes and Prometheus. They use cached state, so they
+//! respond immediately even when no node is reachable.
 
 use super::cluster::Cluster;
 use super::http::allow;
@@ -10,16 +10,16 @@ use crate::api::http::{self, Answer, Request, Response, Service, StatusCode};
 use std::future::ready;
 use std::sync::Arc;
 
-/// The pages of one sidecar.
+/// The handler of the health and metrics endpoints.
 #[derive(Clone)]
 pub struct Pages {
-    /// Says how the cluster is.
+    /// Provides the cluster's health for the probes.
     pub cluster: Arc<Cluster>,
-    /// Shown as one of the pages.
+    /// The metrics served at `/metrics`.
     pub metrics: Arc<Metrics>,
 }
 
-/// An address where these pages are served, and nothing else.
+/// Serves a listener that offers only the health and metrics endpoints.
 impl Service for Pages {
     fn answer(&self, request: Request) -> Answer<'_> {
         Box::pin(ready(match resource(request.uri().path()) {
@@ -30,7 +30,7 @@ impl Service for Pages {
 }
 
 impl Pages {
-    /// One of the pages.
+    /// Serves the probe or metrics endpoint selected by `what`.
     pub(super) fn page(&self, what: Observed, request: &Request) -> Response {
         if let Err(refusal) = allow(request, METHODS) {
             return refusal.into_response();

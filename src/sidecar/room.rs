@@ -1,7 +1,8 @@
-//! Places for requests in progress, over all interfaces together.
+//! Limits the number of concurrent requests across all of the sidecar's interfaces. Each request
+//! holds a permit (`Place`).
 //!
-//! Renewals and releases have places of their own, so that no other request costs a holder its
-//! lease or keeps it from passing a lock on.
+//! Lease renewals are exempt, and releases have a separate pool of permits. Other traffic therefore
+//! cannot make a client lose its lease or prevent it from releasing a lock.
 
 use super::budget::Budget;
 use crate::tenants::pool::{Place, Pool};
@@ -12,47 +13,48 @@ use prometheus_client::metrics::gauge::Gauge;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Releases at a time beyond the other requests: one for each connection of a listener.
+/// The number of permits reserved for releases: one for each connection of a listener.
 const RELEASES_MAX: usize = 256;
 
-/// How often a sidecar that stops looks whether its requests have ended.
+/// How often the sidecar checks during shutdown whether all requests have finished.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
-/// A bounded number of places.
+/// The concurrency limiter for requests.
 #[derive(Debug)]
 pub struct Room {
     places: Arc<Pool>,
     releases: Arc<Pool>,
     taken: Gauge,
-    /// The memory for the requests and their answers. etcd's API has its own.
+    /// The memory limits for requests and responses. The etcd API has separate limits.
     pub(super) budget: Budget,
 }
 
-/// A place; free again when it is dropped.
+/// A permit for one request, released on drop.
 #[derive(Debug)]
 pub struct RoomPermit<'a> {
-    /// None for a renewal: each connection bounds its own.
+    /// `None` for a lease renewal. Renewals are limited per connection instead.
     _place: Option<Place>,
     taken: &'a Gauge,
 }
 
 impl Room {
-    /// So many places for one tenant; `taken` shows how many are in use.
+    /// Creates a limiter that allows a single user up to `count` concurrent requests. The gauge
+    /// `taken` tracks the permits in use.
     pub fn new(count: usize, taken: Gauge) -> Room {
         let [places, releases] =
             [count.min(usize::MAX / 2), RELEASES_MAX].map(|it| Pool::new(Resource::Requests, it));
         Room { places, releases, taken, budget: Budget::default() }
     }
 
-    /// Takes a place for a client with the sidecar's own rights.
+    /// Acquires a permit for a client that acts with the sidecar's own permissions.
     ///
     /// # Errors
-    /// `busy` if there is none.
+    /// `busy` if no permit is free.
     pub fn enter(&self) -> Result<RoomPermit<'_>, Failure> {
         self.or_busy(self.places.take(&Tenant::default(), 1))
     }
 
-    /// The same for a request that may be a renewal or a release.
+    /// Like `enter`, but exempts renewals and tries the reserved permits for releases.
     pub(super) fn enter_for(&self, request: &Request) -> Result<RoomPermit<'_>, Failure> {
         self.for_holder(&Tenant::default(), request).map_or_else(|| self.enter(), Ok)
     }
@@ -65,7 +67,7 @@ impl Room {
         place.map(|place| self.permit(Some(place)))
     }
 
-    /// Waits for a place, but no longer than `limit`.
+    /// Waits up to `limit` for a permit.
     pub(super) async fn wait(
         &self,
         tenant: &Tenant,

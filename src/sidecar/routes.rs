@@ -1,7 +1,8 @@
-//! The HTTP method and path of each verb about keys.
+//! Maps HTTP methods and paths to the data commands of `paxos`.
 //!
-//! The routes of cluster version 4 are the words of their verb: the rest of the path is an operand,
-//! and the parameter `from_revision` is the flag `--from-revision`.
+//! The routes added in cluster version 4, such as watches and locks, reuse the command-line parser.
+//! The rest of the path becomes an operand, and query parameters become flags: for example,
+//! `from_revision` becomes `--from-revision`.
 
 use super::key_routes::{
     HttpCall, Parts, limit, read_delete, read_get, read_list, read_put, request_id,
@@ -17,7 +18,7 @@ use crate::wire::words::recipe::{Meaning, Recipe};
 use bytes::Bytes;
 use std::time::Duration;
 
-/// Where and how one kind of request is asked for.
+/// An HTTP method and path, and the function that parses its requests.
 pub(super) struct Route {
     pub(super) method: &'static str,
     path: &'static str,
@@ -27,16 +28,17 @@ pub(super) struct Route {
 }
 
 impl Route {
-    /// Whether it reads or writes one key, which has an ETag.
+    /// Returns whether the route reads or writes a single key. Only such routes have an ETag.
     pub(super) fn is_of_one_key(&self) -> bool {
         self.has_key && self.path == KEYS
     }
 }
 
-/// What an HTTP request means.
+/// A parsed HTTP request.
 pub(super) enum Routed {
     Call(HttpCall),
-    /// With the time for each of its requests.
+    /// A multi-request operation such as a watch or a lock, and the timeout for each of its
+    /// requests.
     Recipe(Recipe, Duration),
 }
 
@@ -46,9 +48,9 @@ enum Source {
     Word(&'static str),
     Path,
     Body,
-    /// A parameter that must be given.
+    /// A required query parameter.
     Parameter(&'static str),
-    /// The parameter `prefix`, which may be left out for all keys.
+    /// The optional query parameter `prefix`. Omitting it selects all keys.
     Prefix,
 }
 
@@ -57,7 +59,8 @@ const HISTORY: &[&str] = &["since", "from_revision", "user", "values", "limit"];
 const GRANT: &[&str] = &["note", "id", "lock", "holders", "value"];
 const LEASES: &str = "/v1/lease";
 
-/// The match is exhaustive, so a new request does not compile without its route.
+/// Returns the routes for a command. The match is exhaustive, so a new command does not compile
+/// until its routes are defined.
 fn routes_of(kind: Kind) -> Vec<Route> {
     use Source::{Body, Parameter, Path, Prefix, Word};
     let at = |method, path, read| Route { method, path, has_key: false, read };
@@ -87,7 +90,8 @@ fn routes_of(kind: Kind) -> Vec<Route> {
                 words(Kind::History, &[Prefix], &["--prefix"], HISTORY, parts)
             }),
         ],
-        // It is for people, and its plan would take the memory of the application's sidecar.
+        // `undo` has no route: it is meant for interactive use, and planning it would use up the
+        // sidecar's memory.
         Kind::Undo => Vec::new(),
         Kind::Lease => vec![
             at("POST", LEASES, |parts| {
@@ -115,7 +119,7 @@ fn routes_of(kind: Kind) -> Vec<Route> {
                 words(Kind::Elect, &[Path], &["--observe"], &["limit", "vacancies"], parts)
             }),
         ],
-        // It runs a command.
+        // `register` has no route, because it runs a child process.
         Kind::Register => Vec::new(),
         Kind::Export => vec![at("GET", "/v1/export", |parts| {
             words(Kind::Export, &[Prefix], &[], &["revision"], parts)
@@ -126,7 +130,7 @@ fn routes_of(kind: Kind) -> Vec<Route> {
     }
 }
 
-/// The routes at a path, one for each method, and the key in it.
+/// Returns the routes that match `path` (one per method), and the decoded key from the path.
 pub(super) fn routes(path: &str) -> Result<(Vec<Route>, Bytes), Failure> {
     let (mut routes, mut key) = (Vec::new(), "");
     for route in Kind::ALL.iter().flat_map(|kind| routes_of(*kind)) {
@@ -140,8 +144,8 @@ pub(super) fn routes(path: &str) -> Result<(Vec<Route>, Bytes), Failure> {
     Ok((routes, decode(key, false)?.into()))
 }
 
-/// Reads a request by each route at its path, without running it, and returns the refusals. For the
-/// fuzzer.
+/// A fuzzing entry point that parses a request with every route that matches `path`, and returns
+/// the errors. No request is run.
 pub fn refusals(path: &str, query: &str, body: &[u8]) -> Vec<Failure> {
     let (routes, key) = match routes(path) {
         Ok(found) => found,
@@ -165,8 +169,9 @@ fn lease(operands: &[Source], parts: Parts<'_>) -> Result<Routed, Failure> {
     words(Kind::Lease, operands, &[], &[], parts)
 }
 
-/// Reads a request as the words of a verb: these operands, these switches, and a flag for each of
-/// these parameters that is given.
+/// Parses an HTTP request as the command `kind`. `operands` gives the source of each operand,
+/// `switches` lists the flags that are always set, and `parameters` lists the query parameters that
+/// become flags.
 fn words(
     kind: Kind,
     operands: &[Source],

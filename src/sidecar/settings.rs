@@ -1,7 +1,7 @@
-//! The settings of a sidecar. Each has a default, and comes from a flag, from the environment or
-//! from a YAML file, in this order.
+//! The settings of a sidecar. In order of precedence, a value comes from a flag, an environment
+//! variable, a YAML file, or the default.
 //!
-//! One table makes the flags, the variables, the keys of the file and their help.
+//! The flags, variable names, file keys and help text are all generated from the `SETTINGS` table.
 
 use super::etcd_settings::{AwaitedImport, Port};
 use crate::api::socket::Access;
@@ -18,28 +18,29 @@ use std::time::Duration;
 #[doc(hidden)]
 pub use crate::released::sidecar_types::Settings;
 
-/// What names of environment variables begin with, before the key in capital letters.
+/// The prefix of the environment variables. It is followed by the setting's key in upper case.
 pub const VARIABLE: &str = "PAXOS_CFG__";
 
-/// Stands for a part of the sidecar that is not wanted.
+/// The value that disables an optional feature.
 const OFF: &str = "off";
 
-/// The one flag whose value may be left out, and is then `true`.
+/// The only flag whose value is optional. Without a value, it means `true`.
 pub(crate) const AWAIT_IMPORT: &str = "etcd-await-import";
 
-/// It may be given several times, like `etcd-listen`.
+/// The flag for trusted networks. Like `etcd-listen`, it can be repeated.
 pub(crate) const TRUST_NETWORK: &str = "etcd-trust-network";
 
-/// One setting.
+/// The definition of a setting.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Setting {
-    /// Its flag, without the dashes before it; with `_` for `-` it is the key in a file.
+    /// The flag's name without the leading dashes. Replacing `-` with `_` gives the key in a
+    /// settings file.
     pub flag: &'static str,
-    /// What its value is called in help.
+    /// The placeholder for the value in the help text.
     pub value: &'static str,
-    /// Holds where it is not set.
+    /// The default value.
     pub default: &'static str,
-    /// What it does, in a line.
+    /// A one-line description for the help text.
     pub summary: &'static str,
 }
 
@@ -52,7 +53,7 @@ const fn setting(
     Setting { flag, value, default, summary }
 }
 
-/// Every setting, in the order of help.
+/// All settings, in the order in which the help text lists them.
 pub const SETTINGS: &[Setting] = &[
     setting(
         "ssh-config",
@@ -124,60 +125,62 @@ pub const SETTINGS: &[Setting] = &[
     ),
 ];
 
-/// Settings that can be used.
+/// The parsed and validated settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SidecarSettings {
-    /// Names the nodes and the key.
+    /// The ssh_config file that lists the nodes and the credentials.
     pub(crate) ssh_config: PathBuf,
-    /// Where the program `paxos` connects.
+    /// The Unix socket for the `paxos` command.
     pub(crate) socket: Option<PathBuf>,
-    /// Where the HTTP interface is served.
+    /// The Unix socket for the HTTP API.
     pub(crate) api_socket: Option<PathBuf>,
-    /// Where it is served over TCP, and the file with the token for that.
+    /// The TCP address for the HTTP API, and the file with its bearer token.
     pub(crate) api_listen: Option<(SocketAddr, PathBuf)>,
-    /// Where health and metrics are served.
+    /// The TCP address for health probes and metrics.
     pub(crate) http: Option<SocketAddr>,
     /// Who may open the sockets.
     pub(crate) access: Access,
-    /// Of a request over HTTP that names none.
+    /// The default timeout of an HTTP request.
     pub(crate) timeout: Duration,
-    /// Requests in progress.
+    /// The maximum number of concurrent requests.
     pub(crate) requests_max: usize,
-    /// Connections to each socket and address.
+    /// The maximum number of connections per listener.
     pub(crate) connections_max: usize,
-    /// The same for the port of etcd's API; none for as many as open files and memory allow.
+    /// The connection limit for each TCP port of the etcd API. If `None`, it is derived from the
+    /// available file descriptors and memory.
     pub(crate) port_connections_max: Option<usize>,
-    /// Where etcd's API is served on this machine.
+    /// The Unix socket for the etcd API.
     pub(crate) etcd_socket: Option<PathBuf>,
-    /// Where it is served over TCP, and to whom.
+    /// The TCP addresses and authentication settings of the etcd API.
     pub(crate) etcd_port: Option<Port>,
-    /// The import before which it is not served.
+    /// The import that must complete before the etcd API is served.
     pub(crate) etcd_import: Option<AwaitedImport>,
 }
 
-/// Where a value was written, for messages: `--timeout`, `PAXOS_CFG__TIMEOUT`, `timeout in FILE`.
+/// An unparsed value and its origin. Error messages quote the origin, such as `--timeout`,
+/// `PAXOS_CFG__TIMEOUT` or `timeout in FILE`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Given {
     pub(super) text: String,
     place: String,
 }
 
-/// Values by flag, each from the place that wins.
+/// The unparsed values by flag name, each from the source with the highest precedence.
 #[derive(Debug, Default)]
 pub struct Values(BTreeMap<&'static str, Given>);
 
 impl Setting {
-    /// Its key in a file.
+    /// Returns the setting's key in a settings file.
     pub fn key(&self) -> String {
         self.flag.replace('-', "_")
     }
 }
 
 impl Values {
-    /// Takes the values of a settings file: a key and a value on each line, as YAML.
+    /// Loads the values from a settings file, which is a flat YAML mapping.
     ///
     /// # Errors
-    /// `bad_settings`, also for a key that does not exist.
+    /// `bad_settings` if the file cannot be read or parsed, or has an unknown key.
     pub(crate) fn read_file(&mut self, path: &Path) -> Result<(), Failure> {
         let hint = "write NAME: VALUE on each line; \"paxos sidecar --help\" lists the settings";
         let unusable = |reason: &dyn std::fmt::Display| {
@@ -196,10 +199,11 @@ impl Values {
         Ok(())
     }
 
-    /// Takes what the environment says.
+    /// Loads the values from environment variables.
     ///
     /// # Errors
-    /// `bad_settings` for a variable of no setting, which would be a slip.
+    /// `bad_settings` if a variable has the prefix but matches no setting, which is probably a
+    /// typo.
     pub(crate) fn read_environment(
         &mut self,
         variables: impl Iterator<Item = (String, String)>,
@@ -212,10 +216,10 @@ impl Values {
         Ok(())
     }
 
-    /// Takes a value that was written at `place`, instead of one from before.
+    /// Sets a value, overriding any earlier one. `place` describes its origin for error messages.
     ///
     /// # Errors
-    /// `bad_settings` for a key that does not exist.
+    /// `bad_settings` if the key is unknown.
     pub(crate) fn set(&mut self, key: &str, text: String, place: String) -> Result<(), Failure> {
         let Some(setting) = SETTINGS.iter().find(|setting| setting.key() == key) else {
             let keys: Vec<String> = SETTINGS.iter().map(Setting::key).collect();
@@ -229,15 +233,15 @@ impl Values {
         Ok(())
     }
 
-    /// The settings, with defaults for what is not given.
+    /// Parses and validates the values, using defaults for missing settings.
     ///
     /// # Errors
-    /// `bad_settings` names the value, where it was written, and what it should be.
+    /// `bad_settings`, with the invalid value, its origin, and the expected format.
     pub(crate) fn to_settings(&self) -> Result<SidecarSettings, Failure> {
         self.add_etcd(self.without_etcd()?)
     }
 
-    /// The same with etcd's API turned off.
+    /// Like `to_settings`, but leaves the etcd API disabled.
     pub(crate) fn without_etcd(&self) -> Result<SidecarSettings, Failure> {
         let path = |given: &Given| Ok(home_path::resolved(&given.text));
         let api_listen = self.optional("api-listen", loopback)?;
@@ -275,7 +279,8 @@ impl Values {
         })
     }
 
-    /// A sidecar for etcd's API does without a default socket whose directory is missing.
+    /// Returns whether to open `socket`. A sidecar that serves the etcd API skips a default socket
+    /// whose directory does not exist.
     fn is_wanted(&self, flag: &str, socket: &Path) -> bool {
         let is_for_etcd = ["etcd-socket", "etcd-listen"].iter().any(|it| self.is_on(it));
         !is_for_etcd || self.0.contains_key(flag) || socket.parent().is_some_and(Path::exists)
@@ -340,7 +345,7 @@ fn timeout(given: &Given) -> Result<Duration, Failure> {
 }
 
 fn count(given: &Given) -> Result<usize, Failure> {
-    /// More than a process has file descriptors for.
+    /// A sanity limit, higher than the number of file descriptors that a process has.
     const COUNT_MAX: usize = 100_000;
     let count = given.text.parse().ok().filter(|count| (1..=COUNT_MAX).contains(count));
     count.ok_or_else(|| given.wrong(format!("write a whole number from 1 to {COUNT_MAX}")))

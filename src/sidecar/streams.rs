@@ -1,4 +1,6 @@
-//! Recipes over HTTP: watches, leaders and exports as streams; locks and imports as one answer.
+//! Runs recipes for HTTP clients. A recipe is an operation that takes several cluster requests.
+//! Watches, election observers and exports stream their output; locks and imports return a single
+//! response.
 
 use super::budget::Terms;
 use super::cluster::Cluster;
@@ -18,29 +20,31 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
-/// A client that takes nothing of a stream for this long is cut off.
+/// A client that reads nothing from its stream for this long is disconnected.
 const STALL_MAX: Duration = Duration::from_secs(120);
 
-/// What a recipe runs on.
+/// The resources that a recipe needs.
 pub(super) struct Context {
     pub(super) cluster: Arc<Cluster>,
     pub(super) room: Arc<Room>,
-    /// The output that the client has not read yet.
+    /// The memory account for output that the client has not read yet.
     pub(super) unread: Arc<Account>,
-    /// Of each request.
+    /// The timeout of each cluster request.
     pub(super) timeout: Duration,
-    /// Kept until the recipe has ended, which may be after its client is gone.
+    /// The permit for a long-lived request. It is held until the recipe finishes, which can be
+    /// after the client has disconnected.
     pub(super) _place: Option<Loan>,
 }
 
-/// A recipe's way to the cluster, the body of its request, and that of its response.
+/// Connects a running recipe to the cluster, the HTTP request body and the HTTP response body.
 struct Running {
     context: Context,
     input: Mutex<Option<Bytes>>,
     output: mpsc::Sender<Vec<Bytes>>,
-    /// Told when the stream begins, or why it does not.
+    /// Signals the first output, or the error if the recipe fails before producing any.
     begun: Mutex<Option<oneshot::Sender<Result<(), Failure>>>>,
-    /// The memory for the last response, until it is printed or the next request is made.
+    /// The memory reserved for the latest cluster response. It is released when that response is
+    /// printed or the next request is sent.
     unprinted: Mutex<Option<Charge>>,
 }
 
@@ -49,7 +53,7 @@ fn lock<T>(value: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Ask for Running {
-    /// Asks for more only once the client has taken the large output before it.
+    /// Sends a request, after waiting for the client to read any large pending output.
     async fn ask(
         &self,
         request: Request,
@@ -73,7 +77,7 @@ impl Ask for Running {
 }
 
 impl Console for Running {
-    /// The server's limit on a body comes first.
+    /// No limit is needed here, because the HTTP server already limits the body size.
     const IMPORT_BYTES_MAX: usize = usize::MAX;
 
     async fn print(&self, bytes: Bytes) -> bool {
@@ -92,7 +96,8 @@ impl Console for Running {
     }
 }
 
-/// Begins a recipe. A failure before its first output has a status; a later one is its last line.
+/// Starts a recipe and returns its HTTP response. An error before the first output sets the HTTP
+/// status. A later error is sent as the last line of the stream.
 pub(super) async fn answer(
     context: Context,
     recipe: Recipe,
@@ -103,7 +108,8 @@ pub(super) async fn answer(
     let (input, begun) = (Mutex::new(Some(body)), Mutex::new(Some(begun)));
     let running = Running { context, input, output, begun, unprinted: Mutex::default() };
     let is_one_answer = !recipe.is_stream() || matches!(recipe, Recipe::Import { .. });
-    // In a task, so that a lock's queue is left also if the client goes away.
+    // Use a separate task, so that a lock request leaves the lock's queue even if the client
+    // disconnects.
     tokio::spawn(async move {
         let Err(failure) = command::run(&running, &recipe, style, &running).await else { return };
         if let Some(begun) = lock(&running.begun).take() {

@@ -1,8 +1,7 @@
-//! What the target of an HTTP request names: a key or a place in the path, and parameters in the
-//! query.
+//! Parses the path and the query string of an HTTP request.
 //!
-//! Paths are percent-decoded once and never normalised, so that a key may hold any bytes: `/`, `%`,
-//! `..` and what is not UTF-8. A mistake is an error that names it; nothing is guessed.
+//! Paths are percent-decoded once and never normalised, so a key can contain any bytes, including
+//! `/`, `%`, `..` and invalid UTF-8. Malformed input is rejected with a specific error.
 
 use crate::api::http::preferences::truth;
 use crate::wire::error::{Code, Failure};
@@ -14,10 +13,10 @@ use percent_encoding::percent_decode_str;
 #[doc(hidden)]
 pub use crate::released::sidecar_calls::target::*;
 
-/// What the path of a key begins with.
+/// The path prefix for keys.
 pub(super) const KEYS: &str = "/v1/kv";
 
-/// What a path names.
+/// The resource that a path refers to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Resource {
     /// A key.
@@ -28,20 +27,20 @@ pub enum Resource {
     Leader,
     /// The members.
     Members,
-    /// What probes and Prometheus ask for.
+    /// A health or metrics endpoint.
     Observed(Observed),
 }
 
-/// What may be asked for without a right to any key.
+/// The monitoring endpoints, which need no permission on any key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Observed {
-    /// An answer of yes or no.
+    /// A health probe, which passes or fails.
     Probe(Probe),
-    /// Numbers for Prometheus.
+    /// The Prometheus metrics.
     Metrics,
 }
 
-/// Places that have one name.
+/// The resources that have a fixed path.
 const PLACES: [(&str, Resource); 8] = [
     ("/v1/cluster/leader", Resource::Leader),
     ("/v1/cluster/members", Resource::Members),
@@ -53,10 +52,10 @@ const PLACES: [(&str, Resource); 8] = [
     ("/metrics", Resource::Observed(Observed::Metrics)),
 ];
 
-/// The place that a path names.
+/// Returns the resource that `path` refers to.
 ///
 /// # Errors
-/// `not_found` for a path of nothing, `usage` for a key that is not percent-encoded rightly.
+/// `not_found` for an unknown path, and `usage` for a key with invalid percent-encoding.
 pub(crate) fn resource(path: &str) -> Result<Resource, Failure> {
     if let Some((_, place)) = PLACES.iter().find(|(name, _)| *name == path) {
         return Ok(place.clone());
@@ -78,10 +77,10 @@ pub(crate) fn resource(path: &str) -> Result<Resource, Failure> {
 pub struct Query(Vec<(String, Vec<u8>)>);
 
 impl Query {
-    /// Takes a query apart, in which only these names may stand, each once.
+    /// Parses a query string. Only the parameters in `known` are allowed, each at most once.
     ///
     /// # Errors
-    /// `usage` names the mistake.
+    /// `usage` for an unknown, repeated or malformed parameter.
     pub(crate) fn read(query: &str, known: &[&'static str]) -> Result<Query, Failure> {
         let mut parameters: Vec<(String, Vec<u8>)> = Vec::new();
         for part in query.split('&').filter(|part| !part.is_empty()) {
@@ -106,15 +105,15 @@ impl Query {
         Ok(Query(parameters))
     }
 
-    /// The value of a parameter; empty for a name alone.
+    /// Returns the value of a parameter. A parameter without `=` has an empty value.
     pub fn get(&self, name: &str) -> Option<&[u8]> {
         self.0.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_slice())
     }
 
-    /// Whether a switch is on.
+    /// Returns the value of a boolean parameter, or false if it is absent.
     ///
     /// # Errors
-    /// `usage` for a value that is neither.
+    /// `usage` if the value is not a boolean.
     pub(crate) fn switch(&self, name: &str) -> Result<bool, Failure> {
         let Some(value) = self.get(name) else { return Ok(false) };
         truth(value).ok_or_else(|| {
@@ -124,7 +123,7 @@ impl Query {
     }
 }
 
-/// Decodes percent signs, once. In a query a plus sign stands for a blank, as in HTML's forms.
+/// Percent-decodes `text` once. In a query string, `+` also decodes to a space, as in HTML forms.
 pub(super) fn decode(text: &str, in_query: bool) -> Result<Vec<u8>, Failure> {
     let is_digits = |rest: &str| {
         rest.as_bytes().first_chunk::<2>().is_some_and(|two| two.iter().all(u8::is_ascii_hexdigit))

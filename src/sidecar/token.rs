@@ -1,6 +1,6 @@
-//! The token that HTTP requests over TCP carry, as `Authorization: Bearer TOKEN`.
+//! Authenticates HTTP requests over TCP by their `Authorization: Bearer TOKEN` header.
 //!
-//! The file is read for each request, so a token that was replaced holds from that moment on.
+//! The token file is read for each request, so a new token takes effect immediately.
 
 use crate::files::bounded;
 use crate::wire::error::{Code, Failure};
@@ -8,10 +8,10 @@ use std::io;
 use std::path::Path;
 use subtle::ConstantTimeEq;
 
-/// What stands before the token.
+/// The authentication scheme that precedes the token in the header.
 const SCHEME: &str = "bearer ";
 
-/// The token in the file, without the blanks around it.
+/// Reads the token from `file`, trimming surrounding whitespace.
 pub(super) async fn read(file: &Path) -> Result<Vec<u8>, Failure> {
     read_secret(file).await.map_err(|reason| {
         let message = format!("cannot use the token file {}: {reason}", file.display());
@@ -20,7 +20,8 @@ pub(super) async fn read(file: &Path) -> Result<Vec<u8>, Failure> {
     })
 }
 
-/// The same for any secret. The error does not name the file.
+/// Reads a token or password from `file`, trimming surrounding whitespace. The error does not
+/// include the path.
 pub(super) async fn read_secret(file: &Path) -> io::Result<Vec<u8>> {
     let path = file.to_owned();
     let text = tokio::task::spawn_blocking(move || bounded::read_text(&path)).await??;
@@ -30,10 +31,11 @@ pub(super) async fn read_secret(file: &Path) -> io::Result<Vec<u8>> {
     }
 }
 
-/// Lets a request in that carries the token in the file.
+/// Checks an `Authorization` header against the token in `file`.
 ///
 /// # Errors
-/// `denied`, with the same text for every wrong token; `bad_settings` when the file has none.
+/// `denied` if the token is missing or wrong, always with the same message. `bad_settings` if the
+/// file is unreadable or empty.
 pub async fn check(file: &Path, authorization: Option<&[u8]>) -> Result<(), Failure> {
     let expected = read(file).await?;
     let given = authorization.and_then(|given| {

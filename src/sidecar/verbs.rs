@@ -1,11 +1,13 @@
-//! The verbs of `paxos` on the sidecar's socket: standard output, standard error, exit status and
-//! interruption are those of a node's own socket.
+//! Serves `paxos` commands (verbs) on the sidecar's local socket. Output, exit status and
+//! interrupts behave as they do on a node's own socket.
 //!
-//! Data is read and written by calls, unless the timeout is too long for one, and probes are about
-//! the sidecar itself. All other commands are passed on to a node word for word, except those about
-//! the settings of one node. If the connection breaks then, the socket closes without an exit
-//! status, as that of a dying node does: the program `paxos` knows what it may repeat, and reports
-//! what may have happened.
+//! Reads and writes are sent as RPC calls, unless their timeout exceeds the limit for a call.
+//! Probes report on the sidecar itself, and `config` commands are rejected. All other commands are
+//! forwarded to a node unchanged.
+//!
+//! If the node connection breaks during a forwarded command, the socket closes without an exit
+//! status, as it would if a local node crashed. The `paxos` command then retries if that is safe,
+//! or reports that the outcome is unknown.
 
 use super::budget::{self, AS_TEXT, Terms};
 use super::cluster::{Cluster, not_taken};
@@ -39,17 +41,19 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 
-/// After an interrupt the node gets this long to end the command by itself. The program `paxos`
-/// waits as long.
+/// How long the node has to finish a command after an interrupt. The `paxos` command waits for the
+/// same time.
 const INTERRUPT_GRACE: Duration = Duration::from_secs(1);
 
-/// How long the exit status of a list or a batch waits for the node's revision.
+/// The timeout for fetching the node's revision after a forwarded list or batch. The exit status is
+/// delayed until then, to keep later reads monotonic.
 const LEVEL_MAX: Duration = Duration::from_secs(1);
 
-/// Pieces of a node's output that wait for a program. Their account is full before so many do.
+/// The capacity of the queue of output chunks relayed from a node to a client. The memory limit is
+/// reached before the queue is full.
 const RELAYED_PIECES_MAX: usize = (64 << 20) / PIECE_BYTES;
 
-/// Answers the programs that connect to the socket.
+/// Handles the clients of the local socket.
 #[derive(Clone)]
 pub struct Verbs {
     cluster: Arc<Cluster>,
@@ -72,7 +76,7 @@ impl Sessions for Verbs {
 }
 
 impl Verbs {
-    /// Answers from the cluster; each command takes a place in `room`.
+    /// Creates the handler. Each command needs a permit from the concurrency limiter `room`.
     pub(super) fn new(
         cluster: Arc<Cluster>,
         metrics: Arc<Metrics>,
@@ -82,7 +86,8 @@ impl Verbs {
         Verbs { cluster, metrics, room, waits: Arc::new(waits) }
     }
 
-    /// A place among the requests, and one among the waits if the command may last for long.
+    /// Acquires a request permit. A long-running command also gets one of the permits for
+    /// long-lived connections.
     fn enter(&self, verb: &Verb) -> Result<(RoomPermit<'_>, Option<Loan>), Failure> {
         if let Verb::Data(words) = verb {
             return Ok((self.room.enter_for(&words.asked.request)?, None));
@@ -94,7 +99,8 @@ impl Verbs {
         ))
     }
 
-    /// `unread` counts the answers that the program has not read yet.
+    /// Runs one command. Its output is charged to the memory account `unread` until the client has
+    /// read it.
     async fn serve(&self, session: ExecSession, unread: &Arc<Account>) {
         let ExecSession { request: ExecRequest::Exec(line), stdin, output, .. } = session else {
             return finish(session.output, Code::Usage.exit()).await;
@@ -123,7 +129,8 @@ impl Verbs {
         let place = request.as_ref().map_err(Failure::clone).and_then(|it| self.enter(&it.verb));
         let answered = match (request, &place) {
             (Err(failure), _) => Err(failure),
-            // Also without a place: a supervisor may restart a sidecar that does not answer.
+            // Serve probes even without a permit, because a supervisor may restart a sidecar that
+            // fails them.
             (Ok(Line { verb: Verb::Probe(probe), .. }), _) => {
                 let report = self.cluster.state().report(probe);
                 let answer = Answer::Probed(report);
@@ -154,16 +161,17 @@ impl Verbs {
             Ok(exit) => exit,
             Err(failure) => answer_failure(&output, &failure, format).await.ok(),
         };
-        // Without an exit status the socket closes, and the program there knows that it broke.
+        // Closing the socket without an exit status tells the client that the connection broke.
         if let Some(exit) = exit {
             let program = output.clone();
             finish(output, exit).await;
-            // The place is free when the program has its answer.
+            // Hold the permit until the client has received its response.
             program.gone().await;
         }
     }
 
-    /// Answers the exit status; none if the program is gone.
+    /// Runs a read or write as an RPC call. Returns the exit status, or `None` if the client has
+    /// disconnected.
     async fn call(
         &self,
         request: Line,
@@ -192,7 +200,8 @@ impl Verbs {
         Ok(send_all(output, pieces).await.ok().map(|()| exit))
     }
 
-    /// The list of this command, if it can be read in pages: that takes cluster version 4.
+    /// Returns a paginated listing if the command is a `list` that can be paginated. Pagination
+    /// requires cluster version 4.
     fn listing<'a>(&'a self, line: &Line, unread: &'a Arc<Account>) -> Option<Listing<'a>> {
         let Verb::Data(words) = &line.verb else { return None };
         let (scan, format) = (words.listing()?.clone(), line.format.unwrap_or_default());
@@ -202,8 +211,8 @@ impl Verbs {
         (has_history && line.timeout <= TIMEOUT_MAX).then_some(listing)
     }
 
-    /// Has a node run the command. Answers its exit status; none if the program or the connection
-    /// is gone.
+    /// Forwards the command to a node. Returns the exit status, or `None` if the client or the node
+    /// has disconnected.
     async fn pass_on(
         &self,
         request: Line,
@@ -230,18 +239,20 @@ impl Verbs {
                 }
                 Ok(exit)
             }
-            // The node may have received it.
+            // The node may have received the command, so the outcome is unknown.
             Err(AskError::Broken(_)) => Ok(None),
             Err(error) => Err(not_taken(error)),
         }
     }
 
-    /// Waits for a node while the request's time lasts, if it is about keys. That no node answers
-    /// is what all other requests want to know.
+    /// Starts the command on a node. If no node is reachable, a data command retries until its
+    /// timeout. Other commands, such as `status`, fail immediately, because the outage is what the
+    /// user wants to find out about.
     async fn start_at_node(&self, mut request: Line) -> Result<Command, AskError> {
         let deadline = Instant::now() + request.timeout;
         let is_patient = request.verb.wants_keys();
-        // A batch's timeout is that of each line.
+        // The timeout of a batch applies to each line, so the time spent connecting is not
+        // subtracted from it.
         let lasts = request.verb.is_batch() || request.verb.is_endless();
         let mut backoff = Backoff::default();
         loop {
@@ -261,7 +272,8 @@ impl Verbs {
     }
 }
 
-/// The connection leads to any node, and each has settings of its own.
+/// Returns the error for `config` commands. Settings are per node, and the sidecar may be connected
+/// to any node.
 fn settings_of_a_node() -> Failure {
     Failure::usage(
         "settings belong to one node, and a sidecar is connected to any of them",
@@ -270,8 +282,8 @@ fn settings_of_a_node() -> Failure {
     )
 }
 
-/// Passes the streams on until the command ends. Answers its exit status; none if the program or
-/// the connection is gone first.
+/// Relays input and output until the command exits. Returns the exit status, or `None` if the
+/// client or the node disconnects first.
 async fn converse(
     command: Command,
     stdin: Stdin,
@@ -284,7 +296,8 @@ async fn converse(
     let interrupted = async {
         tokio::select! {
             () = output.gone() => {}
-            // Its end is told to the node and not to the program, which waits for its answer.
+            // `feed` forwards the end of input to the node. It is not an interrupt, because the
+            // client is still waiting for its response.
             _ended = feed(stdin, &sender) => output.gone().await,
         }
         let _nobody_listens = sender.interrupt().await;
@@ -295,8 +308,8 @@ async fn converse(
     }
 }
 
-/// Passes a node's output on. A node cannot be held back, so its output is taken at once and
-/// counted, and a program that falls too far behind is cut off.
+/// Relays a node's output to the client. The sidecar cannot apply backpressure to the node, so it
+/// buffers the output, and disconnects a client whose backlog exceeds the memory limit.
 async fn relay(
     mut receiver: ChannelReceiver,
     output: &Output,

@@ -1,7 +1,8 @@
-//! Places for waits and streams, which keep their connection for as long as their client likes.
+//! Limits long-lived requests, such as lock waits and streams, which occupy a connection for as
+//! long as the client wants. Each needs a wait permit (`place` in the code).
 //!
-//! They get only a part of a listener's connections. Otherwise the waiters for a lock could take
-//! the connection on which its holder would renew or release it.
+//! There are fewer permits than the listener has connections. Otherwise the clients waiting for a
+//! lock could use up all connections, and the lock's holder could not renew or release it.
 
 use crate::tenants::loans::{Loan, Loans};
 use crate::tenants::{Resource, Tenant};
@@ -11,23 +12,25 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
-/// One connection in so many is kept for renewals, releases and other short requests.
+/// One in this many connections is reserved for renewals, releases and other short requests.
 const KEPT_ONE_IN: usize = 8;
 
-/// At least so many are kept: one may be that of a request which stands by.
+/// The minimum number of reserved connections. It is two because a request that is waiting for a
+/// permit may occupy one.
 const KEPT_MIN: usize = 2;
 
-/// How long a request stands by for a place. Over TCP it takes about a second to notice that the
-/// client of a stream is gone, and that client may be the one which comes again.
+/// How long a request waits for a permit. Detecting a closed TCP stream takes about a second, so a
+/// reconnecting client may have to wait for its own previous permit.
 const STAND_BY_MAX: Duration = Duration::from_secs(2);
 
-/// The places of one listener.
+/// The wait permits of one listener.
 #[derive(Debug)]
 pub(super) struct Waits {
     places: Arc<Loans>,
     count: usize,
     kept: usize,
-    /// Held by the one request that stands by, for that takes a connection too.
+    /// Ensures that only one request waits for a permit at a time, because waiting also occupies a
+    /// connection.
     standing_by: Mutex<()>,
 }
 
@@ -43,27 +46,29 @@ impl Waits {
         }
     }
 
-    /// The limit for the listener. It is above the setting only where that allows no wait at all.
+    /// Returns the listener's connection limit. It exceeds the configured limit only if that limit
+    /// is too low for even one wait permit.
     pub(super) fn connections_max(&self) -> usize {
         self.count + self.kept
     }
 
-    /// The connections that users may keep while a new client waits: more than there are waits.
+    /// Returns how many connections logged-in users may keep open while a new client is waiting to
+    /// connect. This is more than the number of wait permits.
     pub(super) fn connections_of_users(&self) -> usize {
         self.count + self.kept / 2
     }
 
-    /// A place that is free, or that another tenant has to give up.
+    /// Takes a free permit, or reclaims one from a tenant that holds more than its fair share.
     pub(super) fn free_place(&self, tenant: &Tenant) -> Option<Loan> {
         self.places.try_take(tenant, CancellationToken::new())
     }
 
-    /// Takes a place, or fails at once with `busy`.
+    /// Takes a permit, or fails immediately with `busy`.
     pub(super) fn try_enter(&self, tenant: &Tenant) -> Result<Loan, Failure> {
         self.places.take(tenant, CancellationToken::new()).ok_or_else(|| self.busy())
     }
 
-    /// Takes a place that is free or about to be. Fails with `busy`.
+    /// Takes a permit, waiting briefly if necessary. Fails with `busy` if none becomes free.
     pub(super) async fn enter(&self, tenant: &Tenant) -> Result<Loan, Failure> {
         if let Ok(_alone) = self.standing_by.try_lock()
             && let Ok(place) = tokio::time::timeout(STAND_BY_MAX, self.places.wait(tenant)).await

@@ -1,9 +1,10 @@
-//! Lets clients in whose `:authority` is no host name.
+//! Accepts HTTP/2 requests whose `:authority` header is not a valid host name.
 //!
-//! Early releases of etcd's Go client 3.5 send `#initially=[…]` there, and other gRPC libraries the
-//! path of a Unix socket. etcd ignores it, but the crate h2 resets such a call. So each literal
-//! authority is overwritten with as many letters before h2 sees it. The length stays, because both
-//! ends count it for their tables of headers (RFC 7541 §4.1).
+//! Early releases of etcd's Go client 3.5 send `#initially=[…]` as the authority, and other gRPC
+//! libraries send the path of a Unix socket. etcd ignores the header, but the h2 crate resets the
+//! stream. This filter therefore replaces every character of a literal authority with `x` before h2
+//! sees it. The length must not change, because both peers use it to compute the size of their
+//! HPACK dynamic table (RFC 7541 §4.1).
 
 use bytes::{Buf, BufMut, BytesMut};
 use std::io;
@@ -11,17 +12,18 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, ReadBuf};
 
-/// What an HTTP/2 client sends first, and the parts of its frames (RFC 9113 §3.4, §4.1, §6.2).
+/// The HTTP/2 connection preface, followed by constants of the frame layout (RFC 9113 §3.4, §4.1,
+/// §6.2).
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const HEAD_BYTES: usize = 9;
 const HEADERS: u8 = 1;
 const PADDED: u8 = 0x8;
 const PRIORITY: u8 = 0x20;
 
-/// The longest frame that the server takes.
+/// The largest frame that the server accepts.
 const FRAME_BYTES_MAX: usize = 16 << 10;
 
-/// The place of `:authority` in the static table.
+/// The index of `:authority` in the HPACK static table.
 const AUTHORITY: usize = 1;
 
 /// How many Huffman codes have 1, 2, 3… bits (RFC 7541 Appendix B). The code is canonical.
@@ -31,7 +33,7 @@ const CODES_BY_LENGTH: [u64; 30] = [
 ];
 
 fn huffman_length(coded: &[u8]) -> usize {
-    // How far the bits so far lie beyond the first code of their length.
+    // `beyond` is the offset of the current code prefix from the first code of the same length.
     let (mut symbols, mut bits, mut beyond) = (0, 0, 0);
     for bit in coded.iter().flat_map(|byte| (0..8).rev().map(move |at| byte >> at & 1)) {
         beyond = 2 * beyond + u64::from(bit);
@@ -43,7 +45,7 @@ fn huffman_length(coded: &[u8]) -> usize {
     symbols
 }
 
-/// A number that begins in the low bits of a byte (RFC 7541 §5.1).
+/// Decodes an HPACK integer with a prefix of `bits` bits (RFC 7541 §5.1).
 fn number(block: &mut &[u8], bits: u32) -> Option<usize> {
     let most = (1 << bits) - 1;
     let mut number = usize::from(block.try_get_u8().ok()?) & most;
@@ -60,14 +62,15 @@ fn number(block: &mut &[u8], bits: u32) -> Option<usize> {
     None
 }
 
-/// A string as it was sent, and whether it is Huffman-coded.
+/// Reads an HPACK string. Returns its undecoded bytes, and whether they are Huffman-coded.
 fn string<'a>(block: &mut &'a [u8]) -> Option<(&'a [u8], bool)> {
     let is_coded = *block.first()? >= 0x80;
     let length = number(block, 7)?;
     Some((block.split_off(..length)?, is_coded))
 }
 
-/// The frame with another authority; none if it has no literal one.
+/// Returns a copy of a HEADERS frame with the authority replaced, or `None` if the frame has no
+/// literal authority.
 fn overwritten(frame: &[u8]) -> Option<Vec<u8>> {
     let has = |flag: u8| usize::from(frame[4] & flag != 0);
     let mut block = frame.get(HEAD_BYTES + has(PADDED) + 5 * has(PRIORITY)..)?;
@@ -102,11 +105,13 @@ fn overwritten(frame: &[u8]) -> Option<Vec<u8>> {
     }
 }
 
-/// What a client sends, with its authorities overwritten if it speaks HTTP/2.
+/// A reader that replaces the authorities in an HTTP/2 client's input. Other protocols pass through
+/// unchanged.
 pub(super) struct AnyAuthority<R> {
     reader: R,
     has_begun: bool,
-    /// Bytes that pass unread: the rest of a frame, or all of another protocol.
+    /// How many more bytes to forward without parsing: the rest of the current frame, or
+    /// `usize::MAX` if the client does not use HTTP/2.
     passing: usize,
     input: BytesMut,
     output: BytesMut,
@@ -118,7 +123,8 @@ impl<R> AnyAuthority<R> {
         AnyAuthority { reader, has_begun, passing, input, output }
     }
 
-    /// Moves from the input to the output all but the start of a frame of headers.
+    /// Filters as much of `input` into `output` as possible. An incomplete HEADERS frame stays in
+    /// `input`.
     fn advance(&mut self) {
         while !self.input.is_empty() {
             if self.passing > 0 {
@@ -156,7 +162,7 @@ impl<R: AsyncRead + Unpin> AsyncRead for AnyAuthority<R> {
         out: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         while self.output.is_empty() {
-            // The caller's buffer is borrowed for the read.
+            // Use the caller's buffer as scratch space for the read.
             let before = out.filled().len();
             ready!(Pin::new(&mut self.reader).poll_read(context, out))?;
             if out.filled().len() == before {

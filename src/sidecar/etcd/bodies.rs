@@ -1,4 +1,6 @@
-//! The messages of one call: read from its request's body, and written into its response's.
+//! Reads the messages of an etcd API call from the HTTP request body, and writes its response
+//! messages to the HTTP response body. Both gRPC and JSON are supported. Buffered bytes are charged
+//! to an `Account`, which is a byte counter with a limit.
 
 use super::Etcd;
 use super::memory::{Account, CALL_BYTES, Charge, PIECE_BYTES, STREAM_BYTES};
@@ -19,26 +21,29 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// Bytes of a request, as in etcd; in JSON, base64 adds a third.
+/// The maximum size of a request, as in etcd. The JSON limit is higher because base64 adds a third.
 const GRPC_BYTES_MAX: usize = 2 << 20;
 const JSON_BYTES_MAX: usize = 3 << 20;
 
-/// Bytes of a request on a stream, which holds two keys at most, or of one that needs no login.
+/// The maximum size of a request that needs no login, and of a request on a stream (which contains
+/// at most two keys).
 const SMALL_BYTES_MAX: usize = 64 << 10;
 
-/// How long a client may take for the body of a request that is no stream.
+/// How long a client may take to send the body of a unary request.
 const BODY_WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// A longer answer is held in pieces of this size, so that it is freed as its client reads.
+/// The chunk size for large responses. Chunks allow memory to be freed as the client reads.
 const PIECE_BYTES_MAX: usize = 1 << 20;
 
-/// Messages that wait in a stream. Its account is full before half as many do.
+/// The capacity of a stream's response queue. The stream reaches its memory limit before the queue
+/// is half full.
 const QUEUED_MAX: usize = 2 * STREAM_BYTES / PIECE_BYTES;
 
-/// What a stream of renewals may hold whatever other streams do: a few answers.
+/// The memory guaranteed to a lease keep-alive stream, regardless of what other streams use. It is
+/// enough for a few responses.
 const URGENT_BYTES: usize = 4 << 10;
 
-/// The requests of a call.
+/// Reads the request messages of a call.
 pub(super) struct Input {
     user: Arc<Etcd>,
     body: Incoming,
@@ -63,18 +68,18 @@ impl Input {
         Input { user, body, format, splitter: Splitter::new(format, bytes_max), charge }
     }
 
-    /// Where what the call keeps is counted.
+    /// Returns the account to which the call's memory is charged.
     pub(super) fn account(&self) -> &Arc<Account> {
         self.charge.account()
     }
 
-    /// What the request counts, for work that goes on after its call.
+    /// Takes over the request's memory charge, for work that outlives the call.
     pub(super) fn take_charge(&mut self) -> Charge {
         let nothing = self.account().charge(0);
         std::mem::replace(&mut self.charge, nothing)
     }
 
-    /// Takes in more of the body. False at its end.
+    /// Reads the next chunk of the body. Returns false at the end of the body.
     async fn fill(&mut self) -> Result<bool, Status> {
         let Some(frame) = self.body.frame().await else { return Ok(false) };
         let frame = frame.map_err(|_client_is_gone| Status::CANCELLED)?;
@@ -83,7 +88,8 @@ impl Input {
         Ok(true)
     }
 
-    /// The next request of a stream; none once the client has closed its side. Cancelling is safe.
+    /// Reads the next request of a stream. Returns `None` once the client has closed its side. This
+    /// method is cancel safe.
     pub(super) async fn next<M: Message>(&mut self) -> Result<Option<M>, Status> {
         loop {
             if let Some(raw) = self.splitter.next()? {
@@ -95,7 +101,7 @@ impl Input {
         }
     }
 
-    /// The request of a call that has one.
+    /// Reads the request of a unary call.
     pub(super) async fn one<M: Message>(&mut self) -> Result<M, Status> {
         const LATE: Status = Status::fixed(DEADLINE_EXCEEDED, "the request did not arrive in time");
         tokio::time::timeout(BODY_WAIT_MAX, self.whole()).await.unwrap_or(Err(LATE))?.decode()
@@ -103,7 +109,8 @@ impl Input {
 
     async fn whole(&mut self) -> Result<Raw, Status> {
         if self.format == Format::Json {
-            // Before the first read, which would send "100 Continue".
+            // Check the declared length before the first read, because reading sends "100
+            // Continue".
             let announced = usize::try_from(self.body.size_hint().lower());
             self.splitter.check_length(announced.unwrap_or(usize::MAX))?;
         }
@@ -132,10 +139,11 @@ fn in_pieces(account: &Arc<Account>, bytes: Vec<u8>) -> VecDeque<Bytes> {
     bytes.chunks(PIECE_BYTES_MAX).map(|piece| account.hold(piece.to_vec())).collect()
 }
 
-/// A message in pieces, or the end of its stream.
+/// An entry in a stream's response queue: the chunks of one message, or the stream's final status.
 pub(super) type Queued = Result<VecDeque<Bytes>, Status>;
 
-/// Takes the answers of a stream, and never waits. Its user asks for [`Sink::account`]'s room.
+/// Queues the responses of a stream without blocking. For backpressure, the caller must wait until
+/// [`Sink::account`] has free capacity.
 pub(super) struct Sink {
     pub(super) format: Format,
     pub(super) account: Arc<Account>,
@@ -143,7 +151,8 @@ pub(super) struct Sink {
 }
 
 impl Sink {
-    /// A stream that `is_urgent` waits for no other's answers.
+    /// Creates a sink and the receiver of its queue. With `is_urgent`, the stream gets a memory
+    /// reserve, so that unread responses on other streams cannot block it.
     pub(super) fn new(
         format: Format,
         within: &Arc<Account>,
@@ -154,7 +163,8 @@ impl Sink {
         (Sink { format, account, queue }, queued)
     }
 
-    /// Fails if the client is gone. No message is left out of a stream that goes on.
+    /// Queues a message. Fails if the client has disconnected or the queue is full, so a message is
+    /// never silently skipped.
     pub(super) fn send(&self, message: &impl Message) -> Result<(), Status> {
         let bytes = match self.format {
             Format::Grpc => self.format.encode(message),
@@ -179,12 +189,12 @@ pub(super) struct Answer {
     format: Format,
     ready: VecDeque<Bytes>,
     stream: Option<mpsc::Receiver<Queued>>,
-    /// How the call ends, if that is still to be sent.
+    /// The final status of the call, if it has not been sent yet.
     end: Option<Status>,
 }
 
 fn error_in_stream(status: &Status) -> Value {
-    // Older gateways, whose names Patroni reads, have the second and the third.
+    // `grpc_code` and `http_code` are the field names of older etcd gateways, which Patroni reads.
     let (code, http_code) = (status.code, status.http().as_u16());
     json!({"error": {
         "code": code, "grpc_code": code, "http_code": http_code, "message": status.message,
@@ -203,7 +213,7 @@ impl Answer {
         response
     }
 
-    /// A page that is no message of the API.
+    /// Builds a plain HTTP response whose body is `text` instead of an etcd API message.
     pub(super) fn page(status: StatusCode, text: String) -> Response<Answer> {
         let (format, ready) = (Format::Json, [text.into()].into());
         Answer { format, ready, stream: None, end: None }.respond(status)
@@ -230,7 +240,8 @@ impl Answer {
         Answer::page(status.http(), body.to_string())
     }
 
-    /// In JSON the status of the response is that of the first message.
+    /// Builds a streaming response. For JSON it waits for the first message, which determines the
+    /// HTTP status.
     pub(super) async fn stream(
         format: Format,
         mut queued: mpsc::Receiver<Queued>,

@@ -1,4 +1,8 @@
-//! One call: which method it names, whether it is let in, and what serves it.
+//! Handles one call to the etcd API: finds the method, authenticates the client, applies resource
+//! limits, and dispatches to the handler.
+//!
+//! Long-lived calls, such as watches and lock requests, need a wait permit (`place` in the code).
+//! When permits run out, a user who holds many can lose one to another user.
 
 use super::bodies::{Answer, Input, Sink};
 use super::memory::{Account, CALL_BYTES, Charge};
@@ -24,7 +28,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::time::Instant;
 
-/// What is not served, by a part of its path in either format, and what to use instead.
+/// Hints for unsupported etcd methods. Each entry has a substring of the gRPC or JSON path, and the
+/// alternative to suggest.
 const ELSEWHERE: [(&str, &str); 3] = [
     ("snapshot", "save a backup with: paxos-ctl backup FILE INVENTORY"),
     ("member", "edit the inventory, and run: paxos-ctl deploy INVENTORY"),
@@ -33,7 +38,8 @@ const ELSEWHERE: [(&str, &str); 3] = [
 
 const LATE: Status = Status::fixed(DEADLINE_EXCEEDED, "context deadline exceeded");
 
-/// Its client resumes, and so learns whether it is still let in.
+/// Closes a stream when its user's entry in the users file changes. The status makes the client
+/// reopen the stream, which checks its login again.
 const USER_CHANGED: Status =
     Status::fixed(UNAVAILABLE, "paxos: the entry of this user has changed");
 
@@ -94,8 +100,9 @@ pub(super) async fn answer(
     }
 }
 
-/// Ends a call that has a place among the waits when it may wait no longer. Other calls end soon by
-/// themselves, and a write must not be reported as refused.
+/// Runs a unary call. A call that holds a wait permit is aborted if it loses the permit, its login
+/// is revoked, or its connection is closing. Other calls run to completion, because they are short
+/// and because a write that may have been applied must not be reported as rejected.
 async fn while_admitted(
     serving: impl Future<Output = Result<Vec<u8>, Status>>,
     connection: &Connection,
@@ -112,7 +119,8 @@ async fn while_admitted(
     }
 }
 
-/// The response to a request that is no call, if its head shows that.
+/// Returns an immediate response if the request head shows that this is not a valid API call: a
+/// request from a web page, an unsupported body encoding, or `OPTIONS *`.
 fn by_head(head: &Parts, format: Format) -> Option<Response<Answer>> {
     let refuse = |status: Status| Answer::error(format, &status, false);
     if head.headers.contains_key(ORIGIN) {
@@ -130,8 +138,8 @@ fn by_head(head: &Parts, format: Format) -> Option<Response<Answer>> {
     is_probe.then(|| Answer::page(StatusCode::OK, String::new()))
 }
 
-/// The time that the client gives its call. Most clients cancel the call then, but one that hangs
-/// or is cut off cannot.
+/// Parses the `grpc-timeout` header. The server enforces this timeout too, because a client that
+/// hangs or is partitioned cannot cancel its call.
 fn time_limit(headers: &HeaderMap) -> Option<Duration> {
     let text = headers.get(const { HeaderName::from_static("grpc-timeout") })?.to_str().ok()?;
     let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
@@ -171,13 +179,14 @@ fn method_at(format: Format, path: &str) -> Result<Method, Status> {
     })
 }
 
-/// Whether it needs no login. Patroni lists the members before it logs in.
+/// Returns whether `method` can be called without a login. `MemberList` is included because Patroni
+/// calls it before logging in.
 fn is_open(method: Method) -> bool {
     use Method::{AuthStatus, Authenticate, HealthCheck, MemberList};
     matches!(method, Authenticate | AuthStatus | MemberList | HealthCheck)
 }
 
-/// Where the request of a call counts.
+/// Returns the memory account to which a request for `method` is charged.
 fn account<'a>(connection: &'a Connection, share: &'a Share, method: Method) -> &'a Arc<Account> {
     match method {
         Method::KeepAlive | Method::Revoke | Method::Unlock | Method::Resign => &share.of_holders,
@@ -186,8 +195,8 @@ fn account<'a>(connection: &'a Connection, share: &'a Share, method: Method) -> 
     }
 }
 
-/// Lets a call in, as its user. One that may last for long gets its connection's place among the
-/// waits.
+/// Authenticates a call and checks its user's limits. Returns the user's resources on this
+/// connection and, for a long-lived call, the connection's wait permit.
 async fn admit(
     connection: &Connection,
     method: Method,
@@ -219,10 +228,12 @@ async fn admit(
     Ok((share, place))
 }
 
-/// Refuses a call while the sidecar does not serve yet, or lacks a leader that the call asks for.
-/// A stream waits for a while, because its client would come again at once.
+/// Rejects a call if the sidecar is not ready yet, or if the call requires a leader and there is
+/// none. A streaming call first waits a while for readiness, because its client would otherwise
+/// retry immediately.
 async fn until_served(etcd: &Etcd, method: Method, needs_leader: bool) -> Result<(), Status> {
-    // etcd's Go client logs in before it resumes a stream, and gives the stream up if that fails.
+    // `Authenticate` is exempt because etcd's Go client logs in before resuming a stream, and
+    // abandons the stream if the login fails.
     let needs_keys =
         !matches!(method, Method::HealthCheck | Method::HealthWatch | Method::Authenticate);
     let mut since = None;
@@ -239,7 +250,8 @@ async fn until_served(etcd: &Etcd, method: Method, needs_leader: bool) -> Result
     if needs_leader && !*etcd.has_leader.borrow() { Err(Status::NO_LEADER) } else { Ok(()) }
 }
 
-/// An overload passes, but after etcd's own error for it the Go client would close its watches.
+/// Replaces etcd's "too many requests" error with `Unavailable` on calls that watches depend on.
+/// Overload is temporary, but the Go client would close its watches after the original error.
 fn passing(status: Status, method: Method, format: Format) -> Status {
     const OVERLOADED: Status = Status::fixed(UNAVAILABLE, "paxos: too many requests");
     let ends_watches =
@@ -247,7 +259,8 @@ fn passing(status: Status, method: Method, format: Format) -> Status {
     if ends_watches && status == Status::TOO_MANY_REQUESTS { OVERLOADED } else { status }
 }
 
-/// Resolves when another tenant has got this place.
+/// Resolves when the wait permit is reassigned to another user. Never resolves if `place` is
+/// `None`.
 async fn lost(place: Option<&Loan>) {
     match place {
         Some(place) => place.lost.cancelled().await,
@@ -265,8 +278,8 @@ async fn stream(
 ) {
     let (connection, etcd) = (Arc::clone(&call.0), &share.etcd);
     let displaced = connection.closing.child_token();
-    // A stream of renewals needs no place. Without one it leaves its connection idle between two
-    // renewals, so that a new connection can replace that.
+    // A keep-alive stream can run without a wait permit. In that case its connection counts as idle
+    // between renewals, and can be evicted in favour of a new connection.
     let in_use = place.is_some().then_some(call);
     let losing = async {
         lost(place.as_deref()).await;
@@ -294,14 +307,14 @@ async fn stream(
     let is_passing = is_unasked || (status == Status::DENIED && etcd.is_cut_off());
     let status = if is_passing { Status::NOT_SERVED } else { passing(status, method, sink.format) };
     if status == Status::NOT_SERVED {
-        // Some clients resume without a pause.
+        // Delay the error, because some clients retry without backoff.
         tokio::time::sleep(LOOK_EVERY).await;
     }
     etcd.series.count_call(method, &status);
     sink.end(status).await;
 }
 
-/// Reads the request, and encodes what `serve` makes of it.
+/// Reads the request, passes it to `serve`, and encodes the response.
 fn reply<'a, R: Message, A: Message, F: Future<Output = Result<A, Status>> + Send>(
     (format, input): (Format, &'a mut Input),
     serve: impl FnOnce(R) -> F + Send + 'a,
@@ -309,7 +322,8 @@ fn reply<'a, R: Message, A: Message, F: Future<Output = Result<A, Status>> + Sen
     Box::pin(async move { Ok(format.encode(&serve(input.one().await?).await?)) })
 }
 
-/// The same where `serve` decides for how long the request counts.
+/// Like `reply`, but also passes the request's memory charge to `serve`, which decides when to
+/// release it.
 fn reply_charged<'a, R: Message, A: Message, F: Future<Output = Result<A, Status>> + Send>(
     format: Format,
     input: &'a mut Input,

@@ -1,6 +1,8 @@
-//! Slows a source that sends wrong passwords or logins.
+//! Rate-limits failed logins per source address.
 //!
-//! Right ones wait too while their source is slowed: else a quick answer would tell them apart.
+//! Each failed attempt adds to the source's debt, a duration that drains in real time. While the
+//! debt is too high, all attempts from that source are delayed. This includes correct attempts,
+//! because a fast response would reveal that a guess was right.
 
 use crate::etcd::status::Status;
 use sha2::{Digest, Sha256};
@@ -10,31 +12,34 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-/// The time that each wrong attempt takes from its source.
+/// The debt that each failed attempt adds.
 const COST: Duration = Duration::from_millis(100);
 
-/// A source is slowed only beyond this debt, which allows 60 wrong attempts at once.
+/// The debt above which a source is delayed. It allows a burst of 60 failed attempts.
 const FREE: Duration = Duration::from_secs(6);
 
-/// An attempt that gets no turn in this time is refused, right or wrong.
+/// An attempt that would have to wait longer than this is rejected, even if its credentials are
+/// correct.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// Sources with a debt of their own. Further ones share one.
+/// The maximum number of sources that are tracked individually. Additional sources share one debt.
 const SOURCES_MAX: usize = 4096;
 
-/// Wrong logins that are remembered; all are forgotten when there are more.
+/// The maximum number of remembered invalid login tokens. The set is cleared when it is full.
 const KNOWN_MAX: usize = 1024;
 
 #[derive(Default)]
 pub(super) struct Delays {
-    /// When the debt of each source is paid.
+    /// For each source, the time at which its debt reaches zero.
     debts: Mutex<HashMap<Option<IpAddr>, Instant>>,
-    /// Digests of wrong logins. A client that repeats its old one guesses nothing.
+    /// Digests of invalid login tokens seen before. Repeating one adds no debt, because a client
+    /// that retries an outdated token is not guessing.
     known: Mutex<HashSet<[u8; 32]>>,
 }
 
 impl Delays {
-    /// Waits until this source may learn whether its login was wrong.
+    /// Waits until `source` may be told the result of its attempt. `wrong` is the invalid token, or
+    /// `None` if the attempt was correct.
     pub(super) async fn pass(
         &self,
         source: Option<IpAddr>,
@@ -65,7 +70,8 @@ impl Delays {
         Ok(())
     }
 
-    /// Fails with the time of the source's next turn.
+    /// Admits and records an attempt, or fails with the earliest time at which `source` may try
+    /// again.
     fn try_pass(
         &self,
         source: Option<IpAddr>,

@@ -1,4 +1,5 @@
-//! Opens the socket and the port of etcd's API, as the settings say.
+//! Opens the configured listeners for the etcd API: a Unix socket and TCP ports. The code calls a
+//! listener a `Door`.
 
 use super::gate::{Guard, Proof, Token};
 use super::server::{Door, serve};
@@ -15,7 +16,8 @@ use std::sync::Arc;
 use tokio::task::JoinSet;
 use tracing::{info, warn};
 
-/// Adds the tasks that serve them. Returns the token of the port, if it has one.
+/// Opens the listeners and spawns their tasks on `serving`. Returns the shared token if the TCP
+/// ports use token authentication.
 pub(in crate::sidecar) async fn open(
     mut etcd: Etcd,
     settings: &SidecarSettings,

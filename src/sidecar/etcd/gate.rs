@@ -1,6 +1,8 @@
-//! Who gets in at a port of etcd's API, and as which user.
+//! Authenticates clients on the TCP ports of the etcd API.
 //!
-//! What must never happen: a wrong login falls back to the name in the client's certificate.
+//! A client calls `Authenticate` to exchange its password for a login token (`login` in the code),
+//! and sends that token with each call. A client that sends no token can be identified by the
+//! common name in its TLS certificate. An invalid token must never fall back to the certificate.
 
 use super::Etcd;
 use super::delays::Delays;
@@ -29,16 +31,17 @@ use subtle::ConstantTimeEq;
 use tokio::net::TcpStream;
 use tokio::sync::Mutex;
 
-/// What is known of a client when it has connected.
+/// The address and identity of a connected client.
 #[derive(Default)]
 pub(super) struct Visitor {
     pub(super) source: Option<IpAddr>,
-    /// The host, as in a URL, and the port that it has connected to.
+    /// The host (in URL syntax) and port that the client connected to.
     pub(super) reached: Option<(String, u16)>,
-    /// The common name of its certificate.
+    /// The common name in the client's certificate.
     pub(super) name: Option<String>,
     pub(super) has_certificate: bool,
-    /// Its last login that was right. Others at its address who guess do not slow that one.
+    /// The last valid login token on this connection. It is exempt from rate limiting, so password
+    /// guessing from the same address does not slow this client down.
     pub(super) login: ArcSwapOption<Vec<u8>>,
 }
 
@@ -50,12 +53,12 @@ impl Visitor {
     }
 }
 
-/// A listener that tells who has connected.
+/// A listener that can identify its clients.
 pub(super) trait Entrance: Listener {
-    /// Whether a client may close its sending side, and still wait for its answer.
+    /// Whether a client may close its sending side and still receive the response.
     const MAY_HALF_CLOSE: bool = true;
 
-    /// Resolves when the client's certificate would no longer be let in, except for its dates.
+    /// Resolves when the client's certificate stops being trusted for any reason other than expiry.
     fn distrusted(&self, _stream: &Self::Stream) -> BoxFuture<'static, ()> {
         Box::pin(std::future::pending())
     }
@@ -79,16 +82,16 @@ impl Entrance for TcpPort {
     }
 }
 
-/// What a client must know or be.
+/// The authentication method of a port: one shared secret, or a list of users.
 pub(super) enum Proof {
     Token(Token),
     Users(Arc<Users>),
 }
 
-/// Guards a port.
+/// Authenticates the calls on a port.
 pub(super) struct Guard {
     proof: Proof,
-    /// Whether the name in a certificate logs its user in.
+    /// Whether the common name in a client certificate authenticates that user without a password.
     trusts_names: bool,
     delays: Delays,
 }
@@ -107,7 +110,8 @@ impl Guard {
         Guard { proof, trusts_names, delays: Delays::default() }
     }
 
-    /// The API as the user of this login sees it; none if the login is wrong.
+    /// Returns the API handle of the user that the token `login` belongs to, or `None` if the token
+    /// is invalid.
     async fn user(&self, at: &Connection, login: &[u8]) -> Result<Option<Arc<Etcd>>, Status> {
         let user = match &self.proof {
             Proof::Token(token) => token.is_login(login).await?.then(|| Arc::clone(&at.door.etcd)),
@@ -124,7 +128,7 @@ impl Guard {
         Ok(user)
     }
 
-    /// The API as the client of a call sees it.
+    /// Authenticates a call, and returns the API handle of its user.
     pub(super) async fn check(
         &self,
         at: &Connection,
@@ -162,7 +166,8 @@ pub(super) async fn authenticate(
         Proof::Users(users) => users.login_for(&name, password.as_bytes()),
     };
     if guard.user(at, token.as_bytes()).await?.is_none() {
-        // A client chooses names that are not listed, so those share one budget of lines.
+        // All unknown user names share one log rate limit, because a client can invent any number
+        // of them.
         let (tenant, why) = match &guard.proof {
             Proof::Users(users) if users.named(&name).is_some() => (&*name, "has another password"),
             Proof::Users(_) => ("", "is not among the users"),
@@ -174,16 +179,16 @@ pub(super) async fn authenticate(
     Ok(AuthenticateResponse { header: at.door.etcd.header(), token })
 }
 
-/// A token file is read again after this long.
+/// How long the content of the token file is cached.
 const READ_EVERY: Duration = Duration::from_secs(1);
 
-/// The token of a port. It is the password of any user name, and `Authenticate` exchanges it for a
-/// digest of it, which calls carry. So a login outlasts a restart, and ends with the token.
-/// Clones share what was read.
+/// A shared secret from the token file, which is accepted as the password for any user name. The
+/// login token is a digest of the secret, so it stays valid across sidecar restarts until the
+/// secret changes. Clones share the cached digest.
 #[derive(Clone)]
 pub(in crate::sidecar) struct Token {
     file: PathBuf,
-    /// The token's digest, and when the file was read.
+    /// The digest of the secret, and the time at which the file was read.
     known: Arc<Mutex<Option<(String, Instant)>>>,
 }
 
@@ -192,7 +197,7 @@ impl Token {
         Token { file, known: Arc::default() }
     }
 
-    /// Makes the next call read the file.
+    /// Clears the cache, so that the next call reads the file again.
     pub(in crate::sidecar) async fn forget(&self) {
         *self.known.lock().await = None;
     }

@@ -1,4 +1,4 @@
-//! The pages for version, health and metrics, and gRPC's health service.
+//! Serves etcd's HTTP endpoints for version, health and metrics, and the gRPC health service.
 
 use super::bodies::{Answer, Input, Sink};
 use super::member::VERSION;
@@ -18,7 +18,7 @@ const CLUSTER_VERSION: &str = "3.5.0";
 
 const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// Values of `HealthResponse`.
+/// The status values of `HealthResponse`.
 const SERVING: i32 = 1;
 const NOT_SERVING: i32 = 2;
 const SERVICE_UNKNOWN: i32 = 3;
@@ -32,16 +32,19 @@ impl Etcd {
         Ok(())
     }
 
-    /// The same by what is known already.
+    /// Returns whether the sidecar is ready, based on cached state and without querying the
+    /// cluster.
     fn serves(&self) -> bool {
         *self.has_leader.borrow()
             && self.cluster.state().trouble.is_none()
             && self.waits_for().is_none()
     }
 
-    /// The page at this path, if there is one. It needs no token.
+    /// Serves the endpoint at `target`, or returns `None` if the path is unknown. These endpoints
+    /// need no authentication.
     pub(super) async fn page(&self, target: &Uri) -> Option<Response<Answer>> {
-        // As in etcd, `serializable=true` asks only whether the member answers.
+        // As in etcd, `serializable=true` only checks that the member responds, and needs no
+        // quorum.
         let mut parameters = target.query().unwrap_or_default().split('&');
         let is_local = parameters.any(|part| {
             let (name, value) = part.split_once('=').unwrap_or((part, ""));
@@ -77,7 +80,8 @@ impl Etcd {
         Some(Answer::page(status, text))
     }
 
-    /// As in etcd, only the server as a whole has a health: the service without a name.
+    /// Serves a gRPC health check. As in etcd, only the empty service name is known, which stands
+    /// for the whole server.
     pub(super) async fn health(&self, request: HealthRequest) -> Result<HealthResponse, Status> {
         if !request.service.is_empty() {
             return Err(Status::fixed(NOT_FOUND, "unknown service"));
@@ -86,7 +90,8 @@ impl Etcd {
         Ok(HealthResponse { status: if is_ready { SERVING } else { NOT_SERVING } })
     }
 
-    /// Sends each change, from what is known already: a stream costs the cluster nothing.
+    /// Streams changes of the health status. It uses cached state, so the stream puts no load on
+    /// the cluster.
     pub(super) async fn watch_health(&self, input: &mut Input, sink: &Sink) -> Result<(), Status> {
         let request: HealthRequest = input.next().await?.unwrap_or_default();
         let mut sent = None;

@@ -1,6 +1,8 @@
-//! `--etcd-await-import`: no call is served before the keys of the etcd are in the store.
+//! Implements `--etcd-await-import`: during a migration from etcd, the sidecar serves no calls
+//! until etcd's keys have been imported.
 //!
-//! A client that saw the empty store would act on it: Patroni would bootstrap a new database.
+//! Otherwise a client could see the empty store and act on it. For example, Patroni would bootstrap
+//! a new database.
 
 use super::tcp_port::TcpPort;
 use super::{Etcd, TIMEOUT, member};
@@ -15,14 +17,16 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tracing::{info, warn};
 
-/// It adds to the time without writes.
+/// How often to check whether the import is complete. The interval is short because it adds to the
+/// migration's write downtime.
 const ASK_EVERY: Duration = Duration::from_millis(200);
 
 const REHEARSAL: &str = "the import in the store was complete while etcd had this port, so it is \
                          a rehearsal: delete its prefix, and import again once etcd has moved";
 
 impl Etcd {
-    /// Where etcd was serving at the end of each complete import.
+    /// Returns, for each completed import, the addresses on which etcd was serving when that import
+    /// finished.
     async fn sources(&self, prefix: Option<Bytes>) -> Result<Vec<Bytes>, Failure> {
         let ask = |step| async move {
             keys::ask(&self.cluster, &mut Request::ImportStep(step).into(), TIMEOUT).await
@@ -33,7 +37,7 @@ impl Etcd {
         }
         match ask(ImportStep::FindSources(prefix)).await {
             Ok(Response::ImportSources { sources, .. }) => Ok(sources),
-            // The cluster is too old to record them.
+            // The cluster version is too old to record the addresses.
             Err(Failure { code: Code::ConditionFailed, .. }) => Ok(vec![Bytes::new()]),
             other => other.map(|_| Vec::new()),
         }
@@ -46,8 +50,9 @@ impl Etcd {
         })
     }
 
-    /// Asks until the import is complete, or the sidecar stops. The answer raises the sidecar's
-    /// revision, so not even a stale read shows the store as it was before.
+    /// Polls until the import is complete or the sidecar stops. The response raises the minimum
+    /// revision of the sidecar's reads, so even a stale read cannot return the state from before
+    /// the import.
     pub(super) async fn await_import(
         self: Arc<Etcd>,
         AwaitedImport { prefix }: AwaitedImport,
@@ -58,7 +63,8 @@ impl Etcd {
         let asking = async {
             let (mut said, mut has_warned) = (None, false);
             loop {
-                // While etcd has a port it takes writes, whatever the store says.
+                // While etcd still listens on one of the ports it can accept writes, even if the
+                // import is recorded as complete.
                 let has_ports = ports.iter().all(TcpPort::is_taken);
                 match self.sources(prefix.clone()).await {
                     Ok(all) => {

@@ -1,4 +1,5 @@
-//! The service KV. Each of its requests is a transaction of the store, but for a plain put.
+//! Implements etcd's KV service. Every read and write except a plain put is translated into a store
+//! transaction.
 
 use super::memory::Account;
 use super::requests::{self, key_value};
@@ -18,10 +19,11 @@ use crate::wire::rpc::mismatch;
 use prost::Message;
 use std::sync::Arc;
 
-/// A longer answer to a read is dropped if there is no room for it, and read again later.
+/// A read response above this size is dropped if the connection has no memory for it. The read is
+/// repeated when memory is available.
 const KEPT_BYTES_MAX: usize = 64 << 10;
 
-/// Whether a branch has made a revision.
+/// Returns whether any of the operations changed a key, and so created a new revision.
 fn wrote(results: &[OpResult]) -> bool {
     results.iter().any(|result| match result {
         OpResult::Put { .. } => true,
@@ -31,7 +33,9 @@ fn wrote(results: &[OpResult]) -> bool {
     })
 }
 
-/// Each header has the revision as of its operation: `revision` becomes `last` at the first write.
+/// Converts operation results into etcd responses. Each response header has the revision as of that
+/// operation: `revision` starts at the value before the transaction, and becomes `last` at the
+/// first write.
 fn responses(results: Vec<OpResult>, revision: &mut u64, last: u64) -> Vec<ResponseOp> {
     let response = |result| {
         let mut response = ResponseOp::default();
@@ -65,12 +69,14 @@ fn responses(results: Vec<OpResult>, revision: &mut u64, last: u64) -> Vec<Respo
     results.into_iter().map(response).collect()
 }
 
-/// As in etcd, the limit is on the encoded request, and only on one that may write.
+/// Checks the size of a request. As in etcd, the limit applies to the encoded size, and only to
+/// requests that may write.
 fn check_size(request: &impl Message) -> Result<(), Status> {
     if request.encoded_len() > LARGE_VALUE_BYTES_MAX { Err(Status::TOO_LARGE) } else { Ok(()) }
 }
 
-/// The memory of its compares and operations. Small ones take far less in a request.
+/// Returns the in-memory size of a transaction's comparisons and operations. For small operations,
+/// this is much larger than their encoded size.
 fn bytes_of_parts(txn: &Txn) -> usize {
     let of_operation = |operation: &Op| match operation {
         Op::Txn(nested) => size_of::<Op>() + bytes_of_parts(nested),
@@ -91,7 +97,8 @@ fn is_serializable(request: &TxnRequest) -> bool {
 }
 
 impl Etcd {
-    /// Runs a transaction once its connection has `room`.
+    /// Runs a transaction, after waiting for free capacity in `room`, the connection's memory
+    /// account for responses.
     async fn execute(
         &self,
         txn: Txn,
@@ -106,7 +113,8 @@ impl Etcd {
                 turn = Some(self.turn().await?);
             }
             let result = self.run(Arc::clone(&txn), consistency).await?;
-            // It was applied, but the history that its results come from is compacted.
+            // Missing results mean that the transaction was applied, but the history needed to
+            // compute them has been compacted.
             let mut results = result.results.ok_or(Status::TIMED_OUT)?;
             let (bytes, last) = (bytes_of_results(&results), result.revision);
             let mut before = last - u64::from(wrote(&results));
@@ -137,7 +145,8 @@ impl Etcd {
         }
     }
 
-    /// Waits until an answer of any size may be put together.
+    /// Waits for a permit to assemble a response of unbounded size, and then for free response
+    /// memory.
     pub(super) async fn turn(&self) -> Result<Place, Status> {
         let turn = self.large_answers.wait_for(&self.tenant, ROOM_WAIT_MAX).await;
         let turn = turn.ok_or(Status::TOO_MANY_REQUESTS)?;

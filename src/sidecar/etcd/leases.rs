@@ -1,4 +1,4 @@
-//! The service Lease.
+//! Implements etcd's Lease service.
 
 use super::Etcd;
 use super::bodies::{Input, Sink};
@@ -18,13 +18,14 @@ use futures::stream::{FuturesOrdered, StreamExt};
 use std::sync::Arc;
 use std::time::Instant;
 
-/// Renewals of one stream at a time: one entry of the log takes as many.
+/// The maximum number of concurrent renewals on one stream. It equals the number that fit in one
+/// log entry.
 const RENEWALS_MAX: usize = 1024;
 
-/// What each of them counts among its connection's requests.
+/// The memory that each pending renewal is charged against its connection's limit for requests.
 const RENEWAL_BYTES: usize = 2 << 10;
 
-/// None if there is no such lease.
+/// Extracts the lease from a response. Returns `None` if the lease does not exist.
 fn lease_in(answer: Result<Response, Failure>) -> Result<Option<LeaseInfo>, Failure> {
     match answer {
         Ok(Response::Lease(lease)) => Ok(Some(lease)),
@@ -35,7 +36,8 @@ fn lease_in(answer: Result<Response, Failure>) -> Result<Option<LeaseInfo>, Fail
 }
 
 impl Etcd {
-    /// Clients count the TTL from when the answer arrives, so its delay is taken off.
+    /// Builds the response to a grant or renewal. Clients count the TTL from the arrival of the
+    /// response, so the time that the request took is subtracted.
     fn renewed(&self, lease: &LeaseInfo, asked: Instant) -> Result<Renewed, Status> {
         match lease.ttl_seconds.saturating_sub(asked.elapsed().as_secs()) {
             0 => Err(Status::TIMED_OUT),
@@ -52,7 +54,8 @@ impl Etcd {
         match lease_in(self.ask(Request::GrantLease { id, ttl_seconds, note: String::new() }).await)
         {
             Ok(lease) => self.renewed(&lease.ok_or_else(mismatch)?, asked),
-            // Below cluster version 4 no request gets this far.
+            // A cluster below version 4 also fails with `ConditionFailed`. A known revision rules
+            // that case out, so the lease id must be in use.
             Err(failure) if failure.code == Code::ConditionFailed && self.revision() > 0 => {
                 Err(Status::LEASE_EXISTS)
             }
@@ -65,7 +68,8 @@ impl Etcd {
         Ok(Done { header: self.header() })
     }
 
-    /// A renewal takes no place among the requests in progress: it must not wait for them.
+    /// Renews a lease. Renewals bypass the limit on concurrent requests, so that other requests
+    /// cannot delay them.
     async fn renew(&self, Lease { id }: Lease) -> Result<Renewed, Status> {
         let (cluster, asked) = (self.through(), Instant::now());
         match lease_in(cluster.ask(Request::RenewLease(LeaseId(id)), cluster.timeout()).await)? {
@@ -108,7 +112,8 @@ impl Etcd {
         let unknown =
             TimeToLiveResponse { header: self.header(), id, ttl: -1, ..Default::default() };
         let Some(lease) = lease else { return Ok(unknown) };
-        // Replicated time stands still between two entries, and etcd rounds down.
+        // Report at most the granted TTL minus one, as etcd does by rounding down. The cluster's
+        // clock advances only with log entries, so it may still show the full TTL.
         let ttl = lease.remaining_seconds.min(lease.ttl_seconds - 1).cast_signed();
         let (granted_ttl, keys) = (lease.ttl_seconds.cast_signed(), lease.keys);
         Ok(TimeToLiveResponse { ttl, granted_ttl, keys, ..unknown })

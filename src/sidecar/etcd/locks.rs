@@ -1,4 +1,5 @@
-//! The services Lock and Election. They use the keys and the recipe of `paxos lock`.
+//! Implements etcd's Lock and Election services, with the same key layout and algorithm as
+//! `paxos lock`.
 
 use super::Etcd;
 use super::bodies::Sink;
@@ -21,7 +22,8 @@ use bytes::Bytes;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
-/// The lease of a contender that names none, as in etcd. Nothing renews it.
+/// The TTL of the lease that is created when a request specifies no lease, as in etcd. This lease
+/// is never renewed.
 const OWN_LEASE_SECONDS: i64 = 60;
 
 const EXPIRED: Status = Status::fixed(UNKNOWN, "mutex: session is expired");
@@ -29,7 +31,8 @@ const NO_LEADER: Status = Status::fixed(UNKNOWN, "election: no leader");
 const NOT_LEADER: Status = Status::fixed(UNKNOWN, "election: not leader");
 const NO_LEADER_KEY: Status = Status::fixed(UNKNOWN, "\"leader\" field must be provided");
 
-/// etcd's services are clients of its keys, and pass their errors on with this code.
+/// Converts a failure into the status that etcd would return. etcd's Lock and Election services are
+/// themselves etcd clients, and forward errors with the code `Unknown`.
 fn refusal(failure: Failure) -> Status {
     match failure.code {
         Code::Lost => EXPIRED,
@@ -47,8 +50,9 @@ impl Etcd {
         self.run(Arc::new(txn), Consistency::Linearizable).await.map_err(refusal)
     }
 
-    /// Waits until the contender is the first in its queue. Its `charge` counts until it has left
-    /// that, so clients that give up cannot pile up contenders.
+    /// Joins the queue of a lock or election, and waits to become first. The memory `charge` is
+    /// held until the wait has succeeded or the queue entry is removed, so clients that cancel
+    /// cannot accumulate unlimited entries.
     async fn contend(
         &self,
         Contend { name, mut lease, value }: Contend,
@@ -60,7 +64,7 @@ impl Etcd {
         }
         let plan = LockPlan::new(name.clone(), Some(value));
         let ((mut done, taken), cluster) = (oneshot::channel(), self.through());
-        // In a task, so that the queue is left also if the client goes away.
+        // Use a separate task, so that the queue entry is removed even if the client disconnects.
         tokio::spawn(async move {
             let _charge = charge;
             let mut place = QueueEntry::new(&plan, LeaseId(lease));
@@ -101,7 +105,7 @@ impl Etcd {
     ) -> Result<CampaignResponse, Status> {
         let value = request.value.clone();
         let leader = self.contend(request, charge).await?;
-        // A candidate that was there before may have had another value.
+        // If the candidate was already in the queue, its key may still hold an older value.
         let differs =
             Compare { relation: Relation::NotEqual, ..Compare::value(&leader.key, &value) };
         let put = Op::put_with(&leader.key, value, Attach::Keep);

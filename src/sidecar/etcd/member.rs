@@ -1,4 +1,5 @@
-//! The sidecar as a member of an etcd: the services Cluster and Maintenance.
+//! Implements etcd's Cluster and Maintenance services, in which the sidecar presents itself as an
+//! etcd member.
 
 use super::requests::{key_value, positive};
 use super::server::{Connection, Door};
@@ -18,29 +19,33 @@ use prost::Message;
 use sha2::{Digest, Sha256};
 use std::net::SocketAddr;
 
-/// The etcd whose answers these are. Kubernetes turns features off for other numbers.
+/// The etcd version that the sidecar emulates and reports. Kubernetes disables features depending
+/// on this number.
 pub(super) const VERSION: &str = "3.5.30";
 
-/// Values of `AlarmRequest`.
+/// The values of the `action` and `alarm` fields of `AlarmRequest`.
 const ACTIVATE: i32 = 1;
 const DEACTIVATE: i32 = 2;
 const NO_SPACE: i32 = 1;
 
-/// The id of the member at this URL: the same at every sidecar, and after a restart.
+/// Derives a member id from the member's URL, so that the id is the same on every sidecar and
+/// across restarts.
 pub(super) fn id_of(url: &str) -> u64 {
     let digest = Sha256::digest(url);
-    // Some clients keep it in a signed number, and 0 stands for none.
+    // Clear the top bit, because some clients store the id in a signed integer. Set the lowest bit,
+    // because 0 means "no member".
     digest[..8].iter().fold(0, |id, byte| id << 8 | u64::from(*byte)) >> 1 | 1
 }
 
-/// The URL by which a client has reached a port that listens on all addresses and advertises none.
+/// Returns the URL that the client used to connect. Returns `None` unless the port is bound to a
+/// wildcard address and has no advertised URL.
 fn reached_url(
     Connection { door, visitor, .. }: &Connection,
     headers: &HeaderMap,
 ) -> Option<String> {
     let (scheme, address) = door.url.split_once("://").filter(|_| door.members.is_empty())?;
     address.parse::<SocketAddr>().ok().filter(|it| it.ip().is_unspecified())?;
-    // HTTP/1.1 names it also behind a translation of addresses.
+    // Prefer the HTTP/1.1 `Host` header, which is correct even behind NAT.
     let named = headers.get(HOST).and_then(|it| it.to_str().ok());
     let (host, port) = visitor.reached.as_ref()?;
     named
@@ -49,7 +54,8 @@ fn reached_url(
 }
 
 impl Etcd {
-    /// The ids and URLs of the members at this door. The first counts as the leader.
+    /// Returns the ids and URLs of the members that the listener `door` reports. The first member
+    /// is reported as the leader.
     fn members_at<'a>(&self, door: &'a Door) -> Vec<(u64, &'a str)> {
         match &door.members[..] {
             [] => vec![(self.member_id(), &door.url)],
@@ -86,7 +92,8 @@ impl Etcd {
         })
     }
 
-    /// The one alarm is that the store takes no more data. It ends by itself.
+    /// Serves `Alarm`. The only alarm is NOSPACE, which is active while the store is full and
+    /// clears automatically.
     pub(super) async fn alarm(&self, request: AlarmRequest) -> Result<AlarmResponse, Status> {
         let mut alarms = Vec::new();
         if request.action == ACTIVATE && request.alarm != 0 {
@@ -102,7 +109,8 @@ impl Etcd {
         Ok(AlarmResponse { header: self.header(), alarms })
     }
 
-    /// CRC-32C of all keys at a revision: equal at all sidecars, but not to etcd's.
+    /// Computes the CRC-32C of all keys at a revision. All sidecars return the same hash, but it
+    /// differs from the hash that etcd would compute.
     pub(super) async fn hash(&self, request: AtRevision) -> Result<HashResponse, Status> {
         let _turn = self.turn().await?;
         self.begin().await?;
@@ -117,7 +125,8 @@ impl Etcd {
         Ok(HashResponse { header: self.header(), hash, compact_revision: -1 })
     }
 
-    /// Only the leader can be named. As in etcd, the answer has no header.
+    /// Serves `MoveLeader`, which succeeds only if the target is already reported as the leader. As
+    /// in etcd, the response has no header.
     pub(super) fn move_leader(
         &self,
         request: MoveLeaderRequest,

@@ -1,13 +1,15 @@
-//! Bounds on the memory of calls, in bytes.
+//! Memory limits for the etcd API, in bytes.
 //!
-//! Each stream, each connection, each user and the sidecar have an account, and bytes count in all
-//! of them for as long as they are held. A request that finds an account full is refused. An answer
-//! counts until its client has taken it, and no more answers are made for a full account. A user or
-//! a connection that holds little goes on while the sidecar's account is full.
+//! An account is a byte counter with a limit. Accounts are nested: a buffer is charged to its
+//! stream, its connection, its user and the sidecar until it is freed. If a request account is
+//! full, new requests are rejected. If a response account is full, no more responses are produced
+//! until clients have read earlier ones. Each user and each connection also has a small reserve,
+//! which it can use even when the sidecar's account is full.
 
 pub(super) use crate::tenants::memory::{Account, Charge, PIECE_BYTES};
 
-/// When an account is full. One connection can fill only a part of the sidecar's.
+/// The limits for the whole sidecar and for one connection. The connection limit is lower, so that
+/// one connection cannot use all the memory.
 pub(super) struct Limits {
     pub(super) sidecar: usize,
     pub(super) connection: usize,
@@ -16,27 +18,32 @@ pub(super) struct Limits {
 pub(super) const REQUESTS: Limits = Limits { sidecar: 256 << 20, connection: 96 << 20 };
 pub(super) const ANSWERS: Limits = Limits { sidecar: 128 << 20, connection: 32 << 20 };
 
-/// What each user may hold although the sidecar's account is full: a few of the largest requests.
+/// The memory that each user may use even when the sidecar's account is full. It is enough for a
+/// few requests of the maximum size.
 pub(super) const USER_RESERVE_BYTES: usize = 4 << 20;
 
-/// The same for each connection of a listener with this limit: less where there are thousands.
+/// Returns the memory that each connection may use even when the sidecar's account is full. The
+/// reserve is smaller if the listener allows thousands of connections.
 pub(super) fn reserve_bytes(connections_max: usize) -> usize {
     (ANSWERS.sidecar / connections_max).clamp(64 << 10, 512 << 10)
 }
 
-/// What the renewals and releases of a connection may hold whatever its other calls do, in
-/// multiples of that.
+/// The memory guaranteed to a connection's lease renewals and lock releases, as a multiple of
+/// `reserve_bytes`.
 pub(super) const HOLDER_RESERVES: usize = 2;
 
-/// Of the answers of one stream: a few pages of events.
+/// The limit for the unread responses of one stream. It is enough for a few pages of watch events.
 pub(super) const STREAM_BYTES: usize = 1 << 20;
 
-/// What a call and a watch count beside their bytes: their tasks and tables.
+/// The fixed overhead charged for each call and each watch, which covers their tasks and table
+/// entries.
 pub(super) const CALL_BYTES: usize = 8 << 10;
 pub(super) const WATCH_BYTES: usize = 2 << 10;
 
-/// Calls at a guarded port that have no login. They take nothing from those that have one.
+/// The limits for unauthenticated calls on a port that requires authentication. They have a
+/// separate account, so they cannot use up the memory of authenticated calls.
 pub(super) const STRANGERS: Limits = Limits { connection: 16 << 20, sidecar: 32 << 20 };
 
-/// What each connection may hold of those, whatever others do: a few calls.
+/// The memory guaranteed to each connection for unauthenticated calls. It is enough for a few
+/// calls.
 pub(super) const STRANGER_BYTES: usize = 64 << 10;

@@ -1,17 +1,21 @@
-//! etcd's v3 API at the sidecar, as gRPC and as JSON. `docs/use/etcd.md` is its manual.
+//! Serves etcd's v3 API from the sidecar, over gRPC and JSON. See `docs/use/etcd.md` for the user
+//! documentation.
 //!
-//! The sidecar only translates: the store has etcd's model, and no state here decides anything.
+//! The cluster's store has the same data model as etcd, so the sidecar only translates requests and
+//! holds no authoritative state.
 //!
-//! * [`doors`] opens the socket and the [`tcp_port`], and [`gate`] decides who gets in there:
-//!   by its token or its [`users`], with [`delays`] for a source that guesses. [`tls`] finishes
-//!   handshakes by the [`tls_files`]. [`import`] holds calls back during a move.
-//! * [`server`] accepts connections, [`calls`] routes and guards each call, and [`bodies`] reads
-//!   and writes its messages. [`memory`] bounds what they hold. [`authority`] mends a header
-//!   that some clients get wrong. A [`share`] is what one user holds on one connection.
-//! * [`requests`] translates requests about keys, and [`kv`] runs them; [`pages`] completes answers
-//!   that are larger than a frame.
-//! * [`watch`], [`leases`], [`locks`], [`member`] and [`health`] are the other services.
-//!   [`series`] has the metrics with etcd's names.
+//! * [`doors`] opens the listeners: a Unix socket and each [`tcp_port`]. [`tls`] performs TLS
+//!   handshakes with the certificates loaded by [`tls_files`].
+//! * [`gate`] authenticates clients against a shared token or a list of [`users`], and [`delays`]
+//!   rate-limits failed logins. [`import`] rejects calls until a migration from etcd is complete.
+//! * [`server`] accepts connections, [`calls`] admits and routes each call, and [`bodies`] reads
+//!   and writes its messages. [`authority`] fixes a header that some clients get wrong.
+//! * [`memory`] defines the memory limits, and [`share`] tracks the resources that one user holds
+//!   on one connection.
+//! * [`requests`] translates key-value requests, and [`kv`] runs them. [`pages`] fetches the rest
+//!   of a result that was too large for one response from a node.
+//! * [`watch`], [`leases`], [`locks`], [`member`] and [`health`] implement the other services.
+//!   [`series`] exports metrics under etcd's names.
 
 mod authority;
 mod bodies;
@@ -64,42 +68,49 @@ use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
-/// The time for one request, as in etcd.
+/// The timeout of a request, as in etcd.
 const TIMEOUT: Duration = Duration::from_secs(7);
 
-/// How much of that it may wait for a place. With less time left it is not worth sending.
+/// How much of its timeout a request may spend waiting for a concurrency permit. After a longer
+/// wait, too little time would remain to make sending it worthwhile.
 const QUEUE_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// How long a request waits for memory for its answer: as long as Kubernetes waits for a list.
+/// How long a request waits for memory for its response. This matches Kubernetes' timeout for a
+/// list request.
 const ROOM_WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// Calls that ask for a leader fail after this long without a quorum.
+/// Calls that require a leader fail once the cluster has had no quorum for this long.
 const LEADERLESS_MAX: Duration = Duration::from_secs(3);
 
-/// How often the quorum is tried while no request shows that there is one.
+/// How often the sidecar probes for a quorum. The probe is skipped if a recent client request
+/// reached a quorum.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// Watches of one sidecar: fewer than a node takes on one channel.
+/// The maximum number of watches per sidecar. It is below a node's limit for one channel.
 const WATCHES_MAX: usize = 30_000;
 
-/// Answers above a frame's size, and revisions above a page's, that are put together at a time.
+/// How many oversized results may be assembled concurrently. A result is oversized if it takes
+/// several responses from a node: a large read, or a revision with many watch events.
 const LARGE_ANSWERS_MAX: usize = 2;
 
-/// The id of a sidecar that does not advertise. No sidecar ever changes its term.
+/// The member id of a sidecar without `--etcd-advertise`, and the constant Raft term that every
+/// sidecar reports.
 const MEMBER_ID: u64 = 0x7061_786f_7373_7368;
 const RAFT_TERM: u64 = 1;
 
-/// What the calls of one user share. [`Etcd::for_user`] shows what differs between users.
+/// The API handle of one user, shared by all of that user's calls. [`Etcd::for_user`] sets the
+/// per-user fields; the other fields are common to the whole sidecar.
 #[derive(Clone)]
 pub(super) struct Etcd {
-    /// None where clients have the sidecar's own rights.
+    /// The user's connection to the cluster, or `None` if clients act with the sidecar's own
+    /// permissions.
     user: Option<Arc<Delegate>>,
     tenant: Tenant,
-    /// Its entry in the list of users has changed.
+    /// Cancelled when the user's entry in the users file changes.
     revoked: CancellationToken,
-    /// It is no longer in that list.
+    /// Cancelled when the user is removed from the users file.
     removed: CancellationToken,
-    /// Its id in a list of several sidecars.
+    /// The sidecar's member id, if it advertises a URL in the member list.
     advertised_id: Option<u64>,
     awaits_import: Arc<AtomicBool>,
     cluster: Arc<Cluster>,
@@ -108,7 +119,8 @@ pub(super) struct Etcd {
     series: Arc<series::Series>,
     stop: CancellationToken,
     has_leader: tokio::sync::watch::Sender<bool>,
-    /// Answers that took a quorum.
+    /// Counts the completed requests that needed a quorum. An increase shows that the cluster has
+    /// one.
     served: Arc<AtomicU64>,
     requests: Arc<Account>,
     strangers: Arc<Account>,
@@ -144,7 +156,7 @@ impl Etcd {
         }
     }
 
-    /// The API as this user sees it.
+    /// Creates the API handle for a user.
     fn for_user(&self, delegation: &Delegation, removed: CancellationToken) -> Etcd {
         let part = |of: &Arc<Account>| of.part(usize::MAX, memory::USER_RESERVE_BYTES);
         Etcd {
@@ -158,13 +170,14 @@ impl Etcd {
         }
     }
 
-    /// Refuses a call for want of this.
+    /// Records that a call was rejected because `resource` is exhausted, and returns the error for
+    /// the client.
     fn refuse(&self, resource: Resource) -> Status {
         Activity::of(&self.tenant).refused(resource);
         Status::TOO_MANY_REQUESTS
     }
 
-    /// Waits until there is memory for an answer.
+    /// Waits until the account `answers` has memory for a response.
     async fn room_in(&self, answers: &Account) -> Result<(), Status> {
         if answers.has_room() {
             return Ok(());
@@ -174,14 +187,15 @@ impl Etcd {
         waited.map_err(|_| self.refuse(Resource::Buffers))
     }
 
-    /// Finds out whether the cluster has a quorum, until the sidecar stops.
+    /// Monitors whether the cluster has a quorum and updates `has_leader`, until the sidecar stops.
     pub(super) async fn follow_quorum(self: Arc<Etcd>) {
         let (mut said, mut unserved) = (None, 0);
         let trying = async {
             loop {
                 let before = self.served.load(Ordering::Relaxed);
                 tokio::time::sleep(LOOK_EVERY).await;
-                // Under load, its short time would send all requests from node to node.
+                // Skip the probe while requests succeed. Under load its short timeout could expire,
+                // which would make all requests fail over to another node.
                 if self.served.load(Ordering::Relaxed) != before {
                     continue;
                 }
@@ -190,7 +204,8 @@ impl Etcd {
                 let code = failure.as_ref().map(|failure| failure.code);
                 if code != Some(Code::NoQuorum) {
                     self.served.fetch_add(1, Ordering::Relaxed);
-                    // Calls get such a failure themselves, but without its hint.
+                    // Log the failure, because the errors that clients receive do not include its
+                    // hint.
                     if let Some(Failure { message, hint, .. }) = failure.filter(|_| said != code) {
                         warn!("etcd's API cannot be served: {message}; {hint}");
                     }
@@ -198,7 +213,8 @@ impl Etcd {
                 }
             }
         };
-        // In steps and not by the clock: a pause of this process says nothing about the cluster.
+        // Count timer ticks instead of elapsed time, so that a pause of this process is not
+        // mistaken for a loss of quorum.
         let counting = async {
             loop {
                 let before = self.served.load(Ordering::Relaxed);
@@ -213,7 +229,7 @@ impl Etcd {
         self.stop.run_until_cancelled(futures::future::join3(trying, counting, series)).await;
     }
 
-    /// Makes one request, after it has waited for a place among those in progress.
+    /// Waits for a concurrency permit, and then sends one request to the cluster.
     async fn ask(&self, request: Request) -> Result<Response, Failure> {
         let (started, effect) = (Instant::now(), request.facts().effect);
         let needs_quorum = !matches!(effect, Effect::Query(Consistency::Local));
@@ -228,7 +244,8 @@ impl Etcd {
         };
         let has_leader = self.has_leader.subscribe();
         let mut answer = asking.await;
-        // The cluster served others all the while, so its time went by in a queue.
+        // If the cluster had a quorum the whole time, the request timed out in a queue. Report that
+        // as overload.
         if let Err(Failure { code: code @ Code::NoQuorum, .. }) = &mut answer
             && started.elapsed() >= QUEUE_WAIT_MAX
             && *has_leader.borrow()
@@ -248,7 +265,8 @@ impl Etcd {
         answer
     }
 
-    /// An empty etcd is at revision 1, and Kubernetes refuses 0.
+    /// Advances an empty store to revision 1. An empty etcd starts at revision 1, and Kubernetes
+    /// rejects revision 0.
     async fn begin(&self) -> Result<(), Failure> {
         for request in [Request::txn(Txn::default()), Request::Begin] {
             if self.revision() == 0 {
@@ -265,7 +283,8 @@ impl Etcd {
         }
     }
 
-    /// For what waits long, and so takes no place.
+    /// Returns a cluster handle that bypasses the concurrency limit, for long-running operations
+    /// such as watches and locks.
     fn through(&self) -> Through {
         Through {
             cluster: Arc::clone(&self.cluster),
@@ -275,7 +294,7 @@ impl Etcd {
         }
     }
 
-    /// The highest revision that the sidecar has seen.
+    /// Returns the highest revision that the sidecar has seen.
     fn revision(&self) -> u64 {
         self.cluster.floor().revision()
     }
@@ -284,17 +303,19 @@ impl Etcd {
         self.advertised_id.unwrap_or(MEMBER_ID)
     }
 
-    /// Whether no node lets the sidecar itself in. Then `denied` says nothing about a user.
+    /// Returns whether the nodes reject the sidecar's own credentials. In that case a `denied`
+    /// error does not mean that the user lacks a permission.
     fn is_cut_off(&self) -> bool {
         self.cluster.client_for(self.user.as_deref()).is_refused()
     }
 
-    /// Why it serves no calls yet.
+    /// Returns the reason why the sidecar cannot serve calls yet, or `None` if it is ready.
     fn waits_for(&self) -> Option<&'static str> {
         if self.awaits_import.load(Ordering::Acquire) {
             return Some("this sidecar waits for an import from etcd");
         }
-        // A member of a list must name the same cluster as the others.
+        // All sidecars in a member list must report the same cluster id, so the id must be known
+        // first.
         let lacks_id = self.advertised_id.is_some() && self.cluster.floor().cluster.get().is_none();
         lacks_id.then_some("no node has named the cluster's id yet")
     }
@@ -302,20 +323,21 @@ impl Etcd {
     fn header_at(&self, revision: u64) -> Option<Header> {
         let floor = self.cluster.floor();
         floor.raise_to(revision);
-        // The last sixteen digits of the cluster's own id.
+        // etcd's cluster id has 64 bits, so use the last 16 hex digits of this cluster's id.
         let id = floor.cluster.get().and_then(|id| u128::from_str_radix(id, 16).ok());
         let (cluster_id, revision) = (id.unwrap_or(1) as u64, revision.cast_signed());
         Some(Header { cluster_id, member_id: self.member_id(), revision, raft_term: RAFT_TERM })
     }
 
     fn header(&self) -> Option<Header> {
-        // Revision 1 is named before the store has been moved there, but not counted as seen.
+        // Report at least revision 1, but do not record it as seen, because the store may still be
+        // at revision 0.
         let header = self.header_at(self.revision())?;
         Some(Header { revision: header.revision.max(1), ..header })
     }
 }
 
-/// etcd's error for a failure.
+/// Converts a failure into the corresponding etcd error.
 impl From<Failure> for Status {
     fn from(failure: Failure) -> Status {
         let Failure { code, message, hint, .. } = &failure;

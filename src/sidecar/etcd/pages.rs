@@ -1,8 +1,10 @@
-//! Completes the results of a transaction that did not fit into one frame.
+//! Completes transaction results that a node truncated because they did not fit into one response
+//! frame.
 //!
-//! What is missing is read page by page from the history. A key changes at most once in a revision,
-//! so an operation sees it as it is after the transaction if an earlier operation wrote it, and
-//! else as it was before.
+//! The missing items are read page by page from the store's history. Each operation must get the
+//! state that it saw in the middle of the transaction. A transaction changes a key at most once, so
+//! two revisions are enough to reconstruct that state. Keys that an earlier operation wrote are
+//! read at the revision after the transaction, and all other keys at the revision before it.
 
 use super::Etcd;
 use crate::store::past::sort;
@@ -13,22 +15,25 @@ use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::mismatch;
 use std::sync::Arc;
 
-/// Bytes that are read for all operations of a transaction but the largest. One range may have any
-/// size, but thousands of operations must not multiply it.
+/// The limit on the bytes read for a transaction, not counting its largest operation. A single
+/// range may be of any size, but a transaction must not read such a range thousands of times.
 const FURTHER_BYTES_MAX: usize = 128 << 20;
 
-/// The revisions before and after a transaction, and the keys that it has written so far.
+/// A position within a transaction: the revisions before and after the transaction, and the keys
+/// written by the operations so far.
 struct Point {
     revisions: (u64, u64),
     written: Vec<KeyRange>,
-    /// Bytes that were read for the current operation, also those that its limit leaves out.
+    /// The bytes read for the current operation, including items that its limit later discards.
     bytes: usize,
 }
 
 impl Point {
-    /// Keeps the items that were written so far, or the others. They are in the order of keys.
+    /// Keeps only the items that earlier operations wrote (if `written` is true) or did not write
+    /// (if it is false). `items` must be sorted by key.
     fn retain(&self, items: &mut Vec<Item>, written: bool) {
-        // How many ranges begin at each item, less those that end there.
+        // For each item: the number of written ranges that start there, minus the number that end
+        // there.
         let mut steps = vec![0_i32; items.len() + 1];
         for keys in &self.written {
             let first = items.partition_point(|item| item.key < *keys.start());
@@ -51,7 +56,7 @@ fn too_many_large_reads() -> Failure {
     Failure::new(Code::TooLarge, message, "read large ranges one by one, at the same revision")
 }
 
-/// The operations on the path that was taken, with their results.
+/// Appends each executed operation and its result to `path`, descending into nested transactions.
 fn flatten<'a>(
     operations: &'a [Op],
     results: &'a mut [OpResult],
@@ -127,7 +132,7 @@ impl Etcd {
         }
         let mut rest = RangeRead { sort_by: SortBy::Key, descending: false, ..read.clone() };
         if rest == *read {
-            // One more than the limit shows whether there are more.
+            // Read one item beyond the limit to find out whether more items exist.
             rest.limit = read.limit.map(|limit| limit - found.items.len() as u64 + 1);
             rest.after = found.items.last().map(|item| item.key.clone()).or(rest.after);
         } else {
@@ -145,7 +150,8 @@ impl Etcd {
         Ok(())
     }
 
-    /// At least the keys up to the read's limit, in order, as an operation sees them.
+    /// Reads a range in key order, as an operation at `point` saw it. May return more items than
+    /// `read.limit`.
     async fn read_at(&self, read: RangeRead, point: &mut Point) -> Result<Vec<Item>, Failure> {
         let (before, after) = point.revisions;
         if read.revision.is_some() || point.written.is_empty() {
@@ -162,7 +168,7 @@ impl Etcd {
         Ok(items)
     }
 
-    /// Adds their size to `bytes`.
+    /// Reads all pages of a range, and adds the size of the items to `bytes`.
     async fn all(&self, mut read: RangeRead, bytes: &mut usize) -> Result<Vec<Item>, Failure> {
         let mut items = Vec::new();
         loop {

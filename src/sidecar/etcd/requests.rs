@@ -1,5 +1,5 @@
-//! etcd's requests about keys as the store's, checked in etcd's order, and the store's keys as
-//! etcd's.
+//! Translates etcd's key-value requests into store operations, and stored items into etcd's
+//! `KeyValue`. Requests are validated in the same order as in etcd.
 
 use crate::etcd::frames::{Format, Splitter};
 use crate::etcd::messages::{
@@ -37,7 +37,8 @@ pub(super) fn key_range(key: Bytes, end: Bytes) -> Result<KeyRange, Status> {
 }
 
 pub(super) fn read(mut request: RangeRequest) -> Result<RangeRead, Status> {
-    // The page after a key of the greatest length begins with one byte more.
+    // A paginating client appends a byte to the last key to get the next start key, which can
+    // exceed the maximum key length. Treat that as "start after the truncated key".
     let is_beyond = request.key.len() > KEY_BYTES_MAX && !request.range_end.is_empty();
     if is_beyond {
         request.key.truncate(KEY_BYTES_MAX);
@@ -109,7 +110,8 @@ fn compare(given: etcd::Compare) -> Result<Compare, Status> {
         4 => return Ok(Compare { keys, relation, target: Target::Lease(LeaseId(given.lease)) }),
         _ => return Err(UNKNOWN),
     };
-    // Every key's number is above a negative one.
+    // Versions and revisions are never negative, so a comparison with a negative number is always
+    // true or always false. Substitute an unsigned comparison with the same result.
     let (relation, number) = match (u64::try_from(number), relation) {
         (Ok(number), _) => (relation, number),
         (Err(_), Relation::Greater | Relation::NotEqual) => (Relation::Less, u64::MAX),
@@ -147,11 +149,11 @@ pub(super) fn txn(request: TxnRequest) -> Result<Txn, Status> {
     }
 }
 
-/// Reads a body as transactions in both formats, and counts those that are accepted. For the
-/// fuzzer: a transaction has all kinds of fields.
+/// Parses `body` as transactions in both gRPC and JSON, and returns how many are valid. This is a
+/// fuzzing entry point; it uses transactions because they contain every kind of field.
 ///
 /// # Panics
-/// If a message is another after it was written in either format and read again.
+/// If a message changes after being encoded and decoded in either format.
 pub fn translates(body: &[u8]) -> usize {
     let messages = |format, body: &[u8]| {
         let mut splitter = Splitter::new(format, 1 << 20);

@@ -1,5 +1,5 @@
-//! The series that etcd's usual alert rules read, under etcd's names. One without a true meaning
-//! here is left out, and so is one whose value is not known at the moment.
+//! Exports the metrics that common etcd alert rules use, under etcd's names. A metric is omitted if
+//! it has no equivalent in this system, or if its value is currently unknown.
 
 use crate::etcd::methods::Method;
 use crate::etcd::status::Status;
@@ -10,10 +10,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Notify, OnceCell};
 
-/// How often a node is asked, from the first scrape on, and how long it may take.
+/// The interval and the timeout for polling a node's status. Polling starts at the first scrape.
 const ASK_EVERY: Duration = Duration::from_secs(2);
 
-/// gRPC's codes, in the order of their numbers.
+/// The names of the gRPC status codes, indexed by code.
 const CODES: [&str; 17] = [
     "OK",
     "Canceled",
@@ -36,7 +36,7 @@ const CODES: [&str; 17] = [
 
 #[derive(Default)]
 pub(super) struct Series {
-    /// By method and code.
+    /// The number of completed calls, indexed by method and status code.
     handled: [[AtomicU64; CODES.len()]; Method::ALL.len()],
     failed_writes: AtomicU64,
     seen: Mutex<Seen>,
@@ -46,14 +46,15 @@ pub(super) struct Series {
 
 #[derive(Default)]
 struct Seen {
-    /// The last leader with its ballot, and how many there were.
+    /// The most recently seen leader and its ballot. `leaders` counts the changes of this value.
     leadership: Option<[Value; 2]>,
     leaders: u64,
-    /// The bytes of the store, and their limit.
+    /// The size of the store and its limit, in bytes.
     store: Option<(u64, u64)>,
 }
 
-/// Counts as failed if it ends without an outcome, also because its client gave up first.
+/// Tracks a write in progress. The write counts as failed if this guard is dropped before the
+/// outcome is known, which includes cancellation by the client.
 pub(super) struct Write<'a> {
     series: &'a Series,
     pub(super) has_outcome: bool,
@@ -91,7 +92,7 @@ impl Series {
         Write { series: self, has_outcome: false }
     }
 
-    /// Keeps them current, once they are read at all.
+    /// Waits for the first scrape, and then refreshes the metrics periodically.
     pub(super) async fn follow(&self, cluster: &Cluster) {
         self.scraped.notified().await;
         loop {
@@ -104,7 +105,7 @@ impl Series {
         let status = ask(cluster, "paxos status --json").await;
         let mut store = store_in(&status);
         if store.is_none() && !status.is_null() {
-            // This node keeps none, but it can ask its peers.
+            // The connected node stores no data, so get the store size from its peers.
             let view = ask(cluster, "paxos top --json").await;
             store = view["peers"]
                 .as_array()
@@ -121,7 +122,7 @@ impl Series {
         }
     }
 
-    /// In the text format of Prometheus.
+    /// Renders the metrics in the Prometheus text format.
     pub(super) async fn render(&self, cluster: &Cluster, serves: bool) -> String {
         self.first_look.get_or_init(|| self.look(cluster)).await;
         self.scraped.notify_one();
@@ -160,7 +161,7 @@ impl Series {
     }
 }
 
-/// Null without an answer.
+/// Runs a command on a node and returns its JSON output, or `Null` if the command fails.
 async fn ask(cluster: &Cluster, line: &str) -> Value {
     let told = ask_line(&cluster.client(), line.as_bytes(), ASK_EVERY).await;
     told.map(|told| told.json).unwrap_or_default()

@@ -26,36 +26,41 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// Calls at a time on one connection; its client keeps further ones waiting.
+/// The maximum number of concurrent calls per connection. The client queues any further calls.
 const STREAMS_MAX: u32 = 16_384;
 
-/// Unread bytes of one call, beyond which its client waits. h2 closes a connection whose unread
-/// frames, at up to 256 bytes each, exceed half of the connection's window. So that window is much
-/// larger: a call's window holds 13,107 of the smallest messages.
+/// The HTTP/2 flow-control windows for one call and for a connection.
+///
+/// The connection window is much larger because of a check in h2. It charges up to 256 bytes for
+/// each unread frame, and closes the connection if the total exceeds half of the connection window.
+/// One call's window can hold 13,107 of the smallest messages.
 const STREAM_WINDOW: u32 = 65_535;
 const CONNECTION_WINDOW: u32 = 8 << 20;
 
-/// Bytes of a request's headers.
+/// The maximum size of a request's headers.
 const HEAD_BYTES_MAX: u32 = 16 << 10;
 
-/// How long calls in progress may take when the sidecar stops: longer than a request.
+/// How long calls in progress may take to finish at shutdown. This is longer than the request
+/// timeout.
 const STOP_MAX: Duration = Duration::from_secs(8);
 
-/// Accepting fails when file descriptors run out; another attempt at once would fail as well.
+/// The delay after a failed `accept`. If file descriptors have run out, an immediate retry would
+/// fail too.
 pub(super) const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// A socket or a port.
+/// The state of one listener, which is a Unix socket or a TCP port.
 pub(super) struct Door {
     pub(super) etcd: Arc<Etcd>,
-    /// How its clients name it.
+    /// The URL of this listener.
     pub(super) url: String,
-    /// The URLs of the list of members; empty where it names only itself.
+    /// The URLs to report as the etcd member list. If empty, the listener reports only itself.
     pub(super) members: Vec<String>,
-    /// None where every client that can connect is let in.
+    /// Authenticates clients. `None` if the listener requires no login.
     pub(super) guard: Option<Arc<Guard>>,
     pub(super) waits: Waits,
     pub(super) connections: Arc<Connections>,
-    /// Those of them that users may keep while a new client waits.
+    /// Connection permits, shared fairly among users. A user's connection without a permit is
+    /// closed when a new client is waiting to connect.
     pub(super) of_users: Arc<Loans>,
 }
 
@@ -74,36 +79,39 @@ impl Door {
     }
 }
 
-/// What the calls of one connection share.
+/// The state shared by all calls on one connection.
 pub(super) struct Connection {
     pub(super) door: Arc<Door>,
     pub(super) visitor: Visitor,
     may_half_close: bool,
     shares: Mutex<Vec<Arc<Share>>>,
-    /// For calls without a login, and those whose login is not judged yet.
+    /// The memory account for calls that have no login, or whose login has not been verified yet.
     pub(super) of_strangers: Arc<Account>,
     place: HttpPermit,
     calls: Mutex<usize>,
-    /// Closes it: its streams end, and its other calls are finished.
+    /// Cancel this token to close the connection gracefully: streams are closed, and other calls
+    /// finish.
     pub(super) closing: CancellationToken,
-    /// Closes it at once.
+    /// Cancel this token to close the connection immediately.
     pub(super) cut: CancellationToken,
 }
 
 impl Connection {
-    /// Whether its client has shown a certificate or a login, or needs none.
+    /// Returns whether the client has presented a certificate or a valid login, or the listener
+    /// requires neither.
     fn is_proven(&self) -> bool {
         let Visitor { has_certificate, login, .. } = &self.visitor;
         self.door.guard.is_none() || *has_certificate || login.load().is_some()
     }
 
-    /// Counts a call that waits without a login, with the longest headers.
+    /// Charges memory for an unauthenticated call that may have to wait, assuming headers of the
+    /// maximum size.
     pub(super) fn charge_stranger(&self) -> Result<Charge, Status> {
         let charge = || self.of_strangers.charge(CALL_BYTES + HEAD_BYTES_MAX as usize);
         self.of_strangers.has_room().then(charge).ok_or(Status::TOO_MANY_REQUESTS)
     }
 
-    /// What this user holds on it.
+    /// Returns the resources that `user` holds on this connection, creating the entry on first use.
     pub(super) fn share(&self, user: Arc<Etcd>) -> Arc<Share> {
         let mut shares = self.shares.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = shares.iter().find(|share| Arc::ptr_eq(&share.etcd, &user)) {
@@ -115,18 +123,19 @@ impl Connection {
         share
     }
 
-    /// Resolves when it must take no more calls.
+    /// Resolves when the connection must stop accepting calls.
     async fn must_close(&self) {
         self.door.etcd.stop.run_until_cancelled(self.closing.cancelled()).await;
     }
 }
 
-/// A call in progress. Its connection does not count as idle meanwhile, unless its client had
-/// shown no proof: such clients must not block others.
+/// A guard that marks a connection as busy during a call, which protects it from eviction.
+/// Connections of unauthenticated clients are not marked, so that they cannot lock other clients
+/// out.
 pub(super) struct InUse(pub(super) Arc<Connection>, bool);
 
 impl InUse {
-    /// None if the connection has just lost its place to another.
+    /// Registers a call. Returns `None` if the connection has just been evicted.
     pub(super) fn of(connection: Arc<Connection>) -> Option<InUse> {
         if !connection.is_proven() {
             return Some(InUse(connection, false));
@@ -140,7 +149,8 @@ impl InUse {
         Some(InUse(connection, true))
     }
 
-    /// The same call after its login was judged.
+    /// Updates the guard after the login check, marking the connection as busy if the client is now
+    /// authenticated.
     pub(super) fn admitted(self) -> Option<InUse> {
         if self.1 { Some(self) } else { InUse::of(Arc::clone(&self.0)) }
     }
@@ -159,7 +169,7 @@ impl Drop for InUse {
     }
 }
 
-/// Serves until the sidecar stops, and until the calls in progress are answered then.
+/// Accepts connections until the sidecar stops, and then waits for the calls in progress.
 pub(super) async fn serve<L: Entrance>(listener: L, door: Door) {
     let (connections, door) = (Arc::clone(&door.connections), Arc::new(door));
     let (etcd, stop) = (&door.etcd, &door.etcd.stop);
@@ -195,7 +205,7 @@ pub(super) async fn serve<L: Entrance>(listener: L, door: Door) {
     connections.ended().await;
 }
 
-/// Serves a connection until it ends, or has to make room for others.
+/// Serves a connection until it closes or is evicted.
 async fn attend(peer: Peer, connection: Arc<Connection>, distrusted: BoxFuture<'static, ()>) {
     let etcd = &connection.door.etcd;
     let serving = async {
@@ -215,7 +225,7 @@ async fn attend(peer: Peer, connection: Arc<Connection>, distrusted: BoxFuture<'
     }
 }
 
-/// Answers one call. With HTTP/1 its client may have half-closed the connection.
+/// Handles one call. An HTTP/1 client may already have half-closed the connection.
 async fn answer(
     peer: Peer,
     connection: Arc<Connection>,
@@ -240,16 +250,18 @@ async fn answer(
 
 async fn converse(peer: &Peer, connection: &Arc<Connection>) {
     let mut builder = Builder::new(TokioExecutor::new());
-    // An idle connection stays until another needs its place.
+    // There is no idle timeout. An idle connection is evicted only when the connection limit is
+    // reached.
     builder.http1().header_read_timeout(None).max_buf_size(HEAD_BYTES_MAX as usize * 4);
     builder.http1().half_close(connection.may_half_close);
     builder.http2().timer(TokioTimer::new()).max_concurrent_streams(STREAMS_MAX);
     builder.http2().max_header_list_size(HEAD_BYTES_MAX);
-    // gRPC has no use for a date, and each one stays in the table that all later headers search.
+    // gRPC does not need the `Date` header, and each distinct date would stay in the HPACK table
+    // that is searched for every later header.
     builder.http2().auto_date_header(false);
     builder.http2().initial_stream_window_size(STREAM_WINDOW);
     builder.http2().initial_connection_window_size(CONNECTION_WINDOW);
-    // A client that ends may cancel all of its calls at once.
+    // A client that exits may cancel all of its calls at once.
     builder.http2().max_pending_accept_reset_streams(STREAMS_MAX as usize);
     let service =
         service_fn(|request| Box::pin(answer(peer.clone(), Arc::clone(connection), request)));

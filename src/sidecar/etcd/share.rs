@@ -1,4 +1,9 @@
-//! What one user holds on one connection. Most connections have one user; that of a proxy has many.
+//! Tracks the memory and permits that one user holds on one connection to the etcd API. Most
+//! connections have a single user, but a proxy's connection can have many.
+//!
+//! A wait permit allows long-lived calls, such as watches and lock requests. A connection permit
+//! protects the connection from eviction. Both kinds are shared fairly among users, and the code
+//! calls them places.
 
 use super::Etcd;
 use super::memory::{ANSWERS, Account, HOLDER_RESERVES, REQUESTS, reserve_bytes};
@@ -12,23 +17,24 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// While the sidecar has no memory for answers, a client that holds more than its reserve must
-/// take a mebibyte in this time, or it is cut off.
+/// While the sidecar is out of response memory, a client that uses more than its guaranteed reserve
+/// must read 1 MiB within this time, or it is disconnected.
 const STALL_MAX: Duration = Duration::from_secs(2);
 
-/// Ends a stream so that its client resumes: after `no leader`, etcd's own would give up.
+/// The status for a stream that is evicted in favour of another user. Clients retry after this
+/// status, whereas etcd's own client would give up after `no leader`.
 pub(super) const DISPLACED: Status =
     Status::fixed(UNAVAILABLE, "paxos: the sidecar is full, and this user has its share");
 
 pub(super) struct Share {
     pub(super) etcd: Arc<Etcd>,
     pub(super) requests: Arc<Account>,
-    /// The part of `requests` for renewals and releases.
+    /// The part of `requests` that is set aside for lease renewals and lock releases.
     pub(super) of_holders: Arc<Account>,
     pub(super) answers: Arc<Account>,
-    /// The one place that all its waits and streams share.
+    /// The single wait permit that all of the user's long-lived calls on this connection share.
     waiting: Mutex<Weak<Loan>>,
-    /// Cancelled once it has renewed a lease or contended for a lock.
+    /// Cancelled once the user has renewed a lease or requested a lock on this connection.
     protected: CancellationToken,
     _watched: DropGuard,
 }
@@ -66,18 +72,19 @@ impl Share {
         }
     }
 
-    /// Its place among the waits, if it has one or can get one at once.
+    /// Returns the existing wait permit, or acquires one if that is possible without waiting.
     pub(super) fn try_wait(&self, waits: &Waits) -> Option<Arc<Loan>> {
         self.own_place_or(|| waits.free_place(&self.etcd.tenant))
     }
 
-    /// The same, but it stands by for a place.
+    /// Like `try_wait`, but waits briefly for a permit to become free.
     pub(super) async fn wait(&self, waits: &Waits) -> Result<Arc<Loan>, Status> {
         if let Some(place) = self.try_wait(waits) {
             return Ok(place);
         }
         let entered = waits.enter(&self.etcd.tenant).await.ok();
-        // A user may be resuming a stream that has lost its place, and must go on trying.
+        // A logged-in user may be resuming an evicted stream, so return a status that keeps the
+        // client retrying.
         let refusal = if self.etcd.user.is_some() { DISPLACED } else { Status::TOO_MANY_REQUESTS };
         self.own_place_or(|| entered).ok_or(refusal)
     }
@@ -90,15 +97,17 @@ impl Share {
         Some(place)
     }
 
-    /// It renews a lease or contends for a lock, so its user's other connections give way first.
+    /// Marks this connection as used for a lease or a lock, so that the user's other connections
+    /// are evicted first.
     pub(super) fn protect(&self, waiting: Option<&Loan>) {
         self.protected.cancel();
         waiting.into_iter().for_each(Loan::protect);
     }
 }
 
-/// Keeps a place among the connections of users. One that is beyond its user's share is served too,
-/// until a new client has to wait: then this ends.
+/// Holds a connection permit for `user`, and returns when the connection should be closed. A
+/// connection beyond the user's fair share gets no permit, but is still served until a new client
+/// has to wait.
 async fn keep_place(door: Arc<Door>, user: Arc<Etcd>, protected: CancellationToken) {
     let mut place = door.of_users.try_take(&user.tenant, CancellationToken::new());
     loop {

@@ -1,4 +1,5 @@
-//! The TCP port of etcd's API, which an etcd may still have when the sidecar starts.
+//! A TCP listener for the etcd API. During a migration, etcd may still be using the port when the
+//! sidecar starts, so the listener can wait for the port to become free.
 
 use crate::api::http::Listener;
 use crate::etcd::ports::Networks;
@@ -14,21 +15,23 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::OnceCell;
 use tracing::{info, warn};
 
-/// Clients find the port closed for at most this long.
+/// How often to retry binding a port that is in use. After etcd releases the port, clients find it
+/// closed for at most this long.
 const BIND_EVERY: Duration = Duration::from_millis(50);
 
-/// Connections of a port unless the settings say otherwise. Their watches fit into one channel to a
-/// node.
+/// The default connection limit of a port. The watches of this many connections fit into one
+/// channel to a node.
 const CONNECTIONS_MAX: u64 = 8192;
 
-/// Open files for all else: handshakes, the other listeners, and connections to nodes.
+/// The file descriptors reserved for handshakes, the other listeners, and connections to nodes.
 const FILES_KEPT: u64 = 768;
 
-/// Memory that the process needs for each connection: its buffers and its reserves.
+/// The memory needed per connection, for its buffers and its guaranteed share of request and
+/// response memory.
 const CONNECTION_BYTES: u64 = 256 << 10;
 
-/// Raises the limit on open files as far as the system allows, and says how many connections they
-/// and the memory are enough for at each of so many ports.
+/// Raises the open-file limit to the hard limit, and returns how many connections each port can
+/// support. The available file descriptors and memory are divided evenly among `ports` ports.
 pub(super) fn connections_possible(ports: usize) -> usize {
     let limit = getrlimit(Resource::Nofile);
     let _else_it_stays = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
@@ -44,13 +47,14 @@ pub(super) fn connections_possible(ports: usize) -> usize {
 #[derive(Clone)]
 pub(super) struct TcpPort {
     pub(super) address: SocketAddr,
-    /// The only sources that it serves; none for all.
+    /// The networks from which clients are accepted, or `None` to accept any client.
     pub(super) networks: Option<Networks>,
     listener: Arc<OnceCell<TcpListener>>,
 }
 
 impl TcpPort {
-    /// With `may_wait`, a port that is in use is taken as soon as it is free.
+    /// Binds `address`. If the port is in use and `may_wait` is set, this succeeds anyway, and
+    /// `accept` binds the port once it is free.
     pub(super) async fn open(address: SocketAddr, may_wait: bool) -> Result<TcpPort, Failure> {
         match try_listen(address).await {
             Ok(listener) => {

@@ -1,4 +1,4 @@
-//! A port with TLS.
+//! A TLS listener for the etcd API, with a limit on concurrent handshakes.
 
 use super::gate::{Entrance, Visitor};
 use super::server::ACCEPT_PAUSE;
@@ -25,13 +25,15 @@ use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-/// The time for a handshake, and for the wait for a place among the connections after it.
+/// The timeout for a handshake, including the subsequent wait for the server to accept the
+/// connection.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 
-/// Accepts connections whose handshake is finished.
+/// A listener that yields connections after their TLS handshake has completed.
 pub(super) struct TlsListener {
     finished: Mutex<mpsc::Receiver<TlsStream<TcpStream>>>,
-    /// It never marks a change as seen, so a clone also learns of one during its handshake.
+    /// The current TLS configuration. This receiver never marks an update as seen, so the clone
+    /// made for a new connection also notices updates that happened during the handshake.
     trust: watch::Receiver<Trust>,
     _tasks: JoinSet<()>,
 }
@@ -73,7 +75,7 @@ async fn accept(
             place.run_until_cancelled(timeout(HANDSHAKE_MAX, Box::pin(shaking))).await;
             place.cancel();
         });
-        // Lets the handshake that has lost its place close its socket.
+        // Yield, so that an evicted handshake can close its socket.
         tokio::task::yield_now().await;
     }
 }
@@ -121,7 +123,8 @@ impl Entrance for TlsListener {
         let certificate = session.peer_certificates().and_then(<[_]>::first);
         let name = certificate.and_then(|it| Facts::of(it)?.common_name).map(str::to_owned);
         let mut plain = TcpPort::visitor(socket);
-        // The server's certificate may have only this name, and no address.
+        // Prefer the SNI name to the IP address, because the server's certificate may be valid only
+        // for the name.
         if let Some(((host, _), asked)) = plain.reached.as_mut().zip(session.server_name()) {
             *host = asked.to_owned();
         }
@@ -129,16 +132,20 @@ impl Entrance for TlsListener {
     }
 }
 
-/// With `connections_max` they fit into the usual 1,024 file descriptors.
+/// The maximum number of concurrent handshakes. Together with `connections_max`, it fits within the
+/// usual limit of 1,024 file descriptors.
 const HANDSHAKES_MAX: usize = 256;
 
-/// Kubernetes' API server opens about 60 connections at once.
+/// The maximum number of concurrent handshakes per source address. Kubernetes' API server opens
+/// about 60 connections at once.
 const OF_SOURCE_MAX: usize = 128;
 
-/// The places of unfinished TLS handshakes. A new one always gets a place: that of the oldest
-/// handshake of the source that has most. So clients that never finish cannot block others.
+/// The unfinished TLS handshakes of each source address, oldest first. A handshake's token is
+/// cancelled when the handshake finishes or is evicted.
 ///
-/// The oldest of each source is first. A token is cancelled when its handshake has ended, or must.
+/// A new handshake is always admitted. At the limit, it evicts the oldest handshake of the source
+/// that has the most. Clients that never finish their handshakes therefore cannot block other
+/// clients.
 #[derive(Default)]
 struct Handshakes(HashMap<IpAddr, VecDeque<CancellationToken>>);
 

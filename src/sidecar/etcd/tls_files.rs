@@ -1,5 +1,6 @@
-//! The files of the ports with TLS, which are read again while the sidecar serves. A bad one leaves
-//! its old content in force, and holds back no other.
+//! Loads the TLS files of the etcd API (certificate, key, client CAs and revocation list), and
+//! reloads them while the sidecar runs. If a file becomes invalid, its previous content stays in
+//! use, and the other files are still reloaded.
 
 use crate::etcd::tls::{self, Pem, Verifier};
 use crate::sidecar::etcd_settings::TlsFiles;
@@ -14,10 +15,10 @@ use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::server::NoServerSessionStorage;
 use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 
-/// A revocation holds after this long at the latest.
+/// How often the files are reloaded. This bounds the delay before a revocation takes effect.
 const READ_EVERY: Duration = Duration::from_secs(1);
 
-/// What the files say.
+/// The TLS configuration built from the files.
 pub(super) struct Trust {
     pub(super) config: Arc<ServerConfig>,
     pub(super) clients: Option<Arc<Verifier<dyn ClientCertVerifier>>>,
@@ -29,7 +30,7 @@ struct Contents {
     identity: (Pem, Pem),
     authorities: Option<Pem>,
     revocations: Option<Pem>,
-    /// How many CAs are valid: it changes when one expires.
+    /// The number of currently valid client CAs, which is used to detect that a CA has expired.
     signers: usize,
 }
 
@@ -41,7 +42,8 @@ fn optional(file: Option<&Path>) -> Result<Option<Pem>, String> {
     file.map(Pem::read).transpose()
 }
 
-/// Takes what was read, if it differs and passes the check. Says whether it did.
+/// Replaces `used` with `read` if the content has changed and passes `check`. Returns whether it
+/// was replaced.
 fn replace<T: PartialEq, U>(
     used: &mut T,
     read: Result<T, String>,
@@ -68,7 +70,8 @@ impl Contents {
         })
     }
 
-    /// The new trust if anything has changed, and the fault of each kind of file.
+    /// Reloads the files. Returns the new configuration if anything changed, and an optional error
+    /// each for the certificate and key, the client CAs, and the revocation list.
     fn read_again(&mut self) -> (Option<Trust>, [Option<String>; 3]) {
         let Contents { files, authorities, revocations, .. } = self;
         let [cas, list] = [&files.client_ca, &files.client_crl].map(|it| optional(it.as_deref()));
@@ -96,14 +99,15 @@ impl Contents {
         let mut config =
             builder.with_cert_resolver(tls::identity(&self.identity.0, &self.identity.1)?);
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec(), b"http/1.0".to_vec()];
-        // A resumed session would skip the dates of the client's certificate.
+        // Disable session resumption, which would skip the expiry check of the client's
+        // certificate.
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
         Ok(Trust { config: Arc::new(config), clients })
     }
 }
 
-/// Reads the files, and follows them for as long as there is a receiver.
+/// Loads the files, and spawns a task that reloads them until all receivers are dropped.
 pub(super) fn open(files: TlsFiles, metrics: &Metrics) -> Result<watch::Receiver<Trust>, Failure> {
     let unusable = |why| {
         let hint = "give --etcd-cert, --etcd-key and --etcd-client-ca the files that etcd has in \

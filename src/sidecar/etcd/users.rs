@@ -1,13 +1,16 @@
-//! The users of a port, from a file that is read again while the sidecar serves:
+//! Loads the users of the etcd API from a file, and reloads the file while the sidecar runs:
 //!
 //! ```yaml
 //! patroni: {rights: "write:/service/", password_file: /etc/patroni/etcd-password}
 //! kube-apiserver-etcd-client: {rights: "write,compact"}
 //! ```
 //!
-//! A login is the user's name and a digest of its entry and its password. So it holds at each
-//! sidecar with that entry, outlasts restarts, and ends when the entry changes. A password whose
-//! file cannot be read lets no client in, unless this process lacks the resources to read it.
+//! A login token consists of the user's name and a digest of the user's entry and password. It is
+//! therefore valid on every sidecar with the same entry, and across restarts, until the entry
+//! changes.
+//!
+//! If a password file cannot be read, that user cannot log in with a password. The exception is
+//! when the sidecar is out of file descriptors or memory: then the previous password stays valid.
 
 use super::Etcd;
 use super::gate::{digest, hex};
@@ -27,24 +30,27 @@ use std::time::Duration;
 use subtle::ConstantTimeEq;
 use tracing::info;
 
-/// A changed password or right holds after this long at the latest.
+/// How often the files are reloaded. This bounds the delay before a changed password or permission
+/// takes effect.
 const READ_EVERY: Duration = Duration::from_secs(1);
 
-/// A password file that is bad is read once more after this long: it may have been half written.
+/// The delay before an invalid password file is read a second time, in case it was only partly
+/// written.
 const SECOND_LOOK_AFTER: Duration = Duration::from_millis(200);
 
-/// The entries of the file by name: the rights, the password file, and the line.
+/// The entries of the users file by user name. Each has the permissions, the password file, and the
+/// line number.
 type Entries = BTreeMap<String, (Delegation, Option<PathBuf>, String)>;
 
-/// What the files say of a user.
+/// A user's permissions and credentials, as loaded from the files.
 #[derive(PartialEq, Eq)]
 struct Listed {
     delegation: Delegation,
-    /// None for a user that only has a certificate.
+    /// The user's login token, or `None` if the user can only authenticate with a certificate.
     login: Option<String>,
 }
 
-/// By their names, with the API as each of them sees it.
+/// All users by name, each with the API handle that serves their calls.
 type All = BTreeMap<String, (Listed, Arc<Etcd>)>;
 
 pub(super) struct Users {
@@ -58,7 +64,7 @@ fn login(name: &str, delegation: Option<&Delegation>, password: &[u8]) -> String
     format!("{}.{}", hex(name.as_bytes()), digest(&[entry.as_bytes(), b"\0", password]))
 }
 
-/// The rights and the password file of an entry.
+/// Parses an entry into the user's permissions and the path of the password file.
 fn parse(Entry { key, node, .. }: &Entry) -> Result<(Delegation, Option<PathBuf>), String> {
     let Value::Map(fields) = &node.value else {
         return Err("write {rights: RIGHTS} or {rights: RIGHTS, password_file: FILE}".to_owned());
@@ -94,7 +100,7 @@ async fn read(file: &Path) -> Result<Entries, Failure> {
     let parsed = parsed.map_err(|it| unusable(&format!("line {}: {}", it.line, it.fault)))?;
     let entries = match parsed.value {
         Value::Map(entries) if entries.len() <= USERS_MAX => entries,
-        // Also a file that is being written.
+        // Reject an empty file, because it may be in the middle of being rewritten.
         Value::Null => return Err(unusable(&"it is empty; {} admits nobody")),
         _ => return Err(unusable(&format!("it is no mapping of at most {USERS_MAX} names"))),
     };
@@ -111,7 +117,8 @@ async fn read(file: &Path) -> Result<Entries, Failure> {
     Ok(users)
 }
 
-/// The users with their logins, and what is wrong with the first bad password file.
+/// Reads the password files. Returns the users with their login tokens, and the error for the first
+/// file that could not be used.
 async fn with_passwords(
     entries: &Entries,
     before: &All,
@@ -131,7 +138,8 @@ async fn with_passwords(
                         .get(name)
                         .filter(|(it, _)| is_passing && it.delegation == *delegation);
                     listed.login = known.and_then(|(it, _)| it.login.clone());
-                    // Without the path, which may be the password itself.
+                    // Do not log the path, in case the password itself was entered there by
+                    // mistake.
                     fault.get_or_insert(format!("line {line}: its password_file: {why}"));
                 }
             }
@@ -142,7 +150,7 @@ async fn with_passwords(
 }
 
 impl Users {
-    /// The users, and the task that follows their files until the sidecar stops.
+    /// Loads the users. Also returns a future that reloads the files until the sidecar stops.
     pub(super) async fn open(
         file: PathBuf,
         etcd: Arc<Etcd>,
@@ -173,8 +181,8 @@ impl Users {
         }
     }
 
-    /// Ends the calls of each user whose entry has changed, and the connections of one that is
-    /// gone.
+    /// Installs a new user list. Cancels the calls of users whose entry changed, and closes the
+    /// connections of users who were removed.
     fn take(&self, listed: BTreeMap<String, Listed>) {
         let (before, mut all) = (self.all.load_full(), All::new());
         let is_kept = |name: &String| listed.get(name) == before.get(name).map(|(it, _)| it);
@@ -204,7 +212,8 @@ impl Users {
         self.all.load().get(name).map(|(_, etcd)| Arc::clone(etcd))
     }
 
-    /// The login that this user would have with this password.
+    /// Computes the login token for a user name and password, without checking that they are
+    /// correct.
     pub(super) fn login_for(&self, name: &str, password: &[u8]) -> String {
         let all = self.all.load();
         let known = all.get(name).map(|(listed, _)| &listed.delegation);

@@ -1,11 +1,14 @@
-//! The service Watch. One task has all watches of a stream, so its messages have one order.
+//! Implements etcd's Watch service. Each watch long-polls the cluster for pages of events. A single
+//! task handles all watches of a stream, so the stream's messages are totally ordered.
 //!
-//! The task never waits for its client. A page for which the stream has no room is dropped, and
-//! asked for again later: a slow client holds only its positions.
+//! The task never blocks on the client. If the stream has no memory for a page, the page is dropped
+//! and fetched again later. For a slow client, the sidecar therefore only has to keep the position
+//! of each watch.
 //!
-//! A request for progress fixes a revision. Each watch is brought up to it and no further, then the
-//! progress is sent, and then the watches go on. So progress neither overtakes an event nor names a
-//! revision below one that was sent.
+//! When the client requests a progress notification, the task picks a target revision. Every watch
+//! delivers its events up to that revision and pauses. The task then sends the notification, and
+//! the watches resume. As a result, a notification never overtakes an event, and never reports a
+//! revision lower than that of an event already sent.
 
 use super::Etcd;
 use super::bodies::{Input, Sink};
@@ -30,13 +33,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// The id in a message about no one watch.
+/// The watch id in a message that does not refer to a particular watch.
 const NO_WATCH: i64 = -1;
 
-/// Dropped pages that are asked for again at a time: more would not find room either.
+/// How many dropped pages are fetched again concurrently. More pages would not fit into memory
+/// either.
 const RETRIES_MAX: usize = 4;
 
-/// The pause while progress waits for a node that lags, or for a watch that begins in the future.
+/// The polling interval while a progress notification waits for a lagging node, or for a watch that
+/// starts at a future revision.
 const PROGRESS_PAUSE: Duration = Duration::from_millis(50);
 
 const DENIED: &str = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
@@ -47,25 +52,28 @@ const ID_IN_USE: &str = "mvcc: duplicate watch ID provided on the WatchStream";
 enum Progress {
     #[default]
     NotAsked,
-    /// A watch begins in the future.
+    /// A notification was requested, but has to wait because a watch starts at a future revision.
     Asked,
-    /// The watches that have not reached the revision, and those that have events beyond it.
+    /// A notification for `revision` is pending. The watches in `behind` have not reached that
+    /// revision. The watches in `held` are paused because they have later events.
     At { revision: u64, behind: BTreeSet<i64>, held: BTreeSet<i64> },
 }
 
 struct Stream<'a> {
     etcd: &'a Etcd,
     sink: &'a Sink,
-    /// Ends the stream when one of its watches has lost its place.
+    /// Cancelled when one of the watches is evicted in favour of another user, which closes the
+    /// stream.
     lost: &'a CancellationToken,
     watchers: BTreeMap<i64, Watcher>,
     next_id: i64,
     polls: FuturesUnordered<Abortable<BoxFuture<'static, Polled>>>,
-    /// Watches whose page was dropped, and those of them that are asked for again.
+    /// The watches whose page was dropped for lack of memory. A watch moves to `retrying` while its
+    /// page is fetched again.
     starved: VecDeque<i64>,
     retrying: BTreeSet<i64>,
     progress: Progress,
-    /// Progress was asked for while the watches were brought to the last one.
+    /// Whether another progress request arrived while a notification was pending.
     is_asked_again: bool,
 }
 
@@ -104,7 +112,8 @@ pub(super) async fn serve(
             next = async { sink.account.room().await; input.next().await }, if is_open => {
                 match next? {
                     Some(request) => Box::pin(stream.request(request, input)).await?,
-                    // The watches go on; the JSON gateway depends on that.
+                    // The client has closed its sending side. The watches continue, which the JSON
+                    // gateway depends on.
                     None => is_open = false,
                 }
             }
@@ -136,7 +145,7 @@ impl Stream<'_> {
                 self.is_asked_again = true;
                 return Ok(());
             }
-            // What was written through another sidecar counts too.
+            // Refresh the known revision, so that it includes writes made through other sidecars.
             let _the_known_revision_will_do =
                 self.etcd.run(Arc::default(), Consistency::Local).await;
             self.aim();
@@ -144,18 +153,20 @@ impl Stream<'_> {
         Ok(())
     }
 
-    /// The id of the new watch and the newest revision, or why there is no watch.
+    /// Creates a watch, and returns its id and the current revision. The inner error rejects only
+    /// this watch; the outer error closes the stream.
     async fn create(
         &mut self,
         mut plan: WatchCreate,
         input: &Input,
     ) -> Result<Result<(i64, u64), String>, Status> {
-        // Copied, or they would keep the buffer of their request.
+        // Copy the keys, so that they do not keep the whole request buffer alive.
         let [key, end] = [&mut plan.key, &mut plan.range_end]
             .map(|it| Bytes::copy_from_slice(&std::mem::take(it)));
         let charge = input.account().charge(WATCH_BYTES + key.len() + end.len());
         let keys = key_range(if key.is_empty() { Bytes::from_static(&[0]) } else { key }, end)?;
-        // The right is checked for the branch that is not taken, too.
+        // Check the read permission without reading anything: the node also authorizes the branch
+        // of a transaction that is not executed.
         let read = RangeRead { detail: Detail::Count, ..RangeRead::new(keys.clone()) };
         let check = Txn { otherwise: vec![Op::Get(read)], ..Txn::default() };
         let revision = match self.etcd.run(Arc::new(check), Consistency::Local).await {
@@ -223,7 +234,8 @@ impl Stream<'_> {
         }
     }
 
-    /// Fixes the revision of the progress, unless a watch begins in the future.
+    /// Picks the target revision for a progress notification, unless a watch starts at a future
+    /// revision.
     fn aim(&mut self) {
         let revision = self.etcd.revision();
         let (hurried, mut again) = match std::mem::replace(&mut self.progress, Progress::Asked) {
@@ -234,11 +246,12 @@ impl Stream<'_> {
             let is_behind = |(_, watcher): &(&i64, &Watcher)| watcher.reached() < revision;
             let behind: BTreeSet<i64> =
                 self.watchers.iter().filter(is_behind).map(|(id, _)| *id).collect();
-            // A new poll would drop the answer that is on its way to those.
+            // Skip the watches that were already catching up. A new poll would discard their
+            // in-flight response.
             again.extend(behind.difference(&hurried));
             self.progress = Progress::At { revision, behind, held: BTreeSet::new() };
         }
-        // These wait for room, and are polled then.
+        // Watches that are waiting for memory are polled when it becomes available.
         self.starved.iter().for_each(|id| _ = again.remove(id));
         again.into_iter().for_each(|id| self.poll(id, Duration::ZERO));
     }
@@ -260,10 +273,12 @@ impl Stream<'_> {
 
     async fn failed(&mut self, id: i64, failure: Failure) -> Result<(), Status> {
         if failure.code == Code::Denied {
-            // It had the right when it was created, so the sidecar's own certificate has changed.
+            // The user had permission when the watch was created, so the cause must be a change of
+            // the sidecar's own certificate.
             return Err(Status::NOT_SERVED);
         } else if failure.code != Code::Compacted {
-            // The whole stream ends: some clients never look whether one watch was cancelled.
+            // Close the whole stream, because some clients never check whether a single watch was
+            // cancelled.
             return Err(failure.into());
         }
         self.remove(id);
@@ -272,10 +287,12 @@ impl Stream<'_> {
         let ended = WatchResponse { header, watch_id: id, canceled: true, ..Default::default() };
         self.sink.send(&WatchResponse { compact_revision, ..ended })?;
         if compact_revision.cast_unsigned() > self.etcd.revision() {
-            // Not even the newest revision can be watched, where Patroni begins.
+            // Even the current revision, at which Patroni starts its watch, counts as compacted.
+            // Advance the store to a revision that can be watched.
             Box::pin(self.etcd.ask(Request::Begin)).await?;
         }
-        // Patroni overlooks the message, and reads its keys again only when the stream ends.
+        // Patroni ignores the cancellation message, and rereads its keys only when the stream
+        // closes.
         if self.sink.format == Format::Json && self.watchers.is_empty() {
             return Err(Status::COMPACTED);
         }
@@ -331,7 +348,8 @@ impl Stream<'_> {
     }
 }
 
-/// Takes the events after `revision` off a page that began at `from`. False if it has none.
+/// Removes the events after `revision` from a page that started at `from`. Returns whether any
+/// event was removed.
 fn cut(page: &mut Events, from: Position, revision: u64) -> bool {
     let within = page.events.partition_point(|event| event.revision <= revision);
     let is_beyond = within < page.events.len();

@@ -1,4 +1,5 @@
-//! One watch of a stream: its position in the history, its polls, and its events as etcd's.
+//! A single etcd watch. It tracks its position in the store's history, long-polls the cluster for
+//! pages of events, and converts the events to etcd's format.
 
 use super::memory::Charge;
 use super::requests::key_value;
@@ -17,17 +18,19 @@ use prost::Message;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// How long a poll waits for an event. A node that hangs is left after about this time.
+/// How long a poll waits for an event. If a node hangs, the watch fails over after about this time.
 pub(super) const POLL_WAIT: Duration = Duration::from_secs(4);
 
-/// A client gives each node a third of a request's time.
+/// The timeout of a poll. It is three times the wait, because the client gives each node a third of
+/// a request's timeout.
 const POLL_TIMEOUT: Duration = POLL_WAIT.saturating_mul(3);
 
-/// A watch that asks for it gets its progress after this long without a message. etcd's default is
-/// ten minutes, and kubeadm sets this.
+/// How long a watch with `progress_notify` stays idle before it gets a progress notification.
+/// etcd's default is ten minutes; five seconds is the value that kubeadm configures.
 const NOTIFY_AFTER: Duration = Duration::from_secs(5);
 
-/// A message that may be split ends with the event that takes it beyond this size.
+/// If the client allows fragments, a new message is started once the current one has reached this
+/// size.
 const FRAGMENT_BYTES: usize = 512 << 10;
 
 /// Values of `WatchCreate::filters` and of `Event::kind`.
@@ -35,17 +38,18 @@ const NO_PUT: i32 = 0;
 const NO_DELETE: i32 = 1;
 const DELETE: i32 = 1;
 
-/// The watch's id, its next page, and the turn that it has waited for.
+/// The result of a poll: the watch's id, the next page, and the permit for a multi-page revision if
+/// the poll acquired one.
 pub(super) type Polled = (i64, Result<Events, Failure>, Option<Place>);
 
 pub(super) struct Watcher {
     poll: Poll,
-    /// The first revision that it wants.
+    /// The revision at which the watch starts.
     pub(super) start: u64,
     plan: WatchCreate,
-    /// The events so far of a revision that is larger than a page.
+    /// The events collected so far for a revision that spans several pages.
     partial: Vec<Event>,
-    /// Few such revisions are put together at a time.
+    /// The permit to collect a multi-page revision. Only a few watches may do so at the same time.
     pub(super) turn: Option<Place>,
     pub(super) needs_turn: bool,
     polling: Option<AbortHandle>,
@@ -66,7 +70,8 @@ impl Watcher {
         mut plan: WatchCreate,
         place: (Loan, Charge),
     ) -> Watcher {
-        // The list may be as long as a request.
+        // Keep each known filter only once, because the client's list can be as large as a whole
+        // request.
         plan.filters =
             [NO_PUT, NO_DELETE].into_iter().filter(|it| plan.filters.contains(it)).collect();
         let (watcher, from, previous) = (rand::random(), Position::at(start), plan.prev_kv);
@@ -87,7 +92,7 @@ impl Watcher {
         self.poll.from
     }
 
-    /// All events up to this revision were given out.
+    /// Returns the revision up to which all events have been delivered.
     pub(super) fn reached(&self) -> u64 {
         self.poll.from.revision - 1
     }
@@ -96,7 +101,8 @@ impl Watcher {
         self.polling.take().iter().for_each(AbortHandle::abort);
     }
 
-    /// Asks for the next page, at whichever node answers, in place of the poll before.
+    /// Cancels the previous poll, and returns a future that fetches the next page from any
+    /// available node.
     pub(super) fn poll(
         &mut self,
         id: i64,
@@ -123,7 +129,8 @@ impl Watcher {
         Abortable::new(Box::pin(polling), registration)
     }
 
-    /// Moves past a page, and returns the events of whole revisions, for one message each.
+    /// Consumes a page and advances the position. Returns the events of all complete revisions,
+    /// grouped into one vector per message.
     pub(super) fn take(&mut self, Events { events, next }: Events) -> Vec<Vec<etcd::Event>> {
         self.poll.from = next;
         self.partial.extend(events);
@@ -151,7 +158,7 @@ impl Watcher {
         messages
     }
 
-    /// Whether it has been quiet for long, and wants its progress then.
+    /// Returns whether a periodic progress notification is due, and restarts the timer if so.
     pub(super) fn is_due(&mut self) -> bool {
         let is_due = self.plan.progress_notify && self.last_message.elapsed() >= NOTIFY_AFTER;
         if is_due {

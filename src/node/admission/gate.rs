@@ -1,5 +1,11 @@
-//! Where writes wait before admission: for their tenant's rate, and at a node without a store for
-//! the verdict of one. The writes of a connection keep their order, but for releases.
+//! The gate: a queue in which writes wait before the admission checks.
+//!
+//! A write waits here while its tenant is over its rate limit. (A tenant is a client certificate,
+//! or one user behind a certificate.) On a node without a store, a write may also wait for a
+//! *verdict*: a check for free space, made by a node that has a store.
+//!
+//! The writes of one connection stay in order, except that a *release*, which frees a lock or
+//! revokes a lease, may overtake earlier writes.
 
 use super::rates::Rates;
 use crate::config::tenants::Rate;
@@ -19,10 +25,12 @@ use crate::tenants::turns::Turns;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A write leaves with one part in so many of its time, or not at all: it should get its outcome.
+/// A write is refused once only `1 / LEFT_PART` of its timeout remains, so that an admitted write
+/// still has time to complete.
 const LEFT_PART: u32 = 4;
 
-/// How far a tenant's second account may be ahead: enough to repeat all writes of a usual timeout.
+/// How far a tenant may run ahead of its rate limit in `Gate::spare`. This is enough to retry all
+/// writes made during a typical timeout.
 const SPARE_AHEAD: Duration = Duration::from_secs(10);
 
 type OwnStore<'a> = Option<&'a Store<MemoryEngine>>;
@@ -36,7 +44,8 @@ struct Held {
 #[derive(Default)]
 pub(crate) struct Gate {
     rates: Rates,
-    /// A second account, for repetitions and for releases that no store here can confirm.
+    /// A second allowance for each tenant. It is used for retries, and for lock releases that this
+    /// node cannot verify because it has no store.
     spare: Rates,
     held: BTreeMap<Ticket, Held>,
     turns: Turns<Ticket>,
@@ -54,12 +63,12 @@ impl Gate {
         self.held.len()
     }
 
-    /// Whether there is no rate, and nothing waits.
+    /// Returns whether no rate limit is configured and no write is queued.
     pub(crate) fn is_open(&self) -> bool {
         self.rates.is_empty() && self.held.is_empty()
     }
 
-    /// Whether the write may go on at once. It is charged then.
+    /// Returns whether the write may skip the queue, and if so charges it to its tenant.
     pub(crate) fn lets_pass(&mut self, write: &Write, store: OwnStore<'_>, now: Duration) -> bool {
         let Some(request) = write.operation.request() else { return true };
         let tenant = write.caller.tenant();
@@ -88,7 +97,10 @@ impl Gate {
         passes
     }
 
-    /// `jobs/1` has the form of a contender's key too, and its deletion must not pass its put.
+    /// Returns whether the request releases a lock or revokes a lease.
+    ///
+    /// The form of the key is not enough to decide this: an ordinary key such as `jobs/1` looks
+    /// like a lock key, and its deletion must not overtake a queued put of the same key.
     fn is_release(&self, request: &Request, caller: &Caller, store: OwnStore<'_>) -> bool {
         if let (Request::RevokeLease(id), Some(store)) = (request, store) {
             return store.may_renew(*id, caller.requester()) == Some(true);
@@ -110,11 +122,11 @@ impl Gate {
         let Some(request) = write.operation.request() else { return };
         let work =
             store.map_or_else(|| request.work(None::<&MemoryEngine>), |it| it.work_of(request));
-        // A transaction far beyond its budget is refused, and does none of that work.
+        // Cap the charge: a transaction far over its work budget is refused without being executed.
         self.rates.charge(write.caller.tenant(), request, work.min(2 * COMPARED_ROWS_MAX), now);
     }
 
-    /// Takes the write in, or answers that there are too many.
+    /// Queues the write. If the queue is full, replies with an error and returns `None`.
     pub(crate) fn hold(
         &mut self,
         mut write: Write,
@@ -158,7 +170,7 @@ impl Gate {
         }
     }
 
-    /// The next write that may go on.
+    /// Dequeues the next write that may proceed, and charges it to its tenant.
     pub(crate) fn release(&mut self, store: OwnStore<'_>, now: Duration) -> Option<Write> {
         let may_go =
             |held: &Held| !held.awaits_verdict && self.rates.allow(held.write.caller.tenant(), now);
@@ -166,7 +178,8 @@ impl Gate {
         self.take(ticket).inspect(|write| self.charge(write, store, now))
     }
 
-    /// Refuses the writes with too little time left. The question for a verdict ends by itself.
+    /// Refuses the writes that are too close to their deadline. Skips writes that await a verdict,
+    /// because the request for the verdict has its own timeout.
     pub(crate) fn expire(&mut self, now: Duration) {
         let late = self.held.iter().filter(|(_, held)| held.until <= now && !held.awaits_verdict);
         for ticket in late.map(|(ticket, _)| *ticket).collect::<Vec<_>>() {

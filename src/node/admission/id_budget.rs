@@ -1,21 +1,23 @@
-//! How much memory request ids may take beside the data.
+//! The memory budget for request ids, which the store keeps in order to deduplicate retried writes.
 //!
-//! Ids have an eighth of `store_bytes_max` of their own, on top of it. Beyond that they borrow what
-//! the data leaves free, up to half of the limit. So a store stays within its limit and an eighth,
-//! and ids never keep data out for longer than the two minutes for which they are promised.
+//! Ids have their own allowance of one eighth of `store_bytes_max`, in addition to that limit. They
+//! may also borrow memory that the data does not use, up to half of the limit. A store therefore
+//! stays within 9/8 of its limit. Ids block new data for at most two minutes, which is how long the
+//! store guarantees to keep an id.
 //!
-//! The node that receives a write enforces this. Apply must not: it would differ between nodes with
-//! different settings.
+//! The node that receives a write enforces the budget. The state machine must not enforce it,
+//! because nodes with different settings would diverge.
 //!
-//! Below cluster version 4 the youngest ids stay for good, and only writes make the others go. So
-//! there ids never count against data, and a new one is admitted whenever it replaces an old one.
+//! Below cluster version 4, the newest ids never expire, and older ids are evicted only by writes.
+//! At those versions, ids never count towards the data limit, and a new id is always admitted if it
+//! evicts an old id.
 //!
-//! When the room gets short, in bytes or in number, the tenants that hold most are refused first:
-//! see [`Stake`]. Releases go on for longer, and tenants with few ids longest.
+//! When the ids approach their limit in bytes or in number, the tenants that hold the most ids are
+//! refused first (see [`Stake`]). Lock releases are refused later, and tenants with few ids last.
 //!
-//! A client's own session needs no ids, but keeps each outcome until the client acknowledges it.
-//! While outcomes take too much memory, only writes close behind the acknowledged ones are
-//! admitted, and those of tenants with few outcomes.
+//! A client with its own session needs no stored ids, but the session keeps the outcome of each
+//! write until the client acknowledges it. While outcomes use too much memory, a write is admitted
+//! only if its session has few unacknowledged writes, or its tenant holds few outcomes.
 
 use super::ledger::Ledger;
 use crate::disk::engine::MemoryEngine;
@@ -30,47 +32,53 @@ use crate::store::versions::COORDINATION_VERSION;
 use crate::tenants::{Resource, Tenant};
 use crate::wire::show::report::mebibytes;
 
-/// Ids have one part in so many of the limit for themselves.
+/// The ids' own allowance is the store limit divided by this number.
 const OWN_PART: u64 = 8;
 
-/// They may borrow one part in so many.
+/// Ids may borrow up to the store limit divided by this number.
 const BORROWED_PART: u64 = 2;
 
-/// Nodes that admit writes at the same time may exceed the budget by one part in so many of the
-/// limit.
+/// Nodes that admit writes concurrently may exceed the budget by the store limit divided by this
+/// number.
 const EXCESS_PART: u64 = 16;
 
-/// Data leaves one part in so many of the limit free for ids, however much they have borrowed.
+/// Data must leave `1 / KEPT_FREE_PART` of the limit free for new ids, however much the ids have
+/// already borrowed.
 const KEPT_FREE_PART: u64 = 128;
 
-/// A tenant may release locks until it holds so many times the ids that are free.
+/// A tenant may still release locks until it holds this many times the number of ids that still
+/// fit.
 const RELEASE_TIMES: u64 = 128;
 
-/// So many ids are few: a lock every two seconds.
+/// A tenant with fewer ids than this is a light user. It corresponds to one lock every two seconds.
 const FEW_IDS: u64 = 180;
 
-/// As [`RELEASE_TIMES`], for a tenant with few. It bounds a certificate that invents users.
+/// Replaces [`RELEASE_TIMES`] for light users. They need a limit too, because one certificate could
+/// make up any number of users.
 const FEW_TIMES: u64 = 512;
 
-/// So many outcomes are few: four batches with the usual window.
+/// A tenant with at most this many outcomes is a light user. It corresponds to four batches with
+/// the usual window size.
 const FEW_OUTCOMES: u64 = 1024;
 
-/// What one id is expected to take: two rows, each with a UUID and the name of a client.
+/// The estimated memory of one id: two rows, each with a UUID and a client name.
 const ID_BYTES: u64 = 400;
 
-/// Outcomes may take an eighth of the limit, and at least this: a few sessions with full windows.
+/// Outcomes may use one eighth of the store limit, or this many bytes if that is more. This is
+/// enough for a few sessions with full windows.
 const OUTCOMES_BYTES_MIN: u64 = 8 << 20;
 
-/// So many outcomes each session may always keep: 10 MB for all the sessions that there can be.
+/// Every session may always keep this many outcomes. That is 10 MB for the maximum number of
+/// sessions.
 const OUTCOMES_ALWAYS_KEPT: u64 = 16;
 
-/// The request ids of a store, and its limit.
+/// Compares the memory used by a store's request ids with the store limit.
 pub(crate) struct IdBudget<'a> {
     store: &'a Store<MemoryEngine>,
     limit: u64,
-    /// Memory of everything but the ids.
+    /// The bytes used by everything except the ids.
     data: u64,
-    /// Memory of the ids.
+    /// The bytes used by the ids.
     ids: u64,
 }
 
@@ -84,18 +92,20 @@ impl<'a> IdBudget<'a> {
         self.store.cluster_version() >= COORDINATION_VERSION
     }
 
-    /// Memory that counts towards the limit: the data, and what ids have borrowed.
+    /// Returns the memory that counts towards the limit: the data plus the bytes borrowed by ids.
     pub(crate) fn counted(&self) -> u64 {
         let borrowed = self.ids.saturating_sub(self.limit / OWN_PART - self.limit / KEPT_FREE_PART);
         self.data + if self.can_drop_all() { borrowed } else { 0 }
     }
 
-    /// From here on, ids go as soon as they are old.
+    /// Returns whether ids use over half of their own allowance. If so, ids are dropped as soon as
+    /// their retention period ends.
     pub(super) fn is_half_used(&self) -> bool {
         self.ids > self.limit / OWN_PART / 2
     }
 
-    /// How many more ids fit, while so many writes are under way.
+    /// Returns how many more ids fit, after reserving one for each of the `under_way` pending
+    /// writes.
     fn free(&self, under_way: usize) -> u64 {
         let by_number = REQUEST_IDS_FULL.saturating_sub(self.store.request_ids().0);
         let by_bytes = if planted!(IdsWithoutBudget) {
@@ -110,13 +120,14 @@ impl<'a> IdBudget<'a> {
         self.limit / OWN_PART + self.limit.saturating_sub(self.data).min(self.limit / BORROWED_PART)
     }
 
-    /// Whether [`IdBudget::lacks`] may refuse any tenant.
+    /// Returns whether the budget is so tight that [`IdBudget::lacks`] might refuse some tenant.
     pub(super) fn is_short(&self, under_way: usize) -> bool {
         let all = Stake::alone(self.store.request_ids().0);
         !all.is_below(Stake::USUAL_TIMES, self.free(under_way)) || self.has_too_many_outcomes()
     }
 
-    /// What this write finds no room in. `under_way` is none for one that was forwarded.
+    /// Returns the exhausted resource that prevents this write, if any. `under_way` is the number
+    /// of writes pending on this node, or `None` if another node forwarded the write.
     pub(super) fn lacks(
         &self,
         (tenant, request, id): (&Tenant, &Request, &str),
@@ -124,7 +135,7 @@ impl<'a> IdBudget<'a> {
         ledger: &Ledger,
         now: ClusterTime,
     ) -> Option<Resource> {
-        // A repetition adds no id, and is the only way to settle an unknown outcome.
+        // A retry adds no id, and is the client's only way to resolve an unknown outcome.
         if self.store.has_request_id(id) {
             let has_many = ledger.outcomes(tenant) > FEW_OUTCOMES && !request.is_release();
             let is_full =
@@ -147,19 +158,19 @@ impl<'a> IdBudget<'a> {
         (!has_room).then_some(Resource::RequestIds)
     }
 
-    /// The rule below cluster version 4.
+    /// Returns whether ids may grow to `ids` bytes, under the rule for cluster versions below 4.
     fn admits(&self, ids: u64, now: ClusterTime) -> bool {
         ids <= self.room()
             || self.store.request_ids().0 <= REQUEST_IDS_MAX
             || self.store.has_old_request_ids(now)
     }
 
-    /// Whether outcomes take so much that it matters whose they are.
+    /// Returns whether outcomes use enough memory that they must be tracked per tenant.
     pub(super) fn has_many_outcomes(&self) -> bool {
         self.store.outcomes().1 > self.outcomes_bytes_max() / 2
     }
 
-    /// Whether so much more data will fit once the ids have returned what they borrowed.
+    /// Returns whether `growth` more bytes of data would fit if ids had not borrowed any memory.
     pub(super) fn is_in_the_way_of(&self, growth: u64) -> bool {
         self.data + growth <= self.limit
     }
@@ -172,12 +183,13 @@ impl<'a> IdBudget<'a> {
         self.store.outcomes().1 > self.outcomes_bytes_max()
     }
 
-    /// The reserve for tenants with few is used up too.
+    /// Returns whether outcomes have also used up the extra reserve for light users.
     fn has_far_too_many_outcomes(&self) -> bool {
         self.store.outcomes().1 > self.outcomes_bytes_max() + OUTCOMES_BYTES_MIN
     }
 
-    /// Whether this is a new write of a client's session, far ahead of what that acknowledges.
+    /// Returns whether the id belongs to a new write whose sequence number is far ahead of the last
+    /// one that its client has acknowledged.
     fn runs_ahead(&self, scoped_id: &str) -> bool {
         let numbers = ClientSequence::of(scoped_id, self.store.cluster_version());
         let ahead = numbers.map_or(0, |it| it.sequence.saturating_sub(it.acknowledged_below));

@@ -1,7 +1,9 @@
-//! Which tenants hold request ids, outcomes, and the locks in a full store.
+//! Per-tenant accounting of request ids, stored write outcomes, and locks taken while the store is
+//! full.
 //!
-//! Rows name a certificate at most, so a node notes the rest while it applies commands. After a
-//! restart a tenant seems to hold less than it does, and can take its share of what is left.
+//! A tenant is a client certificate, or one user behind a certificate. The store's rows record at
+//! most the certificate, so each node tracks the tenants in memory as it applies commands. After a
+//! restart the ledger undercounts, and a tenant can take its share of the remaining capacity.
 
 use crate::disk::engine::MemoryEngine;
 use crate::store::Store;
@@ -13,16 +15,16 @@ use crate::tenants::shares::Shares;
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
 
-/// The ids of one user in so many nanoseconds share an entry.
+/// A user's ids are counted in one entry per period of this many nanoseconds.
 const ID_PERIOD: u64 = REQUEST_ID_KEPT_MIN / 12;
 
-/// Entries of one kind, of about 200 bytes each.
+/// The maximum number of entries in one `Book`. An entry takes about 200 bytes.
 const ENTRIES_MAX: usize = 32 * 1024;
 
-/// Entries of one kind that a tick looks at.
+/// How many entries of each `Book` are checked for expiry per tick.
 const SWEPT_MAX: usize = 64;
 
-/// What takes room in the reserve for locks.
+/// A row that is charged to the lock reserve, the extra memory that locks may use in a full store.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum LockRow {
     Lease(LeaseId),
@@ -32,14 +34,14 @@ pub(crate) enum LockRow {
 struct Entry {
     tenant: Tenant,
     amount: usize,
-    /// Replicated time of its last change.
+    /// The replicated time at which this entry last changed.
     noted: u64,
 }
 
 struct Book<K> {
     entries: BTreeMap<K, Entry>,
     shares: Shares,
-    /// The last entry that was looked at.
+    /// The key of the last entry that `sweep` checked.
     swept: Option<K>,
 }
 
@@ -84,11 +86,11 @@ impl<K: Ord + Clone> Book<K> {
 
 #[derive(Default)]
 pub(crate) struct Ledger {
-    /// Only of the users of sidecars, by period.
+    /// The number of request ids per period and tenant. Only users behind sidecars are tracked.
     ids: Book<(u64, Tenant)>,
-    /// By the nonce of their session.
+    /// The number of stored outcomes of each session, keyed by the session's nonce.
     outcomes: Book<u128>,
-    /// In bytes.
+    /// The bytes that each row takes from the lock reserve.
     locks: Book<LockRow>,
 }
 
@@ -99,7 +101,8 @@ impl Ledger {
         self.ids.set(key, Entry { tenant, amount, noted });
     }
 
-    /// A session has kept one more outcome, and at most those that are not acknowledged.
+    /// Counts one more stored outcome for a session. The count is capped at the session's number of
+    /// unacknowledged writes.
     pub(crate) fn note_outcome(&mut self, tenant: Tenant, numbers: ClientSequence, noted: u64) {
         let ahead = numbers.sequence.saturating_sub(numbers.acknowledged_below);
         let amount = ahead.min(self.outcomes.remove(&numbers.nonce) as u64) as usize + 1;
@@ -110,12 +113,12 @@ impl Ledger {
         self.locks.set(row, Entry { tenant, amount: bytes as usize, noted });
     }
 
-    /// What is noted for the key of a contender.
+    /// Returns the bytes recorded for a lock key.
     pub(crate) fn lock_bytes(&self, key: &[u8]) -> Option<u64> {
         self.locks.entries.get(&LockRow::Key(key.to_vec())).map(|it| it.amount as u64)
     }
 
-    /// Forgets some of what the store no longer has.
+    /// Checks a limited number of entries, and removes those whose rows are no longer in the store.
     pub(crate) fn sweep(&mut self, store: &Store<MemoryEngine>) {
         let age = |entry: &Entry| store.time().0.saturating_sub(entry.noted);
         self.ids.sweep(|_, entry| age(entry) > REQUEST_ID_KEPT_MIN);
@@ -126,7 +129,8 @@ impl Ledger {
         });
     }
 
-    /// Ids of no known user count for the certificate itself.
+    /// Returns how many ids the tenant holds. Ids with no known user are attributed to the
+    /// certificate.
     pub(crate) fn ids(&self, tenant: &Tenant, store: &Store<MemoryEngine>) -> Stake {
         let (noted, all) = (self.ids.stake(tenant), store.request_ids_of(&tenant.certificate));
         let own = match tenant.user {
@@ -140,9 +144,10 @@ impl Ledger {
         self.outcomes.stake(tenant).own
     }
 
-    /// What the tenant holds of a reserve of this size, and what is free of it.
+    /// Returns the tenant's usage of a lock reserve of `reserve` bytes, and the bytes still free.
     pub(crate) fn locks(&self, tenant: &Tenant, reserve: u64) -> (Stake, u64) {
-        /// No lease and no key under one takes less, so the book has room for all.
+        /// The minimum size of a lease or a leased key. Capping the reserve with it ensures that
+        /// every row gets a ledger entry.
         const ROW_BYTES_MIN: u64 = 300;
         let reserve = reserve.min(ENTRIES_MAX as u64 * ROW_BYTES_MIN);
         (self.locks.stake(tenant), reserve.saturating_sub(self.locks.shares.total() as u64))

@@ -1,39 +1,41 @@
-//! Which writes a node refuses because there is no space for more data.
+//! Admission control: refuses writes when there is no space for more data.
 //!
 //! Every node with a store keeps all data in memory and applies every chosen slot. A store that
-//! refused a chosen write because of a limit of its own would differ from the others, so the limit
-//! holds before a write is proposed: at the node that takes it from a client. Only writes that add
-//! data are refused. Deletions make room, and neither sessions nor trust bundles add much: their
-//! tables have limits of their own.
+//! refused a chosen write because of a local limit would diverge from the others. Limits are
+//! therefore enforced before a write is proposed, by the node that receives it from the client.
+//! Only writes that add data are refused. Deletions free space, and the tables of sessions and
+//! trust bundles are small and have their own limits.
 //!
-//! * **Memory.** A store may take as much as `store_bytes_max` says at its node. The smallest limit
-//!   counts for the whole cluster, since no node can do with less data than the others. A value
-//!   that replaces one of at least its size is no more data.
-//!   Request ids have a budget of their own: see `id_budget`.
-//!   Locks have a reserve on top of the limit, of which no tenant gets more than half.
-//! * **Disk.** When the disks of so many acceptors lack room for the next file of their logs that
-//!   the others are no quorum, no value is taken any more. What is left of the current files is for
-//!   deletions, after which the next snapshot is smaller.
+//! * **Memory.** Each node limits its store to `store_bytes_max`. All stores hold the same data, so
+//!   the smallest limit applies to the whole cluster. Overwriting a value does not count as adding
+//!   data unless the new value is larger. Request ids have a separate budget (see `id_budget`).
+//!   Locks may use a reserve above the limit, and no tenant gets more than half of that reserve.
+//! * **Disk.** New values are refused when the acceptors that have disk space for their next log
+//!   file no longer form a quorum. The rest of the current log files is kept for deletions, which
+//!   make the next snapshot smaller.
 //!
-//! **Tenants.** `ledger` knows which of them hold the room that all stores share. `quotas` and
-//! `rates` are the limits that an operator sets, and writes wait for them at the `gate`.
+//! A node that is low on space reports this to all other nodes. A node that is down sends no
+//! reports, so its limits do not block writes.
 //!
-//! Nodes with little left tell all others. One that is gone tells nothing, and stops no write.
+//! **Tenants.** `ledger` tracks how much of the shared space each tenant uses. `quotas` and `rates`
+//! enforce the limits that an operator sets, and `gate` queues the writes that must wait for them.
 //!
-//! **A cluster that has more already** goes on after an upgrade. Where no limit is set, and the
-//! store was larger than the default when the node loaded it, the store may grow by another eighth.
-//! The node warns all the while, so an operator has time to set a limit.
+//! **Upgrades.** A cluster that already exceeds the default limit keeps working after an upgrade.
+//! If no limit is configured and the store was larger than the default when it was loaded, the
+//! store may grow by another eighth. The node keeps warning, so that an operator has time to set a
+//! limit.
 //!
-//! **How far a limit can be exceeded.** A node counts what its store has and what its own clients
-//! have under way. It does not know what other nodes have admitted in the last milliseconds; that
-//! is a few writes, and at most 64 MiB for each node. Nodes of older versions admit everything. So
-//! a node also drops forwarded writes that add data once the limit is exceeded by an eighth, which
-//! the default leaves room for. Their clients are told that the outcome is unknown: a copy may have
-//! gone another way.
+//! **How far a limit can be exceeded.** A node counts its store and the pending writes of its own
+//! clients. It cannot see the writes that other nodes admitted in the last few milliseconds:
+//! usually a few, and at most 64 MiB per node. Nodes that run older versions admit everything. As a
+//! backstop, a node drops forwarded writes that add data once the limit is exceeded by an eighth.
+//! The default limit allows for this margin. The client of a dropped write gets an unknown outcome,
+//! because a copy of the write may have taken another route.
 //!
-//! A node without a store cannot see the request ids either. From cluster version 4 on, a
-//! forwarded write whose new id has no room is replaced by its refusal. That goes through the log
-//! and outlasts other copies of the write, so the client is told `busy`.
+//! A node without a store cannot check the budget for request ids. From cluster version 4 on, if a
+//! forwarded write has a new id that does not fit, the receiving node replaces the write with a
+//! command that refuses it. The refusal goes through the log and also applies to later copies of
+//! the write, so the client can safely get `busy`.
 
 pub(crate) mod gate;
 mod id_budget;
@@ -72,41 +74,42 @@ use quotas::Quotas;
 use std::time::Duration;
 use tracing::{info, warn};
 
-/// From this percentage of a limit on, nodes warn, and tell each other. At ten percent more data a
-/// month that is two months before the end.
+/// At this percentage of its limit, a node warns and notifies the other nodes. If data grows by ten
+/// percent a month, that is two months before the store is full.
 const LOW_PERCENT: u64 = 80;
 
-/// How often a node with little left tells the others again. They may have missed it, or started
-/// since.
+/// How often a node that is low on space repeats its report. Peers may have missed the last report,
+/// or restarted since.
 const TELL_EVERY: Duration = Duration::from_secs(5);
 
-/// It also tells them when its store has changed by one part in so many of the limit: a node
-/// without a store knows only what it is told.
+/// A node also repeats its report when its store size has changed by `1 / STEPS` of the limit,
+/// because nodes without a store have no other source for that size.
 const STEPS: u64 = 64;
 
-/// One part in so many of the limit; see the module's documentation.
+/// The store may exceed its limit by `1 / EXCESS_PART`. See the module documentation.
 const EXCESS_PART: u64 = 8;
 
-/// A refusal tells of empty leases once leases take one part in so many of the store.
+/// An error message suggests pruning empty leases once leases use `1 / LEASES_PART` of the store.
 const LEASES_PART: u64 = 16;
 
-/// The limits of this node, and what it has told the others of them.
+/// This node's space limits, and the last report about them that it sent to its peers.
 pub(crate) struct Admission {
-    /// What the settings say; none until they do.
+    /// The configured store limit, or `None` until the settings arrive.
     limit: Option<StoreLimit>,
-    /// Memory that the store took when this node loaded it, at its start or from a peer.
+    /// The size of the store when it was loaded, either at startup or from a peer's snapshot.
     loaded_bytes: u64,
-    /// Whether the disk has room for the next file of the log.
+    /// Whether the disk has space for the next log file.
     has_disk: bool,
-    /// What this node told the others last, and when, while it has little left.
+    /// The last report sent to peers, and its time. `None` unless this node is low on space.
     told: Option<(MemberSpace, Duration)>,
     ledger: Ledger,
-    /// The smallest limit, while the last tick found the store nearly full or with many outcomes.
+    /// The smallest store limit in the cluster. Set only if, at the last tick, the store was nearly
+    /// full or held many unacknowledged write outcomes.
     pressed_limit: Option<u64>,
     pub(crate) quotas: Quotas,
 }
 
-/// The store with the least room.
+/// The store with the least free memory in the cluster.
 #[derive(Debug, Clone, Copy)]
 struct Tightest {
     id: NodeId,
@@ -122,7 +125,7 @@ impl Tightest {
 
 /// Why no data can be added.
 enum Shortage {
-    /// This store has as much as it may.
+    /// This store has reached its memory limit.
     Memory(Tightest),
     /// The disks of these acceptors are nearly full.
     Disks(Vec<NodeId>),
@@ -144,7 +147,7 @@ impl Shortage {
         }
     }
 
-    /// What else makes room, if empty leases take much of it.
+    /// Returns a hint to prune leases that have no keys, if leases use much of the memory.
     fn about_leases(&self, store: &Store<MemoryEngine>) -> Option<String> {
         let is_much = store.leases().count * LEASE_MEMORY > store.memory() / LEASES_PART;
         let seconds = store
@@ -167,7 +170,8 @@ impl Shortage {
     }
 }
 
-/// The most memory that a request adds to the store; without one, as if its keys were new.
+/// Returns an upper bound on the memory that a request adds. If `store` is `None`, assumes that all
+/// keys are new.
 fn growth(request: &Request, client: &Requester, store: Option<&Store<MemoryEngine>>) -> u64 {
     let (mut bytes, mut last_key) = (0, None);
     let attached = |key: Option<&[u8]>| {
@@ -195,7 +199,7 @@ fn is_nearly_full(bytes: u64, bytes_max: u64) -> bool {
     bytes.saturating_mul(100) / bytes_max.max(1) >= LOW_PERCENT
 }
 
-/// Whether the others should learn of the new state at once.
+/// Returns whether the state has changed enough since the last report to send a new one at once.
 fn differs(told: &MemberSpace, now: &MemberSpace) -> bool {
     let moved = told.store_bytes.abs_diff(now.store_bytes);
     let has_moved = moved > now.store_bytes_max / STEPS;
@@ -203,7 +207,7 @@ fn differs(told: &MemberSpace, now: &MemberSpace) -> bool {
 }
 
 impl Admission {
-    /// Without a limit.
+    /// Creates the state with no limit set.
     pub(crate) fn new() -> Admission {
         let (ledger, pressed_limit, quotas) = Default::default();
         Admission {
@@ -217,19 +221,19 @@ impl Admission {
         }
     }
 
-    /// The settings have this limit now; they say so for the first time when the node starts.
+    /// Applies the configured limit. The first call, at startup, also records the store's size.
     pub(crate) fn set_limit(&mut self, limit: StoreLimit, node: &Node<impl World>) {
         if self.limit.replace(limit).is_none() {
             self.loaded(node);
         }
     }
 
-    /// The store was loaded.
+    /// Records the size of a store that was just loaded.
     pub(crate) fn loaded(&mut self, node: &Node<impl World>) {
         self.loaded_bytes = node.applied.store().map_or(0, Store::memory);
     }
 
-    /// Memory that the store may take, in bytes.
+    /// Returns the effective memory limit of the store, in bytes.
     fn store_bytes_max(&self) -> Option<u64> {
         let StoreLimit { bytes, is_default } = self.limit?;
         let loaded = self.loaded_bytes;
@@ -237,20 +241,21 @@ impl Admission {
         Some(if had_more { loaded + loaded / EXCESS_PART } else { bytes })
     }
 
-    /// Memory that the store of this node takes and may take, in bytes; none on a node that keeps
-    /// none.
+    /// Returns the memory usage and the limit of this node's store in bytes, or `None` if there is
+    /// no store.
     pub(crate) fn store(&self, node: &Node<impl World>) -> Option<(u64, u64)> {
         let limit = self.store_bytes_max()?;
         Some((IdBudget::new(node.applied.store()?, limit).counted(), limit))
     }
 
-    /// Whether old request ids should make room for new ones.
+    /// Returns whether old request ids should be dropped to free memory for new ids.
     pub(crate) fn needs_memory_of_ids(&self, node: &Node<impl World>) -> bool {
         let own = node.applied.store().zip(self.store_bytes_max());
         own.is_some_and(|(store, limit)| IdBudget::new(store, limit).is_half_used())
     }
 
-    /// A tick passed. `may_tell` says whether the cluster's version allows messages about members.
+    /// Checks the free space, and reports a shortage to the peers. `may_tell` is true if the
+    /// cluster version supports membership messages, which carry the report.
     pub(crate) fn tick(
         &mut self,
         has_disk: bool,
@@ -283,8 +288,8 @@ impl Admission {
         }
     }
 
-    /// Whether a client's write may be proposed, while these others wait at this node. Gives the
-    /// memory that it may add to the store.
+    /// Checks whether a client's write may be proposed, given the writes already pending in
+    /// `waiting`. Returns the most memory that the write can add to the store.
     pub(crate) fn check(
         &mut self,
         write: &Write,
@@ -357,7 +362,7 @@ impl Admission {
         let Some(tightest) = self.tightest(node, outlook) else { return Ok(whole) };
         let free = tightest.free();
         if whole + under_way <= free {
-            // Nearly always, and without a look into the store.
+            // The common case, which needs no lookup in the store.
             return Ok(whole);
         }
         let store = node.applied.store();
@@ -385,8 +390,8 @@ impl Admission {
         }
     }
 
-    /// Takes out or refuses the forwarded commands that would add data or request ids to a store
-    /// which has far too much of them.
+    /// Filters forwarded commands. Drops those that add data to a store far over its limit, and
+    /// drops or refuses those whose request id does not fit.
     pub(crate) fn hold_back(
         &self,
         commands: &mut Vec<Bytes>,
@@ -419,17 +424,18 @@ impl Admission {
         });
     }
 
-    /// Whether this node itself has little space left.
+    /// Returns whether this node itself is low on memory or disk space.
     pub(crate) fn is_low(&self) -> bool {
         self.told.is_some()
     }
 
-    /// Why no data can be added, if none can.
+    /// Returns the reason why no data can be added, or `None` if there is space.
     pub(crate) fn problem(&self, node: &Node<impl World>, outlook: &PeerTable) -> Option<String> {
         self.shortage(node, outlook).map(|shortage| shortage.what(node))
     }
 
-    /// What is short or soon will be, and what to do about it.
+    /// Returns the current and imminent shortages, each as a description and a hint for the
+    /// operator.
     pub(crate) fn ailments(
         &self,
         node: &Node<impl World>,
@@ -446,7 +452,7 @@ impl Admission {
             let low = Shortage::Memory(tightest);
             ailments.push((low.what(node), format!("{}, before it is full", low.next())));
         }
-        // A disk without any room is reported as such.
+        // A completely full disk is reported elsewhere.
         let disk = node.replica().map(|replica| replica.status().disk);
         let is_told =
             disk == Some(DiskHealth::Full) || matches!(shortage, Some(Shortage::Disks(_)));
@@ -466,13 +472,14 @@ impl Admission {
         tightest.filter(|tightest| tightest.free() < smallest).map(Shortage::Memory)
     }
 
-    /// The store with the least room, as far as this node knows.
+    /// Returns the store with the least free memory, among those that this node knows about.
     fn tightest(&self, node: &Node<impl World>, outlook: &PeerTable) -> Option<Tightest> {
         let own = self.store(node);
         let own = own.map(|(bytes, bytes_max)| Tightest { id: node.id(), bytes, bytes_max });
         let others = outlook.spaces(node.now()).filter(|(_, space)| space.store_bytes_max > 0);
         let others = others.map(|(id, MemberSpace { store_bytes, store_bytes_max, .. })| {
-            // Stores are equal at equal slots, and the own one is newer than a message.
+            // All stores hold the same data, and the local size is more recent than a peer's
+            // report.
             let own = node.applied.store();
             let bytes =
                 own.map_or(store_bytes, |own| IdBudget::new(own, store_bytes_max).counted());
@@ -481,7 +488,8 @@ impl Admission {
         own.into_iter().chain(others).min_by_key(Tightest::free)
     }
 
-    /// The acceptors without room for the next file of their logs, if the others are no quorum.
+    /// Returns the acceptors that lack disk space for their next log file, but only if the
+    /// remaining acceptors do not form a quorum.
     fn nearly_full_disks(
         &self,
         node: &Node<impl World>,

@@ -1,7 +1,9 @@
-//! Quotas: how many bytes of keys and values a prefix may have.
+//! Quotas: limits on the total bytes of keys and values under a prefix.
 //!
-//! The store keeps the totals. What this node has admitted counts on top of them until it is
-//! applied or its time is up, also where a node without a store has asked.
+//! The store maintains the total for each prefix. When this node admits a write, it reserves space
+//! until the write is applied or its deadline passes. It does the same for writes that it checks on
+//! behalf of a node without a store. The code calls a reservation a `Promise`, which is unrelated
+//! to a Paxos promise.
 
 use crate::disk::engine::MemoryEngine;
 use crate::node::state::caller::Caller;
@@ -15,16 +17,19 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Promises that are compared with their keys when a quota is tight. Others count whole.
+/// When a quota is nearly used up, at most this many reservations are reduced by the current size
+/// of their keys. The remaining reservations count in full.
 const COMPARED_MAX: usize = 256;
 
-/// Keys with a promise under one quota: many times the writes that may wait at a node.
+/// The maximum number of keys with a reservation under one quota. It is far above the number of
+/// writes that may be pending on a node.
 const PROMISES_MAX: usize = 128 * 1024;
 
-/// Room for the admitted writes of one key.
+/// The space reserved for the pending writes to one key.
 #[derive(Default)]
 struct Promise {
-    /// The largest size that one of them gives it. What it has now may be deleted before.
+    /// The largest size that any of the writes gives the key. The current size is not subtracted,
+    /// because the key may be deleted first.
     bytes: u64,
     writes: usize,
     until: Duration,
@@ -33,7 +38,7 @@ struct Promise {
 struct Quota {
     bytes_max: u64,
     promised: u64,
-    /// How many keys have a promise.
+    /// How many keys have a reservation.
     keys: usize,
 }
 
@@ -56,7 +61,7 @@ fn stored(store: &Store<MemoryEngine>, key: &[u8]) -> u64 {
 #[derive(Default)]
 pub(crate) struct Quotas {
     prefixes: Arc<Prefixes>,
-    /// One for each prefix.
+    /// The quota of each prefix, in the order of `prefixes`.
     quotas: Vec<Quota>,
     promises: BTreeMap<Vec<u8>, Promise>,
 }
@@ -75,12 +80,13 @@ impl Quotas {
         &self.prefixes
     }
 
-    /// Whether the request puts a key under a quota.
+    /// Returns whether the request puts a key that is subject to a quota.
     pub(crate) fn cover(&self, request: &Request) -> bool {
         !self.quotas.is_empty() && !self.sizes(request).is_empty()
     }
 
-    /// Each such key, and its largest size in any branch.
+    /// Returns each key that the request puts under a quota, with its largest size in any branch of
+    /// the transaction.
     fn sizes<'a>(&self, request: &'a Request) -> BTreeMap<&'a [u8], u64> {
         let mut sizes = BTreeMap::new();
         request.parts(&mut |part| {
@@ -94,7 +100,7 @@ impl Quotas {
         sizes
     }
 
-    /// Promises the request its room until the deadline, or refuses it.
+    /// Reserves space for the request until `deadline`, or returns an error if it does not fit.
     pub(crate) fn admit(
         &mut self,
         request: &Request,
@@ -102,7 +108,8 @@ impl Quotas {
         deadline: Duration,
         store: &Store<MemoryEngine>,
     ) -> Result<(), RequestError> {
-        // For each quota, what the request adds, and how much of that is not promised yet.
+        // For each quota: the bytes that the request adds, and how many of them are not yet
+        // reserved.
         let mut added: BTreeMap<usize, (u64, u64)> = BTreeMap::new();
         for (key, size) in self.sizes(request) {
             let has = stored(store, key);
@@ -118,7 +125,8 @@ impl Quotas {
         Ok(())
     }
 
-    /// Every write that goes on needs this, for [`Quotas::settle`] cannot tell them apart.
+    /// Reserves space without checking the quotas. Every admitted write needs a reservation,
+    /// because [`Quotas::settle`] cannot tell which writes made one.
     pub(crate) fn promise(&mut self, request: &Request, deadline: Duration) {
         for (key, size) in self.sizes(request) {
             let it = self.promises.entry(key.to_vec()).or_default();
@@ -134,14 +142,15 @@ impl Quotas {
         }
     }
 
-    /// Bytes under a prefix that are both promised and stored.
+    /// Returns the bytes under a prefix that count both in a reservation and in the store's total.
     fn counted_twice(&self, prefix: &[u8], store: &Store<MemoryEngine>) -> u64 {
         let under =
             self.promises.range(prefix.to_vec()..).take_while(|it| it.0.starts_with(prefix));
         under.take(COMPARED_MAX).map(|(key, it)| it.bytes.min(stored(store, key))).sum()
     }
 
-    /// Does not tell the total: the client may have no right to all keys of the prefix.
+    /// Checks added bytes against the quota at index `at`. The error does not reveal the current
+    /// total, because the client may lack permission for some keys under the prefix.
     fn judge(
         &self,
         at: usize,
@@ -179,7 +188,7 @@ impl Quotas {
         !self.promises.is_empty()
     }
 
-    /// The totals of the store include the request now, or it was refused.
+    /// Releases the reservations of a request that has been applied or refused.
     pub(crate) fn settle(&mut self, request: &Request) {
         if !self.has_promises() {
             return;

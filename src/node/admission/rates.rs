@@ -1,6 +1,8 @@
-//! Rates: how much a tenant may write in a second at this node.
+//! Rate limits on the writes of each tenant at this node. A tenant is a client certificate, or one
+//! user behind a certificate.
 //!
-//! A write is paid for afterwards, with time. So one of any size passes, and the next one waits.
+//! The cost of a write is converted to a delay, which is charged after the write is admitted. A
+//! write of any size can therefore pass, and the tenant's next write waits for the delay.
 
 use crate::config::tenants::Rate;
 use crate::store::leases::scope::LoginName;
@@ -9,16 +11,17 @@ use crate::tenants::Tenant;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A tenant may be ahead of its rate by this: ten ticks, and too little for others to notice.
+/// How far a tenant may run ahead of its rate limit. This is ten ticks, which is too short a burst
+/// to affect other tenants.
 const BURST: Duration = Duration::from_millis(100);
 
-/// So much work counts as one write. At 200 writes a second, the dearest transactions then keep
-/// the stores busy for less than a hundredth of the time.
+/// This many units of work (see `store::cost`) are charged as one write. At a limit of 200 writes
+/// per second, the most expensive transactions then keep the stores busy less than 1% of the time.
 const WORK_PER_WRITE: u64 = 128;
 
 struct Account {
     rate: Rate,
-    /// When all its writes so far are paid for.
+    /// The time at which the delays charged for all earlier writes will have elapsed.
     paid: Duration,
 }
 
@@ -30,7 +33,7 @@ fn certificate_of(tenant: &Tenant) -> Option<Tenant> {
 }
 
 impl Rates {
-    /// A tenant whose rate changes owes nothing.
+    /// Replaces the rate limits. If a tenant's limit changes, its accumulated delay is cleared.
     pub(super) fn set(&mut self, rates: &BTreeMap<String, Rate>) {
         let account = |(name, &rate): (&String, &Rate)| {
             let tenant = match Rate::user_in(name) {
@@ -58,7 +61,7 @@ impl Rates {
         self.accounts(tenant).next().is_some()
     }
 
-    /// Whether it shares a rate with the other users of its certificate.
+    /// Returns whether the tenant's certificate has a rate limit, which all of its users share.
     pub(super) fn limit_certificate(&self, tenant: &Tenant) -> bool {
         self.0.contains_key(certificate_of(tenant).as_ref().unwrap_or(tenant))
     }

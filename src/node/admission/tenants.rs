@@ -1,5 +1,8 @@
-//! The part of admission that tells tenants apart: the ledger, the reserve for locks, and verdicts
-//! for nodes without a store.
+//! Per-tenant admission control.
+//!
+//! This module updates the ledger of each tenant's resource usage, and manages the *lock reserve*:
+//! extra memory that lets clients take locks while the store is full. It also checks writes on
+//! behalf of nodes that have no store. The result of such a check is called a *verdict*.
 
 use super::id_budget::IdBudget;
 use super::ledger::LockRow;
@@ -20,13 +23,15 @@ use crate::store::request::{Part, Request};
 use crate::store::sessions::ClientSequence;
 use crate::tenants::Resource;
 
-/// Locks may take one part in so many of the limit, on top of it.
+/// The lock reserve is the store limit divided by this number. It is in addition to the limit.
 const LOCKS_PART: u64 = 100;
 
-/// A write that adds more is no lock: room for a long name and a candidate's address.
+/// A larger request is not treated as a lock request. This size allows for a long lock name and the
+/// address of an election candidate.
 const LOCK_BYTES_MAX: u64 = 4096;
 
-/// The key of a contender under its own lease, if the request adds nothing else.
+/// Returns the lock key (`NAME/<lease id>`) that the request puts, provided that the key is
+/// attached to the lease in its name and the request adds no other key.
 fn contender(request: &Request) -> Option<&[u8]> {
     if let Request::Contend { contender, .. } = request {
         return Some(contender.key());
@@ -40,7 +45,8 @@ fn contender(request: &Request) -> Option<&[u8]> {
     key.filter(|key| added == 1 && lock_of(key).is_some_and(|(_, id)| lease == Some(id)))
 }
 
-/// Whether it is one of the two steps of taking a lock, or both.
+/// Returns whether the request is part of taking a lock: it grants a lease, puts a lock key, or
+/// both.
 fn is_for_lock(request: &Request) -> bool {
     (matches!(request, Request::GrantLease { .. }) || contender(request).is_some())
         && request.bytes() as u64 <= LOCK_BYTES_MAX
@@ -61,14 +67,16 @@ impl Admission {
         self.pressed_limit = pressed.map(|it| it.bytes_max);
     }
 
-    /// Whether [`Admission::applied`] has anything to do. Most commands cost only this.
+    /// Returns whether [`Admission::applied`] must be called for this command. This check is cheap,
+    /// and false for most commands.
     pub(crate) fn follows(&self, command: &Command) -> bool {
         self.pressed_limit.is_some()
             || self.quotas.has_promises()
             || command.requester.as_ref().is_some_and(|it| it.login.is_some())
     }
 
-    /// The store has applied a command of any node.
+    /// Updates the quotas and the ledger after the store has applied a command, whichever node
+    /// submitted it.
     pub(crate) fn applied(
         &mut self,
         command: &Command,
@@ -98,7 +106,7 @@ impl Admission {
             let mut bytes = growth(request, client, None);
             if let Request::Contend { contender, ttl_seconds, note } = request {
                 let Outcome::Txn(_) = outcome else { return };
-                // The lease and the key may end apart.
+                // Record the lease separately, because it may not be removed together with the key.
                 let grant =
                     Request::GrantLease { id: None, ttl_seconds: *ttl_seconds, note: note.clone() };
                 let (row, of_lease) =
@@ -106,7 +114,8 @@ impl Admission {
                 self.ledger.note_lock(client.tenant(), row, of_lease, now);
                 bytes = bytes.saturating_sub(of_lease);
             }
-            // A larger value may have been admitted while the key was still new.
+            // A recorded key can still grow: a larger value may have been admitted before the key
+            // existed.
             let takes_room = |key: &&[u8]| {
                 store.size_and_origin(key).is_some_and(|(_, created)| {
                     match self.ledger.lock_bytes(key) {
@@ -124,7 +133,8 @@ impl Admission {
         }
     }
 
-    /// Whether the request may take so many bytes of the reserve for locks. No key grows into it.
+    /// Returns whether the request may take `bytes` from the lock reserve. Updates to an existing
+    /// key may not use the reserve.
     pub(super) fn lock_fits(
         &self,
         request: &Request,
@@ -140,7 +150,8 @@ impl Admission {
             && tightest.bytes + bytes <= tightest.bytes_max + tightest.bytes_max / EXCESS_PART
     }
 
-    /// Whether a node without a store must show the request to one.
+    /// Returns whether a node without a store must have this request checked by a node with a
+    /// store.
     pub(crate) fn needs_verdict(
         &self,
         request: &Request,
@@ -152,7 +163,7 @@ impl Admission {
             || (self.tightest(node, outlook).is_some_and(is_low) && is_for_lock(request))
     }
 
-    /// Judges the write that such a node shows. Other questions pass.
+    /// Checks a write on behalf of a node without a store. Returns `Ok` for any other kind of job.
     pub(crate) fn verdict(
         &mut self,
         job: &Job,

@@ -1,12 +1,19 @@
-//! The driver: one owner of a node's whole state, fed by a closed list of events.
+//! A cluster node. One driver owns all of the node's state, and changes it in response to events.
 //!
-//! [`driver`] takes the events and does what the protocol wants done. It runs on one thread, never
-//! waits, and is the same in the simulator. Only [`runtime`] is asynchronous.
+//! The [`driver`] passes events to the Paxos core and carries out the effects that the core
+//! returns. It runs on one thread, never blocks, and is used unchanged by the simulator. Only
+//! [`runtime`] is asynchronous.
 //!
-//! Each part of the state has a file of its own, and is changed nowhere else. [`state`] has the
-//! roles, the store, the log and the peers; [`requests`] what clients wait for; [`snapshots`] and
-//! [`members`] what their names say. [`start`] begins a log, and [`observe`] reports. `admission`
-//! judges writes before they are proposed, and `sites` is for nodes that are far apart.
+//! Each part of the state is defined in its own file, and is modified only there:
+//!
+//! * [`state`] holds the Paxos roles, the store, the log and the state of the peers.
+//! * [`requests`] tracks pending client requests.
+//! * [`snapshots`] takes, transfers and compares snapshots.
+//! * [`members`] handles membership changes.
+//! * [`start`] initializes the log.
+//! * [`observe`] produces status reports, metrics and traces.
+//! * `admission` checks writes against resource limits before they are proposed.
+//! * `sites` places the leader in a cluster that spans several sites.
 
 mod admission;
 pub mod driver;

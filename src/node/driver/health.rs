@@ -1,4 +1,5 @@
-//! The driver's part in judging health: status, readiness, and the reports between nodes.
+//! Driver methods for health: the node's status, its readiness, and the fault reports that nodes
+//! exchange.
 
 use super::Driver;
 use crate::disk::Log;
@@ -16,7 +17,7 @@ use crate::wire::peer::envelope::PeerMessage;
 use std::time::Duration;
 
 impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
-    /// Everything `paxos status` shows.
+    /// Returns everything that `paxos status` shows.
     pub fn node_status(&self, identity: &Identity) -> NodeStatus {
         let mut status =
             report::status(identity, &self.evidence(), &self.snapshots, &self.admission);
@@ -33,20 +34,21 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         Evidence { node, network, lag, own: condition.get() }
     }
 
-    /// Whether a status is current in the parts that can change while only heartbeats arrive.
+    /// Returns whether `status` is still current. Compares only the fields that can change while
+    /// the node receives nothing but heartbeats.
     pub(crate) fn is_shown_by(&self, status: &NodeStatus) -> bool {
         status.applied == self.applied()
             && status.unready == self.readiness.verdict()
             && status.placement == self.reasons.report
     }
 
-    /// Whether reads would be served here, provided that a leader is known.
+    /// Returns whether this node could serve reads, provided that a leader is known.
     #[doc(hidden)]
     pub fn keeps_up(&self) -> bool {
         self.readiness.verdict().is_none()
     }
 
-    /// Brings that up to date.
+    /// Updates this node's replication lag and readiness.
     pub(crate) fn judge_readiness(&mut self) {
         self.lag.tick(&self.node, &self.network);
         self.readiness.tick(&self.node, &self.network, &self.lag);
@@ -68,8 +70,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         else {
             return;
         };
-        // Whether the leader gives way depends on this node's lane, too. It may be quiet, and its
-        // next probe seconds away.
+        // A peer newly reports that its connection for large messages to the leader is stalled.
+        // Whether the leader steps down also depends on this node's connection, so probe it now. It
+        // may be idle, with the next regular probe seconds away.
         let before = self.network.outlook.condition(from, now);
         if let Some(leader) = replica.status().leader.filter(|id| *id != self.node.id())
             && condition.stalled_lanes.contains(&leader)

@@ -1,10 +1,11 @@
-//! The driver: owns a node's whole state and carries out what the core decides.
+//! The driver: owns all of a node's state and carries out the effects of the Paxos core.
 //!
-//! One thread calls [`Driver::step`] for each event of a batch and [`Driver::finish`] once at
-//! its end; nothing here waits for anything. The same code runs in production and in simulation:
-//! disk, peers, clock and randomness come in as types. It must never send a pledge before the log
-//! is durable that far, apply a slot twice or out of order, or answer a write before its slot was
-//! applied here.
+//! In each *turn* of the event loop, one thread calls [`Driver::step`] for each event of a batch,
+//! and then calls [`Driver::finish`]. Nothing here blocks. The disk, peers, clock and randomness
+//! are type parameters, so the same code runs in production and in the simulator.
+//!
+//! The driver must never send a *pledge* (a promise or a vote) before its log record is durable,
+//! apply a slot twice or out of order, or acknowledge a write before applying its slot.
 
 mod health;
 mod questions;
@@ -72,13 +73,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// A request handed out longer ago than this many election timeouts is handed out again.
+/// A pending request is resubmitted after this many election timeouts.
 const RETRY_ELECTIONS: u32 = 2;
 
-/// A node's whole state. Each part owns its state; what one needs of another it is given.
+/// All state of a node. Each component owns its state, and borrows others as arguments.
 pub struct Driver<L, P, W> {
     node: Node<W>,
-    /// Dropped before the log, whose lock stands for the snapshots' directory as well.
+    /// Must be dropped before `log`, whose file lock also protects the snapshot directory.
     snapshots: NodeSnapshots,
     log: AcceptorLog<L>,
     network: Network<P>,
@@ -105,22 +106,22 @@ pub struct Driver<L, P, W> {
     reasons: Reasons,
     questions: Questions,
     history_limit: u64,
-    /// `history_keep`.
+    /// How long past changes are kept: the `history_keep` setting.
     history_keep: Duration,
-    /// The work of the last turn.
+    /// The units of work done in the last turn.
     turn_work: u64,
 }
 
 impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
-    /// Rebuilds the store from the snapshot and the log, and joins in.
+    /// Creates the driver, rebuilding the store from the snapshot and the log.
     ///
     /// # Errors
-    /// When the log cannot be read back, or the snapshot does not reach it.
+    /// Fails if the log cannot be read, or if there is a gap between the snapshot and the log.
     pub fn new(parts: Parts<L, P, W>) -> Result<Driver<L, P, W>, RebuildError> {
         let Parts { id, cluster, mut log, recovered, peers, world, bounds, metrics, .. } = parts;
         let Parts { judge, snapshots, loaded, snapshot_after, .. } = parts;
         let (chosen, end, memory) = (recovered.chosen, recovered.end, Memory::new(&recovered));
-        // The process before may have ended before its log said that it goes on from this one.
+        // The previous process may have exited before it recorded this snapshot in the log.
         let loaded = loaded.filter(|loaded| loaded.head.point.slot <= chosen);
         let numbers = metrics.snapshots.clone();
         let mut snapshots = NodeSnapshots::new(id, snapshots, loaded.as_ref(), end, numbers);
@@ -168,59 +169,58 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         })
     }
 
-    /// For tests with small stores: from this size on, a store is dropped before that of a peer is
-    /// loaded.
+    /// Sets the size from which the store is dropped before a peer's snapshot is loaded. For tests.
     pub fn set_large_store(&mut self, bytes: u64) {
         self.snapshots.set_large_store(bytes);
     }
 
-    /// The store as clients read it, none on a node that keeps no store, and for a reader on
-    /// another thread while slots are applied.
+    /// Returns the published view of the store, which clients read. It holds `None` if this node
+    /// has no store, and also while the driver is applying slots.
     pub fn views(&self) -> Arc<ArcSwapOption<StoreView>> {
         self.node.applied.views()
     }
 
-    /// The status that readers see is current, so they know whether this node has a store.
+    /// Records that the published status now shows whether this node has a store.
     pub(crate) fn status_published(&mut self) {
         self.node.applied.announced();
     }
 
-    /// The newest valid trust bundle of the log.
+    /// Subscribes to the newest valid trust bundle in the log.
     pub fn bundles(&self) -> watch::Receiver<Option<Published>> {
         self.node.applied.bundles()
     }
 
-    /// The nodes to keep links to, as the members change.
+    /// Subscribes to the list of nodes to stay connected to, which follows the membership.
     pub fn contacts(&self) -> watch::Receiver<Contacts> {
         self.members.contacts()
     }
 
-    /// The protocol's state; none on a node that was never given a genesis.
+    /// Returns the Paxos state, or `None` if this node never joined a cluster.
     pub fn replica(&self) -> Option<&Replica<Bytes>> {
         self.node.replica()
     }
 
-    /// The store's state, on a learner.
+    /// Returns the store, which only a learner has.
     pub fn store(&self) -> Option<&Store<MemoryEngine>> {
         self.node.applied.store()
     }
 
-    /// The last slot that was taken in here.
+    /// Returns the last slot applied on this node.
     pub fn applied(&self) -> Slot {
         self.node.applied.slot()
     }
 
-    /// The node from whose store this one serves its clients, if it has none of its own.
+    /// Returns the node whose store serves this node's clients, if this node has no store.
     pub fn upstream(&self) -> Option<NodeId> {
         self.upstream.id()
     }
 
-    /// Requests taken in and not answered yet.
+    /// Returns the number of requests that await a response.
     pub fn pending(&self) -> usize {
         self.handout.requests.pending() + self.upstream.pending() + self.gate.pending()
     }
 
-    /// How deep its queues are, those of the core included, and how deep they may get.
+    /// Returns the length and the limit of each queue, including the queues of the Paxos core.
     pub fn depths(&self) -> Vec<Depth> {
         let mut depths = self.replica().map_or_else(Vec::new, Replica::depths);
         depths.extend(self.handout.requests.depths());
@@ -244,32 +244,32 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         depths
     }
 
-    /// How long it waits for what, in ticks.
+    /// Returns the current protocol timeouts, in ticks.
     pub fn timing(&self) -> Timing {
         self.network.timing()
     }
 
-    /// Time on this node's clock.
+    /// Returns the time on this node's monotonic clock.
     pub fn now(&self) -> Duration {
         self.node.now()
     }
 
-    /// The time of day, for people.
+    /// Returns the wall-clock time, for display only.
     pub(crate) fn wall(&self) -> Duration {
         self.node.wall()
     }
 
-    /// What a member is called, or its id.
+    /// Returns a member's name, or its id if the name is unknown.
     pub fn name(&self, id: NodeId) -> String {
         self.node.name(id)
     }
 
-    /// What happened since the last call, for people; it is counted already.
+    /// Takes the protocol events since the last call, for logging. Metrics already include them.
     pub fn take_notes(&mut self) -> Vec<Note> {
         self.measures.take_notes()
     }
 
-    /// Takes in one event. Its consequences leave with [`Driver::finish`] at the latest.
+    /// Handles one event. The resulting output may be deferred until [`Driver::finish`].
     pub fn step(&mut self, event: Event) {
         let now = self.now();
         let Some(event) = self.unless_refused(event, now) else { return };
@@ -364,10 +364,11 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         }
     }
 
-    /// A node that belongs to no cluster refuses reads and writes at once.
+    /// Returns the event, unless it is a read or write and this node belongs to no cluster. Such a
+    /// request is refused at once.
     fn unless_refused(&self, event: Event, now: Duration) -> Option<Event> {
         match self.node.replica() {
-            // As if the reader had found the view published.
+            // Never refused: the reader could equally have loaded the published view itself.
             _ if matches!(event, Event::View(_)) => Some(event),
             None => event.refuse(RequestError::no_genesis),
             Some(_) if self.removal.was_known_at(now) => event.refuse(removal::refusal),
@@ -375,14 +376,14 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         }
     }
 
-    /// Ends a batch of events, and with it a turn: sends what gathered, answers what became known.
+    /// Ends a turn: sends the batched messages, and responds to the completed requests.
     pub fn finish(&mut self) {
         self.build_store();
         self.handout.follow_leadership(&mut self.node, &mut self.network.outlook);
         self.serve_reads();
         self.follow_replies();
         self.hand_out_and_serve();
-        // Each request has a few steps, so this ends.
+        // This loop terminates because each request has only a few steps.
         while self.follow_replies() {
             self.hand_out_and_serve();
         }
@@ -441,7 +442,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         }
     }
 
-    /// A member tells what it saw this node's acceptor pledge.
+    /// Fences this acceptor if a peer has seen a pledge from it that its log has lost.
     fn on_rollback_check(&mut self, from: NodeId, seen: HighestPledge, now: Duration) {
         self.network.outlook.alive(from, now);
         let Some((replica, effects)) = self.node.protocol() else { return };
@@ -465,7 +466,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         }
     }
 
-    /// The one way out of messages of the protocol.
+    /// Sends a Paxos message. Every outgoing Paxos message must go through this function.
     fn send(&mut self, to: &[NodeId], message: Message<Bytes>) {
         self.recorder.sent(self.node.wall(), to, &message);
         self.measures.sent(&message);
@@ -493,7 +494,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             None => self.node.why_unanswered(),
         };
         self.removal.follow(&self.node);
-        // What was under way is usually answered while the change takes effect.
+        // After this node's removal, pending requests get one election timeout, and usually
+        // complete.
         if self.removal.was_known_at(now.saturating_sub(self.network.election_timeout())) {
             self.handout.give_up();
             self.upstream.give_up();
@@ -521,7 +523,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     fn execute(&mut self) {
         loop {
             self.log.write(&mut self.node.effects);
-            // What this node decided comes before what it says of it.
+            // Record this node's decisions before the messages that announce them.
             self.note();
             for outgoing in self.node.effects.take_statements() {
                 self.network.outlook.said(&outgoing, self.now());
@@ -577,8 +579,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     }
 }
 
-/// Whether a peer's message makes this node write values. A log or a store that cannot keep up
-/// takes no more of them: they count as lost on the way, and come again.
+/// Returns whether a peer's message makes this node write values. While the log or the store cannot
+/// keep up, such messages are dropped as if the network had lost them, and the sender retries.
 fn fills_the_log(message: &Message<Bytes>) -> bool {
     use Statement::{Accept, Fetched, Forward};
     matches!(message, Message::Statement(Accept { .. } | Fetched { .. } | Forward { .. }))

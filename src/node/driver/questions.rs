@@ -1,4 +1,4 @@
-//! The driver's part in reads, watches, renewals and the history.
+//! Driver methods for reads, watches, lease renewals and the history of past revisions.
 
 use super::Driver;
 use crate::disk::Log;
@@ -45,14 +45,14 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.questions.ask(job, &self.node, &mut self.handout.requests, &mut self.upstream);
     }
 
-    /// Goes on with the reads that wait for their turn.
+    /// Continues the queued reads.
     pub(super) fn serve_reads(&mut self) {
         for job in self.questions.reads.serve(&self.node) {
             self.ask_store(job);
         }
     }
 
-    /// Goes on with what replies left to do. Says whether there was anything.
+    /// Runs the follow-up steps that reply callbacks have queued. Returns whether there were any.
     pub(super) fn follow_replies(&mut self) -> bool {
         let mail = self.questions.take_mail();
         let has_mail = !mail.is_empty();
@@ -77,7 +77,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         Some(HistoryBudget::new(self.store()?, self.history_limit, memory))
     }
 
-    /// Holds costly writes back while only a compaction that is still to come can make room.
+    /// Holds back expensive writes while the history is far over its budget, and only a future
+    /// compaction can shrink it.
     pub(super) fn follow_history(&mut self) {
         let is_unbounded = self.store().is_some_and(|store| store.history_limit().is_none());
         let is_over = is_unbounded && self.history_budget().is_some_and(|it| it.is_far_exceeded());
@@ -105,7 +106,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         }
     }
 
-    /// Shows history, watches and leases.
+    /// Updates the metrics for the history, watches and leases.
     pub(crate) fn measure(&self, metrics: &CoordinationMetrics) {
         let count = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
         let has_history = self.store().is_some_and(|s| s.cluster_version() >= HISTORY_VERSION);

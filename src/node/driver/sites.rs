@@ -1,4 +1,4 @@
-//! The driver's part in serving nodes that are far apart.
+//! Driver methods for clusters that span several sites: measuring latency and placing the leader.
 
 use super::Driver;
 use crate::disk::Log;
@@ -10,11 +10,12 @@ use crate::node::state::world::World;
 use crate::paxos::ballot::NodeId;
 use crate::wire::peer::sites::SiteMessage;
 
-/// A move is given up after so many election timeouts: time for all repetitions of the request.
+/// A leadership transfer is abandoned after this many election timeouts, which leaves time for all
+/// retries.
 const MOVE_ELECTIONS: u32 = 16;
 
 impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
-    /// Why the leader is where it is, in the words of the status.
+    /// Returns the explanation of the leader's placement that `paxos status` shows.
     #[doc(hidden)]
     pub fn placement_text(&self) -> Option<String> {
         self.reasons.report.as_ref().map(ToString::to_string)

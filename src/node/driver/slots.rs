@@ -1,4 +1,5 @@
-//! The driver's part in applying chosen slots, turn by turn.
+//! Driver methods that apply chosen slots. Each *turn* (iteration of the event loop) does a limited
+//! amount of work, and the remaining slots wait in a backlog.
 
 use super::Driver;
 use crate::disk::Log;
@@ -10,20 +11,22 @@ use crate::node::state::world::World;
 use crate::store::Store;
 
 impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
-    /// `wake` is called from other threads when they have done work for the driver.
+    /// Sets the callback with which other threads wake the driver when they finish work for it.
     pub(crate) fn wake_by(&mut self, wake: Wake) {
         self.node.wake = wake;
     }
 
-    /// For tests with small stores: a turn ends after so much work on slots, and as much on reads.
-    /// Each slot whose number is a multiple of `large_every` counts as large.
+    /// Limits each turn to `turn_work_max` units of work on slots, and the same amount on reads.
+    /// Slots whose number is a multiple of `large_every` are treated as large, and so are applied
+    /// on another thread. For tests with small stores.
     #[doc(hidden)]
     pub fn set_pacing(&mut self, turn_work_max: u64, large_every: Option<u64>) {
         self.node.applied.backlog.pacing = Pacing { turn_work_max, large_every };
         self.questions.reads.turn_work_max = Some(turn_work_max);
     }
 
-    /// Whether the next turn should begin although no event has come.
+    /// Returns whether work is pending, so that the next turn should start without waiting for an
+    /// event.
     pub fn has_work(&mut self) -> bool {
         self.node.applied.has_work()
             || self.questions.reads.has_work()
@@ -31,7 +34,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             || self.snapshots.rebuild().is_some_and(|rebuild| rebuild.has_work())
     }
 
-    /// The work of the slots and the reads of the last turn, as far as this thread did it.
+    /// Returns the units of work that the driver's thread spent on slots and reads in the last
+    /// turn.
     pub fn turn_work(&self) -> u64 {
         self.turn_work
     }
@@ -40,7 +44,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.turn_work = self.node.applied.backlog.next_turn() + self.questions.reads.next_turn();
     }
 
-    /// Adds what the protocol has chosen to the backlog.
+    /// Moves newly chosen entries into the backlog.
     pub(super) fn take_chosen(&mut self) {
         let mut chosen = self.node.effects.take_chosen();
         if planted!(AppliedOutOfOrder) {
@@ -53,8 +57,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         chosen.into_iter().for_each(|(slot, entry)| self.node.applied.backlog.push(slot, entry));
     }
 
-    /// Changes the store in place: readers have no view of it meanwhile. Answers whether a slot was
-    /// applied.
+    /// Applies slots from the backlog, and returns whether it applied any. The store is modified in
+    /// place, so the readers' view is withdrawn in the meantime.
     pub(super) fn apply_backlog(&mut self) -> bool {
         let applied = &self.node.applied;
         if applied.backlog.next().is_none() || !applied.has_work() {
@@ -64,7 +68,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         applied.withdraw();
         while let Some(executed) = self.node.apply_next() {
             self.follow_slot(executed);
-            // The next slot compacts: the results of this one are read first.
+            // The next slot will compact the history, so let this slot's results be read first.
             if self.store().is_some_and(Store::is_history_over_limit) {
                 self.node.applied.backlog.end_turn_early();
             }

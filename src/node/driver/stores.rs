@@ -1,4 +1,4 @@
-//! The driver's part when the store is replaced: by a peer's snapshot, or by one that was built.
+//! Driver methods that replace the store, either with a peer's snapshot or with a rebuilt store.
 
 use super::Driver;
 use crate::disk::Log;
@@ -11,15 +11,17 @@ use crate::paxos::ballot::NodeId;
 use crate::wire::peer::store_call::StoreCall;
 
 impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
-    /// A peer's snapshot is durable on this node: goes on from there, if it still reaches further
-    /// than what is known here. Nothing chosen may be applied between the first step and the last:
-    /// writes of this node may have been executed in slots that it never applies.
+    /// Installs a peer's snapshot that is now durable on this node, if it is still ahead of the
+    /// local state.
+    ///
+    /// No slot may be applied until the installation is complete, because this node's pending
+    /// writes may have been executed in the slots that the snapshot skips.
     pub(super) fn install(&mut self, loaded: Loaded) {
         if self.snapshots.rejects(&loaded, &self.node) {
             return free_elsewhere(loaded);
         }
         let source = self.snapshots.progress().map(|progress| progress.from);
-        // A node without a store keeps the head alone.
+        // A node without a store keeps only the snapshot's header.
         let bytes = self.snapshots.loaded().filter(|_| loaded.store.is_some());
         let newest = Newest::of(&loaded.head, bytes);
         if self.snapshots.rebuild().is_none() {
@@ -48,7 +50,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.skipped_slots();
     }
 
-    /// A learner without a store goes on building one.
+    /// Continues building the store on a learner that does not have one yet.
     pub(super) fn build_store(&mut self) {
         let Some(rebuild) = self.snapshots.rebuild() else { return };
         rebuild.apply(&self.node);
@@ -60,11 +62,13 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         }
     }
 
-    /// The store includes slots whose outcomes this node did not see.
+    /// Updates admission control and pending writes after the store has jumped ahead, past slots
+    /// whose outcomes this node never saw.
     fn skipped_slots(&mut self) {
         self.admission.loaded(&self.node);
-        // A session is named by the slot that opened it. Of a later one, which the upstream told,
-        // the store knows nothing yet, and this node will apply every write itself.
+        // A session's id is the slot that opened it. This node may have learned its session from a
+        // peer that is ahead of the new store. In that case none of the session's writes were
+        // skipped, and this node will apply them all itself.
         let is_later = matches!(
             self.handout.ask_outcomes(),
             StoreCall::AskOutcomes { session, .. } if session.0 > self.applied().0

@@ -1,4 +1,4 @@
-//! The driver's part in admitting the writes of this node's clients.
+//! Driver methods that take client writes through rate limiting and admission control.
 
 use super::Driver;
 use crate::config::tenants::TenantLimits;
@@ -16,7 +16,7 @@ use crate::store::versions::TENANTS_VERSION;
 use std::time::Duration;
 
 impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
-    /// A client of this node writes.
+    /// Handles a write from a client of this node.
     pub(super) fn on_write(&mut self, write: Write, now: Duration) {
         let version = self.node.applied.writable_version();
         let is_doubtful = version < BUDGET_VERSION
@@ -46,7 +46,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.leave_gate(now);
     }
 
-    /// Takes a write that has passed its check, or needs none.
+    /// Admits a write, or queues it until its rate limit or a peer's check for free space lets it
+    /// proceed. The write has already passed any check that `on_write` requires.
     #[inline]
     pub(super) fn enter_gate(&mut self, write: Write, now: Duration) {
         let Driver { node, gate, admission, network, .. } = self;
@@ -71,7 +72,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         }
     }
 
-    /// The question of a node without a store, which may be about a write.
+    /// Handles a query from a node without a store. The query may be an admission check for a
+    /// write.
     pub(super) fn answer_peer(&mut self, job: Job) {
         let is_understood = self.node.applied.cluster_version() >= TENANTS_VERSION;
         match self.admission.verdict(&job, &self.node, &self.network.outlook) {
@@ -86,7 +88,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     fn admit(&mut self, write: Write, now: Duration) {
         let version = self.node.applied.writable_version();
         if write.needs_version() > version {
-            // Older nodes would skip it, and their stores would differ.
+            // Nodes that run an older version would skip the write, and their stores would diverge.
             (write.reply)(Ok(Refusal::Version(version).into()));
         } else if self.snapshots.stops_writes() {
             (write.reply)(Err(RequestError::stores_differ()));

@@ -1,12 +1,15 @@
-//! Whether the cluster would go on with the addresses of the next configuration.
+//! Checks that the cluster would stay available with the addresses in a proposed configuration.
 //!
-//! A node counts as absent until the leader has reached it at its address there. It may answer over
-//! a link to an earlier address meanwhile, but a node that restarts no longer knows that one.
+//! A node counts as absent until the leader has reached it at the proposed address. An existing
+//! connection to its old address is not enough, because a peer that restarts will know only the new
+//! address.
 //!
-//! A node that dials out needs no address to link to nodes that can be dialled. That two such nodes
-//! call the leader back does not show a way between them: one must have dialled the other, at its
-//! address in the next configuration. Nor may a change leave the leader as the only node that can
-//! link to a quorum.
+//! A *dial-out* node, such as a node behind NAT, opens its connections itself, so it needs no
+//! reachable address to connect to ordinary nodes. But two dial-out nodes may both reach the leader
+//! and still be unable to reach each other. They count as connected only if one has dialled the
+//! other at its proposed address.
+//!
+//! A change is also refused if it would leave the leader as the only node that can reach a quorum.
 
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
@@ -19,12 +22,12 @@ use crate::transport::peers::routes::Reach;
 use crate::wire::error::{Code, Failure};
 use crate::wire::peer::member_call::ChangeProgress;
 
-/// A participant of the next configuration that answers the leader.
+/// A node that has a role in the proposed configuration and responds to the leader.
 #[derive(Clone)]
 struct Seen<'a> {
     id: NodeId,
     member: &'a Member,
-    /// By a dial of the leader, never by a call-back.
+    /// Whether the leader could dial the node. Connections opened by the node do not count.
     reach: Reach,
     /// See [`Peers::dialled_by`].
     dialled: Option<Vec<(NodeId, String)>>,
@@ -46,23 +49,25 @@ impl Seen<'_> {
     }
 }
 
-/// What a cluster needs, how many of it, and which nodes count.
+/// A requirement for a working cluster: its name, the number of nodes needed, and a predicate that
+/// selects the nodes that count.
 type Need<'a> = (&'a str, usize, &'a dyn Fn(&Seen<'_>) -> bool);
 
-/// Why the change waits or is refused, if it does or is.
+/// Returns why the change must wait or is refused, or `None` if the addresses are acceptable.
 pub(super) fn unreached(
     next: &Configuration,
     node: &Node<impl World>,
     network: &Network<impl Peers>,
 ) -> Option<ChangeProgress> {
     let now = node.newest()?;
-    // No node needs a link to the only one with a role.
+    // If the leader is the only node with a role, no other node has to reach it.
     if next.participants().eq([node.id()]) || planted!(NewAddressUnchecked) {
         return None;
     }
     let moves =
         |id: NodeId| now.member(id).map(|m| &m.address) != next.member(id).map(|m| &m.address);
-    // Not every host reaches itself at its address, so the leader tries that only if one changes.
+    // Some hosts cannot reach their own address, so the leader dials itself only if an address
+    // changes.
     let any_moves = next.participants().any(moves);
     let see = |id: NodeId| {
         let (member, dialled) = (next.member(id)?, network.dialled_by(id));
@@ -80,7 +85,7 @@ pub(super) fn unreached(
     let answering =
         next.participants().filter(|id| *id == node.id() || network.answers(*id, node.now()));
     let seen: Vec<Seen<'_>> = answering.filter_map(see).collect();
-    // Such a change only corrects an address, however many others are wrong.
+    // Always allow a change to an address that works, even if other addresses are still wrong.
     if seen.iter().any(|it| moves(it.id) && it.reach == Reach::Reached) {
         return None;
     }
@@ -94,9 +99,10 @@ pub(super) fn unreached(
         ("proposer", 1, &|it| it.member.roles.proposer.is_some()),
         ("learner", 1, &|it| it.member.roles.learner),
     ];
-    // What is missing whatever the addresses are is judged elsewhere.
+    // Requirements that fail regardless of the addresses are checked elsewhere.
     let needs = Vec::from_iter(needs.into_iter().filter(|need| is_met(need, seen.iter())));
-    // Other changes take no link away, and may be the repair of a missing one.
+    // Only changing an address or removing a live acceptor can take a connection away. Other
+    // changes may be an attempt to repair connectivity.
     let leaves = |id| network.answers(id, node.now()) && next.acceptors().all(|stays| stays != id);
     let may_unlink = any_moves || now.acceptors().any(leaves);
     let failure = absent(&seen, &needs)
@@ -118,7 +124,8 @@ fn absent(seen: &[Seen<'_>], needs: &[Need<'_>]) -> Option<Failure> {
     Some(refusal(what, seen.iter().filter(|it| has(it) && !it.is_present()).map(|it| it.member)))
 }
 
-/// Some proposer must be able to link to all that it needs to lead.
+/// Returns a failure unless at least one proposer can connect to all the nodes that it needs in
+/// order to lead.
 fn unlinked(seen: &[Seen<'_>], needs: &[Need<'_>], when: &str) -> Option<Failure> {
     let lacks = |leader: &Seen<'_>| {
         needs.iter().find(|need| !is_met(need, seen.iter().filter(|it| leader.can_link(it))))
@@ -135,7 +142,8 @@ fn unlinked(seen: &[Seen<'_>], needs: &[Need<'_>], when: &str) -> Option<Failure
     Some(Failure::new(Code::ConditionFailed, message, hint))
 }
 
-/// The same among the others, if they are enough to go on when the leader is lost.
+/// Repeats the `unlinked` check without the leader, provided that the remaining nodes are enough to
+/// run the cluster.
 fn unlinked_without(leader: NodeId, seen: &[Seen<'_>], needs: &[Need<'_>]) -> Option<Failure> {
     let others =
         Vec::from_iter(seen.iter().filter(|it| it.id != leader && it.is_present()).cloned());

@@ -1,9 +1,9 @@
 //! The autopilot: replaces a dead acceptor with a learner.
 //!
-//! Only a leader acts. It tracks how long each member has been silent, and evaluates the rules (see
-//! `autopilot_rules`) several times a second. It makes changes in the same way as an operator's
-//! request, so the same checks apply, and a change that comes first is respected. Leaders do not
-//! share this state: a new leader waits the full time again.
+//! Only the leader acts. It tracks how long each member has been unresponsive, and evaluates the
+//! rules in `autopilot_rules` several times a second. Its membership changes take the same path as
+//! an operator's, so they pass the same checks and never override an earlier change. The timers are
+//! not replicated, so a new leader waits the full time again.
 
 use super::Members;
 use super::autopilot_rules::{Idle, Replacement, Seen, View, decide, span};
@@ -29,12 +29,13 @@ use tracing::info;
 /// until both changes of a replacement are done.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// A longer gap between evaluations means that this node was stopped. That time does not count as
-/// silence of members.
+/// A longer gap between evaluations means that this process was paused. Such a gap is not counted
+/// as time in which members were unresponsive.
 const LOOK_GAP_MAX: Duration = Duration::from_millis(500);
 
-/// A membership change takes a new ballot, so there is no leader for a moment. After a longer time
-/// the cluster was without a quorum: then nodes are only starting again.
+/// How long the members' silence timers survive without a leader. A short gap is normal, because a
+/// membership change needs a new ballot. A longer gap means that the quorum was lost, and
+/// unresponsive nodes may just be restarting.
 const LEADERLESS_MAX: Duration = Duration::from_secs(5);
 
 /// Watches the acceptors, and decides when to replace one.
@@ -42,21 +43,21 @@ pub(crate) struct Autopilot {
     settings: AutopilotSettings,
     numbers: AutopilotMetrics,
     looked: Duration,
-    /// When this node led last.
+    /// When this node was last the leader.
     led: Duration,
-    /// Since when each member has not answered this leader.
+    /// When each unresponsive member stopped responding to this leader.
     silent_since: BTreeMap<NodeId, Duration>,
     /// The result of the last evaluation.
     decision: String,
-    /// The last change that this node made, and when; a replacement takes two.
+    /// The time and description of the last membership change that this autopilot made.
     last: Option<(Duration, String)>,
-    /// The dead acceptor whose replacement was reported, and the learner that takes its place:
-    /// later evaluations find the same replacement or its second half.
+    /// The dead acceptor and its successor in the last reported replacement. This prevents later
+    /// evaluations from reporting the same replacement, or its second step, again.
     reported: Option<(NodeId, Option<NodeId>)>,
 }
 
 impl Autopilot {
-    /// An autopilot that is switched off.
+    /// Creates an autopilot that is switched off.
     pub(crate) fn new(numbers: AutopilotMetrics) -> Autopilot {
         Autopilot {
             settings: AutopilotSettings::default(),
@@ -82,7 +83,7 @@ impl Autopilot {
         }
     }
 
-    /// The status to show; none while the autopilot is off.
+    /// Returns the status to display, or `None` while the autopilot is off.
     pub(crate) fn status(&self, now: Duration) -> Option<AutopilotStatus> {
         let last = self.last.clone();
         (self.settings.mode != AutopilotMode::Off).then(|| AutopilotStatus {
@@ -92,7 +93,7 @@ impl Autopilot {
         })
     }
 
-    /// Handles a tick.
+    /// Evaluates the rules if an evaluation is due, and acts on the result.
     pub(crate) fn tick(
         &mut self,
         members: &mut Members,
@@ -123,7 +124,7 @@ impl Autopilot {
         } else if now.saturating_sub(self.led) > LEADERLESS_MAX {
             self.silent_since.clear();
         }
-        // Also observe between two ballots of this node, as during a membership change.
+        // Keep tracking members while this node is being re-elected, as in a membership change.
         self.observe(replica.configurations().newest(), node, network);
         if !replica.is_leading() {
             self.decision = "no leader is known".to_owned();
@@ -143,7 +144,7 @@ impl Autopilot {
         }
     }
 
-    /// Notes which members do not answer.
+    /// Records which members are unresponsive.
     fn observe(
         &mut self,
         newest: &Configuration,
@@ -195,7 +196,7 @@ impl Autopilot {
         decide(&view, &self.settings)
     }
 
-    /// Makes the change, or only reports it.
+    /// Makes the membership change. In dry-run mode, only reports it.
     fn replace(
         &mut self,
         replacement: Replacement,
@@ -220,7 +221,8 @@ impl Autopilot {
             let follows = node.newest().map(|newest| newest.number);
             let progress = members.lead(follows, &change, node, network);
             if !node.replica().is_some_and(Replica::is_changing) {
-                // The learner's log has to become that of a voter first, or the change is refused.
+                // Nothing was proposed: the learner must first prepare its log for voting, or the
+                // change was refused.
                 let why = match progress {
                     Some(ChangeProgress::Refused(failure)) => failure.message,
                     Some(ChangeProgress::Waits(why)) => why,

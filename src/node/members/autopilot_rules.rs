@@ -1,14 +1,15 @@
-//! Whether an acceptor is replaced: the autopilot's decision, a pure function of the configuration,
-//! of what the leader sees of its members, and of the settings.
+//! The rules by which the autopilot decides to replace a dead acceptor. The decision is a pure
+//! function of the configuration, the leader's view of the members, and the settings.
 //!
-//! A dead acceptor is replaced in two changes. First a learner becomes an acceptor, then the dead
-//! one becomes a learner, so that a quorum is never more than the acceptors that answer. An even
-//! number of acceptors tolerates no more failures than one less, so where the number is even, the
-//! dead one is demoted at once. That is also how a leader continues that takes over between the two
-//! changes: it needs to know nothing of the first.
+//! A replacement takes two membership changes. First a learner is promoted to acceptor, and then
+//! the dead acceptor is demoted. In this order, the live acceptors always form a quorum.
 //!
-//! Nothing is done while several acceptors are missing. That points to the leader's network or a
-//! whole site, not to a dead node; and the cluster could lose its quorum in the middle.
+//! If the number of acceptors is even, the dead acceptor is demoted at once, because 2n acceptors
+//! tolerate no more failures than 2n - 1. This rule also performs the second change of a
+//! replacement, so a leader elected between the two changes needs no record of the first.
+//!
+//! Nothing is changed while several acceptors are missing. The likely cause is then the leader's
+//! network or a site outage, and the cluster could lose its quorum during the replacement.
 
 use crate::config::autopilot::AutopilotSettings;
 use crate::paxos::ballot::NodeId;
@@ -19,20 +20,20 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-/// The least time between two replacements. New acceptors must first prove themselves: nodes that
-/// die one after the other have a common cause, which more replacements do not remove.
+/// The minimum time between two replacements. Nodes that fail in quick succession probably have a
+/// common cause, which further replacements would not fix.
 pub(super) const REPLACE_EVERY: Duration = Duration::from_secs(300);
 
-/// What the leader sees of a member.
+/// The leader's view of one member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Seen {
-    /// How long the member has been silent; none if it answers.
+    /// How long the member has been unresponsive, or `None` if it responds.
     pub(crate) silent: Option<Duration>,
-    /// Whether it votes as the voter that the configuration names.
+    /// Whether the member's votes count: its voter generation matches the configuration.
     pub(crate) votes: bool,
-    /// Chosen slots that it does not know of.
+    /// How many chosen slots the member is behind.
     pub(crate) lacks: u64,
-    /// Whether it keeps a store.
+    /// Whether the member has a store.
     pub(crate) keeps_store: bool,
 }
 
@@ -41,41 +42,41 @@ pub(crate) struct Seen {
 pub(crate) struct View<'a> {
     /// The newest configuration.
     pub(crate) configuration: &'a Configuration,
-    /// Its members that have a role.
+    /// The members that have a role in `configuration`.
     pub(crate) members: BTreeMap<NodeId, Seen>,
     /// Whether the leader's first no-op in this configuration is chosen.
     pub(super) is_settled: bool,
-    /// Whether a change of the members is under way.
+    /// Whether a membership change is in progress.
     pub(crate) is_changing: bool,
-    /// How long ago this node replaced an acceptor, if it did.
+    /// The time since this node last replaced an acceptor, or `None` if it never has.
     pub(crate) replaced: Option<Duration>,
-    /// A learner has caught up if it lacks no more slots than this.
+    /// A learner counts as caught up if it is at most this many slots behind.
     pub(crate) window: u64,
 }
 
-/// One change of the members.
+/// One step in replacing a dead acceptor.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Replacement {
     /// The dead acceptor.
     pub(crate) dead: NodeId,
-    /// For how long it has been silent.
+    /// How long the dead acceptor has been unresponsive.
     pub(crate) silent: Duration,
-    /// The learner that becomes an acceptor; none if the dead one is demoted.
+    /// The learner to promote, or `None` if this step demotes the dead acceptor.
     pub(crate) learner: Option<NodeId>,
-    /// The change.
+    /// The membership change to propose.
     pub(crate) change: MemberChange,
 }
 
 /// Why nothing is changed. The strings are node names.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Idle {
-    /// Every acceptor answers.
+    /// Every acceptor responds.
     AllAnswer,
-    /// These acceptors do not answer, or have no vote.
+    /// These acceptors are unresponsive or cannot vote.
     SeveralMissing(Vec<String>),
-    /// This many nodes, of all nodes with a role, do not answer.
+    /// Most nodes with a role are unresponsive. Holds their number and the total.
     MostSilent(usize, usize),
-    /// This acceptor is silent, but not for long enough.
+    /// This acceptor is unresponsive, but has not been for long enough to count as dead.
     Silent(String, Duration),
     /// The leader was elected just now.
     JustElected,
@@ -83,15 +84,15 @@ pub(crate) enum Idle {
     Changing,
     /// The configured quorum sizes are not majorities.
     QuorumSizes(String),
-    /// The last replacement was this long ago.
+    /// This acceptor is dead, but the last replacement is too recent. Holds the time since then.
     Pause(String, Duration),
-    /// No learner with a store answers that could replace this acceptor.
+    /// This acceptor is dead, but there is no responsive learner with a store to replace it.
     NoLearner(String),
-    /// The learner that could replace this acceptor lacks this many slots.
+    /// The successor has not caught up. Holds the dead acceptor, the learner, and its lag in slots.
     Behind(String, String, u64),
 }
 
-/// A length of time in whole seconds, for people.
+/// Formats a duration for display, in whole seconds.
 pub(super) fn span(time: Duration) -> String {
     humantime::format_duration(Duration::from_secs(time.as_secs())).to_string()
 }
@@ -140,7 +141,7 @@ impl fmt::Display for Idle {
     }
 }
 
-/// At most one change, or the reason why there is none.
+/// Returns the next membership change to make, or the reason for making none.
 pub(crate) fn decide(view: &View<'_>, settings: &AutopilotSettings) -> Result<Replacement, Idle> {
     let configuration = view.configuration;
     let silent = |id: &NodeId| view.members.get(id).and_then(|seen| seen.silent);
@@ -182,7 +183,7 @@ pub(crate) fn decide(view: &View<'_>, settings: &AutopilotSettings) -> Result<Re
         return Err(Idle::Pause(name(configuration, dead), ago));
     }
     let learner = successor(view, dead, settings)?;
-    // The learner also takes over the proposer role, or successive failures would leave no
+    // The learner also inherits the proposer role. Otherwise successive failures would leave no
     // proposer.
     let to = RoleSet { learner: false, ..roles };
     let change = MemberChange::Promote { name: name(configuration, learner), to };
@@ -193,7 +194,8 @@ fn name(configuration: &Configuration, id: NodeId) -> String {
     configuration.member(id).map_or_else(|| id.to_string(), |member| member.name.clone())
 }
 
-/// The learner that has caught up and is in the zone with the fewest of the other acceptors.
+/// Chooses the learner to promote. It must have caught up, and the zone with the fewest surviving
+/// acceptors is preferred.
 fn successor(view: &View<'_>, dead: NodeId, settings: &AutopilotSettings) -> Result<NodeId, Idle> {
     let members = view.configuration.members();
     let zone = |member: &Member| settings.zones.get(&member.name);
@@ -231,7 +233,8 @@ mod tests {
     const MINUTE: Duration = Duration::from_secs(60);
     const WINDOW: u64 = 4;
 
-    /// Nodes n1, n2, … with these roles: `a` for all, `v` for an acceptor alone, `l` for a learner.
+    /// Builds nodes n1, n2, …, one per letter: `a` has all roles, `v` is only an acceptor, and `l`
+    /// is only a learner.
     fn configuration(roles: &str) -> Configuration {
         let member = |(at, role): (usize, char)| {
             let id = at as u64 + 1;
@@ -248,7 +251,7 @@ mod tests {
         Configuration::new(ConfigurationNumber(1), members, quorums).unwrap()
     }
 
-    /// A view in which all members answer and have caught up.
+    /// Builds a view in which all members respond and have caught up.
     fn view(configuration: &Configuration) -> View<'_> {
         let seen = Seen { silent: None, votes: true, lacks: 0, keeps_store: true };
         View {
@@ -296,13 +299,14 @@ mod tests {
         assert_eq!(decided(&view(&three)), Err(Idle::AllAnswer));
         let dead = silent(view(&three), &[3], LONG);
         assert_eq!(decided(&dead), Ok(promote(4, VOTER)));
-        // The second change, whichever node leads by then, and whatever the time since the first.
+        // The second change does not depend on who leads, or on the time since the first change.
         let four = configuration("aaaa");
         let dead = View { replaced: Some(MINUTE), ..silent(view(&four), &[3], LONG) };
         assert_eq!(decided(&dead), Ok(demote(3, true)));
         let after = configuration("aala");
         assert_eq!(decided(&silent(view(&after), &[3], LONG)), Err(Idle::AllAnswer));
-        // An acceptor without a store gets no store, and its successor proposes only if it did.
+        // A pure acceptor does not become a learner when demoted, and its successor does not become
+        // a proposer.
         let acceptor = RoleSet { acceptor: true, ..RoleSet::default() };
         let [before, between] = ["aavl", "aavv"].map(configuration);
         assert_eq!(decided(&silent(view(&before), &[3], LONG)), Ok(promote(4, acceptor)));
@@ -338,7 +342,7 @@ mod tests {
         let names = |ids: &[u64]| ids.iter().map(|id| format!("n{id}")).collect();
         let two = silent(view(&five), &[2, 4], LONG);
         assert_eq!(decided(&two), Err(Idle::SeveralMissing(names(&[2, 4]))));
-        // An acceptor that answers but lost its log also counts as missing.
+        // An acceptor that responds but has lost its log also counts as missing.
         let mut voteless = silent(view(&five), &[2], LONG);
         voteless.members.get_mut(&NodeId(5)).unwrap().votes = false;
         assert_eq!(decided(&voteless), Err(Idle::SeveralMissing(names(&[2, 5]))));
@@ -385,7 +389,7 @@ mod tests {
         assert_eq!(with([("n4", "a"), ("n5", "b"), ("n6", "c")]), Some(6));
         assert_eq!(with([("n4", "a"), ("n5", "d"), ("n6", "c")]), Some(5));
         assert_eq!(with([("n4", "b"), ("n5", "a"), ("n6", "a")]), Some(4), "all are as good");
-        // Nodes that are not listed share a zone: the two other acceptors, and the first learner.
+        // Unlisted nodes share one zone, so only n6 is in a zone without a surviving acceptor.
         assert_eq!(chosen(&[("n6", "c")]), Some(6));
         assert_eq!(chosen(&[]), Some(4));
     }

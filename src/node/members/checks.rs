@@ -1,5 +1,7 @@
-//! Whether the cluster would go on well with other members. The leader looks before it proposes
-//! them: a configuration that governs once is replaced only by a quorum of its own.
+//! Checks that the cluster would stay available and keep its data after a membership change.
+//!
+//! The leader runs these checks before it proposes the change. A mistake may be impossible to undo,
+//! because replacing a configuration requires a quorum of that configuration.
 
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
@@ -11,7 +13,7 @@ use crate::paxos::configuration::{Configuration, Member, Roles};
 use crate::paxos::message::DiskHealth;
 use crate::wire::error::{Code, Failure};
 
-/// What speaks against the next configuration, if anything does.
+/// Returns the reason to refuse the configuration `next`, if there is one.
 pub(super) fn objection(
     next: &Configuration,
     node: &Node<impl World>,
@@ -36,7 +38,7 @@ fn refused(message: String, hint: impl Into<String>) -> Failure {
     Failure::new(Code::ConditionFailed, message, hint)
 }
 
-/// The leader gets no answer from a node that the change needs.
+/// Builds the error for a node that the change needs, but that does not respond to the leader.
 pub(crate) fn silent(name: &str, leader: &Node<impl World>) -> Failure {
     let message = format!("{name} does not answer the leader, {}", leader.name(leader.id()));
     let hint =
@@ -44,7 +46,7 @@ pub(crate) fn silent(name: &str, leader: &Node<impl World>) -> Failure {
     refused(message, format!("{hint} HOST:PORT"))
 }
 
-/// How many entries a node lacks and may lack, if they are too many.
+/// If a node is too far behind, returns its lag and the allowed lag, both in entries.
 fn lag(id: NodeId, node: &Node<impl World>, network: &Network<impl Peers>) -> Option<(u64, u64)> {
     let replica = node.replica()?;
     let (chosen, window) = (replica.status().chosen, replica.configurations().window());
@@ -53,7 +55,7 @@ fn lag(id: NodeId, node: &Node<impl World>, network: &Network<impl Peers>) -> Op
     (id != node.id() && lacks > window).then_some((lacks, window))
 }
 
-/// A node that is to vote or propose must answer, and know nearly all that is chosen.
+/// Returns an error unless a new acceptor or proposer is responsive and nearly caught up.
 fn unready(
     id: NodeId,
     member: &Member,
@@ -82,8 +84,8 @@ fn unready(
     ))
 }
 
-/// A node that is to vote from now on, and whose disk takes no votes at present: the new acceptors
-/// might have no quorum without it.
+/// Returns the name of a new acceptor whose disk is full or stalled, if any. Such a node cannot
+/// vote, and the new configuration might have no quorum without it.
 pub(super) fn idle_voter(
     next: &Configuration,
     node: &Node<impl World>,
@@ -97,8 +99,8 @@ pub(super) fn idle_voter(
     next.member(idle).map(|member| member.name.clone())
 }
 
-/// Enough acceptors must answer to elect a leader among the new members, and vote as the voters
-/// that the configuration names.
+/// Returns an error unless enough acceptors of `next` are available to elect a leader. An acceptor
+/// counts if it responds and has the voter generation that `next` lists for it.
 fn no_quorum(
     next: &Configuration,
     answers: &impl Fn(NodeId) -> bool,
@@ -123,9 +125,11 @@ fn no_quorum(
     })
 }
 
-/// A learner drops its store when it leaves, and logs may no longer hold the data. So one that
-/// stays must answer, have a store, and have caught up; and enough of them must hold durably what
-/// the logs have dropped.
+/// Returns an error if removing a learner could lose data.
+///
+/// A departing learner drops its store, and the logs may already be truncated. So at least one
+/// remaining learner must respond, have a store, and be caught up. In addition, enough remaining
+/// learners must have a durable copy of the state up to the truncation point.
 fn last_store(
     now: &Configuration,
     next: &Configuration,
@@ -138,7 +142,8 @@ fn last_store(
         if *id == node.id() {
             return node.applied.store().is_some();
         }
-        // The founding learners begin with one.
+        // The learners of the first configuration start with a store, and need not have reported
+        // it.
         let is_silent = network.outlook.peer(*id).is_none_or(|peer| peer.keeps_store.is_none());
         let has_one = network.outlook.has_reported_store(*id) || (is_silent && now.number.0 == 1);
         has_one && network.answers(*id, node.now())
@@ -166,7 +171,8 @@ fn last_store(
     let dropped = network.copies.dropped(node);
     let (holding, lacking): (Vec<NodeId>, Vec<NodeId>) =
         staying().partition(|id| has_store(id) && holds(*id, dropped, node, network));
-    // The others get no snapshot before a store in dispute is given up.
+    // If the departing store is disputed (it differs from another store), the other learners get no
+    // snapshot until it is gone, so one copy has to suffice.
     let needed = if is_disputed { 1 } else { copies_needed(next, staying().count()) };
     let is_short = holding.len() < needed && dropped > Slot(0) && !planted!(LastCopyLeaves);
     is_short.then(|| {
@@ -184,8 +190,9 @@ fn last_store(
     })
 }
 
-/// Whether a learner with a store has applied this slot, and would still have after a crash. Below
-/// cluster version 4 only its snapshots prove that, so a disk that keeps up will do.
+/// Returns whether a learner has applied `slot` and would still have it after a crash. Below
+/// cluster version 4, learners report only their snapshots as durable, so a healthy disk is
+/// accepted as evidence too.
 fn holds(id: NodeId, slot: Slot, node: &Node<impl World>, network: &Network<impl Peers>) -> bool {
     let is_durable = network.copies.durable(id) >= slot;
     if id == node.id() {
@@ -197,7 +204,8 @@ fn holds(id: NodeId, slot: Slot, node: &Node<impl World>, network: &Network<impl
     })
 }
 
-/// A leader that is to propose no more hands over first, so there must be a node that can.
+/// Returns an error if `next` has no responsive proposer. A leader that loses the proposer role
+/// must first transfer leadership to such a node.
 fn no_successor(next: &Configuration, answers: &impl Fn(NodeId) -> bool) -> Option<Failure> {
     let proposes = |(_, member): &(&NodeId, &Member)| member.roles.proposer.is_some();
     let mut proposers = next.members().iter().filter(proposes);

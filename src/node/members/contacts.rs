@@ -1,15 +1,15 @@
-//! Which nodes this one keeps links to, and what it tells them of the members.
+//! Decides which nodes this node stays connected to, and announces the membership to them.
 //!
-//! The log says who the members are, and links follow it: to all members of the newest
-//! configuration, and of the one before, which learn what became of them. Two nodes without a role
-//! have no link to one another: there may be thousands of them, and
-//! [gossip](crate::node::runtime::gossip) tells each how the others are.
+//! A node connects to all members of the newest configuration in its log. It also connects to the
+//! members of the previous configuration, so that they learn of their removal. Nodes without a role
+//! do not connect to each other, because there may be thousands of them. They learn each other's
+//! state through [gossip](crate::node::runtime::gossip).
 //!
-//! A node that was down while the members changed may know none of those that lead now. They dial
-//! it, but it could answer none of them. So a node tells each peer, once over each link, the newest
-//! configuration that it knows, with the addresses of the members that have a role. One that knows
-//! an older configuration links to these as well, and fetches the entries that it lacks. What a
-//! peer tells decides nothing else: roles and votes come from the log alone.
+//! A node that was down during membership changes may know none of the current proposers. They can
+//! dial it, but it has no address to respond to. So on each new connection, a node announces its
+//! newest configuration, with the addresses of the members that have a role. A peer with an older
+//! configuration connects to those members too, and fetches the entries that it is missing.
+//! Announcements never affect roles or votes, which come only from the log.
 
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
@@ -27,47 +27,48 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// How often a node that knows an older configuration than its peers asks the next of them for
-/// entries, on top of what it does to catch up: a peer may be gone, or hold no log.
+/// How often a node with an outdated configuration tries another peer for the missing entries, in
+/// addition to normal catch-up. Any single peer may be down or have no log.
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
-/// How often a learner reports its store. After a lost report, no other learner can leave for so
-/// long.
+/// How often a learner reports whether it has a store. A lost report can delay the removal of
+/// another learner by this long.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 
-/// The nodes to keep links to; none on a node that was never given a genesis.
+/// The nodes to stay connected to. Empty on a node that never joined a cluster.
 #[derive(Debug, Clone, Default)]
 pub struct Contacts {
-    /// Where they are.
+    /// The addresses of the nodes.
     pub links: Vec<PeerAddress>,
-    /// Those that the log names as members, by id and name.
+    /// The id and name of every member according to the log.
     pub members: BTreeMap<NodeId, String>,
 }
 
-/// The nodes to keep links to.
+/// Maintains and publishes the list of nodes to stay connected to.
 pub(crate) struct ContactList {
     published: watch::Sender<Contacts>,
     /// The newest configuration in the log when the list was published.
     newest: Option<ConfigurationNumber>,
-    /// The newest one at the last tick.
+    /// The newest configuration at the last tick.
     seen: Option<ConfigurationNumber>,
-    /// The configuration that governed when this node last looked at its own roles.
+    /// The configuration that was in effect when this node last checked its own roles.
     governing: Option<ConfigurationNumber>,
-    /// What a peer told of a newer configuration, while this node has not learned it.
+    /// A newer configuration that a peer announced, kept until it arrives through the log.
     newer: Option<KnownMembers>,
-    /// When a member of that one was asked last, and which.
+    /// When this node last requested entries from a member of `newer`, and from which member.
     asked: (Duration, Option<NodeId>),
-    /// Whether this node had a store when it looked last.
+    /// Whether this node had a store at the last tick.
     keeps_store: bool,
-    /// When it last reported that, and with which configuration.
+    /// When this node last reported whether it has a store, and its newest configuration at the
+    /// time.
     reported: (Duration, Option<ConfigurationNumber>),
-    /// Whether a peer has sent something that nodes send from cluster version 3 on. Only nodes with
-    /// a store know the version by themselves.
+    /// Whether a peer has sent a message that implies cluster version 3 or later. A node without a
+    /// store cannot look up the version itself.
     is_told_of_version: bool,
 }
 
 impl ContactList {
-    /// As the log of a node that starts says.
+    /// Builds the list from the log at startup.
     pub(crate) fn new(node: &Node<impl World>) -> ContactList {
         let mut list = ContactList {
             published: watch::Sender::new(Contacts::default()),
@@ -84,25 +85,26 @@ impl ContactList {
         list
     }
 
-    /// The nodes to keep links to, from now on.
+    /// Subscribes to the list of nodes to stay connected to.
     pub(crate) fn subscribe(&self) -> watch::Receiver<Contacts> {
         self.published.subscribe()
     }
 
-    /// Whether the cluster is at a version at which members change, as far as this node knows; none
-    /// while it does not know.
+    /// Returns whether the cluster version supports membership changes, or `None` if this node does
+    /// not know the version yet.
     pub(super) fn may_change(&self, node: &Node<impl World>) -> Option<bool> {
         let version = node.applied.store().map(Store::cluster_version);
         let by_store = version.map(|version| version >= SNAPSHOTS_VERSION);
         if self.is_told_of_version { Some(true) } else { by_store }
     }
 
-    /// A peer said something about the members.
+    /// Records that a membership message has arrived, which proves that the cluster version
+    /// supports such messages.
     pub(crate) fn heard(&mut self) {
         self.is_told_of_version = true;
     }
 
-    /// A peer tells what it knows.
+    /// Handles a peer's announcement of its newest configuration.
     pub(super) fn on_known(
         &mut self,
         from: NodeId,
@@ -114,7 +116,7 @@ impl ContactList {
         if let Some((replica, _)) = node.protocol() {
             replica.on_peer_progress(from, known.chosen, known.configuration);
         }
-        // One that knows less is told, though this node told it before.
+        // If the peer's configuration is older, this node will repeat its own announcement.
         network.outlook.told_of_members(from, &known, newest);
         let before = self.newer.as_ref().map_or(newest, |newer| newer.configuration);
         if known.configuration > before {
@@ -123,7 +125,7 @@ impl ContactList {
         }
     }
 
-    /// A tick passed.
+    /// Follows configuration changes, and sends the announcements that are due.
     pub(crate) fn tick(&mut self, node: &mut Node<impl World>, network: &mut Network<impl Peers>) {
         let newest = node.newest().map(|newest| newest.number);
         let before =
@@ -137,7 +139,7 @@ impl ContactList {
             network.outlook.keep(&contacts);
         }
         let governing = node.replica().map(|replica| replica.governing().number);
-        // A node that knows that it lacks a configuration may be a learner in that one.
+        // An outdated node keeps its store, because it may be a learner in the newer configuration.
         if governing != self.governing && !node.replica().is_some_and(Replica::is_outdated) {
             self.governing = governing;
             node.follow_roles();
@@ -158,8 +160,9 @@ impl ContactList {
         self.ask_the_next(node, network);
     }
 
-    /// Once members have changed, the role of a node no longer says whether it has a store. So
-    /// learners report that again and again, for a message may be lost.
+    /// Schedules a learner's report of whether it has a store. After the first membership change,
+    /// the learner role no longer implies a store. The report is periodic because messages can be
+    /// lost.
     fn report_store(&mut self, node: &Node<impl World>, network: &mut Network<impl Peers>) {
         let Some(newest) = node.newest().filter(|newest| newest.number.0 > 1) else { return };
         let (when, number) = self.reported;
@@ -170,7 +173,7 @@ impl ContactList {
         }
     }
 
-    /// Has the replica ask one more member of the newer configuration for entries.
+    /// Makes the replica request entries from the next connected member of the newer configuration.
     fn ask_the_next(&mut self, node: &mut Node<impl World>, network: &Network<impl Peers>) {
         let (now, (when, last)) = (node.now(), self.asked);
         let Some(newer) = self.newer.as_ref().filter(|_| now.saturating_sub(when) >= ASK_EVERY)
@@ -217,10 +220,10 @@ impl ContactList {
     }
 }
 
-/// What this node tells others.
+/// Builds this node's announcement of its newest configuration.
 fn known_members(node: &Node<impl World>) -> Option<KnownMembers> {
     let newest = node.newest()?;
-    // Clients neither lead nor hold a log, and there may be many.
+    // Omit members without a role: they neither lead nor hold a log, and there may be many.
     let members = newest.participants().filter_map(|id| {
         let Member { name, address, .. } = newest.member(id)?.clone();
         Some(MemberAddress { id, name, address })

@@ -1,13 +1,14 @@
-//! Changes of the members, as clients of any node ask for them.
+//! Membership changes, which a client can request at any node.
 //!
-//! The node that took the request asks the leader, again and again, until the change is in force,
-//! is refused, or the client's deadline passes. The leader remembers no request: it compares the
-//! change with the newest configuration each time. So a change of leader in the middle does no
-//! harm, also when the change itself brings it about, and repeating a command does none.
+//! The node that received the request keeps resending it to the leader until the change takes
+//! effect, the change is refused, or the client's deadline passes. The leader keeps no state per
+//! request, and compares the change with the newest configuration each time. It is therefore safe
+//! to repeat a command, and for the leader to change midway, even as a result of the request
+//! itself.
 //!
-//! A request changes the members once at most. The leader first names the configuration that the
-//! change would follow, and proposes it for that one alone: a question that comes late cannot undo
-//! what was decided since.
+//! A request changes the membership at most once. The leader first responds with the number of the
+//! current configuration, and later proposes the change only if that configuration is still the
+//! newest. A delayed request thus cannot undo a later change.
 
 mod address_check;
 pub(crate) mod autopilot;
@@ -39,21 +40,21 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tracing::info;
 
-/// Requests that may wait at one node. One change is made at a time, within a fraction of a second:
-/// more than a few mean that a program asks in a loop.
+/// The maximum number of pending requests on one node. Changes are made one at a time and take a
+/// fraction of a second, so a long queue means that a client is sending requests in a loop.
 const CHANGES_WAITING_MAX: usize = 16;
 
-/// How often the leader is asked how a change stands. A change takes a few round trips.
+/// How often the leader is polled for the progress of a change. A change takes a few round trips.
 const ASK_EVERY: Duration = Duration::from_millis(20);
 
-/// A request of a client of this node.
+/// A pending membership change requested by a client of this node.
 struct Waiting {
     asked: ChangeMembers,
-    /// Which configuration the change follows, once the leader has said so. It may have been made
-    /// from then on.
+    /// The configuration that the change is based on, as reported by the leader. Once this is set,
+    /// the change may have been made.
     follows: Option<ConfigurationNumber>,
     tried: Option<Duration>,
-    /// What it waits for.
+    /// Why the request is still waiting, for the timeout message.
     why: String,
 }
 
@@ -66,17 +67,17 @@ impl Waits for Waiting {
     }
 }
 
-/// The changes of the members that wait at this node.
+/// The membership changes that are pending on this node.
 pub(crate) struct Members {
     contacts: ContactList,
     removed: RemovedIds,
     waiting: Table<Waiting>,
-    /// What this node, leading, proposed last.
+    /// The last change that this node proposed as leader, with the resulting configuration number.
     proposed: Option<(ConfigurationNumber, MemberChange)>,
 }
 
 impl Members {
-    /// As the log of a node that starts says.
+    /// Builds the state from the log at startup.
     pub(crate) fn new(node: &Node<impl World>, removed: RemovedIds) -> Members {
         Members {
             contacts: ContactList::new(node),
@@ -86,27 +87,27 @@ impl Members {
         }
     }
 
-    /// Whether the members can change, as far as this node knows the cluster's version.
+    /// Returns whether the cluster version supports membership changes, or `None` if it is unknown.
     pub(crate) fn may_change(&self, node: &Node<impl World>) -> Option<bool> {
         self.contacts.may_change(node)
     }
 
-    /// The nodes to keep links to.
+    /// Subscribes to the list of nodes to stay connected to.
     pub(crate) fn contacts(&self) -> watch::Receiver<Contacts> {
         self.contacts.subscribe()
     }
 
-    /// Whether the cluster's version allows messages about the members.
+    /// Returns whether the cluster version is known to support membership messages.
     pub(crate) fn may_tell(&self, node: &Node<impl World>) -> bool {
         self.contacts.may_change(node) == Some(true)
     }
 
-    /// How many requests wait.
+    /// Returns the number of pending requests, and its limit.
     pub(crate) fn depth(&self) -> Depth {
         self.waiting.depth()
     }
 
-    /// A client of this node wants other members.
+    /// Handles a client's request for a membership change.
     pub(crate) fn request(
         &mut self,
         asked: ChangeMembers,
@@ -123,7 +124,7 @@ impl Members {
                  was changed: try again shortly"
             ))));
         } else {
-            // Random, so that answers to an earlier life of this process match no request.
+            // The token is random so that responses meant for a previous process match no request.
             let token = node.random();
             let waiting = Waiting { asked, follows: None, tried: None, why: String::new() };
             self.waiting.insert(token, waiting);
@@ -131,7 +132,7 @@ impl Members {
         }
     }
 
-    /// Another node says something about the members.
+    /// Handles a membership message from a peer.
     pub(crate) fn on_message(
         &mut self,
         from: NodeId,
@@ -142,7 +143,7 @@ impl Members {
         self.contacts.heard();
         match message {
             MemberMessage::Known(known) => self.contacts.on_known(from, known, node, network),
-            // A node that was removed may not know it yet.
+            // Ignore non-members: a removed node may not know of its removal yet.
             MemberMessage::BecomeVoter | MemberMessage::Change { .. } | MemberMessage::Space(_)
                 if !node.is_member(from) => {}
             MemberMessage::Space(space) => {
@@ -150,7 +151,7 @@ impl Members {
             }
             MemberMessage::BecomeVoter => node.become_voter(),
             MemberMessage::Change { token, follows, change } => {
-                // A node that does not lead says nothing: the one that asks learns who does.
+                // Only the leader responds. The sender will learn who leads, and retry there.
                 if let Some(progress) = self.lead(follows, &change, node, network) {
                     let progress = MemberMessage::Progress { token, progress };
                     network.send(&[from], PeerMessage::Members(progress));
@@ -162,7 +163,7 @@ impl Members {
         }
     }
 
-    /// A tick passed.
+    /// Updates the contact list, and polls the leader about pending changes.
     pub(crate) fn tick(&mut self, node: &mut Node<impl World>, network: &mut Network<impl Peers>) {
         self.contacts.tick(node, network);
         let now = node.now();
@@ -173,7 +174,7 @@ impl Members {
         due.into_iter().for_each(|token| self.ask(token, node, network));
     }
 
-    /// Asks the leader, be it this node or another, how a change stands.
+    /// Polls the leader, which may be this node, for the progress of a change.
     fn ask(&mut self, token: u64, node: &mut Node<impl World>, network: &mut Network<impl Peers>) {
         let leader = node.replica().and_then(|replica| replica.status().leader);
         let may_change = self.contacts.may_change(node) == Some(true);
@@ -196,7 +197,7 @@ impl Members {
         }
     }
 
-    /// The leader says how a change stands.
+    /// Handles the leader's report on the progress of a change.
     fn on_progress(
         &mut self,
         token: u64,
@@ -207,7 +208,7 @@ impl Members {
         let Some(waiting) = self.waiting.get_mut(&token) else { return };
         let outcome = match progress {
             ChangeProgress::Follows(number) => {
-                // The first answer counts: later ones may be to a repetition of the question.
+                // Use only the first response. Later responses may belong to retries.
                 if waiting.follows.is_none() {
                     waiting.follows = Some(number);
                     self.ask(token, node, network);
@@ -226,7 +227,7 @@ impl Members {
         }
     }
 
-    /// Refuses the requests whose time is up.
+    /// Fails the requests whose deadline has passed.
     pub(crate) fn expire(&mut self, now: Duration) {
         for waiting in self.waiting.take_overdue(now) {
             let Waiting { asked, follows, why, .. } = waiting;
@@ -242,7 +243,8 @@ impl Members {
         }
     }
 
-    /// Makes a change, as leader, one step further; none on a node that does not lead.
+    /// Advances a change by one step and returns its progress, or `None` if this node is not the
+    /// leader.
     pub(crate) fn lead(
         &mut self,
         follows: Option<ConfigurationNumber>,
@@ -256,7 +258,7 @@ impl Members {
         };
         let newest = replica.configurations().newest();
         let number = newest.number;
-        // What a silent node said last may be of a log that is lost by now.
+        // Ignore the voter generation of an unresponsive node, which may have lost its log since.
         let answers = |id: NodeId| id == node.id() || network.answers(id, node.now());
         let voter = |id| replica.generation_of(id).filter(|_| answers(id));
         let next = match change.next(replica.configurations(), voter) {
@@ -299,7 +301,8 @@ impl Members {
         })
     }
 
-    /// Proposes a configuration, or hands leadership over first if this node does not lead in it.
+    /// Proposes the configuration `next`. If this node is not a proposer in `next`, starts a
+    /// leadership transfer instead.
     fn propose(
         &mut self,
         next: Configuration,
@@ -331,7 +334,7 @@ fn waits(why: &str) -> ChangeProgress {
     ChangeProgress::Waits(why.to_owned())
 }
 
-/// Why leadership cannot move yet.
+/// Describes why leadership cannot be transferred yet.
 fn obstacle(stays: Stays) -> String {
     match stays {
         Stays::NoLeader | Stays::NoSuccessor => "no other proposer can lead now".to_owned(),
@@ -351,14 +354,14 @@ fn overtaken(why: &str) -> Failure {
     Failure::new(Code::Busy, message, "look at \"paxos members\", and repeat the command")
 }
 
-/// Has a node become a voter, and says what the change waits for.
+/// Instructs a node to prepare its log for voting, and returns the progress to report.
 fn make_voter(
     id: NodeId,
     node: &mut Node<impl World>,
     network: &mut Network<impl Peers>,
 ) -> ChangeProgress {
     if let Some((replica, _)) = node.protocol() {
-        // Its answer to a heartbeat says which voter it is.
+        // The node's response to a heartbeat will carry its voter generation.
         replica.greet(id);
     }
     if id == node.id() {

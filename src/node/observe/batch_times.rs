@@ -1,12 +1,12 @@
-//! How long the batches of a leader take: to a quorum of votes, and until they are known chosen
-//! with every slot before them.
+//! Measures two latencies for each batch that the leader proposes: the time until it has a quorum
+//! of votes, and the time until it and all earlier slots are known to be chosen.
 
 use crate::paxos::ballot::{NodeId, Slot};
 use crate::telemetry::metrics::ConsensusMetrics;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// A batch that was proposed and is not known chosen.
+/// A proposed batch that is not yet known to be chosen.
 #[derive(Debug)]
 struct Batch {
     last: Slot,
@@ -18,7 +18,7 @@ struct Batch {
 #[derive(Debug)]
 pub(crate) struct BatchTimes {
     numbers: ConsensusMetrics,
-    /// In slot order. Short, because the core keeps few batches in flight.
+    /// The batches in slot order. The queue is short, because the core keeps few batches in flight.
     batches: VecDeque<Batch>,
 }
 
@@ -53,7 +53,7 @@ impl BatchTimes {
         }
     }
 
-    /// Everything up to this slot is known chosen.
+    /// Records the commit latency of all batches that end at or before slot `chosen`.
     pub(crate) fn chosen(&mut self, chosen: Slot, now: Duration) {
         while let Some(batch) = self.batches.pop_front_if(|batch| batch.last <= chosen) {
             self.numbers.commit_seconds.observe(now.saturating_sub(batch.proposed));

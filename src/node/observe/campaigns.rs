@@ -1,19 +1,20 @@
-//! Derives the cause of each campaign from the core's notes and the leader's requests. For metrics
-//! only.
+//! Determines why each election campaign started, from the events of the Paxos core and from
+//! leadership transfer requests. The cause is used only as a metric label.
 
 use crate::paxos::ballot::{Ballot, NodeId};
 use crate::telemetry::phase_metrics::CampaignCause;
 
-/// The cause of the next campaign.
+/// Tracks the events that determine the cause of the next campaign.
 #[derive(Debug)]
 pub(crate) struct Campaigns {
     /// The leader that this node follows.
     follows: Option<(NodeId, Ballot)>,
-    /// That leader asked this node to take over.
+    /// Whether the current leader has asked this node to take over.
     is_successor: bool,
-    /// The last node that refused a connection after the one before broke.
+    /// The last node that refused to reconnect after its connection was lost.
     refused: Option<NodeId>,
-    /// The cause of the next campaign, unless the leader requests it or this node leads.
+    /// The cause to report for the next campaign, unless it is a transfer or this node already
+    /// leads.
     next: CampaignCause,
 }
 
@@ -23,19 +24,19 @@ impl Campaigns {
         Campaigns { follows: None, is_successor: false, refused: None, next }
     }
 
-    /// This node follows a leader.
+    /// Records that this node now follows `leader`.
     pub(crate) fn follows(&mut self, leader: NodeId, ballot: Ballot) {
         let (follows, next) = (Some((leader, ballot)), CampaignCause::LeaderSilent);
         *self = Campaigns { follows, is_successor: false, refused: None, next };
     }
 
-    /// A node refused a connection. The core is notified too, and notes the loss if it was the
-    /// leader.
+    /// Records that a node refused a connection. If that node is the leader, the core then reports
+    /// the leader as lost.
     pub(crate) fn refused(&mut self, node: NodeId) {
         self.refused = Some(node);
     }
 
-    /// The leader is lost.
+    /// Records the loss of the leader.
     pub(crate) fn lost(&mut self, leader: NodeId) {
         if self.refused.take() == Some(leader) {
             self.next = CampaignCause::LeaderDown;
@@ -43,7 +44,8 @@ impl Campaigns {
         (self.follows, self.is_successor) = (None, false);
     }
 
-    /// A node asked this one to take over, which counts if it is the leader.
+    /// Records a request to take over leadership. It counts only if it came from the current
+    /// leader.
     pub(super) fn asked_by(&mut self, node: NodeId, ballot: Ballot) {
         self.is_successor = self.follows == Some((node, ballot));
     }

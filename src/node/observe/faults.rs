@@ -1,7 +1,8 @@
-//! Members that answer and are not sound: the machine, the cause, and what to do.
+//! Diagnoses members that respond but are unhealthy. Each fault identifies the node, the cause and
+//! a remedy.
 //!
-//! A node knows of these by its own lanes, by the answers to its heartbeats, and by what the others
-//! report of themselves.
+//! The evidence comes from heartbeat acknowledgements, from the peers' reports about themselves,
+//! and from this node's *bulk lanes*: the separate connections that carry large messages.
 
 use super::lag::Lag;
 use super::own_condition::SYNC_TOLD_FROM;
@@ -15,15 +16,16 @@ use crate::paxos::message::DiskHealth;
 use crate::wire::peer::condition::Condition;
 use std::time::Duration;
 
-/// Followers exchange no heartbeats. By default their keepalives end a link to a peer that is gone
-/// after eight seconds, so a link that lasts longer carries small packets.
+/// A link that stays up this long is known to carry small packets, because by default keepalives
+/// close a dead link after eight seconds. Followers need this test, since they exchange no
+/// heartbeats.
 const KEEPALIVES_NOTICE: Duration = Duration::from_secs(10);
 
-/// A disk is slow if its syncs take so many times as long as those of half of the other acceptors.
-/// Those that tell no time count with [`SYNC_TOLD_FROM`].
+/// A disk is slow if its syncs take this many times the median of the other acceptors. An acceptor
+/// that reports no sync time is assumed to take [`SYNC_TOLD_FROM`].
 const SLOW_DISK_TIMES: u64 = 5;
 
-/// A rotation of keys, or a new address, ends a connection less often than this.
+/// This many disconnects in a row are a fault. A key rotation or an address change causes fewer.
 const BREAKS_MIN: u8 = 4;
 
 const LARGE_PACKETS_LOST: &str =
@@ -32,13 +34,13 @@ const LARGE_PACKETS_LOST: &str =
 /// What is wrong with a member, and what to do.
 pub(super) struct Fault {
     pub(super) member: NodeId,
-    /// Whether the member could not vote for a value now.
+    /// Whether the fault currently prevents the member from voting.
     pub(super) costs_vote: bool,
     pub(super) why: String,
     pub(super) next: String,
 }
 
-/// All that a node knows of faults.
+/// The state from which faults are diagnosed.
 pub(crate) struct Evidence<'a, W, P> {
     pub(crate) node: &'a Node<W>,
     pub(crate) network: &'a Network<P>,
@@ -47,7 +49,7 @@ pub(crate) struct Evidence<'a, W, P> {
 }
 
 impl<W: World, P: Peers> Evidence<'_, W, P> {
-    /// The faults of the members that are up, this node included.
+    /// Returns the faults of the members that are up, including this node.
     pub(super) fn faults(&self, members: &[MemberStatus]) -> Vec<Fault> {
         let up = members.iter().filter(|it| it.state == PeerState::Up);
         let mut faults = Vec::new();
@@ -84,7 +86,8 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         self.node.replica().is_some_and(|replica| replica.is_leading())
     }
 
-    /// The leader hears of it sooner, and also from older programs.
+    /// Reports a peer's full or stalled disk. The leader uses heartbeat acknowledgements for this,
+    /// because they arrive sooner than fault reports, and older versions send them too.
     fn failing_disk(&self, id: NodeId, name: &str) -> Option<(String, String)> {
         let disk = if self.leads() {
             self.network.outlook.peer(id)?.disk
@@ -104,8 +107,8 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         }
     }
 
-    /// The usual time of a member's syncs in milliseconds, if that is far longer than at the other
-    /// acceptors. Only a node that votes or may lead is told theirs.
+    /// Returns a member's typical sync time in milliseconds, if it is far longer than at the other
+    /// acceptors. Only acceptors and proposers receive the sync times needed for this comparison.
     pub(crate) fn slow_sync(&self, id: NodeId) -> Option<u64> {
         let (millis, newest) = (self.condition(id)?.sync_millis?, self.node.newest()?);
         let roles = newest.member(self.node.id())?.roles;
@@ -144,7 +147,7 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         Some((why, format!("renew it: `paxos-ctl keys renew {name}`")))
     }
 
-    /// A node whose store alone is behind still votes.
+    /// Returns whether a member's log lags. A member can still vote if only its store lags.
     fn is_log_behind(&self, id: NodeId) -> bool {
         self.condition(id).is_some_and(|it| it.is_log_behind)
             || (id != self.node.id() && self.lag.of_peer(id, self.node).is_some())
@@ -191,7 +194,8 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         ))
     }
 
-    /// A follower names only lanes that end at itself: one faulty host stalls many.
+    /// Reports a peer's stalled bulk lanes. A follower shows only the lanes to itself, because a
+    /// single faulty host stalls many lanes.
     fn stalled_lanes_from(&self, from: &str, stalled: &[NodeId]) -> Option<(String, String)> {
         let shown = stalled.iter().filter(|to| self.leads() || **to == self.node.id());
         let to = shown.map(|to| self.node.name(*to)).reduce(|all, to| format!("{all} and {to}"))?;
@@ -201,7 +205,7 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
     }
 }
 
-/// The peers that small messages of this node reach, and large ones do not.
+/// Returns the peers that receive this node's small messages, but not its large messages.
 pub(super) fn stalled_peers(
     node: &Node<impl World>,
     network: &Network<impl Peers>,

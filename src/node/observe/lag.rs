@@ -1,8 +1,9 @@
-//! Which nodes lag: they answer, and still lack slots that were chosen seconds ago, in their log
-//! or in their store.
+//! Detects lagging nodes: nodes that respond, but whose log or store lacks slots that were chosen
+//! seconds ago.
 //!
-//! The leader does not wait for a node that is slower than the writers. Such a node serves no
-//! linearizable read and soon cannot vote, so status must not call the cluster healthy.
+//! The leader does not wait for a node that cannot keep up with the writes. Such a node cannot
+//! serve linearizable reads and soon cannot vote, so the status must not report the cluster as
+//! healthy.
 
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
@@ -17,17 +18,17 @@ use std::time::Duration;
 /// A node lags if it lacks a slot that was chosen this long ago: the default timeout of a read.
 pub(super) const LAGS_AFTER: Duration = Duration::from_secs(5);
 
-/// A node also lags if it has been this far behind for all of [`LAGS_AFTER`]: each of its
-/// linearizable reads then takes that long, and a client with a short timeout gets none.
+/// A node also lags if it stays this far behind for the whole of [`LAGS_AFTER`]. Every linearizable
+/// read at that node takes this long, so clients with short timeouts always fail.
 const TRAILS_BY: Duration = Duration::from_secs(1);
 
-/// How often the end of the log is noted.
+/// How often the highest chosen slot is sampled.
 const NOTE_EVERY: Duration = Duration::from_millis(500);
 
-/// Notes that are kept: ten minutes of writes. Beyond that a lag is underestimated.
+/// How many samples are kept: enough for ten minutes of writes. A longer lag is underestimated.
 const NOTES_MAX: usize = 1200;
 
-/// The highest slot that this node or its leader knew chosen at some time.
+/// A sample of the highest slot that this node or its leader knew to be chosen.
 struct Noted {
     when: Duration,
     slot: Slot,
@@ -35,14 +36,14 @@ struct Noted {
     bytes: u64,
 }
 
-/// When slots were chosen, and so how far a node is behind.
+/// Records when slots were chosen, in order to convert a lag in slots to time and bytes.
 #[derive(Default)]
 pub(crate) struct Lag {
-    /// In the order of their slots.
+    /// The samples, in slot order.
     noted: VecDeque<Noted>,
-    /// Of all entries that this process has learned.
+    /// The total size of all entries that this process has learned.
     bytes: u64,
-    /// When this node last had all slots that were chosen [`TRAILS_BY`] earlier.
+    /// The last time at which this node was less than [`TRAILS_BY`] behind.
     level_at: Duration,
 }
 
@@ -51,12 +52,12 @@ impl Lag {
         self.bytes += bytes as u64;
     }
 
-    /// Handles a tick.
+    /// Takes a sample if one is due, and checks whether this node is keeping up.
     pub(crate) fn tick(&mut self, node: &Node<impl World>, network: &Network<impl Peers>) {
         let (Some(replica), now) = (node.replica(), node.now()) else { return };
         let status = replica.status();
         self.note(now, newest_chosen(&status, network));
-        // An age is too low by up to the time between two notes.
+        // `age` underestimates by up to one sampling interval.
         if self.age(position(node, status.chosen), now) + NOTE_EVERY < TRAILS_BY {
             self.level_at = now;
         }
@@ -75,17 +76,18 @@ impl Lag {
         self.noted.get(self.noted.partition_point(|noted| noted.slot <= slot))
     }
 
-    /// For how long a node at this slot has lacked a chosen one, at least.
+    /// Returns a lower bound on how long ago the slot after `slot` was chosen.
     pub(super) fn age(&self, slot: Slot, now: Duration) -> Duration {
         self.first_after(slot).map_or(Duration::ZERO, |noted| now.saturating_sub(noted.when))
     }
 
-    /// How many bytes of this node's entries a log at this slot lacks, at least.
+    /// Returns a lower bound on the bytes of entries chosen after `slot`.
     fn bytes_after(&self, slot: Slot) -> u64 {
         self.first_after(slot).map_or(0, |noted| self.bytes - noted.bytes)
     }
 
-    /// The same for the follower that answers and is furthest behind. Zero unless this node leads.
+    /// Returns the lag in bytes of the slowest responsive follower, or zero if this node is not the
+    /// leader.
     pub(crate) fn follower_bytes(&self, node: &Node<impl World>) -> u64 {
         let Some(replica) = node.replica() else { return 0 };
         let has_log = |id: &NodeId| replica.configurations().participants().contains(id);
@@ -94,7 +96,7 @@ impl Lag {
         slowest.map_or(0, |slot| self.bytes_after(slot))
     }
 
-    /// By how much this node lags, if it does.
+    /// Returns how far this node is behind, or `None` if it does not count as lagging.
     pub(super) fn own(&self, node: &Node<impl World>) -> Option<Duration> {
         let replica = node.replica().filter(|replica| !replica.is_client())?;
         let age = self.age(position(node, replica.status().chosen), node.now());
@@ -103,19 +105,20 @@ impl Lag {
         lags.then_some(age.max(TRAILS_BY))
     }
 
-    /// Whether a node that lags does so in its log, and not only in its store.
+    /// Returns whether a lagging node is behind in its log, and not only in applying the log.
     pub(super) fn is_log_behind(&self, chosen: Slot, now: Duration) -> bool {
         self.age(chosen, now) + NOTE_EVERY >= TRAILS_BY
     }
 
-    /// How far this node is behind, in words, if it lags.
+    /// Describes this node's lag for the status, or returns `None` if it is not lagging.
     pub(super) fn of_this_node(&self, node: &Node<impl World>) -> Option<String> {
         let (seconds, newest) = (self.own(node)?.as_secs(), self.noted.back()?.slot);
         let at = position(node, node.replica()?.status().chosen);
         Some(format!("{seconds} s: it is at slot {at} of {newest}"))
     }
 
-    /// The same for the log of a peer. Only the leader knows how far that is.
+    /// Describes the lag of a peer's log, if it is lagging. Only the leader knows the peers'
+    /// positions.
     pub(super) fn of_peer(&self, peer: NodeId, node: &Node<impl World>) -> Option<String> {
         let replica = node.replica().filter(|it| it.is_leading() && !planted!(LagUnreported))?;
         let (at, newest) = (replica.position_of(peer)?, replica.status().chosen);
@@ -125,13 +128,14 @@ impl Lag {
     }
 }
 
-/// The highest slot that this node or its leader knows chosen.
+/// Returns the highest slot that this node or its leader knows to be chosen.
 pub(super) fn newest_chosen(status: &Status, network: &Network<impl Peers>) -> Slot {
     let leaders = status.leader.and_then(|leader| network.outlook.peer(leader)?.chosen);
     status.chosen.max(leaders.unwrap_or_default())
 }
 
-/// How far this node is for its clients. They wait for its store, which may be behind its log.
+/// Returns this node's position as its clients see it: the last applied slot if it has a store, and
+/// otherwise the last chosen slot.
 pub(super) fn position(node: &Node<impl World>, chosen: Slot) -> Slot {
     if node.applied.store().is_some() { node.applied.slot() } else { chosen }
 }

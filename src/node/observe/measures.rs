@@ -1,11 +1,12 @@
-//! The driver's metrics, and the notes that it keeps for the log lines. Never input to anything.
+//! Updates the driver's metrics, and buffers protocol events for logging. Nothing here affects the
+//! node's behaviour.
 //!
-//! The core has no clock, so it reports its actions in notes, and the driver timestamps a note when
-//! it finds it: before any related message is sent. It counts batches, not single commands: a batch
-//! of a thousand costs as much as a batch of one.
+//! The Paxos core has no clock. It reports its actions as events of type `Note`, and the driver
+//! timestamps each note before it sends any related message. Notes describe whole batches, so the
+//! cost of measuring does not depend on the number of commands.
 //!
-//! Everything else is counted from messages: this node's outgoing pledges and refusals, and
-//! incoming votes and requests.
+//! The other metrics are derived from messages: outgoing promises, votes and refusals, and incoming
+//! votes and requests.
 
 use super::batch_times::BatchTimes;
 use super::campaigns::Campaigns;
@@ -18,11 +19,13 @@ use prometheus_client::metrics::counter::Counter;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Notes kept until [`Measures::take_notes`] takes them; a batch makes a handful.
+/// The maximum number of notes buffered for [`Measures::take_notes`]. One iteration of the event
+/// loop produces only a few.
 const NOTES_MAX: usize = 1024;
 
-/// How often refusals of one peer for one reason are logged. A node that was removed and still
-/// runs, or one that waits to be a voter, is refused several times a second.
+/// The minimum interval between log lines about refusing the same peer for the same reason. A
+/// removed node that is still running, or a node waiting to become a voter, is refused several
+/// times a second.
 const REFUSED_EVERY: Duration = Duration::from_secs(60);
 
 /// Counts what the driver does.
@@ -32,27 +35,27 @@ pub(crate) struct Measures {
     numbers: ConsensusMetrics,
     notes: Vec<Note>,
     batches: BatchTimes,
-    /// How many votes are a quorum.
+    /// The size of a phase 2 quorum.
     phase2: usize,
     campaigns: Campaigns,
-    /// When applying the current batch began.
+    /// When the driver began to apply the current batch.
     applying: Option<Duration>,
-    /// When this node began to campaign; none once it leads or follows.
+    /// When this node began to campaign, or `None` once it leads or follows.
     campaigning: Option<Duration>,
-    /// When phase 1 began last, and under which ballot.
+    /// The ballot and the start time of the latest phase 1.
     prepared: Option<(Ballot, Duration)>,
-    /// The ballot under which it leads.
+    /// This node's ballot, while it is the leader.
     leads: Option<Ballot>,
-    /// The node that led last.
+    /// The most recent leader.
     leader: Option<NodeId>,
     /// The highest ballot that this node's acceptor promised.
     promised: Ballot,
     /// Requests refused in phase 1 and in phase 2.
     refusals: [Counter; 2],
-    /// The index of the counter for a refusal of the current request.
+    /// The index into `refusals` for the request being handled: 0 for `Prepare`, 1 for `Accept`.
     request: usize,
-    /// When a refusal of this peer for this reason was last logged. Bounded by the peers that have
-    /// a certificate of this cluster.
+    /// When a refusal was last logged for each peer and reason. The map is bounded, because every
+    /// peer needs a certificate of this cluster.
     refused: BTreeMap<(NodeId, Offence), Duration>,
 }
 
@@ -77,7 +80,7 @@ impl Measures {
         }
     }
 
-    /// A peer's message is about to be handled.
+    /// Counts an incoming message, before the core handles it.
     pub(crate) fn received<V>(&mut self, from: NodeId, message: &Message<V>, now: Duration) {
         match message {
             Message::Pledge(Pledge::Accepted { ballot, first, last, .. }) => {
@@ -96,13 +99,13 @@ impl Measures {
     pub(crate) fn sent<V>(&mut self, message: &Message<V>) {
         match message {
             Message::Pledge(Pledge::Promise { ballot, .. }) => self.promised(*ballot),
-            // Votes under this node's own ballot are counted when they are noted.
+            // Votes for this node's own ballot are counted through `Note::AcceptedItself` instead.
             Message::Pledge(Pledge::Accepted { ballot, first, last, .. })
                 if self.prepared.is_none_or(|(own, _)| own.incarnation != ballot.incarnation) =>
             {
                 self.votes(*first, *last);
             }
-            // Only a request that was just handled is refused.
+            // A refusal always belongs to the request that was just received.
             Message::Statement(Statement::Refused { .. }) => {
                 self.refusals[self.request].inc();
             }
@@ -110,12 +113,12 @@ impl Measures {
         }
     }
 
-    /// A peer refused a connection after the one before broke.
+    /// Records that a peer refused to reconnect after its connection was lost.
     pub(crate) fn refused_by(&mut self, peer: NodeId) {
         self.campaigns.refused(peer);
     }
 
-    /// Counts a ballot once, however often and in however many parts it is promised.
+    /// Counts a promise once per ballot, even if it is repeated or sent in several parts.
     fn promised(&mut self, ballot: Ballot) {
         if ballot > self.promised {
             self.promised = ballot;
@@ -133,7 +136,8 @@ impl Measures {
         }
     }
 
-    /// Counts the core's notes and keeps those worth logging, given the size of a quorum.
+    /// Counts the core's notes, and buffers those that should be logged. `phase2` is the quorum
+    /// size.
     pub(crate) fn take_in(&mut self, mut notes: Vec<Note>, phase2: usize, now: Duration) {
         self.phase2 = phase2;
         notes.retain(|note| self.note(note, now));
@@ -141,12 +145,12 @@ impl Measures {
         self.notes.extend(notes.into_iter().take(room));
     }
 
-    /// The notes kept since the last call.
+    /// Takes the notes buffered since the last call.
     pub(crate) fn take_notes(&mut self) -> Vec<Note> {
         std::mem::take(&mut self.notes)
     }
 
-    /// How many notes are kept.
+    /// Returns the number of buffered notes, and its limit.
     pub(crate) fn depth(&self) -> Depth {
         Depth::new("notes for people", self.notes.len(), NOTES_MAX)
     }
@@ -198,7 +202,7 @@ impl Measures {
         true
     }
 
-    /// Whether it is time to log again that a peer is refused for this reason.
+    /// Returns whether this refusal should be logged, given the rate limit `REFUSED_EVERY`.
     fn is_news(&mut self, refused: (NodeId, Offence), now: Duration) -> bool {
         let told = self.refused.get(&refused);
         let is_news = told.is_none_or(|told| now.saturating_sub(*told) >= REFUSED_EVERY);
@@ -212,7 +216,7 @@ impl Measures {
         let leads = self.leads.is_some();
         self.numbers.elections_started.inc();
         self.numbers.phases.campaigns(self.campaigns.begin(leads)).inc();
-        // A leader campaigns only to get above a ballot that ended its own.
+        // A leader campaigns only because a higher ballot has preempted its own.
         if leads {
             self.numbers.preemptions.inc();
         }
@@ -244,20 +248,20 @@ impl Measures {
         }
     }
 
-    /// Everything up to `last` is known chosen, and the new slots are about to be applied.
+    /// Records that all slots up to `chosen` are chosen, and starts timing their application.
     pub(crate) fn chosen(&mut self, chosen: Slot, now: Duration) {
         self.applying = Some(now);
         self.batches.chosen(chosen, now);
     }
 
-    /// The batch of slots, if there was one, is applied.
+    /// Records how long the current batch of slots took to apply, if there was a batch.
     pub(crate) fn applied(&mut self, now: Duration) {
         if let Some(begun) = self.applying.take() {
             self.numbers.apply_seconds.observe(now.saturating_sub(begun));
         }
     }
 
-    /// Counts answered linearizable reads.
+    /// Counts completed linearizable reads.
     pub(crate) fn reads_served(&self, reads: usize) {
         if reads > 0 {
             self.numbers.reads_confirmed.inc_by(reads as u64);
@@ -386,7 +390,7 @@ mod tests {
         let first_unchosen = Slot(1);
         measures.note(&Note::PromisedItself { ballot: own, first_unchosen, votes: 0 }, at(0));
         assert_eq!(counted(), (1, 0));
-        // A learner that counts votes gets what this node accepts of its own proposals.
+        // The leader's own vote is also sent to learners, and must not be counted twice.
         let (first, last) = (Slot(1), Slot(3));
         let generation = VoterGeneration(1);
         measures.note(&Note::AcceptedItself { ballot: own, generation, first, last }, at(0));

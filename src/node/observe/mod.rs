@@ -1,11 +1,13 @@
-//! A node's view of itself: status, metrics and recorded events. None of it decides what is
-//! chosen.
+//! Observability: a node's status, metrics and recorded events. None of this affects which values
+//! are chosen.
 //!
-//! * `node_status` is the published state, `status` has its parts, and `report` builds it.
-//! * `lag` finds lagging nodes, and `faults` those that respond but are not healthy. `readiness`
-//!   decides whether reads are served.
-//! * `own_condition` finds this node's own faults, by its `vitals`, and tells the others.
-//! * `measures` counts what the driver does, with `batch_times` and `campaigns`.
+//! * `node_status` defines the published status, `status` defines its parts, and `report` builds
+//!   it.
+//! * `lag` detects lagging nodes, and `faults` detects nodes that respond but are unhealthy.
+//! * `readiness` determines whether this node can serve reads in time.
+//! * `own_condition` detects this node's own faults from the measurements in `vitals`, and reports
+//!   them to its peers.
+//! * `measures` updates the driver's metrics, using `batch_times` and `campaigns`.
 //! * `recorder` keeps recent protocol events, `story` converts them for display, and `trace`
 //!   collects the events of one slot from all members.
 

@@ -1,7 +1,8 @@
-//! A node's status: one value, published whole, readable without waiting for the node's loop.
+//! A node's status. The driver publishes it as a single value, which other threads read without
+//! waiting for the event loop.
 //!
-//! Made from local knowledge alone, so that it answers when there is no quorum, no leader and no
-//! peer.
+//! The status uses only local knowledge, so it is available even without a quorum, a leader or any
+//! reachable peer.
 
 use super::readiness::Unready;
 use super::status::{
@@ -26,7 +27,7 @@ use std::time::Duration;
 pub struct NodeStatus {
     /// The cluster's name.
     pub cluster: String,
-    /// The cluster's identity; none on a node that was never given a genesis.
+    /// The cluster's id, or `None` if this node never joined a cluster.
     pub cluster_id: Option<ClusterId>,
     /// This node's name.
     pub node: String,
@@ -34,19 +35,19 @@ pub struct NodeStatus {
     pub id: NodeId,
     /// This node's roles.
     pub roles: Vec<RoleName>,
-    /// What it is doing.
+    /// This node's current state, such as leader or follower.
     pub state: NodeState,
-    /// The leader, as far as it knows.
+    /// The id and name of the leader, if this node knows one.
     pub leader: Option<(NodeId, String)>,
-    /// The highest ballot that it promised or leads under.
+    /// The highest ballot that this node has promised or leads under.
     pub ballot: Ballot,
-    /// The end of the chosen prefix.
+    /// All slots up to this one are known to be chosen.
     pub chosen: Slot,
     /// The last slot applied to the store.
     pub applied: Slot,
-    /// The log durably holds everything up to here, all of it chosen.
+    /// All slots up to this one are chosen and durable in the log.
     pub durable: Slot,
-    /// The store's revision; none on a node that keeps no store.
+    /// The store's revision, or `None` if this node has no store.
     pub revision: Option<u64>,
     /// Phase-1 quorum size.
     pub phase1: usize,
@@ -54,62 +55,61 @@ pub struct NodeStatus {
     pub phase2: usize,
     /// How many acceptors there are.
     pub acceptors: usize,
-    /// How many of them this node reaches, itself included.
+    /// How many acceptors are reachable and able to vote, including this node.
     pub reachable: usize,
-    /// Names of acceptors that have no vote: their logs are lost or outdated.
+    /// The names of the acceptors that cannot vote because their logs are lost or outdated.
     pub voteless: Vec<String>,
-    /// Every member, itself included, by id.
+    /// All members, including this node, ordered by id.
     pub members: Vec<MemberStatus>,
-    /// The gossiped state of the members without a vote. Added when the status is read, not by the
-    /// node's thread.
+    /// The gossiped state of the non-voting members. Filled in when the status is read.
     pub gossip: Arc<BTreeMap<NodeId, Gossiped>>,
     /// Whether this node's disk accepts the log's writes.
     pub disk: DiskHealth,
-    /// Its snapshots.
+    /// The state of this node's snapshots.
     pub snapshots: SnapshotStatus,
-    /// The memory of its store; none on a node that keeps none.
+    /// The store's memory usage, or `None` if this node has no store.
     pub store: Option<StoreStatus>,
-    /// Why writes that add data are refused; none while they are not.
+    /// Why writes that add data are refused, or `None` if they are accepted.
     pub no_space: Option<String>,
-    /// Its autopilot; none while that is off.
+    /// The state of the autopilot, or `None` if it is off.
     pub autopilot: Option<AutopilotStatus>,
-    /// Whether the node was asked to stop. Added when the status is read, not by the node's thread.
+    /// Whether the node is shutting down. Filled in when the status is read.
     pub stopping: bool,
-    /// Where health and metrics are served over HTTP; none if nowhere. Added as `stopping` is.
+    /// The HTTP endpoint for health and metrics, if configured. Filled in when the status is read.
     pub http: Option<HttpStatus>,
     /// Why reads would fail here although a leader is known.
     pub unready: Option<Unready>,
-    /// Why the leader is where it is, if it was moved there on purpose.
+    /// The reason for the leader's placement, if leadership was transferred deliberately.
     pub placement: Option<PlacementReport>,
     /// The overall health.
     pub health: Health,
     /// Whether something is wrong with this node itself, and not only with others.
     pub is_ailing: bool,
-    /// Why it is not healthy; empty when it is.
+    /// The reason for an unhealthy status. Empty if the status is healthy.
     pub why: String,
-    /// What to do about it; empty when there is nothing to do.
+    /// What the operator should do. Empty if no action is needed.
     pub next: String,
-    /// Since this process started.
+    /// The time since this process started.
     pub uptime: Duration,
-    /// How long ago the node's thread published this: a tick or two, and longer where there are
-    /// hundreds of members or that thread is stuck.
+    /// How long ago the driver published this status. It is usually a tick or two, and longer if
+    /// there are hundreds of members or the driver is stuck.
     pub age: Duration,
-    /// The process's stalled loops. Added when the status is read, not by the node's thread.
+    /// The loops that the watchdog found stalled. Filled in when the status is read.
     pub stalled: Vec<Stall>,
-    /// The certificates and the active trust bundle. Added when the status is read, not by the
-    /// node's thread.
+    /// The certificates and the active trust bundle. Filled in when the status is read.
     pub keys: Option<Standing>,
-    /// The program's version.
+    /// The version of the running binary.
     pub version: &'static str,
-    /// The version that the cluster is at; none on a node that keeps no store.
+    /// The cluster version, or `None` if this node has no store.
     pub cluster_version: Option<u16>,
 }
 
-/// A certificate with less time left indicates a problem: certificates are renewed much earlier.
+/// A certificate that expires sooner than this is reported, because renewal normally happens much
+/// earlier.
 const CERTIFICATE_LEFT_MIN_SECONDS: i64 = 7 * 24 * 3600;
 
 impl NodeStatus {
-    /// The status of a node that knows only its name.
+    /// Creates the status of a node that knows nothing but its own identity.
     pub fn blank(cluster: &str, node: &str, id: NodeId, uptime: Duration) -> NodeStatus {
         NodeStatus {
             cluster: cluster.to_owned(),
@@ -153,13 +153,15 @@ impl NodeStatus {
         }
     }
 
-    /// Whether the log waits for a write that the disk does not finish. A full disk may hang, too.
+    /// Returns whether a write to the log is hanging. This can also happen while the disk is
+    /// reported as full.
     pub fn disk_hangs(&self) -> bool {
         let is_log = |stall: &Stall| stall.name == LOG_WRITER_LOOP;
         self.disk == DiskHealth::Stalled || self.stalled.iter().any(is_log)
     }
 
-    /// A member's liveness: from this node's link to it, or from gossip if there is no link.
+    /// Returns a member's liveness, based on this node's link to it, or on gossip if there is no
+    /// link.
     pub fn state_of(&self, member: &MemberStatus) -> PeerState {
         match (member.state, self.gossip.get(&member.id)) {
             (PeerState::Unknown, Some(gossiped)) => gossiped.state,
@@ -167,8 +169,8 @@ impl NodeStatus {
         }
     }
 
-    /// The health of this node alone: other nodes that are missing do not count, as long as it
-    /// serves.
+    /// Returns the health of this node alone. Problems of other nodes are ignored as long as this
+    /// node can serve requests.
     pub fn own_health(&self) -> Health {
         match self.health {
             Health::NoQuorum => Health::NoQuorum,
@@ -177,15 +179,15 @@ impl NodeStatus {
         }
     }
 
-    /// Slots that are known to be chosen in the cluster and that this node has not applied.
+    /// Returns how many slots are known to be chosen but have not been applied on this node.
     pub fn lag(&self) -> u64 {
         let known = self.members.iter().filter_map(|member| member.chosen);
         let newest = known.chain([self.chosen]).max().unwrap_or(self.chosen);
         newest.0.saturating_sub(self.applied.0)
     }
 
-    /// The status at `now`, on the node's clock, with these stalled loops. Called outside the
-    /// node's thread, which may be one of them.
+    /// Updates the status to `now` on the node's clock, and adds the stalled loops. Readers call
+    /// this themselves, because the driver's own loop may be stalled.
     pub fn seen(mut self, now: Duration, stalled: Vec<Stall>) -> NodeStatus {
         self.age = now.saturating_sub(self.uptime);
         self.uptime = self.uptime.max(now);
@@ -244,7 +246,8 @@ impl NodeStatus {
         self
     }
 
-    /// Adds another problem and its hint, without hiding a worse one.
+    /// Adds a problem of this node and its hint. A healthy status becomes degraded, and a worse
+    /// status is kept.
     pub(crate) fn ails(&mut self, why: &str, next: &str) {
         self.is_ailing = true;
         if self.health == Health::Healthy {
@@ -257,7 +260,7 @@ impl NodeStatus {
 
 /// Where the node's thread publishes its status, and other threads read it without a lock.
 pub trait StatusCell: Send + Sync {
-    /// The status that was published last.
+    /// Returns the most recently published status.
     fn latest(&self) -> Arc<NodeStatus>;
     /// Replaces the status.
     fn publish(&self, status: NodeStatus);
@@ -273,7 +276,7 @@ impl StatusCell for ArcSwap<NodeStatus> {
     }
 }
 
-/// Adds one more clause.
+/// Appends `more` to `text`, separated by a semicolon.
 pub(crate) fn join(text: &mut String, more: &str) {
     if !text.is_empty() {
         text.push_str("; ");

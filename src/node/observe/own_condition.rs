@@ -1,7 +1,8 @@
-//! The faults that this node finds in itself, and when it tells the others of them.
+//! Detects this node's own faults, and reports them to its peers as a `Condition`.
 //!
-//! A sound node sends nothing. One with a fault tells the nodes that vote or may lead, once a
-//! second. Only a leader tells all nodes with a role, and all members if it is stuck.
+//! A healthy node sends nothing. A node with a fault reports it to the acceptors and proposers once
+//! a second. A leader reports to all nodes with a role, and to all members if its proposals are
+//! stuck.
 
 use super::faults::stalled_peers;
 use super::lag::Lag;
@@ -15,13 +16,13 @@ use crate::wire::peer::condition::{Condition, STALLED_LANES_MAX};
 use crate::wire::peer::envelope::PeerMessage;
 use std::time::Duration;
 
-/// How often the condition is judged, and told if it has changed.
+/// How often the condition is evaluated. A change is reported at once.
 const JUDGE_EVERY: Duration = Duration::from_millis(200);
 
-/// How often it is told otherwise.
+/// How often an unchanged fault is reported again.
 const TELL_EVERY: Duration = Duration::from_secs(1);
 
-/// Syncs are told from this time on, so that the nodes can compare their disks.
+/// Sync times of at least this long are reported, so that the nodes can compare their disks.
 pub(super) const SYNC_TOLD_FROM: Duration = Duration::from_millis(50);
 
 #[derive(Default)]
@@ -37,12 +38,13 @@ impl OwnCondition {
         &self.condition
     }
 
-    /// A sync of this node's log took so long.
+    /// Records the duration of a sync of this node's log.
     pub(crate) fn synced(&mut self, took: Duration, now: Duration) {
         self.vitals.synced(took, now);
     }
 
-    /// `line_rate` is that of [`Condition`].
+    /// Evaluates and reports the condition when due. `line_rate` is the measured bandwidth to
+    /// include in the [`Condition`].
     pub(crate) fn tick(
         &mut self,
         line_rate: Option<u64>,
@@ -93,7 +95,8 @@ impl OwnCondition {
     }
 }
 
-/// Whether a fault has begun or ended. Its figures wait for the next repetition.
+/// Returns whether a fault has appeared or cleared. A change only in the measured values waits for
+/// the next periodic report.
 fn is_news(now: &Condition, before: &Condition) -> bool {
     let faults = |it: &Condition| Condition {
         sync_millis: it.sync_millis.map(|_| 0),

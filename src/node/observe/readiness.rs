@@ -1,7 +1,9 @@
-//! Whether a linearizable read at this node would be served in time, judged by progress.
+//! Determines whether this node is ready, meaning that it would serve a linearizable read in time.
 //!
-//! It counts seconds, for a few slots may hold minutes of a thin line. A large slot pauses all
-//! stores alike, so meanwhile only the log counts: else a load balancer would drop every node.
+//! Lag is measured in seconds and not in slots, because a few large slots can take minutes to
+//! transfer over a slow link. While the store is applying one expensive slot, only the log's
+//! progress counts. Such a slot pauses every store at once, and a load balancer would otherwise
+//! drop all nodes.
 
 use super::lag::{LAGS_AFTER, Lag, newest_chosen, position};
 use crate::node::state::network::Network;
@@ -13,21 +15,22 @@ use crate::wire::peer::condition::Condition;
 use std::fmt;
 use std::time::Duration;
 
-/// A node is unready when it has been [`LAGS_AFTER`] behind for this long.
+/// A node becomes unready when its lag has been at least [`LAGS_AFTER`] for this long.
 const LATE_FOR: Duration = Duration::from_secs(2);
 
 /// Why reads would fail at a node that knows a leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unready {
-    /// It has not caught up since it started.
+    /// The node has not caught up since it started.
     Starting,
-    /// It lacks a slot that was chosen so many seconds ago.
+    /// The node lacks a slot that was chosen this many seconds ago.
     Behind(u64),
-    /// It leads, and a batch reaches no quorum.
+    /// The node is the leader, and cannot deliver a batch to a quorum.
     Stuck,
-    /// The same holds for its leader.
+    /// The node's leader cannot deliver a batch to a quorum.
     LeaderStuck,
-    /// It keeps no store, and each node that does is down, lags, or cannot send it answers.
+    /// The node has no store, and every node with a store is down, lagging, or unable to send to
+    /// it.
     NoStore,
 }
 
@@ -49,10 +52,11 @@ impl fmt::Display for Unready {
 pub(crate) struct Readiness {
     /// How long ago this node learned of the oldest chosen slot that it lacks.
     behind: Duration,
-    /// What was chosen when it first knew a leader.
+    /// The highest chosen slot when this node first saw a leader. Reaching it ends the startup
+    /// phase.
     first_target: Option<Slot>,
     has_caught_up: bool,
-    /// Since when it is [`LAGS_AFTER`] behind.
+    /// When the lag reached [`LAGS_AFTER`], if it is still that high.
     late_since: Option<Duration>,
     verdict: Option<Unready>,
 }
@@ -82,7 +86,7 @@ impl Readiness {
         let status = replica.status();
         let newest = newest_chosen(&status, network);
         let reached = match node.applied.store() {
-            // Its clients are served from the store of another node.
+            // This node's own progress is irrelevant: it serves clients from another node's store.
             None => newest,
             Some(_) if node.applied.is_paused() && self.has_caught_up => status.chosen,
             Some(_) => position(node, status.chosen),
@@ -111,7 +115,7 @@ impl Readiness {
         self.behind
     }
 
-    /// What to blame for a request that ran out of time, if the cause is at this node.
+    /// Returns the reason why requests time out, if that reason lies with this node.
     pub(crate) fn cause_of_delay(&self) -> Option<Unready> {
         let seconds = self.behind.as_secs();
         let stuck = self.verdict.filter(|verdict| *verdict == Unready::Stuck);
@@ -119,7 +123,7 @@ impl Readiness {
     }
 }
 
-/// What keeps reads from being served, however far this node is.
+/// Returns a problem that prevents reads even if this node has caught up.
 fn obstacle(node: &Node<impl World>, network: &Network<impl Peers>) -> Option<Unready> {
     let replica = node.replica()?;
     let condition = |id| network.outlook.condition(id, node.now());
@@ -129,7 +133,8 @@ fn obstacle(node: &Node<impl World>, network: &Network<impl Peers>) -> Option<Un
     if replica.status().leader.and_then(condition).is_some_and(|leader| leader.is_stuck) {
         return Some(Unready::LeaderStuck);
     }
-    // A store that is only behind its own log may be in a large slot, as all are.
+    // Ignore a store that only lags behind its own log. It may be applying an expensive slot, which
+    // delays all stores alike.
     let is_useless = |it: &Condition| it.is_log_behind || it.stalled_lanes.contains(&node.id());
     let mut stores = node.newest()?.learners().filter(|id| *id != node.id()).peekable();
     let needs_one = node.applied.store().is_none() && stores.peek().is_some();
@@ -142,7 +147,7 @@ fn obstacle(node: &Node<impl World>, network: &Network<impl Peers>) -> Option<Un
 mod tests {
     use super::*;
 
-    /// The verdict after each second, with a slot chosen in each.
+    /// Returns the readiness after each of 20 seconds, with one slot chosen per second.
     fn verdicts(reached_at: impl Fn(u64) -> u64) -> Vec<Option<Unready>> {
         let (mut readiness, mut lag) = (Readiness::new(), Lag::default());
         let after = |second| {

@@ -1,13 +1,13 @@
-//! The flight recorder: what this node sent, received and decided lately, in a bounded ring in
-//! memory.
+//! The flight recorder: an in-memory ring buffer of this node's recent protocol messages and
+//! decisions.
 //!
-//! It is always on, so that an incident can be looked into afterwards. It belongs to the node's
-//! thread: recording takes no lock, and a reader sends the driver an event and gets a copy of a
-//! bounded part. One event stands for a message about a batch of slots, never for a slot.
-//! Heartbeats and rounds of reads are left out: they would push everything else out of the ring.
+//! It is always on, so that incidents can be investigated afterwards. The driver's thread owns it,
+//! so recording takes no lock. A reader sends the driver a request, and receives a copy of a
+//! limited number of events. A message about a batch of slots is a single event. Heartbeats and
+//! read-index messages are not recorded, because they would push everything else out of the buffer.
 //!
-//! A message of a node to itself does not travel and is not recorded, except for its own promises
-//! and acceptances once they are durable: they count in quorums like those of other nodes.
+//! A node's messages to itself are not recorded either. The exceptions are its own durable promises
+//! and votes, which count towards quorums like those of other nodes.
 
 use crate::paxos::ballot::{Ballot, NodeId, ProposalNumber, Slot};
 use crate::paxos::depths::Depth;
@@ -18,23 +18,24 @@ use crate::wire::words::logs::LOG_LINES_MAX;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Events kept: a few megabytes, and minutes of a node that is not busy.
+/// The capacity of the buffer. It takes a few megabytes, and covers minutes on a lightly loaded
+/// node.
 pub const EVENTS_MAX: usize = 32_768;
 
 const _: () = assert!(EVENTS_MAX <= LOG_LINES_MAX, "all that is kept can be asked for at once");
 
-/// Events copied for a reader at once. Copying them takes the node's thread some tens of
+/// The maximum number of events copied per request. Copying them takes the driver some tens of
 /// microseconds, less than a sync of the log.
 pub const RECALL_EVENTS_MAX: usize = 1024;
 
-/// The other nodes of an event, without an allocation in the usual case.
+/// The other nodes involved in an event. The usual cases need no allocation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Peers {
     /// No other node.
     None,
     /// One node.
     One(NodeId),
-    /// Several.
+    /// Several nodes.
     Many(Box<[NodeId]>),
 }
 
@@ -47,7 +48,7 @@ impl Peers {
         }
     }
 
-    /// The nodes as a slice.
+    /// Returns the nodes as a slice.
     pub fn as_slice(&self) -> &[NodeId] {
         match self {
             Peers::None => &[],
@@ -60,12 +61,12 @@ impl Peers {
 /// Details of an event; formatted only when shown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Detail {
-    /// Nothing.
+    /// No details.
     None,
-    /// The number of votes in a promise, its part, and the number of parts.
+    /// For one part of a promise: its number of votes, its index, and the total number of parts.
     Votes(u32, u32, u32),
-    /// The ballot that was promised, and the ballot of the node's leader, if it has one. They
-    /// decide whether a candidate continues.
+    /// The ballot that the sender has promised, and the ballot of its leader, if any. A candidate
+    /// uses them to decide whether to continue.
     Promised(ProposalNumber, Option<ProposalNumber>),
     /// The number of commands.
     Commands(u32),
@@ -73,20 +74,20 @@ pub enum Detail {
     StepDown(StepDown),
     /// What was wrong with a message.
     Offence(Offence),
-    /// Whether it is only a dry run.
+    /// Whether the autopilot's action was only a dry run.
     DryRun(bool),
 }
 
 /// One event in its compact stored form.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Recorded {
-    /// Wall-clock time since the Unix epoch; for people only.
+    /// Wall-clock time since the Unix epoch, for display only.
     pub at: Duration,
-    /// Sent, received or local.
+    /// Whether the event is a sent message, a received message or a local decision.
     pub direction: Direction,
     /// The kind of event.
     pub what: What,
-    /// The receivers, the sender, or the nodes that it is about.
+    /// The receivers or the sender of a message, or the nodes that a local event concerns.
     pub peers: Peers,
     /// The ballot.
     pub ballot: Option<ProposalNumber>,
@@ -98,19 +99,19 @@ pub struct Recorded {
     pub detail: Detail,
 }
 
-/// A part of what is recorded. Events are numbered from 0 in the life of the process.
+/// A page of recorded events. Event numbers start at 0 when the process starts.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Recalled {
-    /// The number of the first event in here.
+    /// The number of the first event in this page.
     pub first: u64,
-    /// In order; at most [`RECALL_EVENTS_MAX`].
+    /// At most [`RECALL_EVENTS_MAX`] events, oldest first.
     pub events: Vec<Recorded>,
     /// The number that the next event to be recorded will get.
     pub end: u64,
 }
 
 impl Recalled {
-    /// The number of the event to read next.
+    /// Returns the number of the first event of the next page.
     pub fn next(&self) -> u64 {
         self.first + self.events.len() as u64
     }
@@ -150,14 +151,14 @@ impl Recorder {
         }
     }
 
-    /// Records that slots became known chosen.
+    /// Records that this node has learned that the slots from `first` to `last` are chosen.
     pub(crate) fn learned(&mut self, at: Duration, first: Slot, last: Slot) {
         let slots = (Some(first), Some(last));
         let gist = Gist::new(What::Learned, None, slots, Detail::None);
         self.keep(at, Direction::Local, Peers::None, gist);
     }
 
-    /// Records a note of the core. `me` is this node.
+    /// Records an event reported by the Paxos core. `me` is this node's id.
     pub(crate) fn note(&mut self, at: Duration, me: NodeId, note: &Note) {
         let local = |what, ballot| Gist::new(what, ballot, (None, None), Detail::None);
         let (peers, gist) = match *note {
@@ -193,7 +194,7 @@ impl Recorder {
                 let gist = Gist::new(What::Accepted, Some(ballot), slots, Detail::None);
                 return self.keep(at, Direction::Sent, Peers::One(me), gist);
             }
-            // The messages themselves are recorded.
+            // These only accompany messages, which `sent` handles.
             Note::Proposed { .. } | Note::ReadRound => return,
         };
         self.keep(at, Direction::Local, peers, gist);
@@ -213,7 +214,7 @@ impl Recorder {
         self.keep(at, Direction::Local, Peers::of(&about), gist);
     }
 
-    /// How many events are kept.
+    /// Returns the number of buffered events, and the capacity.
     pub(crate) fn depth(&self) -> Depth {
         Depth::new("events recorded", self.ring.len(), EVENTS_MAX)
     }
@@ -231,12 +232,12 @@ impl Recorder {
         self.end += 1;
     }
 
-    /// The number of the oldest event that is kept.
+    /// Returns the number of the oldest buffered event.
     fn oldest(&self) -> u64 {
         self.end - self.ring.len() as u64
     }
 
-    /// A recorder that starts when the log is chosen up to this slot.
+    /// Creates an empty recorder for a node whose slots up to `chosen` are already chosen.
     pub(crate) fn beginning_at(chosen: Slot) -> Recorder {
         Recorder { forgotten: chosen, ..Recorder::default() }
     }
@@ -246,12 +247,12 @@ impl Recorder {
         self.forgotten = self.forgotten.max(slot);
     }
 
-    /// Whether events about the slot may be missing.
+    /// Returns whether events about the slot may be missing.
     pub(super) fn forgot(&self, slot: Slot) -> bool {
         slot <= self.forgotten
     }
 
-    /// The first `most` events that show how a slot was chosen, with their numbers.
+    /// Returns up to `most` events that show how a slot was chosen, each with its number.
     pub(crate) fn about(&self, slot: Slot, most: usize) -> impl Iterator<Item = (u64, &Recorded)> {
         let number = |slot: Option<Slot>| slot.map(|slot| slot.0);
         let covers = move |(_, recorded): &(u64, &Recorded)| {
@@ -260,11 +261,11 @@ impl Recorder {
         (self.oldest()..).zip(&self.ring).filter(covers).take(most)
     }
 
-    /// Copies events from number `since` on, or from the oldest one there is.
+    /// Copies a page of events, starting at number `since` or at the oldest event still buffered.
     pub(crate) fn recall(&self, since: u64) -> Recalled {
         let oldest = self.oldest();
         let first = since.clamp(oldest, self.end);
-        // At most the ring's length is skipped.
+        // The offset is at most the ring's length, so it fits in a `usize`.
         let skipped = usize::try_from(first - oldest).unwrap_or(usize::MAX);
         let until = self.ring.len().min(skipped.saturating_add(RECALL_EVENTS_MAX));
         let events = self.ring.range(skipped..until).cloned().collect();
@@ -283,7 +284,7 @@ impl Gist {
     }
 }
 
-/// None for messages that are not recorded.
+/// Summarizes a message, or returns `None` if messages of its kind are not recorded.
 fn gist<V>(message: &Message<V>) -> Option<Gist> {
     let count = |length: usize| u32::try_from(length).unwrap_or(u32::MAX);
     let run_end = |first: Slot, length: usize| {

@@ -23,12 +23,12 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::time::Duration;
 
-/// What a node knows of itself beside its protocol state.
+/// The names and ids of a node and of its cluster.
 #[derive(Debug, Clone)]
 pub struct Identity {
     /// The cluster's name.
     pub cluster: String,
-    /// The cluster's identity, once it has one.
+    /// The cluster's id, or `None` if the node never joined a cluster.
     pub cluster_id: Option<ClusterId>,
     /// The node's name.
     pub node: String,
@@ -50,7 +50,7 @@ fn role_names(roles: Roles) -> Vec<RoleName> {
     names
 }
 
-/// Everything `paxos status` shows.
+/// Builds the status that `paxos status` shows.
 pub(crate) fn status(
     identity: &Identity,
     evidence: &Evidence<'_, impl World, impl Peers>,
@@ -74,21 +74,22 @@ pub(crate) fn status(
     ailments.extend(membership_ailment(node, newest));
     let others = voteless.iter().filter(|id| **id != node.id());
     ailments.extend(others.clone().map(|id| voteless_ailment(&node.name(*id))));
-    // A learner has caught up only when its store has.
+    // While a learner rebuilds its store, report the rebuild's progress as its applied slot.
     let built = snapshots.rebuilt_slot().unwrap_or_default();
     let problem = snapshots.problem();
     ailments.extend(snapshots.ailments(node));
     let snapshots = snapshot_status(node, snapshots);
     ailments.extend(snapshot_ailments(&snapshots, problem));
     let space = admission.ailments(node, &network.outlook);
-    // All nodes report a node that is low on space, but only that node is ailing.
+    // Every node reports a shortage of space, but only the affected node counts it as its own
+    // problem.
     let of_peers = faults.iter().filter(|fault| fault.member != node.id()).count();
     let of_others = others.count() + of_peers + if admission.is_low() { 0 } else { space.len() };
     ailments.extend(faults.into_iter().map(|fault| (fault.why, fault.next)).chain(space));
     let store = node.applied.store();
     let (health, why, next) =
         diagnose(newest.quorums(), &ailments, &members, electors.len(), &leader);
-    // The leader ignores a node that is no member, so it serves no request.
+    // The leader ignores non-members, so a non-member cannot serve any request.
     let health = if newest.member(node.id()).is_some() { health } else { Health::NoQuorum };
     NodeStatus {
         cluster_id: identity.cluster_id,
@@ -123,7 +124,7 @@ fn can_vote(id: NodeId, faults: &[Fault], own: &replica::Status, node: &Node<imp
         && !faults.iter().any(|fault| fault.member == id && fault.costs_vote)
 }
 
-/// The acceptors that could give a promise.
+/// Returns the acceptors that are up and could take part in an election.
 fn electors(
     newest: &Configuration,
     members: &[MemberStatus],
@@ -133,8 +134,9 @@ fn electors(
     newest.acceptors().filter(|id| is_up(id) && !voteless.contains(id)).collect()
 }
 
-/// Acceptors of the configuration that say they have no vote in it. A follower knows that only of
-/// itself: the others told it in the last election, and may have been replaced since.
+/// Returns the acceptors that cannot vote, because their voter generation does not match the
+/// configuration. A follower checks only itself: its information about the other acceptors dates
+/// from the last election, and they may have been replaced since.
 fn voteless(
     newest: &Configuration,
     status: &replica::Status,
@@ -170,9 +172,9 @@ fn members(
         .iter()
         .map(|(id, member)| {
             let peer = network.outlook.peer(*id).unwrap_or(&unknown);
-            // Only a leader, or a node that sends pre-votes because it has no leader, gets messages
-            // from all members; a follower can expect them from its leader, and a client few. Its
-            // replica knows how long the leader of a client may be silent.
+            // Only a leader, or a node that is sending pre-votes, can expect messages from all
+            // members. A follower expects them only from its leader. A node without a role gets few
+            // messages even from the leader, so its replica decides when the leader has timed out.
             let silence = match status.leader {
                 Some(leader) if leader == *id && !is_client => Silence::OfLeader,
                 Some(_) if !leads => Silence::Natural,
@@ -227,8 +229,8 @@ fn state(status: &replica::Status, roles: &[RoleName]) -> NodeState {
     }
 }
 
-/// The health, its reason, and what to do. Problems of this node's disk are added to those of the
-/// cluster and never hide them.
+/// Returns the overall health, the reason for it, and a hint. The `ailments` are appended to the
+/// cluster's problems, and never hide them.
 fn diagnose(
     quorums: QuorumSystem,
     ailments: &[Ailment],
@@ -247,7 +249,7 @@ fn diagnose(
     (health, why, next)
 }
 
-/// A problem other than the cluster's overall state, and what to do about it.
+/// The description of a specific problem, and a hint on how to fix it.
 type Ailment = (String, String);
 
 fn ailments(status: &replica::Status) -> Vec<Ailment> {
@@ -262,7 +264,7 @@ fn ailments(status: &replica::Status) -> Vec<Ailment> {
     fence.into_iter().chain(disk_ailment(status.disk)).collect()
 }
 
-/// The problem, if the newest configuration gives this node other roles than it performs.
+/// Reports a mismatch between this node's roles in the newest configuration and its actual state.
 fn membership_ailment(node: &Node<impl World>, newest: &Configuration) -> Option<Ailment> {
     if newest.member(node.id()).is_none() {
         let why = format!("this node is no member of configuration {}", newest.number.0);
@@ -286,7 +288,7 @@ fn membership_ailment(node: &Node<impl World>, newest: &Configuration) -> Option
     })
 }
 
-/// The problem of another node that has no vote.
+/// Describes another acceptor that cannot vote.
 fn voteless_ailment(name: &str) -> Ailment {
     let why = format!("{name} cannot vote: its log is lost or outdated");
     (why, format!("see `paxos status` at {name}"))
@@ -312,7 +314,8 @@ fn snapshot_status(node: &Node<impl World>, snapshots: &NodeSnapshots) -> Snapsh
     }
 }
 
-/// The nodes whose store was last seen to differ from that of this node, as long as both keep one.
+/// Returns the learners whose store differed from this node's store at the last comparison. Empty
+/// if this node has no store.
 fn differing(node: &Node<impl World>, snapshots: &NodeSnapshots) -> Vec<String> {
     let newest = node.newest().filter(|_| node.applied.store().is_some());
     let stores: BTreeSet<NodeId> = newest.into_iter().flat_map(Configuration::learners).collect();
@@ -404,12 +407,12 @@ fn diagnose_cluster(
     (Health::NoQuorum, why, restart(&missing))
 }
 
-/// Whether the member may be reachable, as far as this node knows.
+/// Returns whether the member may be reachable, as far as this node knows.
 fn may_answer(member: &MemberStatus) -> bool {
     matches!(member.state, PeerState::Up | PeerState::Unknown)
 }
 
-/// What to do about missing nodes.
+/// Returns the hint for unreachable nodes.
 fn restart(missing: &[&str]) -> String {
     let (who, cannot) = match missing {
         [] => ("the missing nodes".to_owned(), "they cannot"),
@@ -460,7 +463,8 @@ mod tests {
         }
     }
 
-    /// With a small quorum for writes a cluster serves on when an election would already fail.
+    /// With a small phase 2 quorum, a cluster can keep serving writes with too few nodes for an
+    /// election.
     #[test]
     fn a_missing_election_quorum_is_reported_while_writes_work() {
         let quorums = QuorumSystem::flexible(5, 4, 2).expect("a quorum system");

@@ -1,4 +1,4 @@
-//! The parts of which [a node's status](super::node_status) is made.
+//! The component types of [a node's status](super::node_status).
 
 use crate::config::autopilot::AutopilotMode;
 pub use crate::gossip::record::Health;
@@ -10,116 +10,116 @@ use std::time::Duration;
 #[doc(hidden)]
 pub use crate::released::v0_4::status::NodeStatus;
 
-/// The name of the node's thread in the watchdog.
+/// The watchdog's name for the driver's event loop.
 pub const NODE_LOOP: &str = "node";
 
-/// The watchdog's name for the runtime that carries connections and clients' requests.
+/// The watchdog's name for the async runtime that handles connections and client requests.
 pub const RUNTIME_LOOP: &str = "runtime";
 
 /// What the node is doing now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NodeState {
-    /// Leads.
+    /// The node is the leader.
     Leader,
-    /// Could lead, and follows.
+    /// The node is a proposer that is neither leading nor campaigning.
     Follower,
-    /// Runs phase 1, or asks whether it should.
+    /// The node is running a pre-vote or phase 1.
     Candidate,
-    /// Votes only.
+    /// The node is an acceptor, and not a proposer.
     Acceptor,
-    /// Learns only.
+    /// The node is only a learner.
     Learner,
-    /// Holds no role.
+    /// The node has no Paxos role.
     Client,
 }
 
 /// A peer's liveness as this node sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PeerState {
-    /// Heard from lately.
+    /// The peer is connected or was heard from recently.
     Up,
-    /// Silent for longer than usual.
+    /// The peer has been silent for longer than expected.
     Suspect,
-    /// Cannot be reached.
+    /// The peer cannot be reached.
     Down,
-    /// No message came from it since this node started.
+    /// No message has arrived from the peer since this node started.
     Unknown,
 }
 
-/// Names of the roles a node has.
+/// A Paxos role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RoleName {
-    /// Proposes.
+    /// Can become the leader and propose values.
     Proposer,
-    /// Votes.
+    /// Votes on proposals.
     Acceptor,
-    /// Learns.
+    /// Applies chosen values to a store.
     Learner,
 }
 
 /// One member as this node sees it.
 #[derive(Debug, Clone)]
 pub struct MemberStatus {
-    /// Name in the configuration.
+    /// The member's name in the configuration.
     pub name: String,
-    /// Its id.
+    /// The member's id.
     pub id: NodeId,
-    /// Its roles; none for a client.
+    /// The member's roles. Empty for a member that only serves clients.
     pub roles: Vec<RoleName>,
-    /// `host:port`.
+    /// The member's address, as `host:port`.
     pub address: String,
-    /// Its liveness; this node itself is always up.
+    /// The member's liveness. This node always reports itself as up.
     pub state: PeerState,
-    /// Smoothed round trip, when measured.
+    /// The smoothed round-trip time, if it has been measured.
     pub round_trip: Option<Duration>,
-    /// The end of the chosen prefix that it last reported, when known.
+    /// The highest slot up to which the member has reported everything as chosen, if known.
     pub chosen: Option<Slot>,
-    /// Its last applied slot, when known; peers do not report it.
+    /// The last applied slot. Known only for this node, because peers do not report it.
     pub applied: Option<Slot>,
-    /// How long ago its last message came; none if never, zero for itself.
+    /// The time since the member's last message, or `None` if there was none. Zero for this node.
     pub last_heard: Option<Duration>,
-    /// Why it cannot be reached, in the transport's words.
+    /// The transport's error message, if the member cannot be reached.
     pub error: Option<String>,
 }
 
-/// The gossiped state of a node without a vote. Shown to people, and input to nothing.
+/// The gossiped state of a non-voting node, for display only.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Gossiped {
     /// The node's newest record.
     pub record: Arc<Record>,
-    /// Up, suspect or unknown, by the last sign of life that any node had.
+    /// Up, suspect or unknown, based on the latest sign of life that any node has seen.
     pub state: PeerState,
-    /// How long ago that was.
+    /// The time since the latest sign of life.
     pub age: Duration,
 }
 
 /// Where a node serves its health and its metrics over HTTP.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HttpStatus {
-    /// `host:port`.
+    /// The listening address, as `host:port`.
     pub address: String,
-    /// Why nothing is served there; none while it is.
+    /// Why the endpoint is not being served, or `None` if it works.
     pub problem: Option<String>,
 }
 
 /// The state of the node's snapshots, and of the log after them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SnapshotStatus {
-    /// The last slot in the newest one; none before there is one.
+    /// The last slot in the newest snapshot, or `None` if there is no snapshot.
     pub slot: Option<Slot>,
-    /// How long ago that slot was applied.
+    /// How long ago the newest snapshot's last slot was applied.
     pub age: Duration,
-    /// Size of its file; none if it was written before this process started.
+    /// The size of the snapshot file, or `None` if it was written before this process started.
     pub bytes: Option<u64>,
     /// The first slot that the log holds.
     pub log_first: Slot,
     /// The snapshot that is being received from a peer.
     pub transfer: Option<TransferStatus>,
-    /// The members whose store differed from this one at the same slot, by name.
+    /// The names of the members whose store differed from this node's store at the same slot.
     pub differing: Vec<String>,
 }
 
-/// Memory of a store.
+/// The memory usage of a store.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct StoreStatus {
     /// Memory in use, in bytes.
@@ -128,26 +128,26 @@ pub struct StoreStatus {
     pub bytes_max: u64,
 }
 
-/// A snapshot that a node gets from a peer.
+/// The progress of a snapshot download from a peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TransferStatus {
     /// The peer's name.
     pub from: String,
-    /// The last slot in it.
+    /// The last slot in the snapshot.
     pub slot: Slot,
     /// Bytes received so far.
     pub received_bytes: u64,
-    /// Size of its file.
+    /// The total size of the snapshot file.
     pub bytes: u64,
 }
 
-/// What the autopilot does.
+/// The state of the autopilot, which replaces dead acceptors.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AutopilotStatus {
     /// The configured mode.
     pub mode: AutopilotMode,
-    /// Its last decision, and the reason.
+    /// The autopilot's last decision, with its reason.
     pub decision: String,
-    /// The last replacement that it made at this node, and how long ago.
+    /// The age and description of the last replacement that this node made.
     pub last_change: Option<(Duration, String)>,
 }

@@ -9,7 +9,8 @@ use crate::wire::show::report::JsonId;
 #[doc(hidden)]
 pub use crate::released::renamed::told;
 
-/// The displayed form of this node's event with the given number.
+/// Converts a recorded event and its sequence number for display. `node` is this node's name, and
+/// `name` looks up the names of peers.
 pub fn to_event(
     (seq, recorded): (u64, &Recorded),
     node: &str,

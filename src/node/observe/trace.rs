@@ -1,6 +1,8 @@
-//! Traces how a slot was chosen: asks the recorder of each member once, and collects the answers
-//! until a deadline. Members that did not answer are named; members without a link are not waited
-//! for.
+//! Traces how a slot was chosen, by collecting the protocol events that each member recorded for
+//! it.
+//!
+//! Each member is queried once, and responses are collected until a deadline. The result lists the
+//! members that did not respond. The trace does not wait for disconnected members.
 
 use super::recorder::Recorder;
 use super::story;
@@ -19,18 +21,18 @@ use crate::wire::show::event::ProtocolEvent;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Traces under way at once. People ask for them, one at a time.
+/// The maximum number of concurrent traces. Traces are requested by hand, so there are few.
 const TRACES_MAX: usize = 64;
 
-/// No member is waited for longer than this: a few round trips around the world.
+/// The longest wait for a member's response: a few round trips around the world.
 const TRACE_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// What the members know of a slot.
+/// The events that the members recorded for a slot.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Traced {
-    /// Each member's events in order; not yet merged.
+    /// The events, grouped by member and ordered within each group.
     pub events: Vec<ProtocolEvent>,
-    /// Members that did not answer, by name.
+    /// The names of the members that did not respond.
     pub silent: Vec<String>,
     /// Members whose recorders may have dropped events about the slot.
     pub forgotten: Vec<String>,
@@ -51,7 +53,7 @@ impl Waits for Pending {
     }
 }
 
-/// The traces that wait for answers.
+/// The traces that are waiting for responses.
 #[derive(Default)]
 pub(crate) struct Traces {
     pending: Table<Pending>,
@@ -59,7 +61,7 @@ pub(crate) struct Traces {
 }
 
 impl Traces {
-    /// How many are under way.
+    /// Returns the number of pending traces, and its limit.
     pub(crate) fn depth(&self) -> Depth {
         self.pending.depth()
     }
@@ -105,7 +107,7 @@ impl Traces {
         network.send(&to, PeerMessage::Trace(ask));
     }
 
-    /// Handles a member's question or answer.
+    /// Handles a trace request or response from a member.
     pub(crate) fn on_message(
         &mut self,
         from: NodeId,
@@ -138,7 +140,7 @@ impl Traces {
         }
     }
 
-    /// Ends the traces whose time is up, without the members that did not answer.
+    /// Completes the traces whose deadline has passed, with the responses received so far.
     pub(crate) fn expire(&mut self, now: Duration, node: &Node<impl World>) {
         let tokens = self.pending.tokens(|pending| pending.is_over(now));
         tokens.into_iter().for_each(|token| self.end(token, node));
@@ -153,7 +155,7 @@ impl Traces {
     }
 }
 
-/// What this node recorded of a slot.
+/// Returns the events that this node recorded for a slot.
 fn about(slot: Slot, node: &Node<impl World>, recorder: &Recorder) -> Vec<ProtocolEvent> {
     let me = node.name(node.id());
     let about = recorder.about(slot, EVENTS_MAX);

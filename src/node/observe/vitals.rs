@@ -1,34 +1,37 @@
-//! Measurements of this node's own disk, processor and line over the last seconds.
+//! Measures this node's disk latency, CPU starvation and incoming bandwidth over the last few
+//! seconds.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// The usual time of a sync is the median of so many. A single slow one is no fault.
+/// The typical sync time is the median of this many syncs, so that one slow sync is not a fault.
 const SYNCS: usize = 5;
 
-/// For how long a sync counts: with an open session, there are that many in this time.
+/// How long a sync sample stays valid. While a session is open, even an idle cluster makes `SYNCS`
+/// syncs in this time.
 const SYNC_COUNTS: Duration = Duration::from_secs(20);
 
-/// A tick that comes this long after the one before was held up. No turn takes so long by itself.
+/// A gap this long between ticks means that the thread was not running. No iteration of the event
+/// loop takes this long by itself.
 const HELD_UP_FROM: Duration = Duration::from_millis(50);
 
 const WINDOW: Duration = Duration::from_secs(1);
 
-/// A node is short of processor time if it was held up for half of most of the last so many
-/// windows. One long pause counts as one window.
+/// How many recent windows are kept. The node is short of CPU if, in most of them, its thread was
+/// delayed at least half of the time. A single long pause counts as only one window.
 const WINDOWS: usize = 9;
 const SHORT_FROM_PERCENT: u8 = 50;
 
 #[derive(Default)]
 pub(super) struct Vitals {
-    /// When each ended, and what it took.
+    /// The end time and duration of each recent sync.
     syncs: VecDeque<(Duration, Duration)>,
     last_tick: Duration,
     window_began: Duration,
     held_up: Duration,
-    /// For how much of each window the thread was held up, in percent.
+    /// The percentage of each window during which the thread was delayed.
     windows: [u8; WINDOWS],
-    /// Bytes that had come from peers when the window began, and in a second of the last one.
+    /// The total bytes received from peers at the start of the current window.
     received: u64,
     receiving_rate: u64,
 }
@@ -41,7 +44,7 @@ impl Vitals {
         self.syncs.push_back((now, took));
     }
 
-    /// `received` counts the bytes that have come from all peers.
+    /// Updates the measurements. `received` returns the total bytes received from all peers.
     pub(super) fn tick(&mut self, now: Duration, received: impl FnOnce() -> u64) {
         let gap = now.saturating_sub(std::mem::replace(&mut self.last_tick, now));
         if gap >= HELD_UP_FROM {
@@ -60,7 +63,7 @@ impl Vitals {
         (self.window_began, self.held_up) = (now, Duration::ZERO);
     }
 
-    /// The usual time of a sync; zero if there were too few of late.
+    /// Returns the median sync time, or zero if there were too few recent syncs.
     pub(super) fn sync(&self, now: Duration) -> Duration {
         let mut times = [Duration::ZERO; SYNCS];
         let recent = self.syncs.iter().filter(|(when, _)| now < *when + SYNC_COUNTS);
@@ -68,12 +71,13 @@ impl Vitals {
         median(times)
     }
 
-    /// For how much of the time the thread is held up, in percent, if that is a shortage.
+    /// Returns the percentage of time that the thread is delayed, if it indicates a shortage of
+    /// CPU.
     pub(super) fn shortage(&self) -> Option<u8> {
         Some(median(self.windows)).filter(|percent| *percent >= SHORT_FROM_PERCENT)
     }
 
-    /// Bytes in a second.
+    /// Returns the bytes per second received from peers during the last window.
     pub(super) fn receiving_rate(&self) -> u64 {
         self.receiving_rate
     }

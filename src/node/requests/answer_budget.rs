@@ -1,16 +1,17 @@
-//! How many bytes of answers a store encodes in one turn for the nodes without a store.
+//! Limits the bytes of responses sent to nodes without a store in one iteration of the event loop.
 //!
-//! A short read may have a large answer, and the node's thread encodes it. Beyond the budget a
-//! large answer is dropped, as a full link would drop it, and its node asks again.
+//! A small request can have a large response, which the driver's thread has to encode. Once the
+//! budget is spent, large responses are dropped, as they would be on a congested link, and the
+//! requesting node retries.
 
 use crate::store::answer::Answer;
 use crate::wire::peer::store_call::StoreAnswer;
 use bytes::Bytes;
 
-/// Several milliseconds of copying.
+/// The budget per iteration. Copying this much takes several milliseconds.
 const TURN_BYTES_MAX: usize = 32 << 20;
 
-/// Answers up to this size always go, those to renewals among them.
+/// Responses up to this size, which include those to lease renewals, are always sent.
 const SMALL_BYTES_MAX: usize = 4 << 10;
 
 #[derive(Debug, Default)]
@@ -19,7 +20,8 @@ pub(crate) struct AnswerBudget {
 }
 
 impl AnswerBudget {
-    /// Whether the answer may be sent in this turn; if so, it is counted.
+    /// Returns whether the response may be sent in this iteration, and if so charges it to the
+    /// budget.
     pub(crate) fn admits(&mut self, answer: &StoreAnswer) -> bool {
         let bytes = match answer {
             StoreAnswer::Found { found, .. } => {

@@ -1,9 +1,12 @@
-//! When a node with a store asks for the compaction of its history: what is older than
-//! `history_keep`, and sooner where the history takes more memory than it may. Each such node asks,
-//! so the shortest value counts.
+//! Decides when to propose a compaction of the store's history of past revisions.
 //!
-//! A compaction takes a round through the log, in which a burst of writes can add much. So from
-//! cluster version 5 on the log also names a limit, which every slot enforces by itself.
+//! Changes are compacted once they are older than `history_keep`, or sooner if the history exceeds
+//! its memory limit. Every node with a store proposes compactions, so the strictest setting applies
+//! to the whole cluster.
+//!
+//! A compaction has to go through the log, and a burst of writes can add a lot of history in the
+//! meantime. So from cluster version 5 on, a memory limit is also replicated through the log, and
+//! the store enforces it at every slot.
 
 use crate::disk::engine::MemoryEngine;
 use crate::node::state::node::Node;
@@ -19,29 +22,33 @@ use crate::tenants::Tenant;
 use crate::tenants::shares::Shares;
 use std::time::Duration;
 
-/// The default of `history_keep`: longer than Kubernetes waits before it compacts by itself.
+/// The default of `history_keep`. It is longer than the interval at which Kubernetes requests its
+/// own compactions.
 pub(crate) const HISTORY_KEEP_DEFAULT: Duration = Duration::from_secs(15 * 60);
 
-/// The history grows older by this much between two compactions, so that they are few.
+/// How far the history's age may exceed `history_keep`, so that compactions are infrequent.
 const AGE_STEP: Duration = Duration::from_secs(30);
 
-/// Status warns if less is kept for lack of memory: a watcher's outage may last that long.
+/// The status warns if a lack of memory shortens the history below this, because a watcher may be
+/// disconnected for that long.
 const SHORT_BELOW: Duration = Duration::from_secs(5 * 60);
 
-/// The history takes no more than one part in so many of the store's limit.
+/// The history may use at most the store limit divided by this number.
 const STORE_PART: u64 = 4;
 
-/// A full store keeps one part in so many of its limit for the history, on top of it.
+/// Even when the store is full, the history may use an extra `1 / RESERVE_PART` of the store limit.
 const RESERVE_PART: u64 = 16;
 
-/// The tenant that wrote most is found from so many changes, at equal distances in memory.
+/// How many changes are sampled, evenly spaced by size, to find the tenant that wrote the most.
 const SAMPLES: u64 = 61;
 
-/// Until the log names a limit, costly writes wait while the history is so far beyond its own.
+/// While there is no replicated limit, expensive writes wait if the history exceeds its budget by
+/// this many bytes.
 const EXCESS_BYTES_MAX: u64 = 16 << 20;
 
-/// From so far beyond it, compactions follow each other without a pause. That must begin well
-/// before writes wait: those on their way, and those of nodes without a store, do not.
+/// When the history exceeds its budget by this many bytes, compactions run back to back. This is
+/// well below `EXCESS_BYTES_MAX`, because writes in flight and writes from nodes without a store
+/// cannot be held back.
 const PRESSING_BYTES: u64 = EXCESS_BYTES_MAX / 4;
 
 /// The default of `history_bytes_max`.
@@ -51,13 +58,14 @@ pub(crate) const HISTORY_BYTES_DEFAULT: u64 = 256 << 20;
 pub(crate) struct HistoryBudget<'a> {
     store: &'a Store<MemoryEngine>,
     pub(crate) bytes_max: u64,
-    /// The same as far as it follows from the settings alone.
+    /// The limit that follows from the settings alone, regardless of how full the store is.
     fixed_bytes_max: u64,
     free_bytes: u64,
 }
 
 impl<'a> HistoryBudget<'a> {
-    /// `memory` is what the store takes and may take. Data comes before history, but for a reserve.
+    /// Computes the budget. `memory` holds the store's usage and its limit. Data has priority over
+    /// history, except for a small reserve.
     pub(crate) fn new(
         store: &'a Store<MemoryEngine>,
         setting: u64,
@@ -78,7 +86,8 @@ impl<'a> HistoryBudget<'a> {
         self.store.history().memory_from(0)
     }
 
-    /// With this node's limit, or the lower one of another.
+    /// Returns the current time and memory limits, for requests that need them. The history limit
+    /// is the lower of the local limit and the replicated limit.
     pub(crate) fn present(&self, time: ClusterTime) -> Present {
         let named = self.store.history_limit().map_or(u64::MAX, |named| named.bytes);
         Present {
@@ -89,13 +98,13 @@ impl<'a> HistoryBudget<'a> {
         }
     }
 
-    /// The age of the oldest change.
+    /// Returns the age of the oldest change.
     pub(crate) fn age(&self, now: ClusterTime) -> Duration {
         let oldest = self.store.history().get(0).map_or(now, |change| change.time);
         Duration::from_nanos(now.0.saturating_sub(oldest.0))
     }
 
-    /// Whether memory keeps the history shorter than watchers may need.
+    /// Returns whether the memory limit keeps the history shorter than watchers may need.
     pub(crate) fn is_short(&self, now: ClusterTime) -> bool {
         self.is_full() && self.age(now) < SHORT_BELOW
     }
@@ -104,7 +113,8 @@ impl<'a> HistoryBudget<'a> {
         self.bytes() >= self.bytes_max - 2 * (self.bytes_max / FREED_PART)
     }
 
-    /// The tenant that wrote most of the history, if less than half of `keep` has room.
+    /// Returns the tenant that wrote the most history, if the history is full and covers less than
+    /// half of `keep`.
     pub(crate) fn crowded_by(&self, keep: Duration, now: ClusterTime) -> Option<Tenant> {
         if !self.is_full() || self.age(now) >= keep / 2 {
             return None;
@@ -126,14 +136,15 @@ impl<'a> HistoryBudget<'a> {
         self.bytes() > self.bytes_max.saturating_add(EXCESS_BYTES_MAX)
     }
 
-    /// The entry that is due.
+    /// Returns the entry to propose now, if any: a new replicated limit or a compaction.
     pub(crate) fn upkeep(&self, keep: Duration, node: &Node<impl World>) -> Option<Upkeep> {
         let limit = self.limit_to_name(node).map(Upkeep::HistoryLimit);
         limit.or_else(|| self.first_to_keep(keep, node.time()).map(Upkeep::Compact))
     }
 
-    /// This node's limit, if it is lower than that of the log, or that one's node has changed or
-    /// left it.
+    /// Returns this node's limit if it should replace the replicated limit. That is the case if it
+    /// is lower, or if the node that set the replicated limit has changed its setting or is no
+    /// longer a learner.
     fn limit_to_name(&self, node: &Node<impl World>) -> Option<HistoryLimit> {
         let own = HistoryLimit { node: node.id(), bytes: self.fixed_bytes_max };
         let newest = node.newest().filter(|newest| newest.keeps_store(own.node))?;

@@ -1,9 +1,9 @@
-//! What a node with a store does for nodes without one: tells them what became of their commands,
-//! and looks things up for them.
+//! Serves *downstream* nodes, which have no store of their own. This node sends them the outcomes
+//! of their writes, and runs their reads.
 //!
-//! A downstream node is served for a moment after each call and then forgotten, so a downstream
-//! node that is gone costs nothing. Everything is bounded: one downstream node a member, and for
-//! each so many views kept for lists that are read page by page.
+//! The state for a downstream node expires shortly after its last request, so a node that has gone
+//! away costs nothing. All state is bounded: there is one entry per member, and each member may pin
+//! a limited number of store views for paginated listings.
 
 use super::answer_budget::AnswerBudget;
 use super::job::Job;
@@ -35,39 +35,41 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// How long a downstream node is sent outcomes after it asked last. It asks twenty times as often
-/// while it waits for any.
+/// How long outcomes are pushed to a downstream node after its last poll. While it has pending
+/// writes, it polls twenty times in this period.
 const SUBSCRIPTION: Duration = Duration::from_secs(1);
 
-/// Views kept for one downstream node's lists that are read page by page, so that slow lists at one
-/// node take no view from another. `disk::old_views` bounds the memory that they keep.
+/// The maximum number of views pinned for paginated listings. It applies per downstream node, so
+/// that slow listings at one node cannot starve another. `disk::old_views` bounds the views'
+/// memory.
 const VIEWS_MAX: usize = 32;
 
-/// How long a view is kept after its last page. A downstream node whose client reads slowly asks
-/// three times meanwhile that it be kept; one that is gone asks no more.
+/// How long a view is kept after its latest page was read. If the client reads slowly, the
+/// downstream node sends three keep-alives in this period.
 const VIEW_KEPT: Duration = Duration::from_secs(30);
 
-/// How long a view is kept after the last page of its list was sent: should that page get lost, it
-/// is asked for again every half second. A downstream node that has it says so.
+/// How long a view is kept after the final page was sent, in case that page is lost. The downstream
+/// node retries every half second, and releases the view once it has the page.
 const ENDED_KEPT: Duration = Duration::from_secs(5);
 
-/// How long it is remembered that a downstream node let go of a view: a repeated question that was
-/// on its way meanwhile would else make another view, which no node would release.
+/// How long the token of a released view is remembered. Otherwise a retry that was still in flight
+/// would create a new view, which no node would release.
 const LEFT_REMEMBERED: Duration = Duration::from_secs(1);
 
-/// How many such downstream nodes are remembered. What is forgotten costs a view for half a minute.
+/// The maximum number of remembered tokens. Forgetting a token may pin a view for half a minute.
 const LEFT_MAX: usize = 1024;
 
-/// Bytes of keys and values in one answer: a fraction of a frame, on a lane of its own.
+/// The maximum bytes of keys and values in one response. This is a fraction of the frame limit, and
+/// such responses use a separate connection.
 const FOUND_BYTES_MAX: usize = 1 << 20;
 
-/// A node that waits for outcomes.
+/// A downstream node that is waiting for the outcomes of its writes.
 struct Downstream {
     principal: String,
     nonce: u128,
     session: SessionId,
     until: Duration,
-    /// To be told at the end of the batch.
+    /// The sequence numbers and outcomes to send at the end of this loop iteration.
     news: Vec<(u64, OutcomeCode)>,
     is_due: bool,
 }
@@ -77,7 +79,7 @@ struct Kept {
     until: Duration,
 }
 
-/// Which page of which of the downstream node's views.
+/// Identifies one page of a downstream node's lookup.
 #[derive(Debug, Clone, Copy)]
 struct PagePosition {
     token: u64,
@@ -95,7 +97,7 @@ impl PagePosition {
     }
 }
 
-/// A look-up that waits for its round.
+/// A linearizable lookup, with the result of its read-index request.
 struct Awaited {
     from: NodeId,
     place: PagePosition,
@@ -103,34 +105,35 @@ struct Awaited {
     allowed: Result<(), RequestError>,
 }
 
-/// The nodes without a store that this one serves.
+/// The state for all downstream nodes that this node serves.
 #[derive(Default)]
 pub(crate) struct Downstreams {
-    /// The cluster's name; with its id it makes the principal of a node's session.
+    /// The cluster's name. Together with a node's id, it forms the principal of that node's
+    /// session.
     cluster: String,
     nodes: BTreeMap<NodeId, Downstream>,
     views: BTreeMap<(NodeId, u64), Kept>,
-    /// Look-ups that wait for their round. They are asked for again meanwhile, and each waits once
-    /// among the reads of this node, of which there are only so many.
+    /// The lookups that are waiting for a read index. Retries of them are ignored, so that each
+    /// lookup takes only one entry in this node's bounded read queue.
     awaited: BTreeSet<(NodeId, u64)>,
-    /// The clients of the questions that are being answered.
+    /// The caller of each query in progress, by node and token.
     askers: BTreeMap<(NodeId, u64), Caller>,
-    /// Until when it is remembered that the downstream node wants no more of this.
+    /// The tokens of recently released views, each with the time at which it may be forgotten.
     left: BTreeMap<(NodeId, u64), Duration>,
-    /// Filled in by the replies of reads, which know nothing of this node.
+    /// Lookups whose read-index request has completed. Reply callbacks push them here, because they
+    /// cannot borrow `self`.
     ready: Arc<Mutex<Vec<Awaited>>>,
-    /// The same for questions: who asked under which token, and the answer.
+    /// Completed queries, pushed by their reply callbacks: the node, the token and the response.
     answers: Arc<Mutex<Vec<(NodeId, u64, StoreAnswer)>>>,
     budget: AnswerBudget,
 }
 
 impl Downstreams {
-    /// No node has asked yet.
     pub(crate) fn new(cluster: String) -> Downstreams {
         Downstreams { cluster, ..Downstreams::default() }
     }
 
-    /// A command was applied: the downstream nodes that wait for it get its outcome.
+    /// Queues the outcome of an applied command for the downstream node that is waiting for it.
     pub(crate) fn applied(&mut self, command: &Command, outcome: Outcome, cluster_version: u16) {
         for downstream in self.nodes.values_mut().filter(|c| c.principal == command.principal) {
             if let Operation::OpenSession { nonce } = &command.operation {
@@ -146,8 +149,8 @@ impl Downstreams {
         }
     }
 
-    /// How many lists are being read through this node by the downstream node that reads most, and
-    /// how many were left by their readers.
+    /// Returns the largest number of views that any downstream node has pinned, and the number of
+    /// remembered tokens.
     pub(crate) fn depths(&self) -> [Depth; 2] {
         let mut of_nodes: BTreeMap<NodeId, usize> = BTreeMap::new();
         for (downstream, _) in self.views.keys() {
@@ -160,7 +163,7 @@ impl Downstreams {
         ]
     }
 
-    /// Forgets downstream nodes that are gone, and what was kept for them.
+    /// Removes expired subscriptions, views and tokens.
     pub(crate) fn forget_the_gone(&mut self, now: Duration) {
         self.nodes.retain(|_, downstream| downstream.until > now);
         self.views.retain(|_, kept| kept.until > now);
@@ -177,7 +180,8 @@ impl Downstreams {
         }
     }
 
-    /// The job for a peer's question; none if it is being answered already, or cannot be here.
+    /// Creates the job for a peer's query. Returns `None` if the query is already in progress, or
+    /// if this node cannot serve it.
     pub(crate) fn question(
         &mut self,
         from: NodeId,
@@ -190,7 +194,8 @@ impl Downstreams {
         if !is_served || self.askers.contains_key(&(from, token)) {
             return None;
         }
-        // No connection of this node's own clients has so high a number.
+        // The inverted node id is too large to collide with the connection number of a local
+        // client.
         let caller = Caller::on(!from.0, question.requester.clone(), question.insight.clone());
         self.askers.insert((from, token), caller.clone());
         let answers = Arc::clone(&self.answers);
@@ -204,7 +209,8 @@ impl Downstreams {
         Some(Job { question, caller, deadline: node.now() + patience.min(TIMEOUT_MAX), reply })
     }
 
-    /// A node without a store asks; the answer goes back to it.
+    /// Handles a request from a downstream node. Returns the response if it is available
+    /// immediately.
     pub(crate) fn on_call(
         &mut self,
         from: NodeId,
@@ -224,10 +230,11 @@ impl Downstreams {
             StoreCall::Read { token, page, linearizable, patience, query } => {
                 let place = PagePosition { token, page };
                 if node.applied.store().is_none() {
-                    // It is no learner any more. The node that asks turns to the next one.
+                    // This node has no store any more. The sender will fail over to another
+                    // learner.
                     None
                 } else if let Some(kept) = self.views.get(&(from, token)) {
-                    // Also for a first page that is asked for again: one token is one view.
+                    // A token always reads the same view, even when the first page is retried.
                     Some(match kept.view.with(|view| Arc::clone(view)) {
                         Some(view) => self.answer_lookup(from, place, &query, &view, now),
                         None => place.unreadable(true, VIEW_ENDED),
@@ -235,10 +242,10 @@ impl Downstreams {
                 } else if page > 0 {
                     Some(place.unreadable(false, "the view is gone"))
                 } else if self.left.contains_key(&(from, token)) {
-                    // A repetition that came late.
+                    // A delayed retry of a lookup that has already finished.
                     None
                 } else if linearizable {
-                    // It joins the reads of this node's own clients, unless it is among them.
+                    // Queue the lookup with the local clients' reads, unless it is already queued.
                     if self.awaited.insert((from, token)) {
                         let ready = Arc::clone(&self.ready);
                         let deadline = now + patience.min(TIMEOUT_MAX);
@@ -279,9 +286,10 @@ impl Downstreams {
         now: Duration,
     ) -> StoreAnswer {
         let principal = node_principal(from, &self.cluster);
-        // A downstream node may still name a session that ended; its next command tells it so. The
-        // session is not looked up by its nonce then: the command that opened it may have come
-        // twice, and late enough to open another one, of which its downstream node knows nothing.
+        // Look up the session by nonce only if the downstream node did not specify a session. A
+        // late duplicate of `OpenSession` may have opened a second session with the same nonce,
+        // which that node knows nothing about. If the specified session has expired, the node finds
+        // out through its next command.
         let session = match session {
             SessionId::NONE => store.session_of(&principal, nonce).unwrap_or(session),
             named => named,
@@ -308,7 +316,7 @@ impl Downstreams {
         }
     }
 
-    /// At the end of a batch: sends what was applied, and what may be read now.
+    /// Sends the queued outcomes and completed reads. Called at the end of each loop iteration.
     pub(crate) fn serve(&mut self, node: &Node<impl World>, network: &mut Network<impl Peers>) {
         let ready = std::mem::take(&mut *self.ready.lock().unwrap_or_else(PoisonError::into_inner));
         if !ready.is_empty()

@@ -1,4 +1,4 @@
-//! A question to a store, and the client that waits for its answer.
+//! A query to a store, together with the client that is waiting for the response.
 
 use crate::node::state::caller::Caller;
 use crate::node::state::events::{Answered, Asked, Reply, RequestError};
@@ -10,7 +10,7 @@ use std::time::Duration;
 pub(crate) struct Job {
     pub(crate) question: Question,
     pub(crate) caller: Caller,
-    /// On the node's clock.
+    /// The deadline, on the node's clock.
     pub(crate) deadline: Duration,
     pub(crate) reply: Reply<Answer>,
 }
@@ -30,19 +30,20 @@ impl Job {
         Job { question, caller, deadline, reply }
     }
 
-    /// For a read, a watch or a renewal.
+    /// Creates the job for a client's read, watch or lease renewal.
     pub(crate) fn of(Asked { caller, request, deadline, reply, .. }: Asked) -> Job {
         let reply = Box::new(move |answer: Result<_, _>| reply(answer.and_then(answered)));
         Job::new(request, Purpose::Respond, caller, deadline, reply)
     }
 
-    /// Whether no client waits for it any more.
+    /// Returns whether the deadline has passed or the client has disconnected.
     pub(super) fn is_over(&self, now: Duration) -> bool {
         self.deadline <= now || self.caller.is_gone()
     }
 }
 
-/// What a client gets of the answer to a question that is no check.
+/// Converts a store's response to the client's result. A response to an admission check is
+/// unexpected here, and becomes an internal error.
 pub(super) fn answered(answer: Answer) -> Result<Answered, RequestError> {
     match answer {
         Answer::Response(response) => Ok(Ok(response)),

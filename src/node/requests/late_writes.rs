@@ -1,17 +1,19 @@
-//! Tells the leader of an overload that it cannot see.
+//! Makes the leader notice an overload that it would otherwise miss.
 //!
-//! The leader finds itself overloaded when a command runs out of time in its queue. Behind a long
-//! line, or with a slow clock, it takes clients to have more time than they have, and may choose
-//! write after write whose client has just given up. So for each such write, the next one leaves
-//! with less time. If the leader drops it, it is sent again with all the time that it has left.
+//! Each forwarded write carries its remaining time, and the leader detects overload when a write
+//! expires in its queue. With high latency or a slow clock, the leader overestimates that time, and
+//! may keep committing writes whose clients have just timed out. So after each such late write,
+//! this node understates the remaining time of its next write. If the leader drops that write, it
+//! is resent with its true remaining time.
 
 use std::time::Duration;
 
 #[derive(Default)]
 pub(super) struct LateWrites {
-    /// The number and the timeout of the last write that ran out of time on its way.
+    /// The sequence number and timeout of the last write that timed out while in flight.
     given_up: Option<(u64, Duration)>,
-    /// What the next write keeps back. A client with a short timeout takes little from others.
+    /// How much to subtract from the next write's remaining time. It is proportional to the late
+    /// write's timeout, so that a client with a short timeout has little effect on others.
     margin: Duration,
 }
 
@@ -20,14 +22,14 @@ impl LateWrites {
         self.given_up = Some((sequence, timeout));
     }
 
-    /// A write was applied for which no client waits.
+    /// Records that a write was applied after its client had stopped waiting.
     pub(super) fn applied(&mut self, sequence: u64) {
         if let Some((_, timeout)) = self.given_up.take_if(|(last, _)| sequence <= *last) {
             self.margin = timeout / 2;
         }
     }
 
-    /// The time to name for a write that leaves for the first time.
+    /// Returns the remaining time to send with the first attempt of a write.
     pub(super) fn shorten(&mut self, left: Duration) -> Duration {
         let margin = std::mem::take(&mut self.margin);
         if margin.is_zero() { left } else { left - margin.min(left / 2) }

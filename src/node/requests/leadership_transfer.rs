@@ -1,8 +1,8 @@
-//! Passing leadership on, as a client or a stopping node asks for it.
+//! Leadership transfers, requested by a client or by the node itself, for example at shutdown.
 //!
-//! The request goes to the leader; it succeeds when this node sees another leader, and fails at its
-//! deadline. Nothing is undone then: leadership may still move a moment later. Until then it is
-//! repeated, because a message may be lost, or the successor may not be linked yet.
+//! The request is sent to the leader, and is retried because a message may be lost or the successor
+//! may not be connected yet. It succeeds when this node sees the new leader, and fails at its
+//! deadline. A failed request is not cancelled, so leadership may still move a moment later.
 
 use super::table::{Table, Waits};
 use crate::node::state::events::{RequestError, Transfer};
@@ -14,22 +14,23 @@ use crate::paxos::leadership_transfer::Stays;
 use crate::wire::peer::sites::{Placed, Reason};
 use std::time::Duration;
 
-/// Requests that may wait at one node. Each succeeds or fails within its deadline of seconds, and a
-/// cluster has one leader to move: more than a few mean that a client asks in a loop.
+/// The maximum number of pending transfers on one node. Each completes within seconds and there is
+/// only one leader to move, so a long queue means that a client is sending requests in a loop.
 const TRANSFERS_WAITING_MAX: usize = 64;
 
 /// The wait before the first retry, in election timeouts; it doubles with each retry. The leader
 /// pauses writes during an attempt, for one election timeout if the successor does not campaign.
 const REPEAT_ELECTIONS: u32 = 2;
 
-/// Enough retries for a link to reconnect. More could move leadership after the client has left.
+/// The maximum number of retries. It is enough for a link to reconnect, and further retries could
+/// move leadership after the client has given up.
 const REPEATS_MAX: u32 = 3;
 
 struct Waiting {
     transfer: Transfer,
-    /// Why that node, if one is named.
+    /// Why the target node was selected, if the transfer has a target.
     reason: Reason,
-    /// The leader when it came.
+    /// The leader at the time of the request.
     before: Option<NodeId>,
     asked_at: Duration,
     repeats: u32,
@@ -44,22 +45,23 @@ impl Waits for Waiting {
     }
 }
 
-/// The transfers of leadership that were asked for at this node.
+/// The leadership transfers that are pending on this node.
 #[derive(Default)]
 pub(crate) struct Transfers {
     waiting: Table<Waiting>,
     last_token: u64,
-    /// A node that was named leads now. The driver takes this.
+    /// Set when a transfer to a specific node has succeeded. The driver takes it to record the
+    /// reason.
     pub(crate) placed: Option<Placed>,
 }
 
 impl Transfers {
-    /// How many wait.
+    /// Returns the number of pending transfers, and its limit.
     pub(crate) fn depth(&self) -> Depth {
         self.waiting.depth()
     }
 
-    /// A client or this node itself wants another leader.
+    /// Starts a transfer for a client, or for this node itself.
     pub(crate) fn request(
         &mut self,
         transfer: Transfer,
@@ -115,7 +117,8 @@ impl Transfers {
         }
     }
 
-    /// A transfer is done when another node leads: the one named, if one was.
+    /// Completes the transfers whose target is now the leader. A transfer without a target
+    /// completes on any change of leader.
     pub(crate) fn answer(&mut self, node: &Node<impl World>) {
         let Some(replica) = node.replica().filter(|_| !self.waiting.is_empty()) else { return };
         let Some(leader) = replica.status().leader else { return };
@@ -146,7 +149,7 @@ impl Transfers {
         }
     }
 
-    /// Stops repeating this node's own moves, unless their target is still wanted.
+    /// Stops retrying automatic transfers whose target is no longer wanted.
     pub(crate) fn keep_moves(&mut self, is_wanted: impl Fn(NodeId) -> bool) {
         for (_, waiting) in self.waiting.rows_mut() {
             if waiting.reason != Reason::Operator && !waiting.transfer.to.is_some_and(&is_wanted) {
@@ -155,7 +158,7 @@ impl Transfers {
         }
     }
 
-    /// Refuses the requests whose time is up.
+    /// Fails the requests whose deadline has passed.
     pub(crate) fn expire(&mut self, now: Duration, why: &str) {
         for Waiting { transfer, .. } in self.waiting.take_overdue(now) {
             (transfer.reply)(Err(RequestError::NoQuorum(format!(

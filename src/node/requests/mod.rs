@@ -1,10 +1,15 @@
-//! Requests of clients, from their arrival at a node to their answer.
+//! Handles client requests, from their arrival at a node to the response.
 //!
-//! `removal` refuses all requests on a removed node. `waiting` has the reads and writes without an
-//! answer, in a `table`. `submit` proposes writes under the node's `session`, as far as
-//! `write_window` and `rest` allow. A node without a store asks one with a store: `upstream` and
-//! `downstream` are the two ends. `questions` has what is answered from a store: `reads`, `watches`
-//! and `renewals`; `compaction` bounds their history. Each request takes its places in the `pools`.
+//! * `pools` limits the number and size of pending requests.
+//! * `removal` refuses all requests once the node has been removed from the cluster.
+//! * `waiting` holds the pending reads and writes, using the container in `table`.
+//! * `submit` proposes writes under the node's `session`. `write_window` and `rest` provide
+//!   backpressure.
+//! * `questions` routes the requests that are served from a store: `reads`, `watches` and lease
+//!   `renewals`.
+//! * `compaction` bounds the history of past revisions.
+//! * `upstream` lets a node without a store use another node's store, and `downstream` is the
+//!   serving side.
 
 mod answer_budget;
 pub(crate) mod compaction;

@@ -1,4 +1,5 @@
-//! The pools in which the requests at a node take their places.
+//! Limits the pending requests on a node. Each request holds permits (`Place`) from these pools
+//! until it completes, and is refused with `busy` if it cannot get them.
 
 use crate::node::state::caller::Caller;
 use crate::node::state::events::RequestError;
@@ -11,38 +12,41 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Writes of one user that may wait at a node. With those of others they stay below a session's
-/// window, so that one slow request does not stop the rest.
+/// The maximum number of pending writes of one user. The total for all users stays below a
+/// session's window of sequence numbers, so that one slow write does not block the rest.
 pub(crate) const WRITES_MAX: usize = 4096;
 
-/// Releases that may wait beside them, for a rate may hold back all other writes of a user.
+/// Separate permits for lock releases, because a user's rate-limited writes may hold all of its
+/// write permits.
 const RELEASES_MAX: usize = 256;
 
-/// Reads that may wait; each takes a few hundred bytes.
+/// The maximum number of pending reads. Each takes a few hundred bytes.
 pub(crate) const READS_MAX: usize = 16 * 1024;
 
-/// Watches at a node, and so their polls. Each takes about half a kilobyte beside its keys.
+/// The maximum number of watches, and so of pending polls. Each takes about half a kilobyte plus
+/// its keys.
 pub(crate) const WATCHES_MAX: usize = 100_000;
 
-/// Renewals that may wait: several seconds of 10,000 leases.
+/// The maximum number of pending lease renewals: several seconds' worth for 10,000 leases.
 pub(crate) const RENEWALS_MAX: usize = 64 * 1024;
 
-/// Renewals of one connection that need no place in the pool, so none can keep them out.
+/// Each connection may have this many renewals pending without a pool permit, so that other
+/// connections cannot starve it.
 const OWN_RENEWALS_MAX: usize = 4;
 
-/// Memory of the requests that may wait, in bytes.
+/// The maximum memory of pending requests, in bytes.
 pub(crate) const BYTES_MAX: usize = 64 << 20;
 
-/// A request of fewer bytes is bounded by its count alone.
+/// Requests smaller than this do not count towards `BYTES_MAX`. Only their number is limited.
 const COUNTED_FROM_BYTES: usize = 1024;
 
-/// Memory of a decoded compare or operation.
+/// The estimated memory of one decoded comparison or operation of a transaction.
 const PART_MEMORY: usize = 200;
 
-/// For how long the status names a pool that has refused a request.
+/// How long the status reports a pool after it has refused a request.
 const REFUSAL_SHOWN_FOR: Duration = Duration::from_secs(3);
 
-/// One of the places for renewals that each connection has for itself.
+/// One of a connection's reserved permits for lease renewals.
 struct OwnRenewal(Caller);
 
 impl OwnRenewal {
@@ -58,7 +62,7 @@ impl Drop for OwnRenewal {
     }
 }
 
-/// All that one request holds until it is answered.
+/// The permits that a request holds until it completes.
 #[derive(Default)]
 pub(crate) struct Places {
     _count: Option<Place>,
@@ -75,7 +79,7 @@ pub(crate) struct Pools {
     polls: Arc<Pool>,
     renewals: Arc<Pool>,
     bytes: Arc<Pool>,
-    /// When a request was last refused, and what waited.
+    /// When a request was last refused, and a description of the limit that was reached.
     refused: Mutex<Option<(Instant, String)>>,
 }
 
@@ -94,7 +98,7 @@ impl Default for Pools {
 }
 
 impl Pools {
-    /// Counts a request, and gives it places or `busy`.
+    /// Records the request in its tenant's activity, and acquires its permits or returns `busy`.
     pub(crate) fn take(&self, caller: &Caller, request: &Request) -> Result<Places, RequestError> {
         let (effect, bytes) = (request.facts().effect, request.bytes());
         caller.activity().requested(bytes);
@@ -118,7 +122,7 @@ impl Pools {
         Ok(Places { _watch, ..self.take_of(pool, what, caller, memory)? })
     }
 
-    /// Places for the read of one key.
+    /// Acquires the permits for reading a single key.
     pub(crate) fn take_read(&self, caller: &Caller, key: &[u8]) -> Result<Places, RequestError> {
         self.take_of(&self.reads, "reads", caller, key.len())
     }
@@ -127,7 +131,7 @@ impl Pools {
         self.refused.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Why requests are refused, if one was a moment ago.
+    /// Describes the exhausted pool, if a request was refused recently.
     pub(crate) fn problem(&self) -> Option<String> {
         let refused = self.refused();
         let (_, held) = refused.as_ref().filter(|(when, _)| when.elapsed() < REFUSAL_SHOWN_FOR)?;

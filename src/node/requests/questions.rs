@@ -1,13 +1,15 @@
-//! Requests that are answered from a store: reads with history, the results of transactions,
-//! watches, renewals, and the checks of writes.
+//! Routes the queries (called *questions* in the code) that are served from a store: reads that use
+//! the history, transaction results, watches, lease renewals, and checks of writes.
 //!
-//! This is the one way by which a node without a store passes them on, and it ends here too at the
-//! node that answers. A question may wait for a read round first; replies know nothing of the
-//! driver, so what comes after one is left in a mailbox.
+//! A node without a store forwards all such queries from here, and the serving node handles them
+//! here too. A query may first have to wait for a read index. Reply callbacks cannot access the
+//! driver, so they leave their follow-up steps in a mailbox, which the driver drains.
 //!
-//! **Checks.** A write is shown to a store first if this node does not know that the cluster is at
-//! its version. Below cluster version 5 so is one that the store itself would judge from then on,
-//! by its budgets or the right to a lease.
+//! **Checks.** In two cases, a store must check a write before it is proposed:
+//!
+//! * This node does not know whether the cluster version supports the write.
+//! * The cluster version is below 5, and the write might exceed a transaction budget or use a lease
+//!   without permission. From version 5 on, the store enforces both when it applies the write.
 
 use super::job::{Job, answered};
 use super::reads::Reads;
@@ -31,32 +33,32 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// How long a watch waits at another node: well below the time after which that node counts as
-/// stuck.
+/// The longest time that a forwarded watch poll may block. It is well below the time after which
+/// the serving node counts as stuck.
 const PASSED_ON_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Tokens of look-ups count up from here, far from those of plain reads.
+/// The tokens of forwarded queries count up from here, so that they do not collide with those of
+/// plain reads.
 const FIRST_TOKEN: u64 = 1 << 62;
 
-/// Timeout of the read that confirms that a store has applied the timed-out writes. The read is
-/// then retried.
+/// The timeout of the read that `clear_window` starts. A read that times out is retried.
 const CLEARING_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Names a write that waits at the gate: its connection, and a number that rises.
+/// Identifies a write in the admission queue (`Gate`), by its connection and a serial number.
 pub(crate) type Ticket = (u64, u64);
 
-/// What follows a reply.
+/// A follow-up step that a reply callback leaves for the driver.
 pub(crate) enum Next {
     Ask(Job),
-    /// The store is as new as anything that was acknowledged before the question came.
+    /// Run the query now: the store includes every write acknowledged before the query arrived.
     Answer(Job),
-    /// A store has shown that the cluster is at this version.
+    /// A store has reported this cluster version.
     Version(u16),
     /// The write has passed its check.
     Write(Write),
-    /// A store has judged a write that waits at the gate.
+    /// A store has checked whether there is space for a write in the admission queue.
     Verdict(Ticket, Result<(), RequestError>),
-    /// The read that clears abandoned work from the window has ended.
+    /// The read started by `clear_window` has finished.
     Cleared {
         is_answered: bool,
     },
@@ -71,27 +73,28 @@ impl Mailbox {
     }
 }
 
-/// Whether a store must check the request below cluster version 5.
+/// Returns whether the request needs a store's check when the cluster version is below 5.
 pub(crate) fn needs_check(request: &Request, caller: &Caller) -> bool {
     matches!(request, Request::Txn { txn, .. } if txn.may_exceed_budgets())
         || (caller.requester().scope.is_some() && request.is_about_leases())
 }
 
-/// What waits for a check.
+/// The request being checked.
 enum Subject {
     Write(Write),
     Renewal(Job),
 }
 
-/// The answer that a check waits for.
+/// The response that a check is waiting for.
 enum Stage {
-    /// A store's verdict on the request.
+    /// The result of a store's check.
     Verdict,
-    /// The keys of this lease, and then of the others, from a peer whose program knows no checks.
+    /// The keys of lease `id`, after which the `others` are fetched. This is the fallback for a
+    /// peer whose version does not support checks.
     LeaseKeys { id: LeaseId, others: BTreeSet<LeaseId> },
 }
 
-/// A check on its way. It ends in `pass`, `refuse` or `fail`.
+/// A check in progress. It ends with a call to `pass`, `refuse` or `fail`.
 struct Check {
     mailbox: Mailbox,
     subject: Subject,
@@ -117,7 +120,8 @@ impl Subject {
         }
     }
 
-    /// Judges the right to a lease by its keys, as far as the answer holds them.
+    /// Returns whether the caller may write all keys of the lease. If the list of keys is
+    /// truncated, only an unrestricted caller passes.
     fn may_use(&self, lease: &LeaseInfo) -> bool {
         let Some(scope) = &self.caller().requester().scope else { return true };
         !lease.more_keys && lease.keys.iter().all(|key| scope.contains(key))
@@ -153,7 +157,7 @@ impl Check {
                 self.pass();
             }
             (Stage::Verdict, Ok(Answer::Refused(refusal))) => self.refuse(refusal),
-            // The peer's program knows no checks.
+            // The peer's version does not support checks.
             (Stage::Verdict, Ok(Answer::Response(_))) => {
                 self.mailbox.push(Next::Version(HISTORY_VERSION));
                 let leases = self.subject.request().map(holders::used_by).unwrap_or_default();
@@ -190,7 +194,8 @@ impl Check {
     }
 }
 
-/// A client's write that waits for its outcome, and then perhaps for its results from the history.
+/// A client's write that is waiting for its outcome. Its results may then have to be read from the
+/// history.
 struct PendingWrite {
     mailbox: Mailbox,
     caller: Caller,
@@ -224,14 +229,15 @@ impl PendingWrite {
     }
 }
 
-/// The write was applied, so no error may say that it was not.
+/// Converts the response to a query for a write's results. The write was applied, so every error
+/// becomes an unknown outcome, never "not applied".
 fn results_in(answer: Result<Answer, RequestError>) -> Result<Answered, RequestError> {
     answer.and_then(answered).map_err(|error| {
         RequestError::unknown_outcome(&format!("the write's results could not be read ({error})"))
     })
 }
 
-/// The questions at this node, by what they wait for.
+/// The pending queries on this node, grouped by kind.
 #[derive(Default)]
 pub(crate) struct Questions {
     pub(crate) watches: Watches,
@@ -246,7 +252,8 @@ impl Questions {
         std::mem::take(&mut self.mailbox.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// A write whose outcome becomes a response, by way of a question where that takes the history.
+    /// Converts a request to a write whose callback builds the response from the outcome, querying
+    /// the history if necessary.
     pub(crate) fn write_of(&self, asked: Asked) -> Write {
         let Asked { caller, request, request_id, deadline, reply } = asked;
         let (operation, mailbox) = (Operation::Request(request.clone()), self.mailbox.clone());
@@ -255,18 +262,19 @@ impl Questions {
         Write { caller, operation, request_id, deadline, reply }
     }
 
-    /// Has a store check the write of a client, and lets it go on if it passes.
+    /// Sends a client's write to a store for checking. The write proceeds if it passes.
     pub(crate) fn check(&self, write: Write) {
         let (mailbox, request_id) = (self.mailbox.clone(), write.scoped_id());
         Check { mailbox, subject: Subject::Write(write) }.ask_verdict(request_id);
     }
 
-    /// The same for a renewal that is passed on, for an older program would not judge it.
+    /// Checks the permission for a lease renewal before it is forwarded, because a peer with an
+    /// older version would not check it.
     pub(crate) fn check_renewal(&self, job: Job) {
         Check { mailbox: self.mailbox.clone(), subject: Subject::Renewal(job) }.ask_verdict(None);
     }
 
-    /// Asks a store whether it has room for a write that waits at the gate.
+    /// Queries a store whether there is space for a write in the admission queue.
     pub(crate) fn ask_for_room(&self, ticket: Ticket, write: &Write) {
         let Some(request) = write.operation.request().cloned() else { return };
         let mailbox = self.mailbox.clone();
@@ -282,7 +290,8 @@ impl Questions {
         self.mailbox.push(Next::Ask(Job::new(request, purpose, caller, write.deadline, reply)));
     }
 
-    /// Waits until a store, here or at a peer, has applied all that is chosen.
+    /// Starts an empty linearizable read. Its completion shows that a store has applied all chosen
+    /// writes, so that timed-out writes need no longer count against the write window.
     pub(crate) fn clear_window(&self, now: Duration) {
         let mailbox = self.mailbox.clone();
         let reply = Box::new(move |answer: Result<Answer, RequestError>| {
@@ -293,7 +302,8 @@ impl Questions {
         self.mailbox.push(Next::Ask(job));
     }
 
-    /// Answers at once, after a read round, or from another node.
+    /// Routes a query: serves it at once, waits for a read index first, or forwards it to a node
+    /// with a store.
     pub(crate) fn ask(
         &mut self,
         job: Job,
@@ -303,7 +313,8 @@ impl Questions {
     ) {
         let Some(store) = node.applied.store() else { return self.pass_on(job, node, upstream) };
         let is_linearizable = match job.question.request.facts().effect {
-            // Judged as in `renewals`: a read round would last as long as a large slot.
+            // Trust the local store, as `renewals` does. Waiting for a read index could take as
+            // long as applying an expensive slot.
             Effect::Renew(id) if store.may_renew(id, job.caller.requester()) == Some(true) => {
                 Consistency::Local
             }
@@ -312,7 +323,7 @@ impl Questions {
             Effect::Stream(scan) => scan.consistency,
             Effect::Write { .. } | Effect::Watch(_) | Effect::Renew(_) => Consistency::Local,
         } == Consistency::Linearizable;
-        // "Not yet" is said only by a store that is up to date.
+        // Only an up-to-date store may report that a revision or version has not been reached yet.
         let may_lag =
             job.question.revisions().is_some_and(|(_, highest)| store.revision() < highest)
                 || store.cluster_version() < HISTORY_VERSION;
@@ -327,7 +338,7 @@ impl Questions {
         requests.push_read(Read { deadline, reply });
     }
 
-    /// Answers from the store as it is.
+    /// Serves a query from the current state of the store.
     pub(crate) fn answer(&mut self, job: Job, node: &Node<impl World>, upstream: &mut Upstream) {
         let Some(store) = node.applied.store() else { return self.pass_on(job, node, upstream) };
         let version = store.cluster_version();

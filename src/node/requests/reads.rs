@@ -1,8 +1,11 @@
-//! Answers reads from the store, and shares the node's time for that among its users.
+//! Executes reads against the store, and shares the node's CPU time fairly among their users.
 //!
-//! Each read is tried on the driver's thread, with a meter that stops it early. One that needs more
-//! is *large*: it begins again on another thread, with a view of its own, and ends with its
-//! deadline or its client. Reads that must wait hold no view, and take turns.
+//! Each read is first tried on the driver's thread, with a small work limit. A read that exceeds
+//! the limit is *large*. It restarts on another thread with its own view of the store, and is
+//! cancelled if its deadline passes or its client disconnects. Queued reads hold no view, and are
+//! served round-robin by tenant.
+//!
+//! A *turn* is one iteration of the driver's event loop.
 
 use super::job::Job;
 use super::waiting::READS_WAITING_MAX;
@@ -21,21 +24,23 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// The most work of a read on the driver's thread: a few tenths of a millisecond.
+/// The work limit for a read on the driver's thread: a few tenths of a millisecond.
 const SMALL_WORK_MAX: u64 = 2048;
 
-/// Work after which a turn tries no further read.
+/// A turn starts no more reads after this much work.
 const TURN_WORK_MAX: u64 = 32 * 1024;
 
-/// Large reads at once. Each takes a thread, and keeps a view of the store.
+/// The maximum number of concurrent large reads. Each occupies a thread and pins a view of the
+/// store.
 const RUNNING_MAX: usize = 8;
 
-/// Of one certificate with all its users, of one tenant, and of one connection.
+/// The limit on concurrent large reads for all users of one certificate. The next two constants are
+/// the limits per user and per connection.
 const RUNNING_OF_CERTIFICATE_MAX: usize = RUNNING_MAX / 4 * 3;
 const RUNNING_OF_USER_MAX: usize = RUNNING_MAX / 2;
 const RUNNING_OF_CONNECTION_MAX: usize = RUNNING_OF_USER_MAX / 2;
 
-/// A large read may keep history alive that is compacted, for this long after it began.
+/// A large read that pins compacted history is restarted once it has run for this long.
 const COMPACTED_KEPT: Duration = Duration::from_secs(1);
 
 /// A large read as the driver sees it.
@@ -43,30 +48,30 @@ struct Running {
     caller: Caller,
     began: Duration,
     deadline: Duration,
-    /// The first revision whose changes it keeps alive.
+    /// The oldest revision whose changes the read's view pins.
     first_revision: Option<u64>,
     control: Arc<Control>,
 }
 
-/// What the driver and the thread of a large read share.
+/// The state shared between the driver and the thread of a large read.
 #[derive(Default)]
 struct Control {
     must_stop: AtomicBool,
-    /// The job, if it was stopped.
+    /// The thread returns the job here if it was interrupted.
     stopped: Mutex<Option<Job>>,
 }
 
-/// The reads that wait for their turn, and the large ones that run.
+/// The queued reads, and the large reads that are running.
 #[derive(Default)]
 pub(crate) struct Reads {
-    /// Not tried yet, for the turn had done enough.
+    /// Reads that have not been tried yet, because the turn had reached its work limit.
     untried: Turns<Job>,
     large: Turns<Job>,
     running: Vec<Running>,
     last_number: u64,
-    /// Done in this turn.
+    /// The units of work done in the current turn.
     work: u64,
-    /// Tests set one in place of [`TURN_WORK_MAX`].
+    /// Overrides [`TURN_WORK_MAX`] in tests.
     pub(crate) turn_work_max: Option<u64>,
 }
 
@@ -87,12 +92,12 @@ impl Reads {
         !self.untried.is_empty()
     }
 
-    /// Gives the work of the turn that has ended.
+    /// Starts a new turn, and returns the work done in the previous turn.
     pub(crate) fn next_turn(&mut self) -> u64 {
         std::mem::take(&mut self.work)
     }
 
-    /// Answers now or later, from the store as it is then.
+    /// Runs a read now, or queues it. A queued read sees the store as of the time it runs.
     pub(super) fn push(&mut self, job: Job, view: &StoreView, node: &Node<impl World>) {
         if self.waiting() >= READS_WAITING_MAX {
             let why = format!("{READS_WAITING_MAX} reads wait at this node; try again shortly");
@@ -126,7 +131,8 @@ impl Reads {
         self.large.push(job.caller.clone().lane(), self.last_number, job);
     }
 
-    /// Once in each turn. Gives the reads back that wait on a node which has lost its store.
+    /// Runs queued reads, and is called once per turn. If this node has lost its store, returns the
+    /// queued reads so that they can be forwarded.
     pub(crate) fn serve(&mut self, node: &Node<impl World>) -> Vec<Job> {
         if self.waiting() + self.running.len() == 0 {
             return Vec::new();
@@ -148,8 +154,8 @@ impl Reads {
         Vec::new()
     }
 
-    /// Stops the large reads that must not go on, and forgets those that have ended. One that was
-    /// stopped before its time begins again, on a newer view.
+    /// Interrupts large reads that are overdue or pin compacted history, and cleans up finished
+    /// reads. An interrupted read that still has time is queued again, to run on a newer view.
     fn follow_running(&mut self, view: Option<&StoreView>, now: Duration) {
         let first_kept = view.map_or(u64::MAX, |view| view.history().first());
         for running in &self.running {
@@ -185,7 +191,8 @@ impl Reads {
             && let Some(job) = self.large.pop_if(|job| Reads::may_run(&self.running, &job.caller))
         {
             let lowest = match job.question.request {
-                // Its answer says where the whole history begins.
+                // This read needs the whole history, because its response reports where the history
+                // begins.
                 Request::History(_) => Some(0),
                 _ => job.question.revisions().map(|(lowest, _)| lowest),
             };
@@ -203,7 +210,7 @@ impl Reads {
         }
     }
 
-    /// Ends the reads that wait in vain.
+    /// Fails the queued reads whose deadline has passed or whose client has disconnected.
     pub(crate) fn expire(&mut self, now: Duration) {
         for queue in [&mut self.untried, &mut self.large] {
             for job in queue.extract(|job| job.is_over(now)) {
@@ -213,7 +220,7 @@ impl Reads {
     }
 }
 
-/// The work of a large read's thread.
+/// Executes a large read. Runs on the read's own thread.
 fn run(job: Job, view: OldView<StoreView>, control: Arc<Control>) {
     let must_stop = |_| control.must_stop.load(Relaxed) || job.caller.is_gone() || view.has_ended();
     let meter = Meter::new(&must_stop);
@@ -238,7 +245,7 @@ fn too_late(caller: &Caller) -> RequestError {
 }
 
 impl Drop for Reads {
-    /// A node that stops does not wait for them.
+    /// Interrupts the large reads, so that shutdown does not wait for them.
     fn drop(&mut self) {
         self.running.iter().for_each(|running| running.control.must_stop.store(true, Relaxed));
     }

@@ -1,9 +1,9 @@
-//! Makes a node refuse reads and writes once it has been removed from the cluster, and keeps its id
-//! from being used again.
+//! Makes a node refuse reads and writes once it has been removed from the cluster, and prevents its
+//! id from being reused.
 //!
-//! The leader ignores a removed node, so its clients would otherwise wait for their deadlines
-//! before they try another one. A write that was already forwarded must never be reported as not
-//! applied. A node that restarts reads from its log that it is no member.
+//! The leader ignores a removed node, so that node's clients would otherwise wait until their
+//! deadlines before failing over. A write that was already forwarded must never be reported as not
+//! applied. After a restart, a node finds its removal in its log.
 
 use crate::node::state::events::RequestError;
 use crate::node::state::node::Node;
@@ -17,7 +17,7 @@ use std::time::Duration;
 /// Whether this node knows that it was removed, and since when.
 #[derive(Debug)]
 pub(crate) enum Removal {
-    /// It joins, and may not know the configuration that names it yet.
+    /// The node is joining, and has not yet seen the configuration that adds it.
     NeverMember,
     Member,
     /// When the node learned of its removal, on its own clock.
@@ -25,8 +25,10 @@ pub(crate) enum Removal {
 }
 
 impl Removal {
-    /// As the log of a node that starts says. A node that joins knows the founders only; one that
-    /// was stopped while it caught up refuses until it has learned that it is a member.
+    /// Derives the state from the log at startup.
+    ///
+    /// A new node knows only the first configuration. If it restarts partway through catching up,
+    /// it looks like a removed node, and refuses requests until it learns that it is a member.
     pub(crate) fn at_start(node: &Node<impl World>) -> Removal {
         match node.newest() {
             Some(newest) if newest.member(node.id()).is_some() => Removal::Member,
@@ -37,7 +39,7 @@ impl Removal {
         }
     }
 
-    /// Looks at the newest configuration.
+    /// Updates the state from the newest configuration.
     pub(crate) fn follow(&mut self, node: &Node<impl World>) {
         let Some(newest) = node.newest() else { return };
         let is_listed = || newest.removed().contains(&node.id());
@@ -50,16 +52,17 @@ impl Removal {
         }
     }
 
-    /// Whether the node knew of its removal at that time.
+    /// Returns whether the node already knew of its removal at `time`.
     pub(crate) fn was_known_at(&self, time: Duration) -> bool {
         matches!(self, Removal::Removed(since) if *since <= time)
     }
 }
 
-/// The ids of removed nodes, which no node gets again: certificates, votes and sessions name them.
+/// Prevents the ids of removed nodes from being reused, because certificates, votes and sessions
+/// refer to them.
 ///
-/// From cluster version 4 on each configuration lists them. Below it only the founders and the
-/// members of the last configurations are known.
+/// From cluster version 4 on, each configuration lists the removed ids. Before that, only the ids
+/// in the first configuration and in the most recent configurations are known.
 pub(crate) struct RemovedIds {
     founders: Vec<NodeId>,
 }
@@ -71,8 +74,8 @@ impl RemovedIds {
         RemovedIds { founders: founders.copied().collect() }
     }
 
-    /// The next configuration with the ids that are removed by then. Refuses one that has such an
-    /// id among its members.
+    /// Adds the list of removed ids to `next`. Fails if `next` reuses a removed id for a new
+    /// member.
     pub(crate) fn record(
         &self,
         next: Configuration,
@@ -93,13 +96,13 @@ impl RemovedIds {
     }
 }
 
-/// For a request that was certainly not applied.
+/// Builds the error for a request that was definitely not applied.
 pub(crate) fn refusal() -> RequestError {
     let why = "this node was removed from the cluster; nothing was applied: ask another node";
     RequestError::NoQuorum(why.to_owned())
 }
 
-/// For a write that had left this node.
+/// Builds the error for a write that had already been forwarded.
 pub(crate) fn unknown_outcome() -> RequestError {
     let why = "this node was removed from the cluster while the write was on its way";
     RequestError::unknown_outcome(why)

@@ -1,12 +1,13 @@
-//! Renews leases through the log, many in one entry.
+//! Renews leases through the log, batching many renewals into one entry.
 //!
-//! A renewal is answered only by the entry that was made for it: the entry names this process and a
-//! batch, and no lease joins a batch that was sent. An older entry would tell a holder that its
-//! lease lasts longer than it does. Renewals pass the window of writes, and no limit refuses them.
+//! A renewal is acknowledged only by the entry that was created for it, because an older entry
+//! would make the holder overestimate its lease. So each entry identifies this process and a batch,
+//! and no renewal joins a batch that was already sent. Renewals bypass the write window and
+//! admission control.
 //!
-//! A renewal that this node's store does not allow may be right all the same, for the store may
-//! lag. It goes along with a batch that does not name its lease, and is judged when that is
-//! applied.
+//! If the local store denies permission for a renewal, the store may just be lagging. Such a
+//! renewal waits with the next batch, without being included in the entry, and is checked again
+//! when that batch has been applied.
 
 use super::job::Job;
 use super::pools::RENEWALS_MAX;
@@ -28,26 +29,27 @@ use crate::wire::log::marks::encode_renewal;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-/// Renewals that may wait at one node. Its own clients are bounded long before, each by itself, and
-/// so are those of the nodes that pass theirs on.
+/// The maximum number of queued renewals. It is only a backstop: each client reaches its own limit
+/// much earlier, whether on this node or on a node that forwards renewals.
 const WAITING_MAX: usize = 8 * with_reserve(RENEWALS_MAX);
 
-/// Leases in one entry: about two milliseconds of work for each store.
+/// The maximum number of leases in one entry: about two milliseconds of work for each store.
 const BATCH_LEASES_MAX: usize = 1024;
 
-/// Batches under way. While so many are, the next one grows.
+/// The normal limit on batches in flight. At this limit, new renewals accumulate in the next batch.
 const BATCHES_MAX: usize = 4;
 
-/// It waits no longer than this. During a large slot no batch ends, and a renewal that is not at
-/// the leader by the end of it would have to wait for the next large slot too.
+/// How long a batch may accumulate before it is sent despite `BATCHES_MAX`. No batch completes
+/// while an expensive slot is being applied. A renewal that has not reached the leader by the end
+/// of that slot could be delayed by the next expensive slot too.
 const BATCH_GROWS_FOR: Duration = Duration::from_millis(100);
 
-/// Batches under way with those that could wait no longer.
+/// The hard limit on batches in flight, including those sent because of `BATCH_GROWS_FOR`.
 const LATE_BATCHES_MAX: usize = 128;
 
 struct Waiting {
     lease: LeaseId,
-    /// Its client, while the right to the lease is in doubt.
+    /// The client, if its permission to renew the lease still has to be checked.
     unjudged: Option<Caller>,
     deadline: Duration,
     reply: Reply<Answer>,
@@ -55,7 +57,7 @@ struct Waiting {
 
 struct Batch {
     waiting: Vec<Waiting>,
-    /// When it was proposed last.
+    /// When the batch was last proposed.
     tried: Option<Duration>,
 }
 
@@ -63,10 +65,10 @@ fn answer(lease: LeaseId, store: &Store<MemoryEngine>) -> Answer {
     store.lease(lease).map(Response::Lease).ok_or(Refusal::NoLease).into()
 }
 
-/// The renewals that wait at this node.
+/// The pending lease renewals on this node.
 #[derive(Default)]
 pub(crate) struct Renewals {
-    /// Drawn with the first batch.
+    /// A random id for this process, generated when the first batch is sent.
     incarnation: Option<u64>,
     unsent: VecDeque<Waiting>,
     batches: BTreeMap<u64, Batch>,
@@ -104,7 +106,8 @@ impl Renewals {
         self.batches.len() < if is_late { LATE_BATCHES_MAX } else { BATCHES_MAX }
     }
 
-    /// At the end of a batch of events: proposes what is new, and again what may be lost.
+    /// Proposes new batches, and retries those that may have been lost. Called at the end of each
+    /// iteration of the event loop.
     pub(crate) fn propose(&mut self, retry: Duration, node: &mut Node<impl World>) {
         if self.unsent.is_empty() && self.batches.is_empty() {
             return;
@@ -136,7 +139,7 @@ impl Renewals {
         }
     }
 
-    /// The slot that was just applied held this batch.
+    /// Completes the renewals of a batch that was just applied, if this process proposed it.
     pub(crate) fn applied(&mut self, (incarnation, number): (u64, u64), node: &Node<impl World>) {
         let store = node.applied.store().filter(|_| self.incarnation == Some(incarnation));
         let Some((store, batch)) = store.and_then(|s| Some((s, self.batches.remove(&number)?)))
@@ -153,7 +156,7 @@ impl Renewals {
         }
     }
 
-    /// Ends the renewals whose time is up.
+    /// Fails the renewals whose deadline has passed.
     pub(crate) fn expire(&mut self, now: Duration, why: impl Fn() -> String) {
         let is_late = |waiting: &mut Waiting| waiting.deadline <= now;
         let mut late: Vec<Waiting> = Vec::new();

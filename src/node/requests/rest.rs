@@ -1,30 +1,36 @@
-//! After a long slot, a node rests before it sends the next large write.
+//! A cooldown for expensive writes. After one slot has paused the store for a long time, a node
+//! waits before it submits another expensive write.
 //!
-//! Each node's window lets one large write go. Without a rest the stores would do nothing else,
-//! and a renewal would wait for one such write of every node. All stores see the same slots, so
-//! all rest together. Each draws its own length: the first one's write is usually chosen before
-//! the others wake, and they rest again.
+//! Each node may have one expensive write in flight. Without a cooldown, the stores would apply
+//! such writes back to back, and a lease renewal could wait behind one from every node.
+//!
+//! All stores apply the same slots, so all nodes start their cooldowns together. Each node picks a
+//! random length. The write of the first node to finish is usually chosen before the other nodes
+//! finish, and starts a new cooldown for them.
 
 use std::time::Duration;
 
-/// A shorter pause delays others no more than a slow disk does. So imports never rest.
+/// A shorter pause causes no cooldown, because it delays other requests no more than a slow disk
+/// does. Imports therefore never cause a cooldown.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 
-/// A longer pause counts as this, so that a rest takes a small part of the default timeout.
+/// Longer pauses are capped at this value, so that a cooldown takes only a small part of the
+/// default timeout.
 const PAUSE_COUNTED_MAX: Duration = Duration::from_millis(500);
 
-/// A rest is as long as the pause before it, and up to so many times that on top.
+/// A cooldown lasts between 1 and `1 + SPREAD` times as long as the pause that caused it.
 const SPREAD: u32 = 2;
 
 #[derive(Debug, Default)]
 pub(crate) struct Rest {
-    /// Since when large slots are being applied.
+    /// When the current pause began.
     paused_since: Option<Duration>,
     until: Duration,
 }
 
 impl Rest {
-    /// Whether large writes must wait now. `is_paused` while a large slot is applied.
+    /// Returns whether expensive writes must wait. `is_paused` is true while an expensive slot is
+    /// being applied.
     pub(crate) fn follow(
         &mut self,
         is_paused: bool,
@@ -48,7 +54,7 @@ impl Rest {
 mod tests {
     use super::*;
 
-    /// Milliseconds of rest after a pause of so many.
+    /// Returns the length of the cooldown after a pause, both in milliseconds.
     fn rest_after(pause: u64, random: u64) -> usize {
         let mut rest = Rest::default();
         let mut waits =

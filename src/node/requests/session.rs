@@ -1,9 +1,10 @@
-//! The session under which a node proposes what plain ssh requests ask.
+//! The session under which a node proposes its clients' writes, such as those from plain `ssh`. The
+//! store uses it to detect duplicates.
 //!
-//! A node opens one session through the log when it has its first write, and again when that one
-//! expired. Sequence numbers rise; everything below the oldest request still waiting is
-//! acknowledged. A request keeps its number for as long as it waits, however often it is proposed,
-//! so it is executed at most once.
+//! A node opens a session through the log for its first write, and opens another when the session
+//! has expired. Each write gets an increasing sequence number and keeps it across retries, so it is
+//! executed at most once. Each command also acknowledges all sequence numbers below the oldest
+//! pending write.
 
 use super::waiting::WRITES_WAITING_MAX;
 use crate::paxos::depths::Depth;
@@ -14,11 +15,10 @@ use crate::store::sessions::SESSION_TTL;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// A session is taken for doubtful when it is not known to have been there for so long: half of
-/// what it lives unused, so that it is still there when the next command arrives.
+/// A session that has not been confirmed for this long is treated as possibly expired. This is half
+/// of its idle timeout, which leaves time for the next command to arrive.
 const DOUBTFUL_AFTER: Duration = Duration::from_nanos(SESSION_TTL / 2);
 
-/// Where the node's session stands.
 #[derive(Debug)]
 enum SessionState {
     Closed,
@@ -33,9 +33,9 @@ pub(crate) struct NodeSession {
     state: SessionState,
     next: u64,
     waiting: BTreeSet<u64>,
-    /// When a session was asked for last.
+    /// When this node last tried to open a session.
     tried: Option<Duration>,
-    /// On this node's clock: it was there after this.
+    /// The latest local time at which the session is known not to have expired.
     proven: Duration,
 }
 
@@ -45,12 +45,12 @@ impl NodeSession {
         NodeSession { principal, state, next: 1, waiting, tried: None, proven }
     }
 
-    /// How many of its numbers are in use.
+    /// Returns how many sequence numbers are in use, and the limit.
     pub(crate) fn depth(&self) -> Depth {
         Depth::new("numbers of the session in use", self.waiting.len(), WRITES_WAITING_MAX)
     }
 
-    /// The open session.
+    /// Returns the session's id, if it is open.
     pub(crate) fn id(&self) -> Option<SessionId> {
         match self.state {
             SessionState::Open { id, .. } => Some(id),
@@ -58,7 +58,8 @@ impl NodeSession {
         }
     }
 
-    /// The command that opens a session, with `nonce` if none was drawn for this attempt yet.
+    /// Builds the command that opens a session. A retry ignores `nonce`, and reuses the first
+    /// attempt's.
     pub(crate) fn open(&mut self, nonce: u128, now: Duration) -> Command {
         self.tried = Some(now);
         let nonce = match self.state {
@@ -77,17 +78,17 @@ impl NodeSession {
         }
     }
 
-    /// The name under which the node opens its sessions.
+    /// Returns the name under which this node opens its sessions.
     pub(crate) fn principal(&self) -> &str {
         &self.principal
     }
 
-    /// Whether this is the name under which the node opens its sessions.
+    /// Returns whether `principal` is the name under which this node opens its sessions.
     pub(super) fn is_of(&self, principal: &str) -> bool {
         principal == self.principal
     }
 
-    /// Under which the session was opened, or is being opened; 0 while there is none.
+    /// Returns the nonce of the session that is open or being opened, or 0 if there is none.
     pub(crate) fn nonce(&self) -> u128 {
         match self.state {
             SessionState::Closed => 0,
@@ -95,13 +96,13 @@ impl NodeSession {
         }
     }
 
-    /// When the command that opens a session was made last, if it ever was.
+    /// Returns when this node last tried to open a session, if ever.
     pub(crate) fn tried(&self) -> Option<Duration> {
         self.tried
     }
 
-    /// A session was opened under this nonce. If it is the one that the node waits for, numbers
-    /// start over.
+    /// Handles a newly opened session. If `nonce` matches this node's attempt, adopts the session,
+    /// restarts the sequence numbers and returns true.
     pub(crate) fn opened(&mut self, id: SessionId, nonce: u128) -> bool {
         let is_awaited =
             matches!(self.state, SessionState::Opening { nonce: mine } if mine == nonce);
@@ -115,24 +116,25 @@ impl NodeSession {
         true
     }
 
-    /// A command that was first sent at `sent` was executed under the open session.
+    /// Records that the session was still alive at `sent`, because a command first sent then was
+    /// executed.
     pub(crate) fn used(&mut self, sent: Duration) {
         self.proven = self.proven.max(sent);
     }
 
-    /// Whether the session may have ended unseen. This node's clock may be wrong about it, so
-    /// nothing may rest on a no.
+    /// Returns whether the session may have expired unnoticed. The local clock can be wrong, so
+    /// correctness must not depend on a result of `false`.
     pub(super) fn is_doubtful(&self, now: Duration) -> bool {
         now.saturating_sub(self.proven) > DOUBTFUL_AFTER
     }
 
-    /// The session is gone; whatever waits needs a number in the next one.
+    /// Marks the session as closed. Pending writes need new sequence numbers in the next session.
     pub(crate) fn lost(&mut self) {
         self.state = SessionState::Closed;
         self.waiting.clear();
     }
 
-    /// A number for one more request.
+    /// Allocates the next sequence number.
     pub(super) fn issue(&mut self) -> u64 {
         let sequence = self.next;
         self.next += 1;
@@ -140,12 +142,12 @@ impl NodeSession {
         sequence
     }
 
-    /// The request no longer waits: it has its outcome, or its time is up.
+    /// Releases the sequence number of a write that has completed or timed out.
     pub(super) fn settle(&mut self, sequence: u64) {
         self.waiting.remove(&sequence);
     }
 
-    /// A command of the open session.
+    /// Builds a command under the open session.
     pub(crate) fn command(
         &self,
         id: SessionId,

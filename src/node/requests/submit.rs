@@ -1,4 +1,8 @@
-//! Handing requests out to the leader, again and again, until they have their outcome.
+//! Submits client requests to the leader, and retries them until they complete or time out. The
+//! code calls submitting a request *handing it out*.
+//!
+//! Writes carry this node's session id and a sequence number, so that a retry is not executed
+//! twice.
 
 use super::late_writes::LateWrites;
 use super::removal;
@@ -26,8 +30,8 @@ use crate::wire::peer::store_call::{SEQUENCES_MAX, StoreCall};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// The client of a write as its entry names it: with its scope only if the store needs that, and
-/// with nothing that a node cannot read.
+/// Returns the client's identity to record in the log entry. It includes the client's permissions
+/// only if the store needs them, and omits fields that the cluster version does not support.
 fn requester_in_log(write: &Write, node: &Node<impl World>) -> Requester {
     let Requester { user, scope, login } = write.caller.requester();
     let is_judged = |_: &&Scope| {
@@ -38,7 +42,8 @@ fn requester_in_log(write: &Write, node: &Node<impl World>) -> Requester {
     Requester { user: user.clone(), scope: scope.as_ref().filter(is_judged).cloned(), login }
 }
 
-/// Below cluster version 5 a grant loses its note, for which a node would skip the entry.
+/// Returns the operation to record in the log entry. Below cluster version 5, a lease grant loses
+/// its note, because older nodes would skip an entry that has a note.
 fn operation_in_log(write: &Write, node: &Node<impl World>) -> Operation {
     let mut operation = write.operation.clone();
     if let Operation::Request(request) = &mut operation
@@ -49,19 +54,20 @@ fn operation_in_log(write: &Write, node: &Node<impl World>) -> Operation {
     operation
 }
 
-/// The requests of this node's clients, and the session under which they go.
+/// The pending requests of this node's clients, and the session under which writes are submitted.
 pub(crate) struct Handout {
     pub(crate) requests: Requests,
     session: NodeSession,
     late: LateWrites,
-    /// The leadership under which requests were last handed out.
+    /// The leader and ballot to which requests were last submitted.
     leadership: Option<(NodeId, Ballot)>,
-    /// Writes that have their outcome, to be answered once the view shows it.
+    /// Completed writes. Their replies are sent once the published view of the store includes them.
     answers: Vec<(Reply<Outcome>, Outcome)>,
 }
 
 impl Handout {
-    /// Nothing waits, and there is no session. `base` is random.
+    /// Creates an empty queue with no session. `base` is a random starting point for request
+    /// tokens.
     pub(crate) fn new(principal: String, base: u64) -> Handout {
         Handout {
             requests: Requests::new(base),
@@ -72,12 +78,13 @@ impl Handout {
         }
     }
 
-    /// Whether this node knows neither a leader nor a relay.
+    /// Returns whether this node knows neither a leader nor a peer that can relay requests to a
+    /// leader.
     pub(super) fn is_leaderless(&self) -> bool {
         self.leadership.is_none()
     }
 
-    /// How many numbers of the session are in use.
+    /// Returns how many sequence numbers are in use, and the limit.
     pub(crate) fn depth(&self) -> Depth {
         self.session.depth()
     }
@@ -88,20 +95,23 @@ impl Handout {
         node.propose(0, command);
     }
 
-    /// The session that the waiting writes went under is gone. A node with a store applied every
-    /// slot itself, or found the outcomes of the others in a snapshot, so it would know the outcome
-    /// of what was executed: whatever still waits was not, and gets a number in the next session. A
-    /// node without a store may have missed an outcome while it was cut off, and no node keeps it
-    /// any more.
+    /// Handles the expiry of the session under which the pending writes were submitted.
+    ///
+    /// A node with a store has seen every outcome, either by applying the slot or in a snapshot.
+    /// Its pending writes were therefore not executed, and can be resubmitted under a new session.
+    /// A node without a store may have missed an outcome while it was disconnected, and that
+    /// outcome is now lost.
     fn on_session_lost(&mut self, node: &mut Node<impl World>) {
         let is_certain = node.applied.store().is_some();
         self.change_session(is_certain, node);
     }
 
-    /// Opens the next session. Unless it is certain that no waiting write was executed under the
-    /// last one, only those go on that were never handed out. How long ago a write was handed out
-    /// proves nothing: clocks stand still while a machine is suspended, and a session ends early
-    /// when there are too many.
+    /// Opens a new session. `is_certain` means that no pending write was executed under the old
+    /// session. If it is false, the writes that were already submitted fail with an unknown
+    /// outcome.
+    ///
+    /// The time since a write was submitted proves nothing: clocks stop while a machine is
+    /// suspended, and a session is evicted early when there are too many sessions.
     fn change_session(&mut self, is_certain: bool, node: &mut Node<impl World>) {
         self.session.lost();
         if !is_certain {
@@ -115,12 +125,13 @@ impl Handout {
         self.open_session(node);
     }
 
-    /// The node went on from a peer's snapshot. It did not see what became of its writes in the
-    /// slots between, but the store keeps the outcome of each write that waits, for as long as the
-    /// session is there. So a write without an outcome was not executed, and goes on under its
-    /// number: under another one it could be executed twice.
+    /// Resolves the pending writes after this node has skipped slots by installing a snapshot.
+    ///
+    /// As long as the session exists, the store keeps the outcome of every unacknowledged write. A
+    /// write with no stored outcome has therefore not been executed yet. It must keep its sequence
+    /// number, or it could be executed twice.
     pub(crate) fn installed(&mut self, node: &mut Node<impl World>) {
-        // A node without a store asks others for outcomes, whatever it applied itself.
+        // A node without a store always gets its outcomes from other nodes.
         let Some(store) = node.applied.store() else { return };
         if planted!(InstallRenumbers) {
             self.requests.unnumber();
@@ -140,15 +151,17 @@ impl Handout {
             }
             (Some(_), _) => self.change_session(false, node),
             (None, Some(id)) => _ = self.session_opened(id, nonce, node),
-            // None was asked for, or that is still on its way. No write goes without a session.
+            // No session has been opened yet, so no write has been submitted.
             (None, None) => {}
         }
     }
 
-    /// The session to hand a write out under, if it may be handed out now. A node without a store
-    /// could not tell what became of a write under a session that ended, and neither could one that
-    /// is about to go on from a peer's snapshot. So they hand out nothing more under a session that
-    /// may have ended: once no write that was handed out waits, they open the next one.
+    /// Returns the session under which to submit a write, or `None` if the write must wait.
+    /// `has_left` is true if the write was submitted before.
+    ///
+    /// A node that has no store, or is about to install a snapshot, cannot learn the outcome of a
+    /// write whose session has expired. Such a node submits no new write under a session that may
+    /// have expired. It waits until no submitted write is pending, and then opens a new session.
     fn session_for_write(
         &mut self,
         has_left: bool,
@@ -163,7 +176,7 @@ impl Handout {
         let applies_all = node.applied.store().is_some() && !node.lacks_entries();
         let is_safe = applies_all || !self.session.is_doubtful(node.now());
         if is_safe || has_left {
-            // What may have been executed under this session can go under no other.
+            // A write that may have been executed under this session must not move to another.
             return Some(session);
         }
         if !self.requests.is_any_handed_out() {
@@ -173,7 +186,7 @@ impl Handout {
         None
     }
 
-    /// A client of this node writes.
+    /// Queues a client's write, and submits it if the write window has capacity.
     pub(crate) fn write(
         &mut self,
         write: Write,
@@ -189,7 +202,7 @@ impl Handout {
         }
     }
 
-    /// Hands out the writes for which the window has room now.
+    /// Submits the queued writes that now fit into the write window.
     pub(crate) fn hand_out_held(&mut self, node: &mut Node<impl World>) {
         let now = node.now();
         while let Some(token) = self.requests.next_held(now) {
@@ -197,8 +210,9 @@ impl Handout {
         }
     }
 
-    /// The protocol gave a request back. A write that the leader had no time for is refused, unless
-    /// another copy may still be proposed.
+    /// Handles a request that the Paxos core has rejected. If the leader's queue was full and half
+    /// of the write's timeout has passed, the write fails, unless another copy may still be
+    /// proposed.
     pub(crate) fn rejected(&mut self, token: u64, why: Rejection, now: Duration) {
         self.requests.returned(token);
         let waiting = self.requests.writes.get(&token).filter(|_| why == Rejection::QueueFull);
@@ -212,7 +226,8 @@ impl Handout {
         }
     }
 
-    /// The log holds a void copy of a command. If its write still waits here, it goes again.
+    /// Handles a command that was chosen but ignored, because a deposed leader proposed it. If its
+    /// write is still pending here, schedules a retry.
     pub(crate) fn void(&mut self, command: &Command) {
         let is_own = self.session.id() == Some(command.session);
         if let Some(token) = self.requests.by_sequence(command.sequence).filter(|_| is_own) {
@@ -233,7 +248,8 @@ impl Handout {
         waiting.first_tried.get_or_insert(now);
         waiting.handed_out += 1;
         let request_id = waiting.write.scoped_id();
-        // Older programs would take the time for a part of the command.
+        // Send the remaining time only from cluster version 4 on. Older nodes would misread it as
+        // part of the command.
         let left = node.applied.has_marks().then(|| waiting.last_chance().saturating_sub(now));
         let left = left.map(|left| if has_left { left } else { self.late.shorten(left) });
         let (requester, operation) =
@@ -248,7 +264,7 @@ impl Handout {
         node.propose(token, if goes_alone { alone(command) } else { command });
     }
 
-    /// Asks the leader for the reads that arrived since the last call.
+    /// Requests one read index for all reads that arrived since the last call.
     pub(crate) fn hand_out_new_reads(&mut self, node: &mut Node<impl World>) {
         if let Some(token) = self.requests.group_reads() {
             self.hand_out_reads(token, node);
@@ -261,9 +277,11 @@ impl Handout {
         }
     }
 
-    /// Hands out writes that no leader has yet, and again those that have waited for `retry` or
-    /// longer. A write counts as lost later each time, and never while this node leads, where its
-    /// own proposer has it, or while messages to the leader still wait to be sent.
+    /// Submits the writes that no leader has received, and retries those pending for at least
+    /// `retry`, with exponential backoff.
+    ///
+    /// A write is not considered lost while this node is the leader, because its own proposer holds
+    /// the write, or while messages to the leader are still queued for sending.
     pub(crate) fn hand_out_again(
         &mut self,
         retry: Duration,
@@ -275,14 +293,16 @@ impl Handout {
         let is_held = replica.is_leading()
             || replica.passes_on_to().is_some_and(|leader| backlogged.contains(&leader));
         let patience = Some(retry).filter(|_| !is_held || planted!(ForwardedTwiceAtOnce));
-        // A stalled lane has not delivered the write, which is to go around it at once.
+        // If the connection for large messages is stalled, the write never arrived. Allow no extra
+        // delivery time, so that it is resent by another route at once.
         let is_stalled = replica.passes_on_to().and_then(|to| replica.stalled_for(to)).is_some();
         let copies = if is_stalled { 0 } else { replica.configurations().participants().len() };
         let writes = self.requests.lost_writes(patience, copies as u32, now);
         self.hand_out_these(writes, now.saturating_sub(retry), node);
     }
 
-    /// The link to a peer stands again: what was sent over the one before may be lost.
+    /// Handles a reconnect. If requests are sent through `peer`, resubmits them, because they may
+    /// have been lost with the old connection.
     pub(crate) fn send_anew(&mut self, peer: NodeId, node: &mut Node<impl World>) {
         let Some((replica, _)) = node.protocol() else { return };
         replica.linked(peer);
@@ -291,15 +311,15 @@ impl Handout {
         }
     }
 
-    /// Hands out all reads, and all writes but those that a leader has since `stale`.
+    /// Submits all reads, and all writes except those submitted after the time `stale`.
     fn hand_out_all(&mut self, stale: Duration, node: &mut Node<impl World>) {
         let now = node.now();
         let writes = self.requests.due_writes(stale, now);
         self.hand_out_these(writes, now, node);
     }
 
-    /// Hands out these writes, and reads that were handed out before `stale`, if there is a way to
-    /// the leader.
+    /// Submits the given writes, and the reads not submitted since the time `stale`. Does nothing
+    /// if there is no route to a leader.
     fn hand_out_these(&mut self, writes: Vec<u64>, stale: Duration, node: &mut Node<impl World>) {
         if node.replica().is_none_or(|replica| replica.passes_on_to().is_none()) {
             return;
@@ -315,11 +335,11 @@ impl Handout {
         reads.into_iter().for_each(|token| self.hand_out_reads(token, node));
     }
 
-    /// Another leader, or the same one under another ballot, may never have received the requests
-    /// that wait here. The same holds while this node reaches the leader only through a relay.
+    /// Resubmits the pending requests when the leader, its ballot, or the relay to the leader has
+    /// changed, because the new leader may never have received them.
     ///
-    /// This comes before a batch is sent, so that what waited for a leader is in its first batch,
-    /// and shares the first sync.
+    /// This runs before the next batch is sent, so that requests that waited for an election are in
+    /// the leader's first batch and share its first sync.
     pub(crate) fn follow_leadership(
         &mut self,
         node: &mut Node<impl World>,
@@ -337,15 +357,15 @@ impl Handout {
             outlook.follow();
         }
         if leadership.is_some() {
-            // Commands that were not sent yet go to the new leader by themselves, but not to this
-            // node.
+            // The replica sends its unflushed commands to the new leader anyway, so they need
+            // resubmitting only if the new leader is this node.
             let sent = if status.leading.is_some() { node.now() } else { node.flushed() };
             self.hand_out_all(sent, node);
             self.requests.elected(node.now());
         }
     }
 
-    /// What a node without a store asks another about its writes.
+    /// Builds the request with which a node without a store polls for the outcomes of its writes.
     pub(crate) fn ask_outcomes(&self) -> StoreCall {
         StoreCall::AskOutcomes {
             nonce: self.session.nonce(),
@@ -354,7 +374,7 @@ impl Handout {
         }
     }
 
-    /// A command was applied on this node, with this outcome.
+    /// Handles the outcome of a command that this node has applied.
     pub(crate) fn applied(
         &mut self,
         command: &Command,
@@ -372,7 +392,8 @@ impl Handout {
         }
     }
 
-    /// A session of this node was opened; says whether it is the one that the node waits for.
+    /// Handles a newly opened session. Returns whether it is the session that this node was waiting
+    /// for.
     pub(super) fn session_opened(
         &mut self,
         id: SessionId,
@@ -386,7 +407,7 @@ impl Handout {
         opened
     }
 
-    /// Settles a write by an outcome that a store has kept or sent.
+    /// Completes a write from an encoded outcome, found in the store or received from a peer.
     pub(super) fn settle_by_code(
         &mut self,
         session: SessionId,
@@ -401,7 +422,7 @@ impl Handout {
         }
     }
 
-    /// A write has its outcome, if it is one of this node's session.
+    /// Handles a write's outcome, if the write belongs to this node's session.
     fn settle(
         &mut self,
         session: SessionId,
@@ -428,8 +449,8 @@ impl Handout {
         }
     }
 
-    /// Answers the writes that have their outcome. The view comes first: it must be as new as the
-    /// answer, so that clients read their own writes.
+    /// Replies to the completed writes. The view of the store is published first, so that clients
+    /// can read their own writes.
     pub(crate) fn answer(&mut self, applied: &Applied) {
         if self.answers.is_empty() {
             return;
@@ -440,7 +461,7 @@ impl Handout {
         }
     }
 
-    /// This node was removed: ends all requests.
+    /// Fails all requests, because this node has been removed from the cluster.
     pub(crate) fn give_up(&mut self) {
         for waiting in self.requests.take_all_writes() {
             if let Some(sequence) = waiting.sequence {
@@ -455,7 +476,8 @@ impl Handout {
         }
     }
 
-    /// Refuses the requests whose time is up. `is_own_fault` if other nodes may serve them.
+    /// Fails the requests whose deadline has passed. `is_own_fault` means that the delay is local
+    /// to this node, so another node may be able to serve them.
     pub(crate) fn expire(&mut self, now: Duration, why: &str, is_own_fault: bool) {
         for waiting in self.requests.overdue_writes(now) {
             if let Some(sequence) = waiting.sequence {

@@ -1,25 +1,25 @@
-//! The table in which requests wait at a node: writes, look-ups, changes of the members, transfers
-//! of leadership and traces. It gives each kind a bound, a depth and an end by the deadline.
+//! A bounded table of pending requests with deadlines. It is used for writes, lookups, membership
+//! changes, leadership transfers and traces.
 
 use crate::paxos::depths::Depth;
 use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::time::Duration;
 
-/// A kind of request that waits.
+/// A kind of request that can be stored in a `Table`.
 pub(crate) trait Waits {
-    /// What its queue is called.
+    /// The name of the queue in diagnostics.
     const NAME: &'static str;
 
-    /// So many may wait.
+    /// The maximum number of pending requests.
     const WAITING_MAX: usize;
 
-    /// Whether it is to be answered now, without what it waits for.
+    /// Returns whether the request should stop waiting, usually because its deadline has passed.
     fn is_over(&self, now: Duration) -> bool;
 }
 
-/// Requests by their tokens. It can be read as a map. They are boxed, because a tree moves
-/// the neighbours of each row that leaves.
+/// Pending requests by token. Dereferences to a read-only map. The requests are boxed, because a
+/// B-tree moves the neighbouring values on each removal.
 pub(crate) struct Table<T>(BTreeMap<u64, Box<T>>);
 
 impl<T> Default for Table<T> {
@@ -45,8 +45,10 @@ impl<T: Waits> Table<T> {
         Depth::new(T::NAME, self.0.len(), T::WAITING_MAX)
     }
 
+    /// Adds a request.
+    ///
     /// # Panics
-    /// When it is full: the caller refuses the request then, in its own words.
+    /// Panics if the table is full. The caller must check that first, and refuse the request.
     pub(crate) fn insert(&mut self, token: u64, request: T) {
         assert!(!self.is_full(), "there is no room for more {}", T::NAME);
         self.0.insert(token, Box::new(request));
@@ -64,17 +66,17 @@ impl<T: Waits> Table<T> {
         self.0.remove(token).map(|request| *request)
     }
 
-    /// The tokens of the requests that fit, in order.
+    /// Returns the tokens of the requests that match the predicate, in ascending order.
     pub(crate) fn tokens(&self, fits: impl Fn(&T) -> bool) -> Vec<u64> {
         self.0.iter().filter(|(_, request)| fits(request)).map(|(token, _)| *token).collect()
     }
 
-    /// Takes out the requests that fit; the caller answers them.
+    /// Removes the requests that match the predicate. The caller must reply to them.
     pub(crate) fn take(&mut self, fits: impl Fn(&T) -> bool) -> Vec<T> {
         self.0.extract_if(.., |_, request| fits(request)).map(|(_, request)| *request).collect()
     }
 
-    /// Takes out the requests whose time is up; the caller answers them.
+    /// Removes the requests that have expired. The caller must reply to them.
     pub(crate) fn take_overdue(&mut self, now: Duration) -> Vec<T> {
         self.take(|request| request.is_over(now))
     }

@@ -1,12 +1,16 @@
-//! Entries that nodes propose by themselves, from cluster version 4 on. No limit refuses them.
+//! Maintenance entries that nodes propose on their own, from cluster version 4 on. They bypass
+//! admission control.
 //!
-//! * **Ticks** carry replicated time while clients write nothing. A node that restarts knows only
-//!   the last stamp of its log, so without them a rolling restart would lose all time since.
-//! * **The cluster version.** A node without a store cannot tell whether a request to raise it
-//!   succeeded. Stores report it until the log shows it.
+//! * **Tick entries** advance replicated time while clients write nothing. A restarted node resumes
+//!   from the last timestamp in its log, so without them a rolling restart would lose all the time
+//!   since the last write.
+//! * **The cluster version.** A node without a store cannot tell whether a request to raise the
+//!   version succeeded. Nodes with a store therefore propose an entry that states the version,
+//!   until one is chosen.
 //! * **Old request ids** are dropped when a node needs their memory.
-//! * **Leases** get a tick twice a second, and one as soon as a lease is due.
-//! * **The history** is compacted: see `compaction`.
+//! * **Lease expiry.** While leases exist, there is a tick entry twice a second, and another as
+//!   soon as a lease is due to expire.
+//! * **History compaction.** See `compaction`.
 
 use crate::node::state::node::Node;
 use crate::node::state::world::World;
@@ -14,37 +18,40 @@ use crate::store::upkeep::Upkeep;
 use crate::wire::log::marks::encode_upkeep;
 use std::time::Duration;
 
-/// Between two stamps while anything waits to expire. This much time may be lost in a restart.
+/// The interval between timestamps while the store holds anything that can expire. Up to this much
+/// replicated time may be lost in a restart.
 const TICK_EVERY: Duration = Duration::from_secs(4);
 
-/// The same while there are leases: a longer gap than two seconds does not count for them.
+/// The interval between timestamps while leases exist. It must be short, because at most two
+/// seconds of each gap count towards lease expiry.
 const LEASE_TICK_EVERY: Duration = Duration::from_millis(500);
 
-/// The same for a leader without a store, which cannot know what waits.
+/// The interval between timestamps on a leader without a store, which cannot see what is due to
+/// expire.
 const BLIND_TICK_EVERY: Duration = Duration::from_secs(1);
 
-/// A command is proposed again after this, for it may be lost. One drops a thousand request ids,
-/// so ids go faster than clients may add them.
+/// The interval between maintenance commands, which are repeated because they may be lost. Each
+/// `DropRequestIds` removes a thousand ids, so ids are removed faster than clients may add them.
 const PROPOSE_EVERY: Duration = Duration::from_millis(100);
 
-/// What the store of a node needs.
+/// The maintenance that this node's store needs.
 pub(crate) struct Needs {
-    /// A compaction, or a new limit.
+    /// A compaction of the history or a new history limit, if either is due.
     pub(crate) history: Option<Upkeep>,
-    /// Whether writes will soon have to wait for that.
+    /// Whether the history is so large that writes will soon have to wait for a compaction.
     pub(crate) is_pressing: bool,
     pub(crate) needs_memory_of_ids: bool,
 }
 
-/// Proposes these entries when they are due.
+/// Proposes maintenance entries when they are due.
 #[derive(Default)]
 pub(crate) struct UpkeepTimer {
-    /// When a command was proposed last, and the last slot that was applied then.
+    /// When the last command was proposed, and the last applied slot at that time.
     proposed: Option<(Duration, u64)>,
 }
 
 impl UpkeepTimer {
-    /// A tick of the node's clock passed.
+    /// Proposes the entries that are due. Called on each tick of the driver.
     pub(crate) fn tick(&mut self, needs: Needs, node: &mut Node<impl World>) {
         let Needs { history, is_pressing, needs_memory_of_ids } = needs;
         if !node.applied.has_marks() {
@@ -63,7 +70,7 @@ impl UpkeepTimer {
                 Some(Upkeep::Version(store.cluster_version()))
             }
             Some(_) => history,
-            // A leader without a store does not know.
+            // Any node with a store proposes this, because the leader may have no store to check.
             None if store.has_lease_due(store.time()) => Some(Upkeep::EndLeases),
             None => (needs_memory_of_ids && store.has_old_request_ids(store.time()))
                 .then_some(Upkeep::DropRequestIds),
@@ -75,7 +82,8 @@ impl UpkeepTimer {
         {
             replica.propose_tick();
         }
-        // While no slot is chosen, copies would only pile up at the leader.
+        // Retry slowly while no slot is being chosen, because copies would only pile up at the
+        // leader.
         let slot = node.applied.slot().0;
         let is_due = self.proposed.is_none_or(|(when, before)| {
             let pause = if is_pressing { Duration::ZERO } else { PROPOSE_EVERY };

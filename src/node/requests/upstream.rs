@@ -1,13 +1,12 @@
-//! How a node without a store serves its clients all the same: it has one node with a store tell it
-//! what becomes of its commands, and look things up.
+//! Lets a node without a store serve clients. It picks a learner as its *upstream*, which runs its
+//! reads and reports the outcomes of its writes.
 //!
-//! Requests stay here, where they came in: this node numbers its commands, proposes them again, and
-//! keeps their deadlines. Of the other node, its upstream, it needs only what the log says anyway,
-//! so any other learner will do as soon as this one falls silent, or answers without any result: it
-//! may be cut off from all other nodes. Nothing is lost by a change and nothing happens twice.
+//! This node still owns the requests: it numbers them, retries them and enforces their deadlines.
+//! It can therefore fail over to any other learner without losing or repeating a write. It does so
+//! when the upstream is silent or *stuck*. A stuck upstream responds but delivers no results, for
+//! example because it is cut off from the other nodes.
 //!
-//! The cost: a read takes one hop more, and a list that is read page by page ends with an error if
-//! its upstream goes away.
+//! The cost is one extra hop per read, and a paginated listing fails if its upstream goes away.
 
 use super::job::Job;
 use super::pools::RENEWALS_MAX;
@@ -36,55 +35,54 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often the upstream is asked while anything waits: as often as a leader sends heartbeats.
-/// Outcomes are sent as they come; asking again finds what got lost, and shows that the upstream
-/// lives.
+/// How often the upstream is polled while requests are pending: the heartbeat interval. The
+/// upstream pushes outcomes, so polling only recovers lost messages and checks that it is alive.
 const ASK_EVERY: Duration = Duration::from_millis(50);
 
-/// An upstream node that does not answer for so long is left for another, if its answers usually
-/// come quickly: three questions in vain, be it by requests of which each gives up sooner.
+/// The minimum silence before a failover: three unanswered polls. The silence accumulates across
+/// requests, even if each of them times out sooner.
 const UPSTREAM_PATIENCE: Duration = Duration::from_millis(175);
 
-/// Each upstream node that is left in a row gets twice the time of the one before, for it may be
-/// the network that is slow; but no more than this.
+/// The maximum silence before a failover. The limit doubles with each consecutive failover, because
+/// the network itself may be slow.
 const UPSTREAM_PATIENCE_MAX: Duration = Duration::from_secs(4);
 
-/// How many times its usual answer an upstream node may take.
+/// The upstream may be silent for this many times its last response time.
 const ANSWERS_PER_PATIENCE: u32 = 4;
 
-/// An upstream node that answers, but has told neither an outcome nor what was looked up for so
-/// long while both were due, is left for another. Long enough for a full page over a slow link, and
-/// short enough that a request of the usual timeout succeeds at the next upstream node.
+/// The minimum time without an expected result before the upstream counts as stuck. It is long
+/// enough to send a full page over a slow link, and short enough that a request with the usual
+/// timeout can still succeed at the next upstream.
 const STUCK_AFTER: Duration = Duration::from_secs(2);
 
-/// And no sooner than after so many election timeouts: new leaders take that long.
+/// The stuck timeout is at least this many election timeouts, to allow for electing a leader.
 const STUCK_ELECTIONS: u32 = 2;
 
-/// And no sooner than after so many times what it may be silent.
+/// The stuck timeout is at least this many times the limit on silence.
 const STUCK_PATIENCES: u32 = 4;
 
-/// How often the time doubles if no upstream node after the other gets anywhere: then it is not
-/// they, and changing costs lists. 16 s at the least.
+/// How often the stuck timeout doubles (to 16 s or more) if successive upstreams are all stuck. The
+/// cause then lies elsewhere, and each failover aborts the open listings.
 const STUCK_DOUBLINGS_MAX: u32 = 3;
 
-/// A look-up that was sent longer ago than this is sent again.
+/// The interval at which an unanswered lookup is resent.
 const LOOKUP_RETRY: Duration = Duration::from_millis(500);
 
-/// How often the upstream is asked to keep the view of a list whose client reads slowly: three
-/// times in the half minute that it keeps one by itself, so that two may get lost.
+/// The keep-alive interval for the view of a slowly read listing. The upstream keeps a view for 30
+/// seconds, so two keep-alives may be lost.
 const KEEP_EVERY: Duration = Duration::from_secs(10);
 
-/// How long such a client may rest before the next page: a person reads, or fetches a coffee. After
-/// that its list is lost, for the view holds on to what the store has replaced since.
+/// How long a client may pause between pages, for example while a person reads. After that the
+/// listing is dropped, because its view pins old data in the upstream's memory.
 const LIST_IDLE_MAX: Duration = Duration::from_secs(600);
 
-/// Watches of one user that are passed on. Each is asked for twice a second.
+/// The maximum number of forwarded watches per user. Each is resent twice a second.
 const POLLS_MAX: usize = 16 * 1024;
 
-/// One with longer keys counts several times, or their repetitions would fill the link.
+/// A watch takes an extra permit per this many key bytes, so that resends cannot fill the link.
 const POLL_BYTES: usize = 256;
 
-/// The places of these.
+/// The permits for forwarded watches.
 struct Polls(Arc<Pool>);
 
 impl Default for Polls {
@@ -93,15 +91,15 @@ impl Default for Polls {
     }
 }
 
-/// A list of which some pages were read.
+/// A paginated listing in progress.
 struct Begun {
-    /// When the last of them came.
+    /// When the latest page arrived.
     read: Duration,
-    /// When the upstream was told last that it is wanted.
+    /// When the view was last used or kept alive.
     kept: Duration,
 }
 
-/// What the upstream is asked, and where its answer goes.
+/// A request for the upstream, with the callback for its response.
 enum Wanted {
     Page { query: Query, linearizable: bool, reply: Reply<Found> },
     Answer { question: Question, caller: Caller, reply: Reply<Answer>, place: Option<Place> },
@@ -109,11 +107,11 @@ enum Wanted {
 
 struct Waiting {
     wanted: Wanted,
-    /// How many pages of its list were read before.
+    /// How many pages of the listing have already been read.
     page: u64,
     deadline: Duration,
     tried: Option<Duration>,
-    /// When this upstream node was asked first.
+    /// When the request was first sent to the current upstream.
     asked: Option<Duration>,
 }
 
@@ -130,7 +128,7 @@ impl Waiting {
         }
     }
 
-    /// Whether it is to be sent, or sent again. A watch with long keys is repeated less often.
+    /// Returns whether to send or resend the request. Watches with long keys are resent less often.
     fn is_due(&self, now: Duration) -> bool {
         let places = match &self.wanted {
             Wanted::Answer { place: Some(place), .. } => place.amount() as u32,
@@ -139,7 +137,7 @@ impl Waiting {
         self.tried.is_none_or(|tried| now.saturating_sub(tried) > LOOKUP_RETRY * places.isqrt())
     }
 
-    /// Whether its time depends on how many keys it, or a read before it, looks at.
+    /// Returns whether the request may be slow because it, or a read ahead of it, scans many keys.
     fn may_take_long(&self) -> bool {
         matches!(&self.wanted, Wanted::Answer { question, .. }
             if !matches!(question.request, Request::RenewLease(_) | Request::Watch(_)))
@@ -163,12 +161,12 @@ impl Waits for Waiting {
     }
 }
 
-/// How long something has been waited for in vain. Rests in between do not count, and do not make
-/// it start over either: requests that give up one after the other all wait for the same answer.
+/// A stopwatch for the time spent waiting for a response. It pauses, without resetting, while no
+/// request is pending, so that a series of short requests still detects a silent upstream.
 #[derive(Default)]
 struct Vain {
     since: Option<Duration>,
-    /// What was waited before the last rest.
+    /// The time accumulated before the last pause.
     before: Duration,
 }
 
@@ -183,78 +181,77 @@ impl Vain {
         }
     }
 
-    /// It came, or is no longer expected. Answers how long it took since the last rest.
+    /// Resets the stopwatch, and returns the time since it was last resumed.
     fn ends(&mut self, now: Duration) -> Option<Duration> {
         let took = self.since.map(|since| now.saturating_sub(since));
         *self = Vain::default();
         took
     }
 
-    /// How long so far.
+    /// Returns the total waiting time.
     fn lasted(&self, now: Duration) -> Duration {
         self.before + self.since.map_or(Duration::ZERO, |since| now.saturating_sub(since))
     }
 }
 
-/// The node that serves this one, and what is awaited from it.
+/// The current upstream, and the requests that are waiting for it.
 #[derive(Default)]
 pub(crate) struct Upstream {
-    /// Added to the tokens of this process, which count from 0, on their way to an upstream node
-    /// and taken off again: an answer to an earlier life of this node then matches no token.
+    /// A random offset that is added to outgoing tokens and subtracted from incoming tokens, so
+    /// that a response meant for a previous process matches no request.
     base: u64,
-    /// The node that serves this one.
+    /// The current upstream.
     id: Option<NodeId>,
     asked: Option<Duration>,
-    /// The upstream's answer to a question.
+    /// How long the upstream has left polls unanswered.
     unanswered: Vain,
     patience: Duration,
     lookups: Table<Waiting>,
     polls: Polls,
-    /// Lists whose views the upstream keeps.
+    /// The listings for which the upstream holds a view.
     begun: BTreeMap<u64, Begun>,
-    /// Since when writes have waited and the upstream has told no outcome.
+    /// Since when writes have been pending without any result from the upstream.
     unsettled: Option<Duration>,
-    /// When this node last knew no leader: no upstream node gets anywhere then.
+    /// When this node last had no leader. Delays up to then are not the upstream's fault.
     leaderless: Duration,
-    /// How many upstream nodes were left in a row because they got nowhere.
+    /// How many consecutive upstreams were abandoned as stuck.
     stuck: u32,
     probes: Probes,
 }
 
 impl Upstream {
-    /// None is chosen yet. `base` is random.
+    /// Creates the state with no upstream selected. `base` must be random.
     pub(crate) fn new(base: u64) -> Upstream {
         Upstream { base, ..Upstream::default() }
     }
 
-    /// The node that serves this one, if any does.
+    /// Returns the current upstream, if any.
     pub(crate) fn id(&self) -> Option<NodeId> {
         self.id
     }
 
-    /// Look-ups that wait.
+    /// Returns the number of pending lookups.
     pub(crate) fn pending(&self) -> usize {
         self.lookups.len()
     }
 
-    /// How many look-ups wait.
     pub(crate) fn depth(&self) -> Depth {
         self.lookups.depth()
     }
 
-    /// Whether that page is what a client waits for.
+    /// Returns whether a client is waiting for this page.
     fn awaits(&self, token: u64, page: u64) -> bool {
         self.lookups.get(&token).is_some_and(|waiting| waiting.page == page)
     }
 
-    /// The upstream told an outcome, or what was looked up.
+    /// Records that the upstream has delivered a result, and so is not stuck.
     fn got_on(&mut self) {
         self.unsettled = None;
         self.stuck = 0;
     }
 
-    /// Whether the upstream answers for longer than `limit` without telling what is awaited. Pages
-    /// of a list that was begun do not count: no other upstream node has them.
+    /// Returns whether a result has been outstanding for longer than `limit`. Later pages of a
+    /// listing are ignored, because no other upstream could serve them.
     fn is_stuck(&self, limit: Duration, now: Duration) -> bool {
         let limit = limit * 2_u32.pow(self.stuck.min(STUCK_DOUBLINGS_MAX));
         let waited = |since: Duration| now.saturating_sub(since) > limit;
@@ -270,7 +267,7 @@ impl Upstream {
             || self.lookups.values().any(|it| waits(it))
     }
 
-    /// The next probe, if a read has waited for long.
+    /// Returns an empty read with which to probe the upstream, if a real read is taking long.
     fn probe(&mut self, now: Duration) -> Option<StoreCall> {
         let is_slow = |waiting: &Waiting| {
             waiting.may_take_long() && waiting.asked.is_some_and(|at| now >= at + PROBE_EVERY)
@@ -281,13 +278,13 @@ impl Upstream {
         })
     }
 
-    /// A client of this node wants to know something.
+    /// Queues a client's lookup for the upstream.
     pub(crate) fn look_up(&mut self, lookup: Lookup) {
         let Lookup { token, linearizable, page, query, deadline, reply } = lookup;
         self.wait_for(token, Wanted::Page { query, linearizable, reply }, page, deadline);
     }
 
-    /// The same for a question.
+    /// Queues a client's query for the upstream.
     pub(crate) fn ask(&mut self, token: u64, job: Job) {
         let Job { question, caller, deadline, reply } = job;
         let poll = matches!(question.request, Request::Watch(_))
@@ -312,7 +309,7 @@ impl Upstream {
         self.lookups.insert(token, waiting);
     }
 
-    /// The client has read enough of a list.
+    /// Ends a listing that the client no longer needs.
     pub(crate) fn leave(&mut self, token: u64, network: &mut Network<impl Peers>) {
         self.lookups.remove(&token);
         self.leave_view(token, network);
@@ -327,14 +324,14 @@ impl Upstream {
         }
     }
 
-    /// At the end of a batch: asks the upstream for what is awaited.
+    /// Sends the requests and polls that are due. Called at the end of each loop iteration.
     pub(crate) fn call(
         &mut self,
         node: &Node<impl World>,
         handout: &Handout,
         network: &mut Network<impl Peers>,
     ) {
-        // Look-ups that began before this node had a store end where they began.
+        // Lookups that began before this node had a store still finish at the upstream.
         let has_store = node.applied.store().is_some();
         if (has_store && self.lookups.is_empty() && self.begun.is_empty())
             || node.replica().is_none()
@@ -376,7 +373,7 @@ impl Upstream {
         }
     }
 
-    /// Has the upstream keep the views of lists that are read slowly.
+    /// Sends keep-alives for the views of slowly read listings.
     fn keep_views(&mut self, now: Duration, network: &mut Network<impl Peers>) {
         self.begun.retain(|_, list| now.saturating_sub(list.read) < LIST_IDLE_MAX);
         let Some(upstream) = self.id else { return };
@@ -389,7 +386,7 @@ impl Upstream {
         }
     }
 
-    /// Whether the upstream answers and gets nowhere. Looked at as often as it is asked.
+    /// Returns whether the upstream is stuck. This is evaluated only once per poll interval.
     fn gets_nowhere(&self, election_timeout: Duration, now: Duration) -> bool {
         if self.asked.is_some_and(|asked| now.saturating_sub(asked) < ASK_EVERY) {
             return false;
@@ -399,8 +396,8 @@ impl Upstream {
         self.is_stuck(STUCK_AFTER.max(elections).max(patience), now)
     }
 
-    /// Keeps the upstream while it answers, gets on and its link stands; else takes the next
-    /// learner whose link stands, or any.
+    /// Selects the upstream. Keeps the current upstream unless it is silent, stuck or disconnected.
+    /// Otherwise takes the next learner, preferring a connected learner.
     fn choose(&mut self, node: &Node<impl World>, network: &Network<impl Peers>) {
         let now = node.now();
         let patience = self.patience.max(UPSTREAM_PATIENCE);
@@ -413,11 +410,10 @@ impl Upstream {
         };
         let mut learners: Vec<NodeId> = newest.learners().filter(keeps_store).collect();
         if silent || learners.is_empty() {
-            // The report of a store that was built since may be lost.
+            // Try all learners: one may have built a store, and its report may have been lost.
             learners = newest.learners().filter(|id| *id != node.id()).collect();
         }
-        // An upstream node whose link broke is left at once, but only for one whose link stands;
-        // and so is one that gets nowhere.
+        // Leave a disconnected or stuck upstream only if another learner is connected.
         let better =
             |upstream| learners.iter().any(|id| *id != upstream && link(*id) == Some(true));
         let is_stuck = self.gets_nowhere(network.election_timeout(), now);
@@ -427,8 +423,8 @@ impl Upstream {
         }) {
             return;
         }
-        // The nodes that are served this way spread over the learners; an upstream node that failed
-        // is tried last.
+        // The first choice depends on this node's id, to spread the load over the learners. After a
+        // failure, the failed upstream is tried last.
         let start = match self.id {
             Some(upstream) => learners.iter().position(|id| *id == upstream).map_or(0, |at| at + 1),
             None => usize::try_from(node.id().0).unwrap_or(0),
@@ -436,8 +432,8 @@ impl Upstream {
         let in_turn = (0..learners.len())
             .map(|at| learners[(start + at) % learners.len()])
             .collect::<Vec<_>>();
-        // One that was silent is not asked again at once because no other link is known to stand:
-        // what is known of links may be old.
+        // Do not reselect a silent upstream just because no other learner appears connected. The
+        // connection states may be out of date.
         let is_apt = |id: NodeId| !silent || Some(id) != self.id;
         let stands = in_turn.iter().find(|id| link(**id) == Some(true) && is_apt(**id));
         let next = stands.or(in_turn.first()).copied();
@@ -451,7 +447,7 @@ impl Upstream {
         if next != self.id {
             self.id = next;
             self.fail_continued();
-            // The new one is asked at once.
+            // Send all pending requests to the new upstream at once.
             self.asked = None;
             for (_, waiting) in self.lookups.rows_mut() {
                 (waiting.tried, waiting.asked) = (None, None);
@@ -459,7 +455,7 @@ impl Upstream {
         }
     }
 
-    /// Lists of which pages were read go on at no other node: their view was there.
+    /// Fails the listings in progress, because their views exist only on the previous upstream.
     fn fail_continued(&mut self) {
         self.begun.clear();
         for waiting in self.lookups.take(|waiting| waiting.page > 0) {
@@ -470,7 +466,7 @@ impl Upstream {
     fn on_found(&mut self, token: u64, found: Found) {
         match self.lookups.remove(&token).map(|waiting| waiting.wanted) {
             Some(Wanted::Page { reply, .. }) => reply(Ok(found)),
-            // The upstream's program knows no questions.
+            // The upstream's version does not support `StoreCall::Ask`.
             Some(Wanted::Answer { reply, .. }) => {
                 reply(Ok(Answer::Refused(Refusal::Version(SNAPSHOTS_VERSION))));
             }
@@ -494,7 +490,7 @@ impl Upstream {
         }
     }
 
-    /// The upstream answers.
+    /// Handles a response from the current upstream or from a previous upstream.
     pub(crate) fn on_answer(
         &mut self,
         from: NodeId,
@@ -515,8 +511,8 @@ impl Upstream {
                     self.patience = (took * ANSWERS_PER_PATIENCE).min(UPSTREAM_PATIENCE_MAX);
                 }
                 if node.applied.store().is_some() {
-                    // Outcomes come from there alone. A node that learned of the end of its session
-                    // before it applied the writes under it would have them executed again.
+                    // Trust only the local store. If this node learned that its session had expired
+                    // before it had applied that session's writes, it would execute them twice.
                     return;
                 }
                 let is_opened = handout.session_opened(session, nonce, node);
@@ -530,8 +526,8 @@ impl Upstream {
             }
             StoreAnswer::Found { token, page, found } => {
                 let token = token.wrapping_sub(self.base);
-                // Answers may come twice and late, and from an upstream node that was left: only
-                // the page that is waited for counts, and those behind it could not be had there.
+                // Responses can be duplicated or late, so accept only the awaited page. From a
+                // previous upstream accept only a final page, since no more can be fetched there.
                 if !self.awaits(token, page) || !(found.ended || is_upstream) {
                     return;
                 }
@@ -566,14 +562,14 @@ impl Upstream {
         }
     }
 
-    /// This node was removed: refuses all look-ups.
+    /// Fails all lookups, because this node has been removed from the cluster.
     pub(crate) fn give_up(&mut self) {
         for waiting in self.lookups.take(|_| true) {
             waiting.fail(removal::refusal());
         }
     }
 
-    /// Refuses look-ups whose time is up, and has the upstream stop working for clients that left.
+    /// Fails overdue lookups. If a client has disconnected, also cancels its work at the upstream.
     pub(crate) fn expire(&mut self, now: Duration, why: &str, network: &mut Network<impl Peers>) {
         for token in self.lookups.tokens(|waiting| waiting.is_over(now)) {
             let Some(waiting) = self.lookups.remove(&token) else { continue };
@@ -601,7 +597,7 @@ mod tests {
     use crate::store::answer::Purpose;
     use crate::store::range::LeaseId;
 
-    /// Whether the upstream counts as stuck after this request has waited for ten seconds.
+    /// Returns whether the upstream counts as stuck after this request has waited for ten seconds.
     fn is_stuck_with(request: Request, answers_probes: bool) -> bool {
         let (mut upstream, end) = (Upstream::new(0), Duration::from_secs(10));
         let job = Job::new(request, Purpose::Respond, Caller::named(""), end, Box::new(drop));

@@ -1,12 +1,13 @@
-//! Requests that wait for their outcome, at the node that took them in.
+//! The pending reads and writes of this node's clients.
 //!
-//! This is where the promise "never 'not the leader'" is kept: a request stays here, is proposed
-//! again whenever another leader appears or too much time passes, and leaves only with its outcome
-//! or at its deadline. Proposing twice is harmless because a write keeps its session and sequence
-//! number.
+//! A client never gets a "not the leader" error. Instead, its request stays here until it completes
+//! or its deadline passes, and is resubmitted when the leader changes or a response is overdue.
+//! Resubmitting is safe because a write keeps its session and sequence number.
 //!
-//! A request that was never handed out by its deadline was certainly not applied; one that was may
-//! have been. The two are told apart here and nowhere else.
+//! A write is *held* until it fits into the write window, which limits the writes in flight. It is
+//! then submitted (*handed out*) to the leader. A write that times out without ever being submitted
+//! was definitely not applied, whereas a submitted write may have been. Only this module tracks
+//! that difference.
 
 use super::pools;
 use super::table::{Table, Waits};
@@ -26,49 +27,51 @@ use crate::tenants::turns::Turns;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Writes that may wait at one node, of all users together.
+/// The maximum number of pending writes on one node, over all users.
 pub(crate) const WRITES_WAITING_MAX: usize = with_reserve(pools::WRITES_MAX);
 
-/// Their bytes. Small ones have no part in the pool of bytes.
+/// The maximum total size of pending writes. The extra 8 MiB is for small writes, which the byte
+/// pool does not count.
 const WRITES_WAITING_BYTES_MAX: usize = with_reserve(pools::BYTES_MAX) + (8 << 20);
 
-/// Reads that may wait at one node: those of its own clients, and as many of other nodes.
+/// The maximum number of pending reads: the limit for local clients, plus as many forwarded reads.
 pub(super) const READS_WAITING_MAX: usize = 2 * with_reserve(pools::READS_MAX);
 
-/// A write with a request id is proposed within this time after it arrived, or not at all, whatever
-/// its deadline: the store remembers the id long enough for this.
+/// A write with a request id may be proposed only for this long after its arrival, whatever its
+/// deadline. The store remembers ids long enough to cover this period.
 const NAMED_WRITE_PROPOSED_WITHIN: Duration = Duration::from_nanos(REQUEST_ID_PROPOSED_MAX);
 
-/// How often the time doubles after which a write that was handed out counts as lost.
+/// How many times the retry interval of a write may double.
 const RETRY_DOUBLINGS_MAX: u32 = 2;
 
-/// A line of 100 KB/s. A lane that was busy for longer has probably carried other writes too.
+/// Caps a write's measured delivery time at the equivalent of 100 KB/s. A connection that was busy
+/// for longer was probably carrying other writes too.
 const DELIVERY_PER_BYTE_MAX: Duration = Duration::from_micros(10);
 
-/// A write on its way.
+/// A pending write.
 pub(crate) struct WaitingWrite {
     pub(crate) write: Write,
     arrived: Duration,
     pub(super) demand: Demand,
-    /// Since when it is in the window, or a new leader has it; none while it is held.
+    /// When the write entered the window, reset when a leader is elected. `None` while it is held.
     entered: Option<Duration>,
-    /// Its number in the node's session, once one is open.
+    /// The write's sequence number, once a session is open.
     pub(crate) sequence: Option<u64>,
-    /// How often it was handed to a leader and not given back.
+    /// How many times the write was submitted, not counting attempts that were rejected.
     pub(super) handed_out: u32,
-    /// When it was handed out last.
+    /// When the write was last submitted.
     pub(crate) tried: Option<Duration>,
-    /// If it is large: a try, and how long the lane to the leader took for it.
+    /// For a large write: the time of the last attempt, and how long it took to send to the leader.
     delivery: Option<(Duration, Duration)>,
-    /// When it was handed out first, under whatever number.
+    /// When the write was first submitted, under any sequence number.
     pub(super) first_tried: Option<Duration>,
-    /// It was handed out while this node campaigned: its own proposer has it, and proposes it once
-    /// it leads.
+    /// Whether the write was submitted while this node was campaigning. The local proposer then
+    /// holds it, and proposes it after winning.
     pub(super) awaits_election: bool,
 }
 
 impl WaitingWrite {
-    /// Whether it waits for room in the window.
+    /// Returns whether the write is waiting for capacity in the window.
     pub(super) fn is_held(&self) -> bool {
         self.entered.is_none()
     }
@@ -77,14 +80,14 @@ impl WaitingWrite {
         self.write.deadline.saturating_sub(self.arrived)
     }
 
-    /// See [`Requests::lost_writes`]. It is asked only while the lane to the leader is free.
+    /// See [`Requests::lost_writes`]. Called only while no messages to the leader are queued.
     fn seems_lost(&mut self, patience: Duration, copies: u32, now: Duration) -> bool {
         let Some(tried) = self.tried.filter(|_| !self.awaits_election) else { return false };
         let doublings = self.handed_out.saturating_sub(1).min(RETRY_DOUBLINGS_MAX);
         let doublings = if planted!(ForwardedTwiceAtOnce) { 0 } else { doublings };
         let waited = now.saturating_sub(tried);
         self.delivery = self.delivery.filter(|(of, _)| *of == tried);
-        // In its first tick, the lane may not have it yet.
+        // During the first tick, the write may not have reached the connection yet.
         if self.demand.bytes >= BULK_BYTES && waited > TICK {
             let most = DELIVERY_PER_BYTE_MAX * self.demand.bytes as u32;
             self.delivery.get_or_insert((tried, waited.min(most)));
@@ -93,24 +96,24 @@ impl WaitingWrite {
         waited >= passing_on.max(patience * (1 << doublings))
     }
 
-    /// Whether half of its time is over.
+    /// Returns whether more than half of the write's timeout has passed.
     pub(crate) fn is_late(&self, now: Duration) -> bool {
         now.saturating_sub(self.arrived) > self.timeout() / 2
     }
 
-    /// From when on it may not be proposed any more.
+    /// Returns the latest time at which the write may be proposed.
     pub(super) fn last_chance(&self) -> Duration {
         let named = self.write.request_id.as_ref().map(|_| NAMED_WRITE_PROPOSED_WITHIN);
         named.map_or(self.write.deadline, |within| self.write.deadline.min(self.arrived + within))
     }
 
-    /// Whether it has waited for too long for a write with a request id.
+    /// Returns whether the write has a request id and is older than `NAMED_WRITE_PROPOSED_WITHIN`.
     fn is_too_old(&self, now: Duration) -> bool {
         let age = now.saturating_sub(self.arrived);
         self.write.request_id.is_some() && age >= NAMED_WRITE_PROPOSED_WITHIN
     }
 
-    /// Whether it may be handed to a leader.
+    /// Returns whether the write may be submitted.
     pub(super) fn may_leave(&self, now: Duration) -> bool {
         !self.is_held() && !self.is_too_old(now)
     }
@@ -120,55 +123,58 @@ impl Waits for WaitingWrite {
     const NAME: &'static str = "writes waiting";
     const WAITING_MAX: usize = WRITES_WAITING_MAX;
 
-    /// Whether it is to be answered without an outcome: at its deadline, or as soon as it is
-    /// certain that it will not be proposed.
+    /// Returns whether the write should fail now: its deadline has passed, or it can never be
+    /// proposed.
     fn is_over(&self, now: Duration) -> bool {
         self.write.deadline <= now || (self.handed_out == 0 && self.is_too_old(now))
     }
 }
 
-/// Reads that share one question to the leader.
+/// A group of reads that share one read-index request.
 struct WaitingReads {
     reads: Vec<Read>,
     tried: Option<Duration>,
-    /// Apply this far, then answer. The smallest of all answers, for each is enough.
+    /// The read index: the slot that must be applied before the reads are served. If retries return
+    /// several indexes, each is valid, so the smallest is kept.
     index: Option<Slot>,
 }
 
-/// A write that waits for room in the window.
+/// A write that is waiting for capacity in the window.
 struct QueuedWrite {
     token: u64,
     demand: Demand,
 }
 
-/// The reads and writes that wait.
+/// The pending reads and writes.
 #[derive(Default)]
 pub(crate) struct Requests {
-    /// Tokens travel, and answers may come late: those to an earlier life of this process must fit
-    /// no question of this one.
+    /// The counter for request tokens. It starts at a random value, so that a late response meant
+    /// for a previous process matches no request.
     next_token: u64,
     pub(crate) writes: Table<WaitingWrite>,
     write_bytes: usize,
     growth: u64,
     window: WriteWindow,
-    /// The writes that wait for room in the window; tokens rise with time.
+    /// The writes that are waiting for capacity in the window. Their tokens give the order of
+    /// arrival.
     held: Turns<QueuedWrite>,
     by_sequence: BTreeMap<u64, u64>,
-    /// Arrived since the last question was asked.
+    /// The reads that have arrived since the last read-index request.
     new_reads: Vec<Read>,
     read_groups: BTreeMap<u64, WaitingReads>,
     reads: usize,
     pub(crate) arrived: Arrived,
 }
 
-/// How many requests came that need the leader, since these counts were taken last.
+/// How many requests that need the leader have arrived since the counts were last reset.
 #[derive(Default)]
 pub(crate) struct Arrived {
     pub(crate) writes: u64,
     pub(crate) reads: u64,
 }
 
-/// For a write that never left this node, or came back unproposed.
+/// Builds the overload error for a write that was never submitted, or was returned without being
+/// proposed.
 pub(crate) fn overloaded(caller: &Caller) -> RequestError {
     caller.activity().refused(Resource::Writes);
     let why = "the cluster is overloaded, and could not serve this write before its deadline; \
@@ -176,15 +182,16 @@ pub(crate) fn overloaded(caller: &Caller) -> RequestError {
     RequestError::Busy(why.to_owned())
 }
 
-/// Whether the window applies. Operators must be able to revoke a key under overload.
+/// Returns whether the window applies to this write. Administrative operations bypass it, because
+/// an operator must be able to revoke an SSH key during an overload.
 fn is_limited(write: &Write) -> bool {
     write.operation.facts().is_some()
 }
 
 impl Requests {
-    /// Nothing waits. Tokens count up from somewhere near `base`, which is drawn at random.
+    /// Creates empty queues. The first token is derived from `base`, which must be random.
     pub(crate) fn new(base: u64) -> Requests {
-        // Room to count up.
+        // Halve the base so that the counter cannot overflow.
         Requests { next_token: base >> 1, ..Requests::default() }
     }
 
@@ -193,17 +200,17 @@ impl Requests {
         self.next_token
     }
 
-    /// Requests that wait.
+    /// Returns the number of pending requests.
     pub(crate) fn pending(&self) -> usize {
         self.writes.len() + self.reads
     }
 
-    /// Memory that the writes which wait may add to the store.
+    /// Returns the most memory that the pending writes can add to the store.
     pub(crate) fn growth(&self) -> u64 {
         self.growth
     }
 
-    /// How deep its queues are.
+    /// Returns the size and the limit of each queue.
     pub(crate) fn depths(&self) -> [Depth; 3] {
         [
             self.writes.depth(),
@@ -212,7 +219,7 @@ impl Requests {
         ]
     }
 
-    /// Whether a write that arrives now would be held until it is too late.
+    /// Returns whether a write arriving now would probably be held too long to meet its deadline.
     pub(super) fn would_be_late(&self, write: &Write, now: Duration) -> bool {
         let longest =
             self.held.first_of(write.caller.lane()).and_then(|held| self.writes.get(&held.token));
@@ -221,29 +228,29 @@ impl Requests {
             && waited.is_some_and(|waited| now + waited + self.window.needed() > write.deadline)
     }
 
-    /// Whether writes with work of their own are to wait for a compaction.
+    /// Sets whether writes that cost more than a plain put must wait for a history compaction.
     pub(crate) fn wait_for_history(&mut self, waits: bool) {
         self.window.waits_for_history = waits;
     }
 
-    /// Whether large writes are to wait for the end of a rest.
+    /// Sets whether expensive writes must wait for a cooldown to end.
     pub(crate) fn rest(&mut self, rests: bool) {
         self.window.rests = rests;
     }
 
-    /// Whether held writes need a read to begin, whose answer shows that a store has applied the
-    /// writes that ran out of time.
+    /// Returns whether to start a linearizable read to unblock the held writes. Timed-out writes
+    /// count against the window until such a read shows that a store has caught up with them.
     pub(crate) fn begin_clearing(&mut self) -> bool {
         !self.held.is_empty() && self.window.begin_clearing()
     }
 
-    /// That read has ended.
+    /// Records the end of the read that `begin_clearing` requested.
     pub(crate) fn end_clearing(&mut self, is_answered: bool) {
         self.window.end_clearing(is_answered);
     }
 
-    /// Takes a write in, or answers that there are too many. Gives its token if it may leave at
-    /// once.
+    /// Queues a write, or replies with `busy` if the queue is full. Returns the write's token if it
+    /// may be submitted immediately.
     pub(super) fn push_write(
         &mut self,
         write: Write,
@@ -285,7 +292,8 @@ impl Requests {
         may_leave.then_some(token)
     }
 
-    /// The next held write that may leave now. Those with too little time left are refused.
+    /// Returns the next held write that may be submitted. Refuses held writes that are too close to
+    /// their deadline.
     pub(super) fn next_held(&mut self, now: Duration) -> Option<u64> {
         while self.window.has_room() && !self.held.is_empty() {
             let QueuedWrite { token, demand } =
@@ -303,8 +311,9 @@ impl Requests {
         None
     }
 
-    /// Lets a write go that has its outcome or has run out of time; the caller answers it. How long
-    /// a large one took says nothing about the next.
+    /// Removes a write that has completed or timed out, and adapts the window to its latency.
+    /// Expensive writes are not measured, because their latency is not typical. The caller must
+    /// reply.
     pub(super) fn end_write(&mut self, token: u64, now: Duration) -> Option<WaitingWrite> {
         let waiting = self.writes.get(&token)?;
         if let Some(entered) =
@@ -319,7 +328,7 @@ impl Requests {
         self.take_write(token)
     }
 
-    /// Takes a read in, or answers that there are too many.
+    /// Queues a read, or replies with `busy` if the queue is full.
     pub(crate) fn push_read(&mut self, read: Read) {
         if self.reads >= READS_WAITING_MAX {
             (read.reply)(Err(RequestError::Busy(format!(
@@ -333,7 +342,7 @@ impl Requests {
         self.new_reads.push(read);
     }
 
-    /// Puts the reads that arrived since the last call under one question; answers its token.
+    /// Groups the reads that have arrived since the last call, and returns the group's token.
     pub(super) fn group_reads(&mut self) -> Option<u64> {
         if self.new_reads.is_empty() {
             return None;
@@ -344,20 +353,20 @@ impl Requests {
         Some(token)
     }
 
-    /// Reads are about to be handed out, if they still wait.
+    /// Marks a group of reads as submitted. Returns false if the group is no longer pending.
     pub(super) fn try_reads(&mut self, token: u64, now: Duration) -> bool {
         let group = self.read_groups.get_mut(&token);
         group.map(|group| group.tried = Some(now)).is_some()
     }
 
-    /// The leader confirmed reads up to this slot.
+    /// Records the read index that the leader returned for a group of reads.
     pub(crate) fn confirmed(&mut self, read: ConfirmedRead) {
         if let Some(group) = self.read_groups.get_mut(&read.token.0) {
             group.index = Some(group.index.map_or(read.index, |index| index.min(read.index)));
         }
     }
 
-    /// Notes the number under which a write goes.
+    /// Assigns a sequence number to a write.
     pub(crate) fn number(&mut self, token: u64, sequence: u64) {
         if let Some(waiting) = self.writes.get_mut(&token) {
             waiting.sequence = Some(sequence);
@@ -365,21 +374,22 @@ impl Requests {
         }
     }
 
-    /// Whether any of the writes that wait was handed out.
+    /// Returns whether any pending write has been submitted.
     pub(super) fn is_any_handed_out(&self) -> bool {
         self.writes.values().any(|waiting| waiting.handed_out > 0)
     }
 
-    /// Lets all writes go that were handed out under the present numbers; the caller answers them.
-    /// What went under earlier ones only was certainly not executed: see [`Requests::unnumber`].
+    /// Removes all writes submitted under the current session. The caller must reply to them.
+    /// Writes submitted only under an earlier session were not executed (see
+    /// [`Requests::unnumber`]), and stay.
     pub(super) fn take_handed_out(&mut self) -> Vec<WaitingWrite> {
         let is_out = |waiting: &WaitingWrite| waiting.handed_out > 0 && waiting.sequence.is_some();
         let tokens = self.writes.tokens(is_out);
         tokens.into_iter().filter_map(|token| self.take_write(token)).collect()
     }
 
-    /// Takes the numbers back. It is for the caller to know that nothing was executed under them,
-    /// and nothing will be.
+    /// Clears all sequence numbers. The caller must ensure that no pending write was, or will be,
+    /// executed under its old number.
     pub(super) fn unnumber(&mut self) {
         self.by_sequence.clear();
         for (_, waiting) in self.writes.rows_mut() {
@@ -388,17 +398,17 @@ impl Requests {
         }
     }
 
-    /// The numbers under which writes wait, in order.
+    /// Returns the sequence numbers of the pending writes, in ascending order.
     pub(crate) fn numbered(&self) -> impl Iterator<Item = u64> + '_ {
         self.by_sequence.keys().copied()
     }
 
-    /// The write that goes under this number.
+    /// Returns the token of the write with this sequence number.
     pub(super) fn by_sequence(&self, sequence: u64) -> Option<u64> {
         self.by_sequence.get(&sequence).copied()
     }
 
-    /// Lets a write go; the caller answers it.
+    /// Removes a write. The caller must reply to it.
     pub(super) fn take_write(&mut self, token: u64) -> Option<WaitingWrite> {
         let waiting = self.writes.remove(&token)?;
         self.write_bytes -= waiting.demand.bytes;
@@ -413,15 +423,15 @@ impl Requests {
         Some(waiting)
     }
 
-    /// The log holds a copy of the write and refused it for now. Another copy may be on its way, so
-    /// it was handed out all the same.
+    /// Schedules a retry of a write that reached the log but was not executed. The write still
+    /// counts as submitted, because another copy may be in flight.
     pub(crate) fn refused(&mut self, token: u64) {
         if let Some(waiting) = self.writes.get_mut(&token) {
             waiting.tried = None;
         }
     }
 
-    /// A request was not handed out after all: there was no leader to give it to, or no room.
+    /// Undoes a submission that was rejected because there was no leader or its queue was full.
     pub(super) fn returned(&mut self, token: u64) {
         if let Some(waiting) = self.writes.get_mut(&token) {
             waiting.handed_out = waiting.handed_out.saturating_sub(1);
@@ -435,7 +445,7 @@ impl Requests {
         }
     }
 
-    /// Answers the reads whose index is applied; says how many.
+    /// Completes the reads whose read index has been applied, and returns their number.
     pub(crate) fn serve_reads(&mut self, applied: Slot) -> usize {
         let before = self.reads;
         let ready = |group: &WaitingReads| {
@@ -454,7 +464,7 @@ impl Requests {
         before - self.reads
     }
 
-    /// Writes whose time is up.
+    /// Removes and returns the writes that have timed out.
     pub(super) fn overdue_writes(&mut self, now: Duration) -> Vec<WaitingWrite> {
         let tokens = self.writes.tokens(|waiting| waiting.is_over(now));
         let overdue: Vec<WaitingWrite> =
@@ -464,13 +474,13 @@ impl Requests {
         overdue
     }
 
-    /// Lets all writes go; the caller answers them.
+    /// Removes all writes. The caller must reply to them.
     pub(super) fn take_all_writes(&mut self) -> Vec<WaitingWrite> {
         let tokens: Vec<u64> = self.writes.keys().copied().collect();
         tokens.into_iter().filter_map(|token| self.take_write(token)).collect()
     }
 
-    /// Reads whose time is up.
+    /// Removes and returns the reads that have timed out.
     pub(super) fn overdue_reads(&mut self, now: Duration) -> Vec<Read> {
         let mut late = Vec::new();
         let mut keep = |reads: &mut Vec<Read>| {
@@ -487,8 +497,8 @@ impl Requests {
         late
     }
 
-    /// Writes that should be tried (again) `now`: those that are not handed out, and those handed
-    /// out before `stale`.
+    /// Returns the writes to submit now: those not in flight, and those last submitted no later
+    /// than the time `stale`.
     pub(super) fn due_writes(&self, stale: Duration, now: Duration) -> Vec<u64> {
         let is_due = |waiting: &WaitingWrite| {
             waiting.tried.is_none_or(|tried| tried <= stale)
@@ -498,11 +508,11 @@ impl Requests {
         self.writes.tokens(is_due)
     }
 
-    /// Writes that are not handed out, and those that seem to be lost: not answered for `patience`,
-    /// which doubles with each time that a write was handed out. Without any, only the former.
+    /// Returns the writes that are not in flight or appear to be lost. A write appears lost after
+    /// `patience`, which doubles with each attempt. If `patience` is `None`, no write appears lost.
     ///
-    /// A large write whose lane was slow waits `copies` times as long again: the leader's line may
-    /// be as thin, and carries it to each node.
+    /// A large write is allowed its own delivery time plus `copies` times as much. The leader has
+    /// to send it to every node, over a link that may be just as slow.
     pub(super) fn lost_writes(
         &mut self,
         patience: Option<Duration>,
@@ -516,9 +526,9 @@ impl Requests {
         due.collect()
     }
 
-    /// Reads that should be asked (again), also those whose index is known. It may be a slot that
-    /// the leader proposed and took with it: the next leader begins below, and an idle cluster
-    /// never gets there.
+    /// Returns the groups of reads to submit or retry, including groups that already have a read
+    /// index. That index may be a slot proposed by a leader that has since failed. The next leader
+    /// starts at a lower slot, and an idle cluster would never reach the index.
     pub(super) fn due_reads(&self, stale: Duration) -> Vec<u64> {
         let is_due = |group: &WaitingReads| {
             group.tried.is_none_or(|tried| tried <= stale)
@@ -527,8 +537,8 @@ impl Requests {
         self.read_groups.iter().filter(|(_, g)| is_due(g)).map(|(token, _)| *token).collect()
     }
 
-    /// There is a leader: from now on a write may get lost like any other. The time without a
-    /// leader says nothing about the load.
+    /// Records that a leader is known, so that all writes are subject to normal retries again. Also
+    /// restarts the latency measurements, because time without a leader is not a sign of load.
     pub(crate) fn elected(&mut self, now: Duration) {
         self.window.forget_latency();
         for (_, waiting) in self.writes.rows_mut() {
@@ -560,8 +570,8 @@ mod tests {
         assert!(requests.due_reads(Duration::from_secs(1)).is_empty());
     }
 
-    /// Or the leader's answer to a question of a process that died would confirm a read of the
-    /// process that came after it, with an index from before that read was asked.
+    /// Otherwise a response meant for a crashed process could confirm a read of the restarted
+    /// process, with a stale read index.
     #[test]
     fn no_token_is_one_of_an_earlier_life() {
         let (mut first, mut second) = (Requests::new(1 << 40), Requests::new(1 << 50));

@@ -1,23 +1,23 @@
-//! Finds a watch whose range has a key: an interval tree, balanced as an AVL tree.
+//! An interval tree that finds the watches whose key range contains a given key.
 //!
-//! Each operation takes a number of steps that grows with the logarithm of the number of watches,
-//! however their ranges nest or overlap.
+//! The tree is AVL-balanced, so each operation takes O(log n) steps for n watches, however their
+//! ranges nest or overlap.
 
 use crate::store::range::KeyRange;
 use bytes::Bytes;
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-/// The keys of one watch.
+/// The key range of one watch.
 pub(super) struct Span {
     pub(super) id: u64,
     pub(super) keys: KeyRange,
-    /// The first key after them; none if they have no end.
+    /// The exclusive end of the range, or `None` if it is unbounded.
     end: Option<Bytes>,
 }
 
 impl Span {
-    /// Copies the keys, which may be slices of a large buffer.
+    /// Copies the keys, so that the span does not keep a large request buffer alive.
     pub(super) fn new(id: u64, keys: &KeyRange) -> Span {
         let start = Bytes::copy_from_slice(keys.start());
         let end = keys.end().map(|end| Bytes::from(end.into_boxed_slice()));
@@ -30,7 +30,7 @@ impl Span {
         Span { id, keys, end }
     }
 
-    /// The memory of its keys.
+    /// Returns the memory used by the range's bounds.
     pub(super) fn bytes(&self) -> usize {
         self.keys.start().len() + self.end.as_ref().map_or(0, Bytes::len)
     }
@@ -48,10 +48,10 @@ type Tree = Option<Box<Node>>;
 
 struct Node {
     span: Arc<Span>,
-    /// The span that ends last, of this one and all below.
+    /// The span with the greatest end in this subtree.
     furthest: Arc<Span>,
     height: u8,
-    /// Those that start before it, and after it.
+    /// The left and right subtrees, ordered by the start of their spans.
     children: [Tree; 2],
 }
 
@@ -73,7 +73,7 @@ impl Node {
         }
     }
 
-    /// Makes the child on this side the root.
+    /// Rotates the subtree so that the child on `side` becomes its root.
     fn lift(mut self: Box<Node>, side: usize) -> Box<Node> {
         let mut child = self.children[side].take().expect("the higher side has a node");
         self.children[side] = child.children[1 - side].take();
@@ -97,7 +97,7 @@ impl Node {
         self.lift(side)
     }
 
-    /// Takes out the first span, and returns it with the rest.
+    /// Removes the leftmost span, and returns it together with the remaining tree.
     fn without_first(mut self: Box<Node>) -> (Arc<Span>, Tree) {
         let Some(left) = self.children[0].take() else {
             return (self.span, self.children[1].take());
@@ -144,12 +144,13 @@ impl Index {
         self.0 = without(self.0.take(), span);
     }
 
-    /// Takes out one span that has this key, and returns its watch.
+    /// Removes one span that contains `key`, and returns the id of its watch.
     pub(super) fn take(&mut self, key: &[u8]) -> Option<u64> {
         let mut node = self.0.as_ref()?;
         while !node.span.keys.contains(key) {
-            // If a span on the left ends after the key and lacks it, it starts after the key, and
-            // so do all on the right.
+            // No backtracking is needed. If a span in the left subtree ends after the key but does
+            // not contain it, that span starts after the key, and so does every span in the right
+            // subtree.
             node = node.children.iter().flatten().find(|child| child.furthest.ends_after(key))?;
         }
         let span = Arc::clone(&node.span);

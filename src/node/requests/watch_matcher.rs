@@ -1,8 +1,9 @@
-//! Goes through each change once, and wakes the quiet watches of its key.
+//! Matches each change in the store against the *quiet* watches, which have no unread events, and
+//! wakes the watches that cover the changed key.
 //!
-//! A woken watch leaves the index until it has read its events, so further changes of its keys
-//! cost nothing. What one turn cannot match waits in a clone of the history, which no compaction
-//! changes.
+//! A woken watch leaves the index until it has read its events, so further changes to its keys cost
+//! nothing. The work per *turn* (iteration of the event loop) is limited. Changes that are left
+//! over wait in a clone of the history, which compaction does not affect.
 
 use super::watch_index::{Index, Span};
 use crate::store::events::{Position, SortedRuns, key_work};
@@ -12,20 +13,21 @@ use crate::store::range::KeyRange;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// Work of one kind in one turn, in looks at a change: about a millisecond.
+/// The size of each per-turn `Budget`: about a millisecond. The unit is the cost of examining one
+/// change.
 pub(super) const TURN_WORK: usize = 32 * 1024;
 
-/// Waking or answering one watch, in the same unit.
+/// The cost of waking or responding to one watch, in the unit of `TURN_WORK`.
 pub(super) const WATCH_WORK: usize = 32;
 
-/// A search in the index, in looks at a change.
+/// The cost of one index search, in the unit of `TURN_WORK`.
 const SEARCH_WORK: usize = 4;
 
-/// Clones of the history that wait; each further one means a compaction that overtook the one
-/// before. They hold memory, so beyond this number the oldest is matched at once.
+/// The maximum number of history clones in the backlog. A new clone is needed whenever a compaction
+/// removes unmatched changes. Clones pin memory, so above this limit the oldest is matched at once.
 const BACKLOG_MAX: usize = 4;
 
-/// The work of one kind that this turn has done. The last step may pass [`TURN_WORK`].
+/// The work spent on one activity in the current turn. The last step may exceed [`TURN_WORK`].
 #[derive(Default)]
 pub(super) struct Budget(pub(super) usize);
 
@@ -42,12 +44,12 @@ impl Budget {
 /// Changes that are not matched yet.
 struct Unmatched {
     history: History,
-    /// The revisions that it is kept for, both included.
+    /// The first revision to match in this clone. `last` is the last, inclusive.
     first: u64,
     last: u64,
 }
 
-/// A watch, and the first change of its keys.
+/// A woken watch, and the position of the first change that matched it.
 pub(super) struct Hit {
     pub(super) id: u64,
     pub(super) at: Position,
@@ -56,16 +58,17 @@ pub(super) struct Hit {
 #[derive(Default)]
 pub(super) struct Matcher {
     index: Index,
-    /// Quiet watches that begin at a later revision, by that revision and their ids.
+    /// Quiet watches that start at a future revision, keyed by that revision and the watch id.
     future: BTreeMap<(u64, u64), Arc<Span>>,
     /// The changes up to this revision were matched.
     matched: u64,
-    /// If the next revision is matched in part: the offset at which to go on.
+    /// If the next revision is partly matched, the offset at which to resume.
     begun: Option<u64>,
     /// The changes up to this revision were matched, or are in the backlog.
     seen: u64,
     backlog: VecDeque<Unmatched>,
-    /// A clone that may be the last owner of many changes, and so is freed in steps.
+    /// A fully matched clone. It may be the last owner of many changes, so it is freed
+    /// incrementally.
     spent: Option<History>,
     pub(super) runs: SortedRuns,
     pub(super) order: KeyOrder,
@@ -86,7 +89,7 @@ impl Matcher {
         !self.backlog.is_empty() || self.spent.is_some()
     }
 
-    /// Forgets all watches, and goes on after this revision.
+    /// Forgets all watches, and resumes matching after `revision`.
     pub(super) fn restart(&mut self, revision: u64) {
         (self.matched, self.seen, self.begun) = (revision, revision, None);
         self.index = Index::default();
@@ -96,12 +99,12 @@ impl Matcher {
         self.order = KeyOrder::default();
     }
 
-    /// Whether all changes from this revision on are still to be matched.
+    /// Returns whether matching has not yet reached any change of `revision`.
     pub(super) fn is_before(&self, revision: u64) -> bool {
         revision > self.matched + u64::from(self.begun.is_some())
     }
 
-    /// Wakes the watch at the first change of its keys from this revision on.
+    /// Registers a watch, to be woken by the first change to its keys at or after `revision`.
     pub(super) fn add(&mut self, span: &Arc<Span>, revision: u64) {
         if planted!(PrefixWatchNotWoken) && !matches!(span.keys, KeyRange::Key(_)) {
             return;
@@ -120,7 +123,7 @@ impl Matcher {
         }
     }
 
-    /// Takes in the changes up to `revision`, and matches as many as the budget allows.
+    /// Matches the new changes up to `revision` as far as the budget allows, and queues the rest.
     pub(super) fn follow(&mut self, history: &History, revision: u64) {
         let first = std::mem::replace(&mut self.seen, revision) + 1;
         if self.backlog.is_empty() && self.advance(history, revision) {
@@ -142,7 +145,7 @@ impl Matcher {
         }
     }
 
-    /// Goes on with the backlog, once in a turn.
+    /// Continues matching the backlog. Called once per turn.
     pub(super) fn catch_up(&mut self, history: &History) {
         while !self.backlog.is_empty() && self.budget.is_left() {
             self.match_oldest();
@@ -154,7 +157,7 @@ impl Matcher {
     fn match_oldest(&mut self) {
         let Some(oldest) = self.backlog.pop_front() else { return };
         if self.advance(&oldest.history, oldest.last) {
-            // Keeps the larger one; a small one is freed at once.
+            // Keep the larger clone for incremental freeing, and free the smaller clone now.
             if self.spent.as_ref().is_none_or(|spent| spent.len() < oldest.history.len()) {
                 self.spent = Some(oldest.history);
             }
@@ -163,7 +166,7 @@ impl Matcher {
         }
     }
 
-    /// Matches the changes up to revision `last`. False if the budget ends before.
+    /// Matches the changes up to revision `last`. Returns false if the budget runs out first.
     fn advance(&mut self, history: &History, last: u64) -> bool {
         let mut at = Position { revision: self.matched + 1, offset: self.begun.unwrap_or(0) };
         let start = history.index_at(at);
@@ -185,7 +188,7 @@ impl Matcher {
         true
     }
 
-    /// False if the budget ends before all watches of the key are woken.
+    /// Wakes all watches that cover `key`. Returns false if the budget runs out first.
     fn match_key(&mut self, key: &[u8], at: Position) -> bool {
         while self.budget.is_left() {
             if let Some(due) = self.future.first_entry().filter(|it| it.key().0 <= at.revision) {

@@ -1,11 +1,13 @@
-//! The watches at a node with a store. Each is a cursor into the history.
+//! Serves watches on a node with a store. Each watch is a cursor into the history of changes.
 //!
-//! A client polls for one page at a time, so a slow one holds nothing here but its position. The
-//! [`Matcher`] looks up new changes in an index of the quiet watches, and wakes only theirs.
-//! The others move on with the history, so a compaction never overtakes a quiet watch.
+//! A client polls for one page of events at a time, so a slow client holds nothing here but its
+//! position. A watch with no unread events is *quiet*. The [`Matcher`] looks up each new change in
+//! an index of the quiet watches, and wakes those that cover its key. The remaining quiet watches
+//! advance implicitly, so compaction never invalidates a quiet watch.
 //!
-//! Matching, answering and reading far behind each have a [`Budget`] for one turn of the driver.
-//! What is left waits for the next turn, in queues in which tenants take turns.
+//! Three activities each have a [`Budget`] per *turn* (iteration of the event loop): matching
+//! changes, serving watches that are nearly current, and serving watches that are far behind.
+//! Leftover watches wait for the next turn, in queues that are served round-robin by tenant.
 
 use super::pools::WATCHES_MAX;
 use super::watch_index::Span;
@@ -24,51 +26,53 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Bytes of the first and last keys of all watches. With the longest keys they would take 800 MB.
+/// The limit on the total size of all watches' range bounds. Without it, they could take 800 MB.
 const KEY_BYTES_MAX: usize = 32 << 20;
 
-/// A watch with more changes to look at waits apart, so that it delays none that is up to date.
+/// A watch that is more than this many changes behind goes into a separate queue, so that it does
+/// not delay current watches.
 const NEAR_CHANGES_MAX: usize = 256;
 
-/// How often waits are looked at.
+/// How often polls and cursors are checked for expiry.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// A cursor is kept for this long after its last answer: its client is slow, or gone.
+/// How long a cursor is kept after its last response if the client does not poll again.
 const CURSOR_KEPT: Duration = Duration::from_secs(15);
 
 /// A watch lags if its next event is older than this, in nanoseconds of replicated time.
 const LAGGING_FROM: u64 = 5_000_000_000;
 
-/// A node that knows no leader for this long sends its watchers elsewhere.
+/// After this long without a leader, polls fail so that clients fail over to another node.
 const LEADERLESS_MAX: Duration = Duration::from_secs(1);
 
-/// What one answer counts against the node's time. It takes less; the rest is left to writes.
+/// The time charged for one response. It exceeds the real cost, so that time is left for writes.
 const ANSWER_COST: Duration = Duration::from_micros(500);
 
-/// Answers that count so much follow each other without a rest.
+/// Responses are not throttled until their accumulated charge exceeds this.
 const BURST: Duration = Duration::from_millis(8);
 
-/// The longest rest of a watch between two answers.
+/// The longest cooldown between two responses to one watch.
 const REST_MAX: Duration = Duration::from_millis(20);
 
-/// Makes many busy watches take their events in larger pages, so that they do not starve writes.
+/// Throttles responses when many watches are busy. The watches then get fewer, larger pages, and do
+/// not starve writes.
 #[derive(Default)]
 struct Pace {
-    /// Until when the answers so far count.
+    /// The time at which the charges for all responses so far will have elapsed.
     spent_until: Duration,
-    /// Watches with news, by the end of their rest.
+    /// The watches that have events but are cooling down, ordered by the end of their cooldown.
     resting: BTreeSet<(Duration, u64)>,
 }
 
 impl Pace {
-    /// Counts an answer, and says until when its watch rests.
+    /// Charges one response, and returns when the watch's cooldown ends.
     fn count_answer(&mut self, now: Duration) -> Duration {
         self.spent_until = (self.spent_until.max(now) + ANSWER_COST).min(now + BURST + REST_MAX);
         self.spent_until.saturating_sub(BURST)
     }
 }
 
-/// Watches that wait for their turn.
+/// A queue of watches to serve, with its work budget.
 #[derive(Default)]
 struct Queue {
     ids: Turns<u64>,
@@ -91,9 +95,10 @@ impl Queue {
 
 #[derive(Clone, Copy)]
 enum Progress {
-    /// The matcher wakes it for a change from this revision on; none since `given` has matched.
+    /// No change since `given` has matched. The matcher will wake the watch for a change at or
+    /// after this revision.
     Quiet(u64),
-    /// Where to read on.
+    /// The watch may have unread events, starting at this position.
     Behind(Position),
 }
 
@@ -102,18 +107,19 @@ struct Cursor {
     tenant: Tenant,
     _places: [Place; 2],
     previous: bool,
-    /// Where the client is.
+    /// The position up to which the client has received events.
     given: Position,
     progress: Progress,
-    /// The poll that waits.
+    /// The callback of the pending poll, if any.
     reply: Option<Reply<Answered>>,
-    /// What that poll ends with, when its turn comes.
+    /// The error with which to fail the pending poll when it is next served.
     refusal: Option<fn() -> RequestError>,
-    /// When that is answered without events, or else when the cursor is dropped.
+    /// When the pending poll times out with an empty page or, if there is no poll, when the cursor
+    /// expires.
     until: Duration,
-    /// It gets no events before this time, unless its poll ends sooner.
+    /// The end of the cooldown. No events are sent before then, unless the poll times out.
     rests_until: Duration,
-    /// Whether one of the queues has it.
+    /// Whether the cursor is in one of the queues.
     is_queued: bool,
 }
 
@@ -160,13 +166,13 @@ impl Cursor {
         }
     }
 
-    /// Tells the client nothing new; it polls again.
+    /// Completes the pending poll with an empty page, after which the client polls again.
     fn release(&mut self, now: Duration) {
         let page = Events { events: Vec::new(), next: self.given };
         self.answer(Ok(Ok(Response::Events(page))), now);
     }
 
-    /// Makes it read on at this position.
+    /// Moves the cursor to `given`, and removes it from the matcher.
     fn rewind(&mut self, given: Position, matcher: &mut Matcher) {
         if let Progress::Quiet(revision) = self.progress {
             matcher.remove(&self.span, revision);
@@ -174,7 +180,7 @@ impl Cursor {
         (self.given, self.progress) = (given, Progress::Behind(given));
     }
 
-    /// Answers the poll if there are events, or its time is up. Returns the work of that.
+    /// Responds to the poll if there are events or it has timed out. Returns the work done.
     fn serve(
         &mut self,
         history: &History,
@@ -213,7 +219,7 @@ impl Cursor {
     }
 }
 
-/// The places of watches, and the memory of their keys.
+/// The permits that limit the number of watches and the memory of their keys.
 struct WatchPools {
     count: Arc<Pool>,
     key_bytes: Arc<Pool>,
@@ -231,17 +237,18 @@ impl Default for WatchPools {
 /// All watches of a node.
 #[derive(Default)]
 pub(crate) struct Watches {
-    /// Boxed, because a third of a tree's places is empty.
+    /// The cursors by watch id. They are boxed, because a B-tree leaves a third of its capacity
+    /// unused.
     cursors: BTreeMap<u64, Box<Cursor>>,
     pools: WatchPools,
     matcher: Matcher,
-    /// Cursors with news, or whose time is up.
+    /// The cursors that have new events or have timed out.
     ready: Queue,
-    /// Those of them that have many changes to look at.
+    /// The ready cursors that are more than `NEAR_CHANGES_MAX` changes behind.
     far_behind: Queue,
-    /// Those that wait until the matcher has finished a revision.
+    /// The cursors that are waiting for the matcher to finish a revision.
     early: Vec<u64>,
-    /// How far the matcher was when they last went on.
+    /// The last matched revision when the `early` cursors were last requeued.
     early_after: u64,
     pace: Pace,
     next_look: Duration,
@@ -251,7 +258,7 @@ pub(crate) struct Watches {
 }
 
 impl Watches {
-    /// How many watches there are, and how many of them lag.
+    /// Returns the number of watches, and the number of lagging watches.
     pub(crate) fn counts(&self) -> (usize, usize) {
         (self.cursors.len(), self.lagging)
     }
@@ -260,12 +267,12 @@ impl Watches {
         Depth::new("watches", self.cursors.len(), with_reserve(WATCHES_MAX))
     }
 
-    /// Whether [`Watches::serve`] has left work for the next turn.
+    /// Returns whether [`Watches::serve`] has left work for the next turn.
     pub(crate) fn has_work(&self) -> bool {
         self.matcher.has_work() || !self.ready.ids.is_empty() || !self.far_behind.ids.is_empty()
     }
 
-    /// A client asks for the next page of its watch.
+    /// Handles a client's poll for the next page of its watch.
     pub(crate) fn poll(
         &mut self,
         poll: &Poll,
@@ -295,7 +302,7 @@ impl Watches {
         }
     }
 
-    /// Makes the cursor for a poll, in the place of one with the same id and other keys.
+    /// Creates the cursor for a poll, replacing any cursor with the same id.
     fn open(&mut self, poll: &Poll, user: &Tenant, now: Duration) -> Result<(), RequestError> {
         let (id, span) = (poll.watcher, Span::new(poll.watcher, &poll.keys));
         let replaced = self.cursors.get(&id);
@@ -325,14 +332,15 @@ impl Watches {
         }
     }
 
-    /// Comes after each slot, so before the compaction of its changes.
+    /// Picks up the changes of a slot. Called after every slot, before a later slot can compact
+    /// them.
     pub(crate) fn follow_slot(&mut self, store: &Store<MemoryEngine>) {
         if !self.cursors.is_empty() {
             self.follow(store);
         }
     }
 
-    /// Takes in the changes that are new.
+    /// Passes new changes to the matcher.
     fn follow(&mut self, store: &Store<MemoryEngine>) {
         let (history, revision, seen) = (store.history(), store.revision(), self.matcher.seen());
         if revision == seen {
@@ -345,7 +353,8 @@ impl Watches {
             self.matcher.follow(history, revision);
             return self.wake();
         }
-        // Changes went by unseen, in a snapshot. The watches that needed them are told so.
+        // A snapshot has skipped some changes. Requeue all watches, so that those that needed the
+        // skipped changes get an error.
         let unmatched = Position::at(self.matcher.matched().min(revision) + 1);
         for cursor in self.cursors.values_mut() {
             cursor.progress =
@@ -362,7 +371,7 @@ impl Watches {
         }
     }
 
-    /// Queues the watches for which the matcher has news.
+    /// Queues the watches for which the matcher has found changes.
     fn wake(&mut self) {
         for Hit { id, at } in self.matcher.hits.drain(..) {
             let cursor = self.cursors.get_mut(&id).expect("the index has only cursors");
@@ -377,7 +386,8 @@ impl Watches {
         }
     }
 
-    /// At the end of a turn: answers watches with news, as far as the budgets allow.
+    /// Responds to watches that have events, as far as the budgets allow. Called at the end of each
+    /// turn.
     pub(crate) fn serve(&mut self, store: Option<&Store<MemoryEngine>>, now: Duration) {
         if self.cursors.is_empty() && !self.has_work() {
             return;
@@ -395,8 +405,8 @@ impl Watches {
         (self.matcher.budget, self.ready.budget, self.far_behind.budget) = Default::default();
     }
 
-    /// Drops some watches of a node that has lost its store. Their next polls are passed on to a
-    /// node with one.
+    /// Drops a limited number of watches after this node has lost its store. Their next polls are
+    /// forwarded to a node that has a store.
     fn give_up(&mut self, now: Duration) {
         let ids: Vec<u64> = self.cursors.keys().copied().take(TURN_WORK / WATCH_WORK).collect();
         ids.into_iter().for_each(|id| self.remove(id, now));
@@ -406,7 +416,7 @@ impl Watches {
     }
 
     fn serve_queues(&mut self, history: &History, now: Duration) {
-        // The revision of the newest change that is too far back.
+        // A watch that has not read past this change is far behind.
         let far = history.len().checked_sub(NEAR_CHANGES_MAX + 1).and_then(|at| history.get(at));
         while let Some(id) = self.ready.next() {
             let Some(cursor) = self.cursors.get(&id) else { continue };
@@ -424,7 +434,7 @@ impl Watches {
         }
     }
 
-    /// The turn of a queued watch. Returns the work of it.
+    /// Serves one queued watch, and returns the work done.
     fn serve_one(&mut self, id: u64, history: &History, now: Duration) -> usize {
         let Some(cursor) = self.cursors.get_mut(&id) else { return 0 };
         cursor.is_queued = false;
@@ -447,7 +457,7 @@ impl Watches {
         0
     }
 
-    /// Ends the polls whose time is up, and forgets the watches of clients that are gone.
+    /// Completes the polls that have timed out, and drops the cursors that are no longer polled.
     pub(crate) fn tick(&mut self, store: &Store<MemoryEngine>, has_leader: bool, now: Duration) {
         if has_leader {
             self.led = now;
@@ -474,7 +484,7 @@ impl Watches {
         self.serve_queues(history, now);
     }
 
-    /// Ends all polls: as many as the budget allows at once, and the others in the next turns.
+    /// Fails all pending polls. Those that exceed this turn's budget fail in later turns.
     pub(crate) fn refuse(&mut self, error: fn() -> RequestError, now: Duration) {
         for cursor in self.cursors.values_mut().filter(|cursor| cursor.reply.is_some()) {
             cursor.refusal = Some(error);
@@ -507,13 +517,14 @@ mod tests {
     use bytes::Bytes;
     use std::sync::Mutex;
 
-    /// Watches of one key that poll again at once, and the events that each has got.
+    /// A fixture with watches on one key. Each polls again at once, and records the events it
+    /// receives.
     struct Rig {
         store: Store<MemoryEngine>,
         watches: Watches,
         answers: Arc<Mutex<Vec<(u64, Events)>>>,
         seen: Vec<Vec<u64>>,
-        /// Of the next polls.
+        /// The tenant used for subsequent polls.
         tenant: Tenant,
         now: Duration,
     }
@@ -559,7 +570,7 @@ mod tests {
             self.watches.poll(&poll, &self.tenant, Duration::MAX, reply, &self.store, self.now);
         }
 
-        /// One millisecond. Returns the number of answers in it.
+        /// Advances time by one millisecond, and returns the number of responses.
         fn step(&mut self, has_write: bool) -> usize {
             self.now += Duration::from_millis(1);
             if has_write {
@@ -591,11 +602,11 @@ mod tests {
         assert!(rig.seen.iter().all(|seen| seen.iter().copied().eq(1..=200)));
     }
 
-    /// Watches of any keys, which poll again after each turn.
+    /// A fixture with watches on arbitrary ranges, which poll again after each turn.
     struct Crowd {
         rig: Rig,
         ranges: Vec<KeyRange>,
-        /// The keys of the events of each.
+        /// For each watch, the keys of the events that it has received.
         got: Vec<Vec<Bytes>>,
         answers: usize,
     }
@@ -605,7 +616,7 @@ mod tests {
     }
 
     impl Crowd {
-        /// Quiet watches of a store with so many keys.
+        /// Creates a store with `keys` keys, and a quiet watch for each range.
         fn new(keys: usize, ranges: impl Iterator<Item = KeyRange>) -> Crowd {
             let ranges: Vec<KeyRange> = ranges.collect();
             let got = vec![Vec::new(); ranges.len()];
@@ -652,7 +663,7 @@ mod tests {
             self.rig.poll_keys(watcher, self.ranges[watcher as usize].clone(), from);
         }
 
-        /// One turn of the driver. Returns the number of events that it sent.
+        /// Runs one turn, and returns the number of events sent.
         fn turn(&mut self) -> usize {
             self.rig.now += REST_MAX;
             self.rig.watches.serve(Some(&self.rig.store), self.rig.now);
@@ -666,7 +677,8 @@ mod tests {
             answers.iter().map(|(_, page)| page.events.len()).sum()
         }
 
-        /// Returns the most events of one turn.
+        /// Runs turns until no work is left, and returns the largest number of events sent in one
+        /// turn.
         fn settle(&mut self) -> usize {
             let mut most = 0;
             loop {
@@ -776,7 +788,7 @@ mod tests {
         assert!(crowd.got.iter().all(|got| *got == ["a1", "a2", "a3", "a4"]));
     }
 
-    /// Each answer stands for a bounded number of looks at a change.
+    /// Each response examines a bounded number of changes, so counting responses measures the work.
     #[test]
     fn watches_that_catch_up_do_not_each_walk_the_history() {
         const KEYS: usize = 70_000;
@@ -788,7 +800,8 @@ mod tests {
                 part.iter().map(|it| Op::put(key(*it), "")).collect(),
             )));
         }
-        // The first watches sort the history. The others read it after compactions.
+        // The first watches cause the history to be sorted by key. Later watches use that order
+        // after compactions.
         for (round, from) in [1, 1, 1, 150, 400].into_iter().enumerate() {
             crowd.apply(&Contents { upkeep: Some(Upkeep::Compact(from)), ..Contents::default() });
             let (watchers, before) = (round * 50..(round + 1) * 50, crowd.answers);

@@ -1,11 +1,13 @@
-//! How many writes a node has on their way to the leader at once.
+//! Backpressure for writes: an adaptive window that limits how much a node has in flight to the
+//! leader.
 //!
-//! A write that has left the node can only end with its outcome or as "unknown". So under overload
-//! writes wait here, where they can still be refused with `busy`, and the leader's queue stays
-//! short. The window grows while outcomes come early and shrinks while they come late.
+//! Once a write has been sent, a timeout leaves its outcome unknown. So under overload, writes wait
+//! on this node, where they can still be refused cleanly with `busy`, and the leader's queue stays
+//! short. The window grows while latency is low, and shrinks while it is high.
 //!
-//! It also counts the work of applying the writes, so that a few short requests cannot keep the
-//! stores busy for long while the writes of others wait behind them in the log.
+//! The window also limits the *work* needed to apply the writes. Otherwise a few small but
+//! expensive requests could occupy the stores while other clients' writes wait behind them in the
+//! log.
 
 use crate::disk::engine::MemoryEngine;
 use crate::node::state::backlog::TURN_WORK_MAX;
@@ -17,40 +19,44 @@ use crate::store::operation::Operation;
 use crate::store::request::Request;
 use std::time::Duration;
 
-/// What the leader's pipeline holds: a smaller window would leave it idle.
+/// The minimum window size: the capacity of the leader's pipeline, which a smaller window would
+/// leave idle.
 const WINDOW_BYTES_MIN: u64 = BATCHES_IN_FLIGHT_MAX as u64 * (256 << 10);
 
-/// Timeouts count up to the default one, or a patient client would fill the leader's queue for
-/// longer than the others wait.
+/// Timeouts are capped at the default when the window is sized. Otherwise a client with a long
+/// timeout could build a queue at the leader that makes other clients time out.
 const TIMEOUT_COUNTED_MAX: Duration = Duration::from_secs(5);
 
-/// An outcome is early within one part in so many of the timeout. The window doubles before the
-/// first late outcome shows it, so this leaves room for that.
+/// The window grows while latency is at most `1 / EARLY_PART` of the timeout. This leaves a margin,
+/// because the window can double before the higher latency is observed.
 const EARLY_PART: u32 = 8;
 
-/// It is late beyond one part in so many.
+/// The window shrinks when latency exceeds `1 / LATE_PART` of the timeout.
 const LATE_PART: u32 = 4;
 
-/// Late outcomes shrink the window towards one part in so many, between early and late.
+/// A shrinking window aims for a latency of `1 / AIM_PART` of the timeout, between the two
+/// thresholds.
 const AIM_PART: u32 = 5;
 
-/// Work that a node's writes may have on their way: what one turn applies. Plain writes count none.
+/// The limit on work in flight: as much as one iteration of the event loop applies. Plain writes
+/// count as zero work.
 const WINDOW_WORK: u64 = TURN_WORK_MAX;
 
-/// What a write of so many bytes takes of the window, where the leader may propose `alpha` slots.
+/// Returns how much of the window a write of `bytes` uses. `alpha` is the number of slots that the
+/// leader may have in flight.
 fn cost(bytes: usize, alpha: u64) -> u64 {
     bytes as u64 + WINDOW_BYTES_MIN / alpha.max(1)
 }
 
-/// What a write takes of a node while it waits there.
+/// The resources that a pending write uses.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Demand {
     pub(super) bytes: usize,
-    /// Of the window's size.
+    /// The write's share of the window size.
     pub(super) cost: u64,
-    /// To apply it, beyond that of a plain write.
+    /// The work needed to apply the write, beyond that of a plain write.
     pub(super) work: u64,
-    /// Memory that it may add to the store.
+    /// The most memory that the write can add to the store.
     pub(super) growth: u64,
 }
 
@@ -66,27 +72,28 @@ impl Demand {
         Demand { bytes, cost: cost(bytes, alpha), work: request.map_or(0, work), growth }
     }
 
-    /// Whether no other write with work leaves this node while it is on its way.
+    /// Returns whether this write alone uses up the limit on work in flight.
     pub(super) fn fills_window(self) -> bool {
         self.work >= WINDOW_WORK
     }
 }
 
-/// The writes that have left the node, and how many may.
+/// Tracks the writes in flight, and the current limit on them.
 #[derive(Debug)]
 pub(crate) struct WriteWindow {
     size: u64,
     used: u64,
     work: u64,
-    /// The work of writes that ran out of time on their way. Stores may still have it before them.
+    /// The work of writes that timed out in flight, and that the stores may still have to apply.
     abandoned: u64,
-    /// The part of it that a read is to clear: once that is answered, a store has caught up.
+    /// The part of `abandoned` to release when the pending linearizable read succeeds, which proves
+    /// that a store has caught up.
     clearing: Option<u64>,
-    /// The history must be compacted before more work is done.
+    /// Whether writes with nonzero work must wait for a compaction of the history.
     pub(super) waits_for_history: bool,
-    /// Large writes wait: see [`rest`](super::rest).
+    /// Whether expensive writes must wait for a cooldown. See [`rest`](super::rest).
     pub(super) rests: bool,
-    /// From leaving this node to the outcome, of the last write.
+    /// The latency of the last write, from entering the window to its outcome.
     latency: Duration,
 }
 
@@ -106,12 +113,14 @@ impl Default for WriteWindow {
 }
 
 impl WriteWindow {
-    /// Whether one more write may leave, whatever its size.
+    /// Returns whether the window has any capacity left. If so, a write of any size may be sent.
     pub(crate) fn has_room(&self) -> bool {
         self.used < self.size || planted!(OverloadQueued)
     }
 
-    /// Whether this one may, whatever its work. Plain writes pass those that wait for this.
+    /// Returns whether this write may be sent. While the work in flight is below its limit, a write
+    /// with any amount of work fits. Plain writes ignore that limit, and so can overtake expensive
+    /// writes.
     pub(super) fn has_room_for(&self, demand: Demand) -> bool {
         let takes_work = self.work + self.abandoned < WINDOW_WORK && !self.waits_for_history;
         let must_rest = self.rests && demand.work > LARGE_WORK;
@@ -128,13 +137,13 @@ impl WriteWindow {
         self.work -= demand.work.min(WINDOW_WORK);
     }
 
-    /// A write has left without its outcome. Its work counts on, or a client with a short timeout
-    /// could fill the log faster than stores apply it.
+    /// Records a write that timed out in flight. Its work still counts, because otherwise a client
+    /// with a short timeout could fill the log faster than the stores apply it.
     pub(super) fn abandon(&mut self, demand: Demand) {
         self.abandoned += demand.work.min(WINDOW_WORK);
     }
 
-    /// Whether a read should begin now that clears the abandoned work.
+    /// Returns whether to start a linearizable read now, in order to release the abandoned work.
     pub(super) fn begin_clearing(&mut self) -> bool {
         let is_due = self.abandoned > 0 && self.clearing.is_none();
         if is_due {
@@ -143,17 +152,19 @@ impl WriteWindow {
         is_due
     }
 
-    /// That read has ended.
+    /// Records the end of the read that `begin_clearing` requested, and releases the work if it
+    /// succeeded.
     pub(super) fn end_clearing(&mut self, is_answered: bool) {
         self.abandoned -= self.clearing.take().filter(|_| is_answered).unwrap_or(0);
     }
 
-    /// A write that is still in the window ends after `took`, with or without its outcome.
+    /// Adapts the window to a write that completed or timed out after `took`. Call this before
+    /// `leave`.
     pub(crate) fn measure(&mut self, cost: u64, took: Duration, timeout: Duration) {
         self.latency = took;
         let timeout = timeout.min(TIMEOUT_COUNTED_MAX);
         if took > timeout / LATE_PART {
-            // Over one window of writes, it shrinks to what would have taken the aim.
+            // Summed over a full window of writes, this scales the size by target latency / `took`.
             let kept = u128::from(cost) * (timeout / AIM_PART).as_nanos() / took.as_nanos();
             self.size = self.size.saturating_sub(cost - kept as u64).max(WINDOW_BYTES_MIN);
         } else if took <= timeout / EARLY_PART && 2 * self.used >= self.size {
@@ -161,12 +172,12 @@ impl WriteWindow {
         }
     }
 
-    /// Another leader has the writes: what was measured before says nothing of it.
+    /// Discards the measured latency, because it does not apply to a new leader.
     pub(super) fn forget_latency(&mut self) {
         self.latency = Duration::ZERO;
     }
 
-    /// The time that a write needs once it leaves, with half as much to spare.
+    /// Returns the time that a write needs after it is sent: the last latency plus a 50% margin.
     pub(crate) fn needed(&self) -> Duration {
         self.latency + self.latency / 2
     }
@@ -182,8 +193,8 @@ mod tests {
         Demand { bytes: 0, cost, work: 0, growth: 0 }
     }
 
-    /// Keeps the window full for a cluster that takes `rate` writes of 64 KiB a second, and gives
-    /// the last latency.
+    /// Keeps the window full against a cluster that completes `rate` writes of 64 KiB per second,
+    /// and returns the last latency.
     fn saturate(window: &mut WriteWindow, rate: u32, timeout: Duration) -> Duration {
         let cost = cost(64 << 10, 4096);
         let (mut now, mut took) = (Duration::ZERO, Duration::ZERO);

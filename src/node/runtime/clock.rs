@@ -1,4 +1,4 @@
-//! The only clocks and the only source of randomness of a running node.
+//! The production implementation of `World`, a node's only source of time and randomness.
 
 use super::gentle::spawn_gently;
 use crate::node::state::world::World;
@@ -9,11 +9,12 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 #[derive(Debug, Clone, Copy)]
 pub struct SystemWorld {
     started: Instant,
-    /// What [`raw_clock`] showed then.
+    /// The value of [`raw_clock`] at `started`.
     raw_started: Duration,
 }
 
-/// Time daemons slew `CLOCK_MONOTONIC` by several percent, and leave this one alone.
+/// Reads `CLOCK_MONOTONIC_RAW` on Linux. Time daemons do not adjust it, whereas they may slew
+/// `CLOCK_MONOTONIC` by several percent.
 fn raw_clock() -> Duration {
     #[cfg(target_os = "linux")]
     let clock = ClockId::MonotonicRaw;
@@ -23,12 +24,12 @@ fn raw_clock() -> Duration {
 }
 
 impl SystemWorld {
-    /// A clock that reads zero now.
+    /// Creates a clock that starts at zero now.
     pub fn start() -> SystemWorld {
         SystemWorld { started: Instant::now(), raw_started: raw_clock() }
     }
 
-    /// When it read zero.
+    /// Returns the instant at which the clock started.
     pub fn started(&self) -> Instant {
         self.started
     }
@@ -44,12 +45,11 @@ impl World for SystemWorld {
     }
 
     fn wall(&self) -> Duration {
-        // A machine whose clock stands before 1970 shows the epoch.
+        // A system time before 1970 is reported as the epoch.
         SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
     }
 
-    /// From a generator that the operating system seeded and that cannot be predicted from its
-    /// output.
+    /// Uses a cryptographically secure generator, seeded by the operating system.
     fn random(&mut self) -> u64 {
         rand::random()
     }

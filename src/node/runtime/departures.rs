@@ -1,4 +1,6 @@
-//! From the node to its SSH links: messages become frames, each on the lane that suits it.
+//! Sends the node's messages to its peers over SSH. Each message is encoded and assigned to a
+//! *lane*: one of several connections to the peer, which keep large messages from delaying urgent
+//! ones.
 
 use super::links::Arrivals;
 use crate::node::state::peers::Peers;
@@ -17,20 +19,21 @@ use crate::wire::peer::store_call::{StoreAnswer, StoreCall};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// A question about a few keys of usual length is shorter.
+/// Larger queries use the bulk lane. A query for a few keys of typical length is below this size.
 const SHORT_QUESTION_BYTES: usize = 1024;
 
-/// The node's way to its peers.
+/// The production implementation of `Peers`, which sends over SSH.
 pub struct Departures {
-    /// To all peers.
+    /// The SSH connections to all peers.
     pub links: Arc<SshLinks>,
-    /// Knows which messages a peer can read.
+    /// The receiving side, which knows each peer's protocol version.
     pub arrivals: Arc<Arrivals>,
 }
 
 impl Peers for Departures {
     fn send(&mut self, to: &[NodeId], message: PeerMessage) {
-        // Only calls to a store depend on the protocol, and each goes to one peer.
+        // Only store requests and responses are encoded per protocol version, and each has a single
+        // recipient.
         let is_call = matches!(message, PeerMessage::Call(_) | PeerMessage::Answer(_));
         let protocol = to
             .first()
@@ -68,10 +71,11 @@ impl Peers for Departures {
     }
 }
 
-/// By which connection a message of this size goes. Chosen entries for a node that lags, what was
-/// read for others and what recorders tell are bulk, and so are large values. Pieces of
-/// snapshots have a lane of their own; everything else is urgent. Messages of different lanes
-/// overtake each other, which the protocol stands.
+/// Selects the lane for a message whose encoded size is `bytes`.
+///
+/// Catch-up entries, read results, traces and large values use the bulk lane. Snapshot chunks have
+/// their own lane, and everything else uses the consensus lane. Messages on different lanes may be
+/// reordered, which the protocol tolerates.
 pub fn lane(message: &PeerMessage, bytes: usize) -> Lane {
     match message {
         PeerMessage::Snapshot(SnapshotMessage::Piece { bytes, .. }) if !bytes.is_empty() => {
@@ -80,13 +84,14 @@ pub fn lane(message: &PeerMessage, bytes: usize) -> Lane {
         PeerMessage::Padding(_) => Lane::Bulk,
         PeerMessage::Condition(_) | PeerMessage::Sites(_) => Lane::Consensus,
         _ if bytes > BULK_BYTES && !planted!(ValuesDelayVotes) => Lane::Bulk,
-        // A client chooses their size and number, so they must not wait in front of votes.
+        // Clients control the size and number of queries, so large queries must not delay votes.
         PeerMessage::Call(StoreCall::Ask { question, .. })
             if question.request.bytes() > SHORT_QUESTION_BYTES =>
         {
             Lane::Bulk
         }
-        // That to a renewal, or to its check, must not wait behind large answers.
+        // Responses to lease renewals and to their permission checks must not wait behind large
+        // responses.
         PeerMessage::Answer(StoreAnswer::Answered { answer: Answer::Passed { .. }, .. }) => {
             Lane::Consensus
         }

@@ -1,4 +1,5 @@
-//! The driver's task: takes events in batches, keeps the clock ticking, publishes what others read.
+//! The driver's event loop. It processes events in batches, generates ticks, and publishes the
+//! status and metrics.
 
 use super::gauges::Gauges;
 use super::inbox::Inbox;
@@ -19,24 +20,25 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Ticks made up for when the thread was held up. Enough for a busy machine; after a long pause (a
-/// suspended process) time starts anew rather than all timeouts at once.
+/// The maximum number of missed ticks that are replayed after a delay. This is enough for a busy
+/// machine. After a long pause, such as a suspended process, the other ticks are skipped so that
+/// the timeouts do not all fire at once.
 const LATE_TICKS_MAX: u32 = 4;
 
-/// The status lists every member, and takes the longer to make the more there are. With fewer than
-/// this it is published at each tick, with fewer than twice as many at every second one, and so on:
-/// hundreds of members cost the thread no more than these. Of as many as there can be it is still
-/// less than a second old.
+/// The interval between status updates grows by one tick for every this many members. Building the
+/// status takes time for each member, so this keeps the cost per tick constant. Even in the largest
+/// cluster, the status is less than a second old.
 const MEMBERS_PER_TICK: usize = 64;
 
-/// While only heartbeats come, the status is published after so many ticks.
+/// While only heartbeats arrive, the status is published once per this many ticks.
 const IDLE_TICKS: usize = 10;
 
-/// With so many requests under way, more usually reach the sockets after the driver is woken.
-/// Unless a tick is due they are read first, and share the turn and its messages.
+/// With this many requests pending, more usually arrive just after the driver wakes. The driver
+/// then yields once, unless a tick is due, so that those requests join the same batch and share its
+/// messages.
 const BUSY_REQUESTS: usize = 4;
 
-/// What the thread does with an event.
+/// Classifies an event for the watchdog, which reports what a stalled loop was doing.
 fn work(event: &Event) -> Work {
     match event {
         Event::Persisted(..)
@@ -85,22 +87,23 @@ fn is_heartbeat(event: &Event) -> bool {
 
 /// Runs a driver until its inbox is closed.
 pub struct Runner<L, P, W> {
-    /// Does the work.
+    /// The driver that handles the events.
     pub driver: Driver<L, P, W>,
-    /// Brings it.
+    /// The queue of incoming events.
     pub inbox: Arc<Inbox>,
     /// The node's name, id and cluster.
     pub identity: Identity,
-    /// Where the status is read.
+    /// The cell in which the status is published.
     pub status: Arc<dyn StatusCell>,
-    /// Where the numbers go.
+    /// The metrics to update.
     pub metrics: Arc<Metrics>,
-    /// Says that it turns.
+    /// Reports the loop's progress to the watchdog.
     pub beat: Beat,
 }
 
 impl<L: Log, P: Peers, W: World> Runner<L, P, W> {
-    /// Runs until the inbox is closed. Returns the driver, for dropping it waits for the disk.
+    /// Runs until the inbox is closed. Returns the driver instead of dropping it, because dropping
+    /// it blocks on the disk.
     pub async fn run(mut self) -> Driver<L, P, W> {
         let mut batch: Vec<Event> = Vec::new();
         let mut gauges = Gauges::new(Arc::clone(&self.metrics));
@@ -123,8 +126,9 @@ impl<L: Log, P: Peers, W: World> Runner<L, P, W> {
                 tokio::task::yield_now().await;
             }
             let open = self.inbox.take_batch(&mut batch);
-            // Before the events: a tick looks which links are backlogged, and links cannot send
-            // what this batch gives them until it ends.
+            // Tick before handling the events. A tick checks for backlogged links, and this batch's
+            // messages would look like a backlog, because the links cannot send until the batch
+            // ends.
             self.beat.busy(Work::Ticking);
             let ticked = self.tick(&mut next_tick);
             if ticked || timer.is_elapsed() {
@@ -158,7 +162,8 @@ impl<L: Log, P: Peers, W: World> Runner<L, P, W> {
         ticks > status.members.len() / MEMBERS_PER_TICK && (ticks >= IDLE_TICKS || !is_same)
     }
 
-    // Not inlined, like `publish`: `benches/instructions.rs` leaves both out by their names.
+    // This and `publish` are not inlined, so that `benches/instructions.rs` can exclude them by
+    // name.
     #[inline(never)]
     fn tick(&mut self, next_tick: &mut Duration) -> bool {
         let now = self.driver.now();
@@ -184,7 +189,7 @@ impl<L: Log, P: Peers, W: World> Runner<L, P, W> {
         self.driver.status_published();
     }
 
-    /// The note as `paxos top` shows it, if it is about a change of the leader.
+    /// Formats a protocol event for `paxos top`, if it concerns a change of leader.
     fn leadership_event(&self, note: &Note) -> Option<String> {
         let own = &self.identity.node;
         Some(match note {
@@ -199,7 +204,7 @@ impl<L: Log, P: Peers, W: World> Runner<L, P, W> {
         })
     }
 
-    /// Writes what happened to the program's log; says whether anything did.
+    /// Logs the protocol events, and returns whether there were any.
     fn note(&self, notes: &[Note]) -> bool {
         for note in notes {
             if let Some(event) = self.leadership_event(note) {

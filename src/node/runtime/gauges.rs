@@ -1,4 +1,5 @@
-//! The numbers that say how this node is now, set each time its status is published.
+//! The gauges that describe this node's current state. They are updated whenever its status is
+//! published.
 
 use crate::disk::Log;
 use crate::node::driver::Driver;
@@ -14,8 +15,8 @@ use std::time::Duration;
 /// Sets the metrics that describe the node's present state.
 pub(crate) struct Gauges {
     metrics: Arc<Metrics>,
-    /// The other members by name, in the order of the status; none before any were known. Until
-    /// then the page shows those that the settings name.
+    /// The name and metrics of each other member, in the order of the status. `None` until the
+    /// members are known, and until then the metrics list the peers from the settings.
     peers: Option<Vec<(String, OnePeer)>>,
 }
 
@@ -28,7 +29,7 @@ impl Gauges {
         Gauges { metrics, peers: None }
     }
 
-    /// Sets all of them.
+    /// Updates all gauges.
     pub(crate) fn set<L: Log, P: Peers, W: World>(
         &mut self,
         driver: &Driver<L, P, W>,
@@ -55,7 +56,7 @@ impl Gauges {
         let up = status.members.iter().filter(|member| member.state == PeerState::Up).count();
         numbers.members.set(count(status.members.len() as u64));
         numbers.members_up.set(count(up as u64));
-        // A node that knows no configuration lacks at least its own acceptor.
+        // Require at least one acceptor, so that a node without a configuration reports no quorum.
         let needed = status.phase1.max(status.phase2).max(1);
         let margin = count(status.reachable as u64) - count(needed as u64);
         numbers.quorum_margin.set(margin);

@@ -1,18 +1,21 @@
-//! Threads for the large requests of clients, which leave the processors to the rest of the node.
+//! Low-priority threads for large client requests, so that these requests do not starve the node of
+//! CPU.
 
-/// A thread with this much more `nice` gets a ninth of the time that others get. So all that a
-/// node runs at once count about as much as the one that applies a large slot.
+/// With this `nice` increment, a thread gets one ninth of the CPU share of a normal thread. All of
+/// a node's low-priority threads together then weigh about as much as one normal thread, such as
+/// the thread that applies a large slot.
 #[cfg(target_os = "linux")]
 const GENTLE_NICE: i32 = 10;
 
-/// Does the work on a thread of its own, for a thread cannot take its priority back.
+/// Runs `work` on a new low-priority thread. A pooled thread cannot be used, because a thread
+/// cannot raise its priority again.
 pub(crate) fn spawn_gently(name: &str, work: impl FnOnce() + Send + 'static) {
     let gently = move || {
-        // On Linux this concerns the calling thread alone.
+        // On Linux, `nice` affects only the calling thread.
         #[cfg(target_os = "linux")]
         let _refused = rustix::process::nice(GENTLE_NICE);
         work();
     };
-    // Without a thread the work is dropped, and with it the reply that its client waits for.
+    // If the thread cannot be spawned, `work` is dropped together with its client's reply callback.
     let _thread = std::thread::Builder::new().name(name.into()).spawn(gently);
 }

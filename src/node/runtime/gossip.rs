@@ -1,11 +1,11 @@
-//! Gossip on a running node: a task of the runtime that feeds `gossip`'s state machine and sends
-//! what comes out.
+//! The async task that drives the `gossip` state machine: it passes incoming messages in, and sends
+//! the resulting messages.
 //!
-//! The node's thread has no part in it. The task reads the status that this thread publishes, and
-//! publishes what it learned as one value, from which [`NodeHandle::node_status`] takes it.
+//! The driver is not involved. The task reads the driver's published status, and publishes the
+//! gossiped state as a single value, which [`NodeHandle::node_status`] reads.
 //!
-//! What arrives goes through a short queue. When the queue is full, or the task has taken as many
-//! messages as it may in a round, more are dropped: a flood costs the node no more than that.
+//! Incoming messages go through a short queue, and the task handles a limited number per round.
+//! Messages that do not fit into the queue are dropped, which bounds the cost of a flood.
 
 use super::handle::NodeHandle;
 use crate::gossip::ROUND_SECONDS;
@@ -30,36 +30,37 @@ use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 use tracing::debug;
 
-/// Messages that wait to be looked at. A node gets two or three in a round.
+/// The capacity of the incoming queue. A node normally gets two or three messages per round.
 const ARRIVALS_MAX: usize = 64;
 
-/// Messages that the task takes in one round: forty times what usually comes, and a few
-/// milliseconds of work. When a thousand nodes start at once, those without an answer ask others.
+/// The maximum number of messages handled per round: forty times the usual number, and a few
+/// milliseconds of work. If a thousand nodes start at once, those that get no response try other
+/// peers.
 const TAKEN_PER_ROUND_MAX: u32 = 128;
 
 const ROUND: Duration = Duration::from_secs(ROUND_SECONDS);
 
-/// What is known of the nodes without a vote. It is replaced whole.
+/// The gossiped state of the non-voting nodes. Each update replaces the whole map.
 pub type GossipView = ArcSwap<BTreeMap<NodeId, Gossiped>>;
 
-/// Where gossip arrives. Nothing here waits.
+/// Receives gossip messages from the transport. Its methods never block.
 #[derive(Debug)]
 pub struct GossipInbox {
     queue: mpsc::Sender<GossipArrival>,
-    /// Peers whose links came up lately, and whether they take part in gossip.
+    /// The peers that connected recently, and whether each supports gossip.
     linked: Mutex<BTreeMap<NodeId, bool>>,
     metrics: GossipMetrics,
 }
 
 impl GossipInbox {
-    /// A message came.
+    /// Queues a message, or drops it if the queue is full.
     pub(crate) fn push(&self, message: GossipArrival) {
         if self.queue.try_send(message).is_err() {
             self.metrics.dropped.inc();
         }
     }
 
-    /// This node's link to a peer showed which protocol both speak.
+    /// Records the protocol version negotiated on a new connection to a peer.
     pub(crate) fn linked(&self, peer: NodeId, protocol: u16) {
         self.lock_linked().insert(peer, protocol >= GOSSIP_PROTOCOL);
     }
@@ -69,7 +70,7 @@ impl GossipInbox {
     }
 }
 
-/// The task, before it runs.
+/// The gossip task, before it is started.
 pub struct GossipTask {
     inbox: Arc<GossipInbox>,
     arrivals: mpsc::Receiver<GossipArrival>,
@@ -77,32 +78,32 @@ pub struct GossipTask {
 }
 
 impl GossipTask {
-    /// Nothing is known yet.
+    /// Creates the task with an empty view.
     pub fn new(metrics: GossipMetrics) -> GossipTask {
         let (queue, arrivals) = mpsc::channel(ARRIVALS_MAX);
         let inbox = GossipInbox { queue, linked: Mutex::default(), metrics };
         GossipTask { inbox: Arc::new(inbox), arrivals, view: Arc::default() }
     }
 
-    /// Where messages are to arrive.
+    /// Returns the inbox to which the transport delivers gossip messages.
     pub fn inbox(&self) -> Arc<GossipInbox> {
         Arc::clone(&self.inbox)
     }
 
-    /// Where it publishes what it learns.
+    /// Returns the cell in which the task publishes the gossiped state.
     pub fn view(&self) -> Arc<GossipView> {
         Arc::clone(&self.view)
     }
 
-    /// Takes part in gossip for as long as the runtime lives. `node` tells how this node is and who
-    /// the members are, and `listening` where it listens.
+    /// Runs gossip until the runtime shuts down. `node` provides this node's status and the member
+    /// list, and `listening` holds its listening addresses.
     pub async fn run(self, node: NodeHandle, links: GossipLinks, listening: Vec<SocketAddr>) {
         let GossipTask { inbox, mut arrivals, view } = self;
         let started = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let started = u64::try_from(started.as_millis()).unwrap_or(u64::MAX);
         let core = Gossip::new(node.node_status().id, started, rand::random());
         let mut exchanges = Exchanges { core, inbox, view, node, links, listening };
-        // Nodes that were started together take their turns one after the other.
+        // A random delay staggers the rounds of nodes that were started together.
         tokio::time::sleep(ROUND.mul_f64(rand::random())).await;
         let mut rounds = tokio::time::interval(ROUND);
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -164,7 +165,7 @@ impl Exchanges {
         }
     }
 
-    /// A message about to be sent.
+    /// Encodes an outgoing message, and counts it in the metrics.
     fn encode(&self, message: &GossipMessage) -> Bytes {
         let body = encode_gossip(message);
         self.inbox.metrics.sent.inc();
@@ -191,7 +192,7 @@ impl Exchanges {
     }
 }
 
-/// What this node says of itself.
+/// Builds the report that this node gossips about itself.
 fn report(status: &NodeStatus, listening: &[SocketAddr]) -> Report {
     let registered = status.members.iter().find(|member| member.id == status.id);
     let registered = registered.map_or("", |member| member.address.as_str());
@@ -208,8 +209,8 @@ fn report(status: &NodeStatus, listening: &[SocketAddr]) -> Report {
     }
 }
 
-/// Where other hosts reach this node, as far as it can tell: it may listen on all addresses of its
-/// host, and then its registered name stands for them.
+/// Returns the address at which other hosts can probably reach this node. If the node listens on a
+/// wildcard address, the host part of its registered address is used.
 fn address(listening: &[SocketAddr], registered: &str) -> String {
     let Some(listens) = listening.iter().min_by_key(|address| address.ip().is_loopback()) else {
         return registered.to_owned();

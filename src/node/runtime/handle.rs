@@ -1,14 +1,13 @@
-//! How the asynchronous side of the program reaches the node: requests in, answers out, and what
-//! can be read without asking.
+//! The handle through which async tasks send requests to the driver and read its published state.
 //!
-//! Cloned freely. The store's view and the node's status are published whole by the node's thread
-//! and read here without a lock, so they answer even when that thread is busy or stuck. Only while
-//! it applies slots is the view withdrawn, and a reader waits for it.
+//! The handle is cheap to clone. The driver publishes the node's status and a view of the store,
+//! which are read here without a lock, even while the driver is busy or stuck. The exception is
+//! that the view is withdrawn while the driver applies slots, and readers then wait for it.
 //!
-//! The node's thread ends every request by its deadline. Should that thread be stuck, writes and
-//! reads still wait for it here: their callers have a timer of their own (as `api` does), and a
-//! second one would cost each request as much as the first. Requests that are rare, or that have no
-//! such timer above them, have one here.
+//! The driver completes every request by its deadline, unless the driver itself is stuck. Reads and
+//! writes have no timer here for that case, because their callers (such as `api`) already have a
+//! timer, and a second would double the timer cost of each request. Requests that are rare, or
+//! whose callers have no timer, do get a timer here.
 
 use super::gossip::GossipView;
 use super::inbox::Inbox;
@@ -49,11 +48,12 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::oneshot;
 
-/// The node's thread keeps the deadlines, and knows best what became of a request. Only if it does
-/// not answer for this much longer is it taken for stuck, so that the caller never waits for ever.
+/// How long past a request's deadline to wait before the driver counts as stuck. The grace period
+/// lets the driver report the timeout itself, because it knows whether the request may have been
+/// applied.
 const STUCK_AFTER: Duration = Duration::from_millis(500);
 
-/// A running node, as other tasks reach it.
+/// A handle to a running node, for use by other tasks.
 #[derive(Clone)]
 pub struct NodeHandle {
     inbox: Arc<Inbox>,
@@ -63,7 +63,7 @@ pub struct NodeHandle {
     status: Arc<dyn StatusCell>,
     metrics: Arc<Metrics>,
     watchdog: Watchdog,
-    /// When the node's clock read zero.
+    /// The instant at which the node's clock read zero.
     started: Instant,
     keyring: Option<Arc<Keyring>>,
     stopping: Arc<AtomicBool>,
@@ -73,8 +73,8 @@ pub struct NodeHandle {
 }
 
 impl NodeHandle {
-    /// A handle to the node that reads this inbox and publishes there; `started` is when its clock
-    /// read zero.
+    /// Creates a handle to the node that reads from `inbox` and publishes to `views` and `status`.
+    /// `started` is the instant at which the node's clock read zero.
     pub fn for_node(
         inbox: Arc<Inbox>,
         views: Arc<ArcSwapOption<StoreView>>,
@@ -101,50 +101,51 @@ impl NodeHandle {
         }
     }
 
-    /// With the keys that the status is to tell of.
+    /// Adds the keyring, so that the status can report on the node's certificates.
     pub fn with_keyring(self, keyring: Arc<Keyring>) -> NodeHandle {
         NodeHandle { keyring: Some(keyring), ..self }
     }
 
-    /// With what is known of the listener for HTTP, which the status is to tell as well.
+    /// Adds the state of the HTTP listener to the status.
     pub fn with_http(self, http: Arc<ArcSwapOption<HttpStatus>>) -> NodeHandle {
         NodeHandle { http, ..self }
     }
 
-    /// With what gossip brings, which the status is to tell as well.
+    /// Adds the gossiped state of other nodes to the status.
     pub fn with_gossip(self, gossip: Arc<GossipView>) -> NodeHandle {
         NodeHandle { gossip, ..self }
     }
 
-    /// From now on the status says that the node stops.
+    /// Marks the node as shutting down in its status.
     pub fn begin_stopping(&self) {
         self.stopping.store(true, Ordering::Relaxed);
     }
 
-    /// Makes these settings known to the status and to clients, through all handles.
+    /// Makes the settings available to the status and to clients, through all clones of this
+    /// handle.
     pub(crate) fn attach_settings(&self, settings: Arc<LiveSettings>) {
         let _first = self.settings.set(settings);
     }
 
-    /// The settings; none if there is no file of them.
+    /// Returns the settings, or `None` if the node has no settings file.
     pub(crate) fn live_settings(&self) -> Option<Arc<LiveSettings>> {
         self.settings.get().cloned()
     }
 
-    /// The active trust bundle; none without keys.
+    /// Returns the active trust bundle, or `None` if the handle has no keyring.
     pub fn bundle(&self) -> Option<Arc<SignedBundle>> {
         self.keyring.as_ref().map(|keyring| keyring.signed_bundle())
     }
 
-    /// The deadline on the node's clock.
+    /// Converts a deadline to the node's clock.
     fn on_node_clock(&self, deadline: Instant) -> Duration {
         deadline.saturating_duration_since(self.started)
     }
 
-    /// Replicates a write; resolves once it is applied on this node.
+    /// Replicates a write, and resolves once it has been applied on this node.
     ///
     /// # Errors
-    /// Says whether the write may have been applied.
+    /// The error's variant shows whether the write may have been applied.
     pub(crate) async fn replicate(
         &self,
         principal: &str,
@@ -167,7 +168,8 @@ impl NodeHandle {
         })?
     }
 
-    /// Hands a write to the driver, which calls `reply` once it is applied on this node.
+    /// Submits a write to the driver, which calls `reply` once the write has been applied on this
+    /// node or has failed.
     pub(crate) fn start_write(
         &self,
         caller: &Caller,
@@ -187,7 +189,7 @@ impl NodeHandle {
         }));
     }
 
-    /// Hands any request to the driver.
+    /// Submits a request of any kind to the driver, which calls `reply` with the result.
     pub(crate) fn start_request(
         &self,
         caller: &Caller,
@@ -214,7 +216,7 @@ impl NodeHandle {
         }));
     }
 
-    /// Reads one key, and calls `reply` once, perhaps before it returns.
+    /// Reads one key. `reply` is called exactly once, possibly before this function returns.
     pub(crate) fn start_read(
         &self,
         caller: &Caller,
@@ -241,7 +243,7 @@ impl NodeHandle {
         }
     }
 
-    /// The published view. The driver is asked for one that is withdrawn at this moment.
+    /// Returns the published view. If the view is currently withdrawn, requests it from the driver.
     async fn view(&self, deadline: Instant) -> Result<Option<Arc<StoreView>>, RequestError> {
         if let Some(view) = self.views.load_full() {
             return Ok(Some(view));
@@ -251,11 +253,12 @@ impl NodeHandle {
         answered(answer, deadline).await.unwrap_or_else(|why| Err(why.into()))
     }
 
-    /// The store, on this node or on another: as new as anything that was acknowledged, anywhere,
-    /// before the call, or as this node has applied it.
+    /// Returns a view of the local store, or of a peer's store if this node has none. If
+    /// `linearizable` is set, the view includes every write that any node acknowledged before the
+    /// call.
     ///
     /// # Errors
-    /// When no quorum confirmed that in time.
+    /// Fails if no quorum confirms a linearizable read in time.
     pub(crate) async fn store_view(
         &self,
         linearizable: bool,
@@ -270,7 +273,8 @@ impl NodeHandle {
                 return Ok(Sight::Here(Arc::new(view.without_history())));
             }
         }
-        // The node that has the store looks at the deadline with the first question.
+        // No read barrier here: the remote node handles that, and the deadline, with the first
+        // query.
         let token = self.reads.token();
         Ok(Sight::Elsewhere(Borrowed {
             node: self.clone(),
@@ -282,11 +286,11 @@ impl NodeHandle {
         }))
     }
 
-    /// A snapshot of this node's store, as new as [`NodeHandle::store_view`] would show it; none on
-    /// a node that keeps no store.
+    /// Returns a snapshot of the local store, with the same consistency as
+    /// [`NodeHandle::store_view`], or `None` if this node has no store.
     ///
     /// # Errors
-    /// When no quorum confirmed in time that it is new, or the node has too much to do, or stopped.
+    /// Fails if no quorum confirms the read in time, or if the node is overloaded or has stopped.
     pub(crate) async fn snapshot(
         &self,
         linearizable: bool,
@@ -312,8 +316,8 @@ impl NodeHandle {
         answer.await.map_err(|_| RequestError::from(Unanswered::Stopped))?
     }
 
-    /// What the node knows of itself and the others, and which loops of its process stand still.
-    /// Answers when the node's thread does not: with what it published last, and how old that is.
+    /// Returns the node's status, including any stalled loops. This works even if the driver is
+    /// stuck, because it uses the last published status and reports its age.
     pub(crate) fn node_status(&self) -> Arc<NodeStatus> {
         let published = self.status.latest();
         let now = self.started.elapsed();
@@ -334,10 +338,11 @@ impl NodeHandle {
         })
     }
 
-    /// Has leadership passed to `to`, or to the best-placed node; answers which node leads then.
+    /// Transfers leadership to `to`, or to the most suitable node if `to` is `None`. Returns the
+    /// new leader.
     ///
     /// # Errors
-    /// When it did not move before the deadline.
+    /// Fails if leadership has not moved by the deadline.
     pub(crate) async fn transfer_leadership(
         &self,
         to: Option<NodeId>,
@@ -352,10 +357,11 @@ impl NodeHandle {
         })
     }
 
-    /// Changes the members; answers the configuration that has the change, or why it is not made.
+    /// Changes the membership. Returns the configuration that includes the change, or the reason
+    /// for refusing it.
     ///
     /// # Errors
-    /// When the node cannot say so before the deadline.
+    /// Fails if the result is not known by the deadline.
     pub(crate) async fn request_change(
         &self,
         change: MemberChange,
@@ -370,18 +376,18 @@ impl NodeHandle {
         })
     }
 
-    /// What the recorder holds from number `since` on: a bounded part of it.
+    /// Returns one page of recorded protocol events, starting at number `since`.
     ///
     /// # Errors
-    /// When the node has too much to do, or stopped.
+    /// Fails if the node is overloaded or has stopped.
     pub(crate) async fn recorded_events(&self, since: u64) -> Result<Recalled, RequestError> {
         let (reply, answer) = channel();
         self.push(Event::Recall(Recall { since, reply }))?;
-        // The node's thread answers at its next turn.
+        // The grace period is enough: the driver responds in its next loop iteration.
         answered(answer, Instant::now()).await.unwrap_or_else(|why| Err(why.into()))
     }
 
-    /// The slot that produced a recent revision, if this node applied that slot itself.
+    /// Returns the slot that produced a recent revision, if this node applied that slot itself.
     pub(crate) async fn find_slot(
         &self,
         revision: u64,
@@ -392,10 +398,10 @@ impl NodeHandle {
         answered(answer, deadline).await.unwrap_or_else(|why| Err(why.into()))
     }
 
-    /// How a slot was chosen, as far as the members' recorders tell.
+    /// Collects the events that the members recorded while a slot was being chosen.
     ///
     /// # Errors
-    /// When the node has too much to do, or stopped.
+    /// Fails if the node is overloaded or has stopped.
     pub(crate) async fn trace_slot(
         &self,
         slot: u64,
@@ -407,7 +413,7 @@ impl NodeHandle {
         answered(answer, deadline).await.unwrap_or_else(|why| Err(why.into()))
     }
 
-    /// The page of metrics.
+    /// Renders the metrics as text.
     pub fn metrics(&self) -> String {
         self.metrics.render()
     }
@@ -417,8 +423,8 @@ impl NodeHandle {
     }
 }
 
-/// A reply that holds the places of its request until it is called. Without places, it is called at
-/// once.
+/// Wraps `reply` so that it holds the request's permits until it is called. If the permits were
+/// refused, calls `reply` with the error and returns `None`.
 fn holding<T, F: FnOnce(Result<T, RequestError>)>(
     places: Result<Places, RequestError>,
     reply: F,
@@ -435,33 +441,36 @@ fn holding<T, F: FnOnce(Result<T, RequestError>)>(
     }
 }
 
-/// The store as a client sees it.
+/// A consistent view of the store, either local or remote.
 pub enum Sight {
-    /// This node's own, unchanging.
+    /// An immutable view of this node's store.
     Here(Arc<StoreView>),
-    /// Another node's, asked for piece by piece; its pieces are of one view as well.
+    /// A view of another node's store, fetched page by page. All pages come from the same revision.
     Elsewhere(Borrowed),
 }
 
-/// A view that another node keeps for a client of this one.
+/// A view that another node holds on behalf of a client of this node.
 pub struct Borrowed {
     node: NodeHandle,
     token: u64,
     linearizable: bool,
     deadline: Instant,
-    /// Answers so far; 0 again once nothing is kept for this view.
+    /// The number of pages received. Reset to 0 after the final page, when there is no view to
+    /// release.
     page: AtomicU64,
-    /// That of the first page.
+    /// The revision of the first page.
     revision: AtomicU64,
 }
 
-/// How long a further page of a list may take: its client reads as it likes, so the deadline of the
-/// request does not hold for it.
+/// The timeout for each page after the first. The request's deadline does not apply to later pages,
+/// because the client reads at its own pace.
 const PAGE_WAIT_MAX: Duration = Duration::from_secs(5);
 
 impl Borrowed {
+    /// Runs a query against the remote view, and returns the next page.
+    ///
     /// # Errors
-    /// When no node with a store answered in time.
+    /// Fails if no node with a store responds in time.
     pub(crate) async fn query(&self, query: Query) -> Result<Found, RequestError> {
         let (reply, answer) = channel();
         let page = self.page.load(Ordering::Relaxed);
@@ -478,7 +487,8 @@ impl Borrowed {
         let found = answered(answer, deadline).await.unwrap_or_else(|why| Err(why.into()))?;
         let before = self.revision.swap(found.revision, Ordering::Relaxed);
         if page > 0 && before != found.revision {
-            // A host that was left and taken again may have kept another view under our token.
+            // After a failover and a failback, the remote node may hold a different view for this
+            // token.
             return Err(list_lost());
         }
         self.page.store(if found.ended { 0 } else { page + 1 }, Ordering::Relaxed);
@@ -489,19 +499,19 @@ impl Borrowed {
 impl Drop for Borrowed {
     fn drop(&mut self) {
         if self.page.load(Ordering::Relaxed) > 0 {
-            // However much clients want: the view would be kept for long. Each list that was begun
-            // causes one.
+            // Use the queue that never drops events, or the remote view would stay pinned for a
+            // long time. There is at most one such event per listing.
             self.node.inbox.push_news(Event::Leave(self.token));
         }
     }
 }
 
-/// Why the node's thread said nothing.
+/// Why the driver did not respond.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Unanswered {
-    /// It ended.
+    /// The driver has exited.
     Stopped,
-    /// It does not come back.
+    /// The driver did not respond within the grace period after the deadline.
     Stuck,
 }
 
@@ -514,14 +524,14 @@ impl Unanswered {
     }
 }
 
-/// What to say of a request that changes nothing.
+/// Converts to the error for a read-only request, which is safe to retry on another node.
 impl From<Unanswered> for RequestError {
     fn from(why: Unanswered) -> RequestError {
         RequestError::NoQuorum(format!("{}; ask another node", why.says()))
     }
 }
 
-/// What the node's thread answers a request with, and where the answer arrives.
+/// Returns a reply callback for the driver, and the receiver that gets its result.
 fn channel<T: Send + 'static>() -> (Reply<T>, oneshot::Receiver<Result<T, RequestError>>) {
     let (sender, answer) = oneshot::channel();
     let reply = move |result| {
@@ -531,7 +541,7 @@ fn channel<T: Send + 'static>() -> (Reply<T>, oneshot::Receiver<Result<T, Reques
     (Box::new(reply), answer)
 }
 
-/// The node's answer, or why there is none.
+/// Waits for the driver's response, until `STUCK_AFTER` past the deadline.
 async fn answered<T>(answer: oneshot::Receiver<T>, deadline: Instant) -> Result<T, Unanswered> {
     let limit = tokio::time::Instant::from_std(deadline + STUCK_AFTER);
     match tokio::time::timeout_at(limit, answer).await {

@@ -1,14 +1,18 @@
-//! The one queue between connections, disk and clients on one side and the driver on the other.
+//! The driver's inbox, through which all events from peers, clients and the disk arrive.
 //!
-//! Four lanes, so that a flood in one starves no other: what the node's own disk and clock say,
-//! and that a list is over; what peers say; what clients want; and renewals, with the local
-//! reads that came while the store's view was withdrawn. Each is bounded. The
-//! driver takes everything that waits at once, which is what makes batches: one wake-up, one lock,
-//! for as many events as gathered meanwhile.
+//! It has four queues (*lanes*), so that a flood in one cannot starve the others:
 //!
-//! A full lane refuses: a peer's message is dropped (the protocol stands that), a client's request
-//! is handed back to be answered `busy`. Nothing that the disk or the clock says is ever dropped,
-//! and there is never more of it than the driver caused.
+//! * `own`: internal events, such as disk completions, ticks and the end of a listing;
+//! * `peers`: messages from other nodes;
+//! * `clients`: client requests;
+//! * `urgent`: lease renewals, and local reads that arrived while no view of the store was
+//!   published.
+//!
+//! The driver takes the waiting events as one batch, at the cost of one wake-up and one lock.
+//!
+//! Every lane is bounded. If its lane is full, a peer's message is dropped, which the protocol
+//! tolerates, and a client's request is refused with `busy`. Internal events are never dropped.
+//! Their number is bounded because they result from work that the driver started.
 
 use crate::node::state::events::{Asked, Event, RequestError};
 use crate::store::request::Request;
@@ -17,16 +21,19 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
 
-/// Messages of peers that may wait: a few milliseconds of the node's work.
+/// The maximum number of queued peer messages: a few milliseconds of work for the driver.
 pub const PEER_EVENTS_MAX: usize = 8192;
 
-/// Requests of clients that may wait to be looked at. The node holds far more once it has looked.
+/// The maximum number of client requests in the inbox. The driver can hold far more once it has
+/// taken them.
 pub const CLIENT_EVENTS_MAX: usize = 8192;
 
-/// Requests of clients taken at once, so that peers and disk get their turn in between.
+/// The maximum number of client requests per batch, so that peer and disk events are not delayed
+/// for long.
 const CLIENT_EVENTS_PER_BATCH: usize = 1024;
 
-/// The same for the compares and operations of their transactions.
+/// A batch takes no more client requests once their transactions have this many comparisons and
+/// operations.
 const CLIENT_PARTS_PER_BATCH: u64 = 16 * 1024;
 
 #[derive(Default)]
@@ -35,11 +42,12 @@ struct Lanes {
     peers: VecDeque<Event>,
     clients: VecDeque<Event>,
     urgent: VecDeque<Event>,
-    /// Requests without a place in the pools, less one for each request that was taken since. So
-    /// they come no faster than the driver takes requests.
+    /// Counts the requests queued without a permit from the request pools. It decreases for every
+    /// request that the driver takes, so such requests are accepted no faster than the driver
+    /// works.
     unplaced: usize,
     closed: bool,
-    /// Of the driver's task, while it waits: only the first event of a batch wakes it.
+    /// The driver's waker, while it is waiting. Only the first event of a batch has to wake it.
     reader: Option<Waker>,
 }
 
@@ -50,7 +58,7 @@ impl Lanes {
     }
 }
 
-/// Lets the lanes go, and wakes their reader if it waits.
+/// Releases the lock, and wakes the driver if it is waiting.
 fn wake(mut lanes: MutexGuard<'_, Lanes>) {
     let reader = lanes.reader.take();
     drop(lanes);
@@ -67,18 +75,18 @@ pub struct Inbox {
 
 impl Inbox {
     fn lock(&self) -> MutexGuard<'_, Lanes> {
-        // A thread that panicked while it held the lock had only pushed or taken whole events.
+        // Poisoning is harmless: the lock's holders only push or take whole events.
         self.lanes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// From the node's own disk or clock, or about something that the node itself began.
+    /// Queues an internal event, such as a disk completion. Internal events are never dropped.
     pub fn push_news(&self, event: Event) {
         let mut lanes = self.lock();
         lanes.own.push_back(event);
         wake(lanes);
     }
 
-    /// From a peer. Answers whether there was room.
+    /// Queues a peer's message. Returns false if it was dropped because the lane is full.
     pub(crate) fn push_message(&self, event: Event) -> bool {
         let mut lanes = self.lock();
         if lanes.peers.len() >= PEER_EVENTS_MAX {
@@ -89,7 +97,7 @@ impl Inbox {
         true
     }
 
-    /// From a client. Hands the event back if there is no room.
+    /// Queues a client's request. Returns the request as an error if the inbox is full or closed.
     pub(crate) fn offer_request<E: Into<Event>>(&self, event: E) -> Result<(), E> {
         let mut lanes = self.lock();
         if lanes.unplaced >= CLIENT_EVENTS_MAX || lanes.closed {
@@ -104,7 +112,8 @@ impl Inbox {
         Ok(())
     }
 
-    /// A client's request that has a place in the node's pools, which bound their number.
+    /// Queues a client's request that holds a permit. The request pools already bound the number of
+    /// such requests.
     pub(crate) fn push_admitted(&self, request: Event) {
         let mut lanes = self.lock();
         if lanes.closed {
@@ -124,15 +133,17 @@ impl Inbox {
         }
     }
 
-    /// Takes no more requests, and ends the driver's task once it looks.
+    /// Closes the inbox to new requests, and makes the driver's task exit after its next batch.
     pub fn close(&self) {
         let mut lanes = self.lock();
         lanes.closed = true;
         wake(lanes);
     }
 
-    /// Resolves when an event waits, or the inbox is closed. For one reader. Other tasks of its
-    /// thread get their turn first, however fast events come: links must send what it queued.
+    /// Resolves when an event is waiting or the inbox is closed. Only one task may call this.
+    ///
+    /// It yields even if events are already waiting, so that the connection tasks on the same
+    /// thread can send the messages that the driver has queued.
     pub async fn arrived(&self) {
         if self.lock().has_news() {
             return tokio::task::yield_now().await;
@@ -148,7 +159,8 @@ impl Inbox {
         .await;
     }
 
-    /// Everything that waits, the node's own first. Answers false once the inbox is closed.
+    /// Moves the next batch of events into `batch`, internal events first. Returns false if the
+    /// inbox is closed.
     pub(crate) fn take_batch(&self, batch: &mut Vec<Event>) -> bool {
         let mut lanes = self.lock();
         batch.extend(lanes.own.drain(..));

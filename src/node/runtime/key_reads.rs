@@ -1,7 +1,8 @@
-//! Reads one key for a client, without a task, a channel or a timer.
+//! The fast path for reading a single key. It needs no task, channel or timer.
 //!
-//! A linearizable read is answered on the driver's thread, once a quorum has confirmed it. So is a
-//! local one that found the view withdrawn. A node without a store passes both on.
+//! A linearizable read completes on the driver's thread, once a quorum has confirmed it. A local
+//! read also completes there if no view of the store was published when it arrived. A node without
+//! a store forwards both kinds to another node.
 
 use super::inbox::Inbox;
 use crate::node::observe::node_status::StatusCell;
@@ -16,10 +17,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// What a key holds, if it exists.
+/// The result of reading a key. `Ok(None)` means that the key does not exist.
 pub(crate) type Stored = Result<Option<KeyValue>, RequestError>;
 
-/// The reads of one key that wait for their round.
+/// Submits single-key reads to the driver.
 pub(super) struct KeyReads {
     inbox: Arc<Inbox>,
     views: Arc<ArcSwapOption<StoreView>>,
@@ -36,18 +37,19 @@ impl KeyReads {
         KeyReads { inbox, views, status, tokens: AtomicU64::new(0) }
     }
 
-    /// Whether this node keeps a store. The view is withdrawn while the driver applies slots.
+    /// Returns whether this node has a store. The status is checked too, because the view is
+    /// unpublished while the driver applies slots.
     pub(super) fn has_store(&self) -> bool {
         self.views.load().is_some() || self.status.latest().revision.is_some()
     }
 
-    /// Names a look-up at another node.
+    /// Allocates a token that identifies a lookup at another node.
     pub(super) fn token(&self) -> u64 {
         self.tokens.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Has the driver call `reply` once, which holds a place in the pools. The deadline is on the
-    /// node's clock.
+    /// Queues a read, for which the driver calls `reply` exactly once. `reply` must hold a permit
+    /// from the request pools. The deadline is on the node's clock.
     pub(super) fn read(
         self: &Arc<KeyReads>,
         key: Bytes,
@@ -60,7 +62,8 @@ impl KeyReads {
             return self.pass_on(key, linearizable, deadline, Box::new(reply));
         }
         let reads = Arc::clone(self);
-        // On the driver's thread, where only a node that has lost its store meanwhile has no view.
+        // This closure runs on the driver's thread, where a missing view means that the store was
+        // dropped.
         let answer = move |allowed: Result<(), RequestError>| match (allowed, &*reads.views.load())
         {
             (Err(error), _) => reply(Err(error)),

@@ -1,8 +1,10 @@
-//! Keeps the transport's list of peers in step with the node's contacts.
+//! Keeps the transport's list of peers in sync with the nodes that the driver wants to be connected
+//! to.
 //!
-//! A node that was away while all members that it knows were replaced learns of the new ones when
-//! they dial it. A node that only dials out would never learn of them, so it also links to the
-//! nodes that the controller has named. Such a link gives no role and no vote.
+//! If all members that a node knows were replaced while it was down, it learns of the new members
+//! when they dial it. That does not work for a node that accepts no incoming connections. Such a
+//! node therefore also connects to the nodes in a list provided by the controller (`paxos-ctl`).
+//! These connections confer no role and no vote.
 
 use crate::node::members::contacts::Contacts;
 use crate::transport::peers::{PeerAddress, Peers};
@@ -11,11 +13,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// How often the controller's list is read: as often as a lost peer is dialled.
+/// How often the controller's list is read. This matches the interval for redialling a lost peer.
 const READ_EVERY: Duration = Duration::from_secs(2);
 
-/// Makes the first links at once; the future follows changes until the node's thread ends. `hints`
-/// stand in while the log names no member.
+/// Sets up the initial connections, and returns a future that tracks changes until the driver
+/// exits. The addresses in `hints` are used as long as the log lists no members.
 pub(crate) fn keep_links(
     mut contacts: watch::Receiver<Contacts>,
     hints: Vec<PeerAddress>,
@@ -24,7 +26,7 @@ pub(crate) fn keep_links(
     let first = contacts.borrow_and_update().links.clone();
     let mut known = if first.is_empty() { hints } else { first };
     links.set_members(known.clone());
-    // The controller's list may be older than a removal.
+    // Remember former members, because an outdated controller list may still contain removed nodes.
     let mut ever_known: BTreeSet<_> = known.iter().map(|peer| peer.id).collect();
     let mut named: Vec<PeerAddress> = Vec::new();
     async move {
@@ -38,7 +40,8 @@ pub(crate) fn keep_links(
                     let Ok(()) = changed else { return };
                     known.clone_from(&contacts.borrow_and_update().links);
                     ever_known.extend(known.iter().map(|peer| peer.id));
-                    // The node keeps no record of links to other nodes than its contacts.
+                    // Report these connections again: the driver did not track them until the peers
+                    // became contacts.
                     for peer in named.extract_if(.., |peer| ever_known.contains(&peer.id)) {
                         links.report_link(peer.id);
                     }

@@ -1,7 +1,10 @@
-//! From the SSH links to the node: frames become events.
+//! Decodes the frames that arrive from peers over SSH, and queues them as events for the driver.
 //!
-//! Runs on the transport's tasks, so nothing here waits: a message that finds no room in the inbox
-//! is dropped, as if the network had lost it.
+//! This code runs on the transport's tasks, so it never blocks. If the inbox is full, a message is
+//! dropped as if the network had lost it.
+//!
+//! Each peer has several connections, called *lanes*: for consensus, for large (bulk) messages, and
+//! for snapshots.
 
 use super::gossip::GossipInbox;
 use super::inbox::Inbox;
@@ -27,35 +30,36 @@ use tracing::{info, warn};
 #[doc(hidden)]
 pub use crate::released::v0_4::peers::{Departures, lane};
 
-/// Hands what comes over the links to the node.
+/// Delivers the peers' messages and connection events to the node.
 pub struct Arrivals {
     inbox: Arc<Inbox>,
     gossip: Arc<GossipInbox>,
     metrics: Arc<Metrics>,
     links: OnceLock<Arc<SshLinks>>,
-    /// The newest protocol that this node and a peer speak, by the peer's last greeting.
+    /// The protocol version negotiated with each peer in its latest handshake.
     protocols: Mutex<BTreeMap<NodeId, u16>>,
     bulk_bytes: Mutex<BTreeMap<NodeId, BulkBytes>>,
 }
 
-/// What came from a peer on the lanes for large messages.
+/// Counts the bytes received from a peer on the bulk and snapshot lanes.
 #[derive(Clone, Copy, Default)]
 struct BulkBytes {
     /// See [`BulkLane::received_bytes`].
     received: u64,
-    /// Of a message that is not complete.
+    /// The bytes received so far of an incomplete message.
     unfinished: u64,
     of_snapshots: u64,
 }
 
 impl Arrivals {
-    /// For this inbox; gossip has one of its own.
+    /// Creates a receiver that delivers gossip to `gossip`, and everything else to `inbox`.
     pub fn new(inbox: Arc<Inbox>, gossip: Arc<GossipInbox>, metrics: Arc<Metrics>) -> Arrivals {
         let (links, protocols, bulk_bytes) = Default::default();
         Arrivals { inbox, gossip, metrics, links, protocols, bulk_bytes }
     }
 
-    /// The links to wake when a peer shows that it lives; set once, when they are made.
+    /// Attaches the outgoing connections, so that a peer can be redialled as soon as it proves to
+    /// be alive. Only the first call has an effect.
     pub fn attach(&self, links: Arc<SshLinks>) {
         let _already_attached = self.links.set(links);
     }
@@ -68,11 +72,11 @@ impl Arrivals {
         self.bulk_bytes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether the peer's program knows messages like this one.
+    /// Returns whether the peer's protocol version supports this kind of message.
     pub(super) fn knows(&self, peer: NodeId, message: &PeerMessage) -> bool {
         let least = match message {
             PeerMessage::Members(MemberMessage::Space(_)) => GOSSIP_PROTOCOL,
-            // Only the greeting tells which form of a question the peer needs.
+            // Any version will do, but it must be known, because the encoding depends on it.
             PeerMessage::Call(StoreCall::Ask { .. }) => PROTOCOL_VERSIONS.0,
             PeerMessage::Condition(_) | PeerMessage::Padding(_) => CONDITIONS_PROTOCOL,
             PeerMessage::Sites(_) => SITES_PROTOCOL,
@@ -85,14 +89,14 @@ impl Arrivals {
         self.protocols().get(&peer).is_some_and(|spoken| *spoken >= least)
     }
 
-    /// Adds what has arrived from a peer to the state of the lane towards it.
+    /// Fills in the receive counters of a peer's `BulkLane`.
     pub(super) fn with_received(&self, peer: NodeId, lane: BulkLane) -> BulkLane {
         let bytes = self.bulk_bytes().get(&peer).copied().unwrap_or_default();
         let (received_bytes, is_in_message) = (bytes.received, bytes.unfinished > 0);
         BulkLane { received_bytes, is_in_message, snapshot_bytes: bytes.of_snapshots, ..lane }
     }
 
-    /// What the peer is called, or its id.
+    /// Returns the peer's name, or its id if the name is unknown.
     fn name(&self, peer: NodeId) -> String {
         let known = self.links.get().and_then(|links| links.name(peer));
         known.unwrap_or_else(|| peer.to_string())
@@ -188,7 +192,7 @@ mod tests {
     use crate::wire::peer::member_call::MemberSpace;
     use crate::wire::peer::sites::SiteMessage;
 
-    /// They would warn in their logs about each of them.
+    /// An older node would log a warning for every message that it cannot decode.
     #[test]
     fn older_programs_get_no_messages_that_they_do_not_know() {
         let metrics = Arc::new(Metrics::new("c", "n1"));

@@ -1,8 +1,8 @@
-//! The tasks around the driver, and their queues: the only asynchronous code of a node's state.
+//! The async tasks and queues around the driver. This is the only asynchronous code in `node`.
 //!
-//! [`event_loop`] feeds the driver from the [`inbox`]. Clients hold a [`handle`], [`links`] turns
-//! frames into events, [`departures`] turns messages into frames, and [`gossip`] has a task of its
-//! own. The simulator replaces all of them.
+//! [`event_loop`] feeds the driver with events from the [`inbox`], and clients submit requests
+//! through a [`handle`]. [`links`] decodes incoming frames into events, and [`departures`] encodes
+//! outgoing messages. [`gossip`] runs as a separate task. The simulator replaces all of these.
 
 pub mod clock;
 pub(crate) mod departures;

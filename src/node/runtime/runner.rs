@@ -1,4 +1,4 @@
-//! What the driver's task reports to the watchdog and writes to the log.
+//! The watchdog settings for the driver's event loop, and the logging of protocol events.
 
 use crate::node::observe::status::NODE_LOOP;
 use crate::paxos::ballot::NodeId;
@@ -10,11 +10,13 @@ use tracing::{error, info, warn};
 #[doc(hidden)]
 pub use crate::released::v0_4::status::Runner;
 
-/// The longest time that one batch may take. Peers miss a leader long before, and no batch that the
-/// lanes can hold takes nearly as long on any machine.
+/// The watchdog reports the loop as stalled if one batch of events takes this long. Even a full
+/// inbox takes far less on any machine, and followers would have timed out on a leader much
+/// earlier.
 const TURN_MAX: Duration = Duration::from_secs(2);
 
-/// How the node's thread is watched. It turns at each tick, so it is never idle.
+/// Returns the watchdog settings for the event loop. The loop runs on every tick, so it is never
+/// idle.
 pub fn watched() -> Watched {
     Watched {
         name: NODE_LOOP.to_owned(),
@@ -24,7 +26,8 @@ pub fn watched() -> Watched {
     }
 }
 
-/// Logs an event of the protocol. Operators' log filters know these lines by this module's path.
+/// Logs a protocol event. Operators' log filters match on this module's path, so this function must
+/// stay here.
 pub(super) fn log_note(note: &Note, name: &dyn Fn(NodeId) -> String) {
     match note {
         Note::PreVoting => info!("asks whether a leader is missed"),
@@ -55,7 +58,7 @@ pub(super) fn log_note(note: &Note, name: &dyn Fn(NodeId) -> String) {
              pledge (an old copy of the directory, a second node over a copy of it, or a \
              disk that lied). The acceptor votes no more; see `paxos status`"
         ),
-        // Everyday work; the driver counts it and keeps it to itself.
+        // Routine events are counted in the metrics, but not logged.
         Note::Proposed { .. }
         | Note::ReadRound
         | Note::PromisedItself { .. }

@@ -1,4 +1,4 @@
-//! Estimates how long requests would spend on the lines if a given node led.
+//! Estimates the network latency that requests would have if a given node were the leader.
 
 use super::survey::Site;
 use crate::paxos::ballot::NodeId;
@@ -8,12 +8,12 @@ use crate::paxos::follower::two_votes::SHARED_VOTES;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Writes that each node with a store is taken to get beyond those counted. They place the leader
-/// of an idle cluster, and keep a single request from moving it.
+/// A baseline write load, added for each node with a store. It determines the leader's placement in
+/// an idle cluster, and keeps a single request from moving the leader.
 const IDLE_WRITES: f64 = 1.0;
 
-/// The mean over all requests. None if too few acceptors for an election have measured that node,
-/// or a node with requests has not.
+/// Returns the mean latency over all requests if `leader` were the leader. Returns `None` if its
+/// round-trip time is unknown for a surveyed node, or is known for too few acceptors to elect it.
 pub(super) fn mean_latency(
     leader: NodeId,
     sites: &BTreeMap<NodeId, Site>,
@@ -33,7 +33,7 @@ pub(super) fn mean_latency(
     let (mut seconds, mut requests) = (0.0, 0.0);
     for (id, site) in sites {
         let has_store = configuration.keeps_store(*id);
-        // A node that has just joined the survey has measured nothing.
+        // Skip a node that has just joined the survey and has no measurements yet.
         let Some(way) = to_leader(*id) else {
             if site.round_trips.is_empty() {
                 continue;
@@ -47,7 +47,7 @@ pub(super) fn mean_latency(
             (way + more).as_secs_f64()
         };
         let writes = site.writes + if has_store { IDLE_WRITES } else { 0.0 };
-        // A node without a vote gets the outcome from the acceptors, not by way of the leader.
+        // A non-voting node learns the outcome directly from the acceptors, not through the leader.
         let by_way_of = |acceptor: NodeId| {
             let onward = to_leader(acceptor)?;
             Some((way + onward + between(acceptor, *id).unwrap_or(onward + way)) / 2)
@@ -62,6 +62,6 @@ pub(super) fn mean_latency(
         seconds += site.reads * time(quorums.confirmation(), WITNESSES);
         requests += writes + site.reads;
     }
-    // The messages that carry it have whole microseconds.
+    // Round down to microseconds, the precision with which the result is sent to peers.
     (requests > 0.0).then(|| Duration::from_micros((seconds / requests * 1e6) as u64))
 }

@@ -1,7 +1,10 @@
-//! For nodes that are far apart. All of it is about speed, and none about safety.
+//! Leader placement for clusters that span several sites. It affects only performance, never
+//! safety.
 //!
-//! `survey` measures, `latency` estimates what each leader would cost, `placement` moves the
-//! leader, and `reasons` keeps why it is where it is.
+//! * `survey` measures the round-trip times between nodes, and the load on each node.
+//! * `latency` estimates the request latency under each possible leader.
+//! * `placement` decides when to move the leader.
+//! * `reasons` records why the current leader was selected.
 
 mod latency;
 pub(super) mod placement;

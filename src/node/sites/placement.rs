@@ -1,4 +1,5 @@
-//! Moves the leader to where requests are answered soonest, or to the preferred zone.
+//! Decides when to transfer leadership to the node with the lowest request latency, or to the
+//! preferred zone.
 
 use super::latency::mean_latency;
 use super::survey::{SURVEY_EVERY, Survey, proposers};
@@ -12,42 +13,45 @@ use crate::wire::peer::sites::Reason;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A move must save one part in so many of the latency,
+/// A transfer must reduce the mean latency by at least `1 / GAIN_PART`.
 const GAIN_PART: u32 = 3;
 
-/// and at least this, which no move within one site does.
+/// A transfer must save at least this much latency, which rules out transfers within one site.
 const GAIN_MIN: Duration = Duration::from_millis(5);
 
-/// For how long a node must have been better placed: bursts and detours pass sooner.
+/// How long a node must remain the better choice before a transfer. This filters out bursts of load
+/// and temporary route changes.
 const GAIN_LASTS: Duration = Duration::from_secs(60);
 
-/// Added to the cost of a node outside the preferred zone: more than any latency.
+/// The penalty for a node outside the preferred zone. It outweighs any latency.
 const OTHER_ZONE_COST: u64 = 1 << 32;
 
-/// A node has caught up if it knows what was chosen so many surveys ago.
+/// A node counts as caught up if it has all slots that were chosen this many survey intervals ago.
 const CAUGHT_UP_SURVEYS: usize = 3;
 
 #[derive(Default)]
 pub(crate) struct Placement {
     pub(crate) settings: LeaderSettings,
-    /// By the names of the nodes.
+    /// The zone of each node, by node name.
     pub(crate) zones: BTreeMap<String, String>,
-    /// What each node that is fit to lead would cost, for the choice of any successor.
+    /// The cost of each eligible node as leader: its latency in milliseconds, plus any zone
+    /// penalty. The replica uses these costs whenever it picks a successor.
     pub(crate) costs: BTreeMap<NodeId, u64>,
-    /// Since when each has been better placed than this node, which leads.
+    /// The nodes that would be a better leader than this node, each with the time since which that
+    /// holds.
     better: BTreeMap<NodeId, Duration>,
     looked: Duration,
-    /// The end of the chosen prefix at the last looks, the oldest first.
+    /// The highest chosen slot at each of the last evaluations, oldest first.
     chosen: [Slot; CAUGHT_UP_SURVEYS],
 }
 
 impl Placement {
-    /// Whether a move to this node is still of use.
+    /// Returns whether a transfer to node `to` is still worthwhile.
     pub(crate) fn wants(&self, to: NodeId) -> bool {
         self.settings.moves && self.better.contains_key(&to)
     }
 
-    /// The node that should lead in this one's place, if any.
+    /// Evaluates the placement, and returns the node to transfer leadership to, if any.
     pub(crate) fn tick(
         &mut self,
         survey: &Survey,
@@ -85,7 +89,8 @@ impl Placement {
             self.better.insert(to, since);
             due.push((cost, since, to, reason));
         }
-        // The best one is waited for, unless it comes and goes.
+        // Other candidates must wait longer than the best, so they win only if the best is
+        // unstable.
         let best = due.iter().map(|it| it.0).min()?;
         due.retain(|(cost, since, ..)| {
             now >= *since + GAIN_LASTS + if *cost == best { Duration::ZERO } else { GAIN_LASTS / 4 }
@@ -99,7 +104,7 @@ fn is_worth_a_move(before: Duration, after: Duration) -> bool {
     before.saturating_sub(after) >= GAIN_MIN.max(before / GAIN_PART)
 }
 
-/// Whether a peer answers, reports no fault, and large messages get to it and from it.
+/// Returns whether a peer is responsive, reports no fault, and can send and receive large messages.
 fn is_sound(id: NodeId, survey: &Survey, evidence: &Evidence<'_, impl World, impl Peers>) -> bool {
     let (network, now) = (evidence.network, evidence.node.now());
     let is_faultless = |it: &Condition| {

@@ -1,7 +1,9 @@
-//! Why the leader is where it is, and whether it may move on.
+//! Tracks why leadership was transferred to the current leader, and limits further automatic
+//! transfers.
 //!
-//! Only the node that asked for a transfer knows its reason. It tells the new leader, which tells
-//! all nodes with a role for as long as it leads. Nothing is stored: an election ends the reason.
+//! At first, only the node that requested a transfer knows the reason. It sends the reason to the
+//! new leader, which keeps announcing it to all nodes with a role. The reason is not persisted, and
+//! is forgotten when another leader is elected.
 
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
@@ -13,19 +15,20 @@ use crate::wire::peer::sites::{Placed, Reason, SiteMessage};
 use crate::wire::show::placement::{PlacementReason, PlacementReport};
 use std::time::Duration;
 
-/// Between two moves, or attempts at one. Each holds writes up for a few round trips.
+/// The minimum interval between attempts at an automatic transfer. Each pauses writes for a few
+/// round trips.
 const MOVE_EVERY: Duration = Duration::from_secs(600);
 
-/// How often a reason is repeated, for messages are lost and nodes restart.
+/// How often the reason is resent, because messages can be lost and nodes can restart.
 const TELL_EVERY: Duration = Duration::from_secs(5);
 
-/// So often the node that asked tells the leader at most.
+/// How many times the requesting node sends the reason to the new leader.
 const TELLS_MAX: u32 = 6;
 
 struct Known {
     placed: Placed,
     leader: NodeId,
-    /// When it had the age in `placed`.
+    /// The local time at which `placed.age_seconds` was accurate.
     heard: Duration,
     told: Option<Duration>,
     tells_left: u32,
@@ -34,9 +37,9 @@ struct Known {
 #[derive(Default)]
 pub(crate) struct Reasons {
     known: Option<Known>,
-    /// No move before this time, whichever node leads by then.
+    /// No automatic transfer starts before this time, even if the leader changes in between.
     rests_until: Duration,
-    /// What the status shows.
+    /// The reason in the form that the status shows.
     pub(crate) report: Option<PlacementReport>,
 }
 
@@ -45,7 +48,8 @@ impl Reasons {
         self.known.as_ref().is_some_and(|known| known.placed.reason == Reason::Operator)
     }
 
-    /// Whether this node, leading, may begin a move now. If so, the move counts as made.
+    /// Returns whether the leader may start an automatic transfer now, and if so starts the
+    /// cooldown.
     pub(crate) fn begin_move(&mut self, now: Duration) -> bool {
         let may_move = now >= self.rests_until && !self.is_pinned();
         if may_move {
@@ -54,7 +58,8 @@ impl Reasons {
         may_move
     }
 
-    /// A node, which may be this one, gives the reason for a leadership.
+    /// Records the reason for the current leadership, as reported by `from`, which may be this
+    /// node.
     pub(crate) fn learn(&mut self, from: NodeId, placed: Placed, node: &Node<impl World>) {
         self.follow_leader(node);
         let status = node.replica().map(|it| it.status()).filter(|it| it.ballot == placed.ballot);
@@ -71,7 +76,8 @@ impl Reasons {
         self.update_report(node);
     }
 
-    /// A leader keeps its reason through a new ballot of its own, as after a change of members.
+    /// Forgets the reason if the leader has changed. A leader keeps its reason when it only takes a
+    /// new ballot, as after a membership change.
     fn follow_leader(&mut self, node: &Node<impl World>) {
         let Some((known, replica)) = self.known.as_mut().zip(node.replica()) else { return };
         let status = replica.status();

@@ -1,7 +1,9 @@
-//! Measures the round trips between nodes, and where requests arrive.
+//! Measures the round-trip times between nodes and the request load on each node, for leader
+//! placement.
 //!
-//! A leader knows its own distances from heartbeats. Only if one of them is long does it survey
-//! the others, which then probe the proposers. So within one site nothing is sent.
+//! The leader knows its own round-trip times from heartbeats. If any of them is long, it runs a
+//! periodic *survey*: the other nodes probe the proposers and report their results. A cluster
+//! within one site therefore sends no extra messages, unless a preferred zone is configured.
 
 use crate::node::requests::waiting::Arrived;
 use crate::node::state::network::Network;
@@ -18,24 +20,26 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A round trip from which a line is long: more than a data centre or a sync of a fast disk takes.
+/// A link with at least this round-trip time counts as high-latency. It is longer than a round trip
+/// within a data centre, or a sync of a fast disk.
 const LONG_LINE: Duration = Duration::from_millis(3);
 
 pub(super) const SURVEY_EVERY: Duration = Duration::from_secs(1);
 
-/// For how long a survey counts, and its answer: a few may be lost.
+/// How long a survey and its responses stay valid. This tolerates a few lost messages.
 const SURVEY_COUNTS: Duration = Duration::from_secs(5);
 
-/// Nodes that are surveyed because they send requests. Of hundreds, these are a sample.
+/// The maximum number of nodes that are surveyed because they forward requests. With hundreds of
+/// such nodes, these serve as a sample.
 const REQUESTERS_MAX: usize = 32;
 
-/// Such a node is surveyed for this long after its last request.
+/// How long a node is still surveyed after its last forwarded request.
 const REQUESTER_COUNTS: Duration = Duration::from_secs(60);
 
-/// What is left of a node's load after each survey: half of it after eleven seconds.
+/// The factor by which a node's request counts decay per survey: a half-life of eleven seconds.
 const LOAD_KEPT: f64 = 15.0 / 16.0;
 
-/// What the leader knows of a node.
+/// The survey results for one node.
 #[derive(Debug, Default)]
 pub(super) struct Site {
     pub(super) round_trips: BTreeMap<NodeId, Duration>,
@@ -48,16 +52,17 @@ pub(super) struct Site {
 #[derive(Default)]
 pub(crate) struct Survey {
     pub(super) sites: BTreeMap<NodeId, Site>,
-    /// When each last sent a request.
+    /// When each node last forwarded a request.
     requesters: BTreeMap<NodeId, Duration>,
     looked: Duration,
-    /// When the leader last found its lines to a quorum long, if that is its last word.
+    /// The time of the latest survey, if it found that the leader needs high-latency links to reach
+    /// a quorum.
     long_lines: Option<Duration>,
     /// When this node last took part in a survey.
     counted: Option<Duration>,
-    /// A leader surveys however short its lines are, for a zone is preferred.
+    /// Whether to survey even if all links are fast, because a preferred zone is configured.
     pub(crate) is_wanted: bool,
-    /// For this node's [`Distances`].
+    /// Whether this node's links have low bandwidth. Reported in its [`Distances`].
     pub(crate) has_slow_lines: bool,
 }
 
@@ -72,7 +77,7 @@ fn is_recent(when: Option<Duration>, now: Duration) -> bool {
 }
 
 impl Survey {
-    /// A message of the protocol came.
+    /// Records the sender of a Paxos message if the message is a forwarded read or write.
     pub(crate) fn heard(&mut self, from: NodeId, message: &Message<Bytes>, now: Duration) {
         use Statement::{Forward, ReadIndexRequest};
         if matches!(message, Message::Statement(Forward { .. } | ReadIndexRequest { .. }))
@@ -82,12 +87,12 @@ impl Survey {
         }
     }
 
-    /// Whether the leader's lines to a quorum are long.
+    /// Returns whether the leader needs high-latency links to reach a quorum.
     pub(crate) fn are_lines_long(&self, now: Duration) -> bool {
         is_recent(self.long_lines, now)
     }
 
-    /// Whether this node takes part in surveys.
+    /// Returns whether this node has recently taken part in a survey.
     pub(crate) fn is_under_way(&self, now: Duration) -> bool {
         is_recent(self.counted, now)
     }
@@ -169,7 +174,7 @@ impl Survey {
         now: Duration,
     ) -> Distances {
         if !is_recent(self.counted.replace(now), now) {
-            // These may have come days ago.
+            // Discard the counts from before the surveys started, which may be days old.
             *arrived = Arrived::default();
         }
         let Arrived { writes, reads } = std::mem::take(arrived);

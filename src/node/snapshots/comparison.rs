@@ -1,8 +1,11 @@
-//! What nodes tell each other of their stores, and when all stores take a snapshot to compare.
+//! Exchanges snapshot digests between nodes, in order to detect stores that have diverged.
 //!
-//! [`super::digests`] weighs the digests, and [`super::dispute`] says what follows while no
-//! majority agrees. From cluster version 4 on, the node also notes on its disk what it must know of
-//! this after a restart, and the leader asks for snapshots that the size of the log would not.
+//! [`super::digests`] evaluates the digests. If stores differ and no majority agrees, they are *in
+//! dispute*, which [`super::dispute`] handles.
+//!
+//! From cluster version 4 on, a node persists the comparison state that must survive a restart
+//! (`StoreNotes`). The leader also requests extra snapshots, so that stores are compared even when
+//! the log grows too slowly to trigger a snapshot.
 
 use super::digests::{HeldSnapshots, TELL_EVERY};
 use super::dispute::Dispute;
@@ -23,39 +26,40 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tracing::error;
 
-/// How often the stores are compared at least. The rest of the hour is for writing the snapshots.
+/// The longest interval between comparisons. It leaves five minutes for writing the snapshots, so
+/// that stores are compared every hour.
 const COMPARE_EVERY: Duration = Duration::from_secs(55 * 60);
 
-/// How often they are compared while a store that could decide a dispute has no snapshot of the
-/// slot in question. A large snapshot takes so long.
+/// The interval between comparisons while a store that could settle a dispute has no snapshot at
+/// the disputed slot. Writing a large snapshot takes about this long.
 const COMPARE_IN_DISPUTE_EVERY: Duration = Duration::from_secs(60);
 
-/// The reports about stores that this node sends, and its requests to compare them.
+/// Sends this node's reports about its store, handles the peers' reports, and requests comparisons.
 #[derive(Debug)]
 pub(super) struct Comparison {
     held: HeldSnapshots,
     dispute: Dispute,
-    /// When the other nodes were last told again what this one holds.
+    /// When the last periodic report was sent.
     told: Duration,
     /// Whether the cluster is known to be at version 4 or later.
     has_flags: bool,
     /// The configuration whose learners are compared.
     members: Option<ConfigurationNumber>,
-    /// What the disk was given last.
+    /// The state that was last written to disk.
     notes: StoreNotes,
-    /// What the others were told last of the newest snapshot.
+    /// The last report sent about this node's newest snapshot.
     claim: Option<StoreClaim>,
-    /// What they were told last of how far the store is durable.
+    /// The durable slot that this node last reported.
     durable: Option<Slot>,
-    /// The last entry that asked for a snapshot, and when this node applied it.
+    /// The slot of the last entry that requested a snapshot, and when this node applied it.
     asked: (Slot, Duration),
-    /// A node needs a snapshot of this slot or a later one.
+    /// Some peer needs a snapshot at or after this slot.
     wanted: Slot,
 }
 
 impl Comparison {
-    /// Of a node that starts with these notes, and perhaps from a snapshot. Only a cluster of
-    /// version 4 has any notes.
+    /// Restores the state at startup, from the persisted `notes` and the loaded snapshot, if any.
+    /// Non-empty notes imply cluster version 4 or later.
     pub(super) fn new(me: NodeId, notes: StoreNotes, loaded: Option<&Loaded>) -> Comparison {
         let mut held = HeldSnapshots::new(me, notes.clone());
         if let Some(loaded) = loaded.filter(|loaded| loaded.store.is_some()) {
@@ -83,28 +87,28 @@ impl Comparison {
         &self.dispute
     }
 
-    /// This node's store is about to be the snapshot of this slot that the peer sent.
+    /// Records that the store is about to be replaced by the snapshot at `slot` from `source`.
     pub(super) fn copies(&mut self, slot: Slot, source: NodeId, disk: &mut dyn Snapshots) {
         self.held.copies(slot, source);
         self.keep_notes(disk);
     }
 
-    /// The snapshot that a peer sent has replaced the store.
+    /// Records that a peer's snapshot has replaced the store.
     pub(super) fn copied(&mut self) {
         self.held.copied();
     }
 
-    /// This node's store is gone.
+    /// Forgets this node's digests, because its store is gone.
     pub(super) fn forget_own(&mut self) {
         self.held.forget_own();
     }
 
-    /// A peer's snapshot is at this version.
+    /// Records the cluster version found in a peer's snapshot.
     pub(super) fn saw_version(&mut self, version: u16) {
         self.has_flags |= version >= COORDINATION_VERSION;
     }
 
-    /// A peer says something of its store. Answers whether the digests may have changed.
+    /// Handles a peer's report about its store. Returns whether the known digests may have changed.
     pub(super) fn on_claim(
         &mut self,
         from: NodeId,
@@ -142,7 +146,7 @@ impl Comparison {
         true
     }
 
-    /// This node's store has this digest at this slot.
+    /// Records this node's digest at `slot`, and logs an error for each peer whose digest differs.
     pub(super) fn compare(
         &mut self,
         slot: Slot,
@@ -156,7 +160,7 @@ impl Comparison {
         }
     }
 
-    /// Keeps up with the members and the version of the cluster.
+    /// Updates the set of learners and the known cluster version.
     fn follow_learners(&mut self, node: &Node<impl World>, disk: &mut dyn Snapshots) {
         self.has_flags |= node.applied.has_marks();
         let Some(newest) = node.newest() else { return };
@@ -166,7 +170,7 @@ impl Comparison {
         }
     }
 
-    /// The digests have changed.
+    /// Re-evaluates the dispute after the digests have changed, and persists the result.
     pub(super) fn look_for_dispute(&mut self, node: &Node<impl World>, disk: &mut dyn Snapshots) {
         self.dispute.look(&self.held, self.has_flags, node.now());
         self.keep_notes(disk);
@@ -180,7 +184,8 @@ impl Comparison {
         }
     }
 
-    /// A tick passed; the log is durable up to this slot.
+    /// Updates the dispute, and reports any change to the peers. The log is durable up to slot
+    /// `durable`.
     pub(super) fn tick(
         &mut self,
         durable: Slot,
@@ -216,13 +221,14 @@ impl Comparison {
         }
     }
 
-    /// What there is to say of this node's newest snapshot.
+    /// Returns the report to send about this node's newest snapshot, if any.
     fn claim(&self, own: &OwnSnapshots, node: &Node<impl World>) -> Option<StoreClaim> {
         let has_store = node.applied.store().is_some();
         match self.held.newest().filter(|_| has_store) {
             Some(_) if own.is_install_unlogged() => None,
             Some(held) if self.has_flags => Some(StoreClaim::Snapshot(held)),
-            // Without the flag that says so, a copy would count as a second opinion.
+            // Before version 4 a report cannot mark a store as a copy, so peers would count it as
+            // independent evidence.
             Some(_) if self.held.may_echo_source() => None,
             Some(held) => {
                 Some(StoreClaim::Snapshot(Holding { is_copy: false, is_disputed: false, ..held }))
@@ -244,8 +250,8 @@ impl Comparison {
         is_due.then(|| network.copies.durable(node.id()))
     }
 
-    /// Repeats what this node holds if that is due, and answers whether it was. New snapshots do
-    /// not put this off: under load they come more often than this.
+    /// Sends the periodic report if it is due, and returns whether it was due. Reports of new
+    /// snapshots do not reset the timer, because under load it would then never fire.
     pub(super) fn tell_again(
         &mut self,
         own: &OwnSnapshots,
@@ -260,7 +266,7 @@ impl Comparison {
         is_due
     }
 
-    /// Tells all other nodes with a role what this one holds.
+    /// Reports this node's newest snapshot and durable slot to all other nodes with a role.
     pub(super) fn tell(
         &mut self,
         own: &OwnSnapshots,
@@ -289,8 +295,9 @@ impl Comparison {
         }
     }
 
-    /// Has all stores take a snapshot at one slot, if there is a reason to. This node needs one of
-    /// the slot `own`, or of a later one.
+    /// Requests a snapshot from all stores at a common slot, if one is needed. If `own` is set,
+    /// this node needs a snapshot at or after that slot. A follower passes its need on to the
+    /// leader.
     pub(super) fn ask_for_snapshots(
         &mut self,
         own: Option<Slot>,
@@ -312,13 +319,13 @@ impl Comparison {
             || (asked_at < wanted && wanted <= node.applied.slot().next())
             || (since >= COMPARE_IN_DISPUTE_EVERY && self.lacks_an_opinion(node, network));
         if is_due && let Some((replica, effects)) = node.protocol() {
-            // A truncation point that drops nothing; see `schedule`.
+            // A truncation point that drops nothing acts as a snapshot request. See `schedule`.
             replica.propose_truncation(Slot(0), effects);
         }
     }
 
-    /// Whether stores are in dispute, and one that keeps up with the log has not told its digest of
-    /// the newest slot.
+    /// Returns whether there is a dispute, and some up-to-date store has not reported a digest for
+    /// the newest snapshot slot.
     fn lacks_an_opinion(&self, node: &Node<impl World>, network: &Network<impl Peers>) -> bool {
         let newest = self.held.all().map(|(_, held)| held.slot).max();
         let Some(newest) = newest.filter(|_| self.dispute.is_open()) else { return false };
@@ -333,8 +340,9 @@ impl Comparison {
         self.held.stores().iter().any(|id| keeps_up(*id) && !has_told(*id))
     }
 
-    /// Whether this peer gets no snapshot from here, except one that a majority has backed. A peer
-    /// without a store reads only the head.
+    /// Returns whether this node's store is in doubt, so that peer `to` may only get a snapshot
+    /// that a majority has confirmed. A peer that needs no store is exempt, because it uses only
+    /// the header.
     pub(super) fn withholds(
         &self,
         to: NodeId,
@@ -349,11 +357,12 @@ impl Comparison {
         is_contested && needs_rows && !planted!(DisputedSnapshotSent)
     }
 
-    /// The members from which this node takes no snapshot with rows.
+    /// Returns the members from which this node must not accept a snapshot with data.
     ///
-    /// In a dispute, only a peer that knows its store to be disputed is asked: it sends a snapshot
-    /// from before. The quorum that ends the dispute may need this node's vote. A node that lacks
-    /// the newest members cannot know how a dispute ended, and leaves the decision to the sender.
+    /// During a dispute, only peers that know their own store is disputed are acceptable, because
+    /// they send an older, confirmed snapshot. Catching up must remain possible, since the quorum
+    /// that ends the dispute may need this node's vote. A node with an outdated configuration
+    /// cannot know whether the dispute has ended, so it leaves the decision to the sender.
     pub(super) fn shunned(&self, node: &Node<impl World>) -> BTreeSet<NodeId> {
         let mut shunned = self.held.outvoted_peers();
         if self.dispute.is_open() && knows_members(node) && !planted!(DisputedSnapshotSent) {
@@ -364,7 +373,8 @@ impl Comparison {
         shunned
     }
 
-    /// Whether another store differs from this snapshot of a peer, and no majority backs it.
+    /// Returns whether another store disagrees with this received snapshot, and no majority
+    /// confirms it.
     pub(super) fn contests(&self, loaded: &Loaded, node: &Node<impl World>) -> bool {
         let slot = loaded.head.point.slot;
         loaded.store.is_some()
@@ -374,7 +384,7 @@ impl Comparison {
             && !planted!(DisputedSnapshotSent)
     }
 
-    /// Whether a learner that can be reached may still contradict this node's snapshot of the slot.
+    /// Returns whether a connected learner might still report a conflicting digest for `slot`.
     pub(super) fn awaits_digests(
         &self,
         slot: Slot,
@@ -388,12 +398,13 @@ impl Comparison {
             && !planted!(DisputedEntriesDropped)
     }
 
-    /// Whether this node is no learner any more, and is about to discard a disputed store.
+    /// Returns whether this node is no longer a learner, and is about to discard a disputed store.
     pub(super) fn leaves_in_doubt(&self, node: &Node<impl World>) -> bool {
         self.held.is_in_doubt() && !self.held.stores().contains(&node.id())
     }
 
-    /// A peer's snapshot is not kept. A node that still has its store holds no copy of it.
+    /// Records that a peer's snapshot was discarded. If the old store still exists, undoes marking
+    /// it as a copy.
     pub(super) fn not_installed(&mut self, node: &Node<impl World>, disk: &mut dyn Snapshots) {
         if node.applied.store().is_some() {
             self.held.not_copied();

@@ -1,8 +1,10 @@
-//! How many disks hold the data that logs have dropped.
+//! Ensures that enough disks hold the data before logs are truncated.
 //!
-//! Two decisions rest on it. The leader lets nodes without a store drop entries once min(Q2,
-//! configured learners) hold a snapshot of them; and it lets a learner leave once min(Q2, learners
-//! that stay) have durably applied all that was dropped (`members/checks.rs`).
+//! The leader lets nodes without a store truncate their logs once min(Q2, configured learners)
+//! stores hold a snapshot of the entries. Q2 is the size of a phase 2 quorum.
+//!
+//! A related rule in `members/checks.rs` lets a learner leave once min(Q2, remaining learners)
+//! stores have durably applied all truncated entries.
 
 use super::comparison::Comparison;
 use crate::node::state::network::Network;
@@ -20,29 +22,30 @@ use tracing::{error, warn};
 /// A truncation point that is not chosen within this time is proposed again.
 const PROPOSE_AGAIN_AFTER: Duration = Duration::from_secs(2);
 
-/// How often the leader looks whether nodes without a store may drop entries. One that has run
-/// out of room has half a segment left.
+/// How often the leader checks whether nodes without a store may truncate. The interval is short,
+/// because a node that reports a full disk has only half a log segment left.
 const RELEASE_EVERY: Duration = Duration::from_millis(100);
 
-/// The leader's decision to let nodes without a store drop entries.
+/// Decides, on the leader, when nodes without a store may truncate their logs.
 #[derive(Debug, Default)]
 pub(super) struct Release {
-    /// When it last looked whether they may.
+    /// When the last check ran.
     looked: Duration,
-    /// The last slot that it proposed they drop, and when.
+    /// The slot of the last proposed truncation, and the time of the proposal.
     proposed: (Slot, Duration),
-    /// This node leads, and let the logs drop up to this slot though too few stores hold it.
+    /// Set if a full disk forced this leader to allow truncation up to this slot, although too few
+    /// stores hold a snapshot of it.
     too_few_copies: Option<Slot>,
 }
 
 impl Release {
-    /// What is wrong and what to do, while too few stores hold what the logs have dropped.
+    /// Returns a warning and a hint while too few stores hold the truncated data.
     pub(super) fn ailment(&self) -> Option<(String, String)> {
         self.too_few_copies.map(|_| (TOO_FEW_COPIES.into(), MORE_COPIES.into()))
     }
 
-    /// Has the log say, if this node leads, up to where nodes without a store may drop entries: as
-    /// far as enough stores hold an equal snapshot. `has_room` is about this node's log.
+    /// On the leader, proposes a truncation point at the newest slot for which enough stores hold
+    /// identical snapshots. `has_room` is whether this node's own log has disk space.
     pub(super) fn tick(
         &mut self,
         has_room: bool,
@@ -62,7 +65,7 @@ impl Release {
             return;
         };
         let (governing, followers) = (replica.governing(), replica.followed_by());
-        // A node that became a learner while it ran may keep no store yet.
+        // A recently promoted learner may not have a store yet.
         let keeps_store = |id: &NodeId| {
             if *id == me { node.applied.store().is_some() } else { !network.lacks_store(*id) }
         };
@@ -80,7 +83,8 @@ impl Release {
         let has_dropped = droppable.max(replica.truncation_point()) > Slot(0);
         let is_single =
             !waiting.is_empty() && stores.len() < 2 && (on_any.is_some() || has_dropped);
-        // The members that the copies were counted for must be those that will have them.
+        // Do not truncate during a membership change, which could remove the stores that were
+        // counted.
         let may_move =
             !waiting.is_empty() && !replica.is_changing() && !comparison.dispute().is_open();
         let (proposed, when) = self.proposed;
@@ -107,7 +111,7 @@ const TOO_FEW_COPIES: &str =
 
 const MORE_COPIES: &str = "make a backup, and start or add another learner";
 
-/// Whether a peer said that its log has no room left.
+/// Returns whether a peer has reported that its log is out of disk space.
 fn is_full(peer: NodeId, node: &Node<impl World>, network: &Network<impl Peers>) -> bool {
     network.outlook.peer(peer).is_some_and(|peer| peer.disk == DiskHealth::Full)
         || network.outlook.spaces(node.now()).any(|(id, space)| id == peer && !space.has_disk)

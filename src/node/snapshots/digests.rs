@@ -1,12 +1,13 @@
-//! Which snapshots the nodes with a store hold, and whether the stores are equal.
+//! Compares the snapshot digests of all stores, to detect a corrupted store.
 //!
-//! All stores take their snapshots at the same slots, and each node tells the others the digest of
-//! its rows. Two digests of one slot that differ mean that a store is damaged: memory or a disk
-//! changed data, or a program has a defect. That is an alarm, and a node that differs from a
-//! majority of the stores rebuilds its own. Votes do not depend on a store.
+//! All stores take snapshots at the same slots, and each node reports the digest of its rows.
+//! Different digests for the same slot mean that a store was corrupted by faulty memory, a faulty
+//! disk or a bug. This raises an alert, and a node that disagrees with a majority of the stores
+//! rebuilds its store. Paxos voting is unaffected, because it does not depend on the store.
 //!
-//! A store that was copied has the damage of its source. It counts towards a majority only once it
-//! has agreed with another store.
+//! A store that was installed from a peer's snapshot is a *copy*, and inherits any corruption of
+//! its source. A copy counts towards a majority only after it has matched a store other than its
+//! source.
 
 use crate::disk::snapshots::store_notes::StoreNotes;
 use crate::paxos::ballot::{NodeId, Slot};
@@ -14,12 +15,12 @@ use crate::wire::peer::store_claim::Holding;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-/// How often other nodes are told again which snapshot this one holds. They may have missed it, or
-/// started since.
+/// How often a node repeats the report of its newest snapshot. Peers may have missed the last
+/// report, or restarted since.
 pub(super) const TELL_EVERY: Duration = Duration::from_secs(10);
 
-/// So many of this node's own digests are remembered, for peers that write their snapshots more
-/// slowly.
+/// How many of its own digests this node keeps, for comparison with peers that write their
+/// snapshots more slowly.
 const OWN_REMEMBERED: usize = 8;
 
 /// The snapshots that each store has reported, with their digests.
@@ -28,17 +29,19 @@ pub(crate) struct HeldSnapshots {
     me: NodeId,
     /// The learners of the newest configuration.
     stores: BTreeSet<NodeId>,
-    /// Of this node, the oldest first.
+    /// The slots and digests of this node's recent snapshots, oldest first.
     own: VecDeque<(Slot, u64)>,
-    /// The newest of each other learner.
+    /// The newest snapshot reported by each other learner.
     peers: BTreeMap<NodeId, Holding>,
     /// The peers whose store differs from this node's, and the last slot at which it did.
     differing: BTreeMap<NodeId, Slot>,
-    /// Those of them whose store was not a copy at that slot. If it is one later, it was replaced.
+    /// The differing peers whose store was not a copy when it differed. If such a peer later
+    /// reports a copy, its store has been replaced.
     originals: BTreeSet<NodeId>,
-    /// The snapshot that was copied and its source, until another store has agreed.
+    /// The slot and source of the snapshot that this store was copied from. Cleared once another
+    /// store confirms the copy.
     copy: Option<(Slot, NodeId)>,
-    /// What that was before a transfer whose snapshot has not replaced the store yet.
+    /// The previous value of `copy`, to be restored if a downloaded snapshot is not installed.
     copy_before: Option<Option<(Slot, NodeId)>>,
     /// The last slot at which a majority was seen to agree.
     settled_at: Slot,
@@ -47,7 +50,7 @@ pub(crate) struct HeldSnapshots {
 }
 
 impl HeldSnapshots {
-    /// Of a node that starts with these notes.
+    /// Restores the state from the persisted `notes`.
     pub(crate) fn new(me: NodeId, notes: StoreNotes) -> HeldSnapshots {
         let StoreNotes { copy, differing, originals } = notes;
         HeldSnapshots {
@@ -64,7 +67,7 @@ impl HeldSnapshots {
         }
     }
 
-    /// What must outlast a restart.
+    /// Returns the state that must survive a restart.
     pub(crate) fn notes(&self) -> StoreNotes {
         let differing = self.differing.iter().filter(|(_, slot)| **slot > self.backed_at);
         let differing: BTreeMap<_, _> = differing.map(|(id, at)| (*id, *at)).collect();
@@ -77,7 +80,7 @@ impl HeldSnapshots {
         &self.stores
     }
 
-    /// These are the learners now. What former ones said counts no more.
+    /// Sets the current learners, and forgets the reports of former learners.
     pub(super) fn set_stores(&mut self, stores: BTreeSet<NodeId>) {
         self.peers.retain(|id, _| stores.contains(id));
         self.differing.retain(|id, _| stores.contains(id));
@@ -85,36 +88,39 @@ impl HeldSnapshots {
         self.weigh();
     }
 
-    /// The newest one of this node.
+    /// Returns this node's newest snapshot.
     pub(crate) fn newest(&self) -> Option<Holding> {
         let (is_copy, is_disputed) = (self.copy.is_some(), self.is_in_doubt());
         self.own.back().map(|&(slot, digest)| Holding { slot, digest, is_copy, is_disputed })
     }
 
-    /// The newest one of each learner that has told of any, and of this node.
+    /// Returns the newest known snapshot of each learner, including this node.
     pub(crate) fn all(&self) -> impl Iterator<Item = (NodeId, Holding)> {
         let own = self.newest().filter(|_| self.stores.contains(&self.me));
         self.peers.iter().map(|(id, held)| (*id, *held)).chain(own.map(|own| (self.me, own)))
     }
 
-    /// Whether this node's store differs from another, and no majority backs it.
+    /// Returns whether this node's store differs from another store, and no majority has confirmed
+    /// it since.
     pub(super) fn is_in_doubt(&self) -> bool {
         self.differing.values().any(|slot| *slot > self.backed_at)
     }
 
-    /// The newest snapshot of this node that a majority was seen to hold too.
+    /// Returns the slot of this node's newest snapshot that a majority has confirmed.
     pub(super) fn backed(&self) -> Option<Slot> {
         Some(self.backed_at).filter(|slot| *slot > Slot(0) && !planted!(AgreedSnapshotWithheld))
     }
 
-    /// The other learners that have yet to tell of this slot, unless a majority agrees already.
+    /// Returns the other learners that have not yet reported `slot` or a later slot. Empty if a
+    /// majority already agrees with this node.
     pub(super) fn undecided(&self, slot: Slot) -> impl Iterator<Item = NodeId> {
         let has_told = move |id: &NodeId| self.peers.get(id).is_some_and(|held| held.slot >= slot);
         let others = self.stores.iter().copied().filter(|id| *id != self.me);
         others.filter(move |id| self.backed_at < slot && !has_told(id))
     }
 
-    /// Whether this node's store is a copy that could help its source to outvote another store.
+    /// Returns whether this node's store is a copy whose digest could help its source outvote
+    /// another store.
     pub(super) fn may_echo_source(&self) -> bool {
         let Some((copied, source)) = self.copy.filter(|_| self.stores.len() > 2) else {
             return false;
@@ -123,25 +129,25 @@ impl HeldSnapshots {
             || self.differing.keys().any(|peer| *peer != source)
     }
 
-    /// This node's store is about to be the snapshot of this slot that the peer sent.
+    /// Records that the store is about to be replaced by the snapshot at `slot` from `source`.
     pub(crate) fn copies(&mut self, slot: Slot, source: NodeId) {
         self.copy_before.get_or_insert(self.copy);
         self.copy = Some((slot, source)).filter(|_| !planted!(CopyIsSecondOpinion));
     }
 
-    /// The snapshot that a peer sent has replaced the store.
+    /// Records that the peer's snapshot has replaced the store.
     pub(crate) fn copied(&mut self) {
         self.copy_before = None;
     }
 
-    /// The snapshot that a peer sent is not used: the store is what it was.
+    /// Undoes `copies`, because the peer's snapshot was not installed.
     pub(super) fn not_copied(&mut self) {
         if let Some(before) = self.copy_before.take() {
             self.copy = before;
         }
     }
 
-    /// This node's store is gone.
+    /// Forgets this node's digests, because its store is gone.
     pub(super) fn forget_own(&mut self) {
         self.own.clear();
         self.copy_before = None;
@@ -149,20 +155,21 @@ impl HeldSnapshots {
         self.backed_at = Slot(0);
     }
 
-    /// The store of this peer is gone.
+    /// Forgets a peer's digests, because its store is gone.
     pub(crate) fn forget(&mut self, peer: NodeId) {
         self.peers.remove(&peer);
         self.differing.remove(&peer);
     }
 
-    /// Whether more than half of the stores, copies aside, hold this snapshot.
+    /// Returns whether more than half of all stores hold this snapshot. Copies do not count as
+    /// holding it.
     fn has_majority(&self, held: (Slot, u64)) -> bool {
         let agrees = |peer: &&Holding| !peer.is_copy && (peer.slot, peer.digest) == held;
         let own = self.copy.is_none() && self.stores.contains(&self.me) && self.own.contains(&held);
         self.peers.values().filter(agrees).count() + usize::from(own) > self.stores.len() / 2
     }
 
-    /// The digests of this slot that peers hold in place of this one.
+    /// Returns the peers' snapshots that have the same slot but a different digest.
     fn rivals(&self, (slot, digest): (Slot, u64)) -> impl Iterator<Item = (Slot, u64)> {
         let rivals = self.peers.values().filter(move |p| p.slot == slot && p.digest != digest);
         rivals.map(|rival| (rival.slot, rival.digest))
@@ -172,25 +179,26 @@ impl HeldSnapshots {
         self.rivals(held).any(|rival| self.has_majority(rival))
     }
 
-    /// Whether a peer holds another snapshot of this slot, and no majority holds this one.
+    /// Returns whether a peer has a different digest for this slot, and no majority confirms the
+    /// given digest.
     pub(super) fn is_contested(&self, held: (Slot, u64)) -> bool {
         self.rivals(held).next().is_some() && !self.has_majority(held)
     }
 
-    /// A slot at which this node is a learner that differs from a majority of them.
+    /// Returns a slot at which this node's store differs from a majority of the stores, if any.
     pub(super) fn outvoted_at(&self) -> Option<Slot> {
         let mut own = self.own.iter().filter(|_| self.stores.contains(&self.me));
         own.find(|held| self.is_outvoted(**held)).map(|(slot, _)| *slot)
     }
 
-    /// The peers that differ from a majority of the stores.
+    /// Returns the peers that differ from a majority of the stores.
     pub(super) fn outvoted_peers(&self) -> BTreeSet<NodeId> {
         let peers = self.peers.iter().filter(|(_, p)| self.is_outvoted((p.slot, p.digest)));
         peers.map(|(id, _)| *id).collect()
     }
 
-    /// The learners whose stores differ while no majority has agreed at that slot or a later one.
-    /// Only the word of the peers that `counts` names is taken.
+    /// Returns the learners in dispute: their stores differ, and no majority has agreed at that
+    /// slot or later. Reports from peers for which `counts` returns false are ignored.
     pub(super) fn disputing(&self, counts: impl Fn(NodeId) -> bool) -> BTreeSet<NodeId> {
         let is_open = |id: NodeId, slot| slot > self.settled_at && (id == self.me || counts(id));
         let open: Vec<_> = self.all().filter(|(id, held)| is_open(*id, held.slot)).collect();
@@ -206,7 +214,7 @@ impl HeldSnapshots {
         parties
     }
 
-    /// Draws the conclusions from what is held now.
+    /// Updates `copy`, `settled_at` and `backed_at` from the current digests.
     fn weigh(&mut self) {
         if self.copy.is_some_and(|copy| self.is_confirmed(copy)) {
             self.copy = None;
@@ -222,8 +230,8 @@ impl HeldSnapshots {
         }
     }
 
-    /// Whether a store other than the source agrees with this copy. Copies may share their source,
-    /// so among them it takes all stores.
+    /// Returns whether a store other than the source agrees with this copy. If that store or the
+    /// source is itself a copy, they may share an origin, so all stores must then agree.
     fn is_confirmed(&self, (copied, source): (Slot, NodeId)) -> bool {
         let agrees = |id: &NodeId| {
             let peer = self.peers.get(id);
@@ -236,7 +244,7 @@ impl HeldSnapshots {
         others().any(|id| *id != source && agrees(id) && is_independent(id))
     }
 
-    /// This node holds one more. Answers the peers whose store turns out to differ.
+    /// Records a new snapshot of this node. Returns the peers that are newly found to differ.
     pub(crate) fn taken(&mut self, slot: Slot, digest: u64) -> Vec<NodeId> {
         if self.own.len() == OWN_REMEMBERED {
             self.own.pop_front();
@@ -252,12 +260,13 @@ impl HeldSnapshots {
         differing
     }
 
-    /// A peer tells what it holds. Answers whether its store turns out to differ.
+    /// Records a peer's report. Returns whether its store is newly found to differ.
     pub(crate) fn on_report(&mut self, peer: NodeId, held: Holding) -> bool {
         if !self.stores.contains(&peer) || self.peers.insert(peer, held) == Some(held) {
             return false;
         }
-        // The store that differed was replaced, and this node missed the news that it was gone.
+        // The peer has replaced its differing store, and this node missed the report that it was
+        // dropped.
         let is_later = self.differing.get(&peer).is_some_and(|slot| *slot < held.slot);
         if is_later && held.is_copy && !held.is_disputed && self.originals.contains(&peer) {
             self.differing.remove(&peer);
@@ -268,10 +277,11 @@ impl HeldSnapshots {
         differs
     }
 
-    /// Answers whether it is news that the two differ.
+    /// Records the result of a comparison. Returns true if the peer differs and was not known to
+    /// differ.
     fn compare(&mut self, peer: NodeId, slot: Slot, is_equal: bool) -> bool {
         match self.differing.get(&peer) {
-            // The message was overtaken.
+            // Ignore a delayed report about an older slot.
             Some(later) if *later > slot => false,
             _ if is_equal => {
                 self.differing.remove(&peer);
@@ -288,13 +298,14 @@ impl HeldSnapshots {
         }
     }
 
-    /// The peers whose store differs from this node's, and the last slot at which it did.
+    /// Returns the peers whose store differs from this node's, each with the last slot at which it
+    /// did.
     pub(crate) fn differing(&self) -> &BTreeMap<NodeId, Slot> {
         &self.differing
     }
 
-    /// The newest slot at which at least `needed` of these stores hold an equal snapshot, and none
-    /// of them holds another.
+    /// Returns the newest slot at which at least `needed` of `stores` have the same digest, and
+    /// none of them has a different digest.
     pub(super) fn agreed(&self, stores: &BTreeSet<NodeId>, needed: usize) -> Option<Slot> {
         let held = self.all().filter(|(id, _)| stores.contains(id));
         let held: Vec<(Slot, u64)> = held.map(|(_, held)| (held.slot, held.digest)).collect();
@@ -416,7 +427,7 @@ mod tests {
         assert_eq!(held.agreed(&stores, 2), None, "one of them is damaged");
         let without = BTreeSet::from([ME, PEER]);
         assert_eq!(held.agreed(&without, 2), Some(Slot(10)), "it does not live");
-        // The next one is not everywhere yet.
+        // Only one of the stores has taken the next snapshot so far.
         held.on_report(PEER, at(20, 9));
         assert_eq!(held.agreed(&without, 2), None);
         held.taken(Slot(20), 9);

@@ -1,8 +1,10 @@
-//! Stores differ, and no majority says which is right. No later snapshot is sent or installed then,
-//! and nothing is written: the outcome of a write would depend on the store that gives it.
+//! Tracks a *dispute*: the stores of some nodes differ, and no majority shows which is correct.
 //!
-//! A dispute ends when a majority agrees, or when an operator takes the role of learner from the
-//! nodes whose stores are damaged.
+//! During a dispute, snapshots taken since the divergence are neither sent nor installed. Writes
+//! are refused, because their outcome would depend on which store executed them.
+//!
+//! A dispute ends when a majority agrees, or when an operator removes the learner role from the
+//! nodes with corrupted stores.
 
 use super::digests::{HeldSnapshots, TELL_EVERY};
 use crate::node::state::node::Node;
@@ -12,27 +14,29 @@ use crate::paxos::members::change::RoleSet;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Writes go on for so long, for a third store usually decides within seconds.
+/// How long writes continue after a dispute begins. A third store usually settles it within
+/// seconds.
 const GRACE: Duration = TELL_EVERY;
 
-/// Below cluster version 4, a peer's digest counts for so long after it was last told: two messages
-/// may get lost. Older programs do not say when they have given up a store.
+/// How long a peer's digest stays valid below cluster version 4, allowing for two lost reports.
+/// Digests must expire there, because older nodes do not report that they have dropped their store.
 const DIGEST_COUNTS: Duration = TELL_EVERY.saturating_mul(3);
 
 /// The state of a dispute between stores.
 #[derive(Debug, Default)]
 pub(crate) struct Dispute {
-    /// When each peer last told what it holds.
+    /// When each peer last reported a digest.
     heard: BTreeMap<NodeId, Duration>,
     /// The learners whose stores are in dispute.
     parties: BTreeSet<NodeId>,
-    /// From when on it stops writes, while there is one.
+    /// The time from which writes are refused, or `None` if there is no dispute.
     stops_at: Option<Duration>,
     stops_writes: bool,
 }
 
 impl Dispute {
-    /// One that the process before left open has had its grace.
+    /// Creates the state at startup. A dispute that was open before the restart gets no new grace
+    /// period.
     pub(crate) fn new(is_open: bool) -> Dispute {
         let stops_at = is_open.then_some(Duration::ZERO);
         Dispute { stops_at, stops_writes: is_open, ..Dispute::default() }
@@ -54,7 +58,7 @@ impl Dispute {
         self.heard.insert(from, now);
     }
 
-    /// Looks at the digests again. `lasts` says whether those of silent peers count.
+    /// Re-evaluates the dispute. If `lasts` is true, the digests of silent peers never expire.
     pub(crate) fn look(&mut self, held: &HeldSnapshots, lasts: bool, now: Duration) {
         self.heard.retain(|_, when| now < *when + DIGEST_COUNTS);
         self.parties = held.disputing(|id| lasts || self.heard.contains_key(&id));
@@ -63,7 +67,7 @@ impl Dispute {
         self.stops_writes = self.stops_at.is_some_and(|at| now >= at);
     }
 
-    /// What is wrong and what to do, once the dispute stops writes.
+    /// Returns a description and a hint for the operator, once the dispute blocks writes.
     pub(crate) fn ailment(&self, node: &Node<impl World>) -> Option<(String, String)> {
         let members = node.newest().filter(|_| self.stops_writes)?;
         let parties = || self.parties.iter().filter_map(|id| members.member(*id));

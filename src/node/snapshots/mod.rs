@@ -1,11 +1,15 @@
-//! Snapshots and stores of a running node. [`NodeSnapshots`] only connects these state machines:
+//! Manages the snapshots and the store of a running node. [`NodeSnapshots`] connects these state
+//! machines:
 //!
-//! * `own`: writes this node's snapshots when [`schedule`] says so, and truncates the log;
-//! * `send` and `receive`: transfer a snapshot to a node that lacks entries;
-//! * `comparison`: compares the stores by their `digests`, and keeps a `dispute` open;
-//! * `store_changes`: gives a store up, and has `store_rebuild` build another;
-//! * `copies`: lets nodes without a store drop entries once enough disks hold them;
-//! * `repair`: replaces a damaged file of the log by a snapshot.
+//! * `own` writes this node's snapshots at the slots that [`schedule`] selects, and truncates the
+//!   log.
+//! * `send` and `receive` transfer a snapshot to a node that is too far behind to catch up from a
+//!   log.
+//! * `comparison` compares the stores by their `digests`. If they differ and no majority agrees, it
+//!   opens a `dispute`.
+//! * `store_changes` decides when to drop the store, and `store_rebuild` builds a new store.
+//! * `copies` lets nodes without a store truncate their logs once enough stores hold the data.
+//! * `repair` replaces a damaged log file with a snapshot.
 
 mod comparison;
 mod copies;
@@ -53,7 +57,7 @@ use store_changes::{RoleChange, StoreChanges};
 use store_rebuild::StoreRebuild;
 use tracing::{error, info, warn};
 
-/// All snapshot work of a node.
+/// All snapshot state of a node.
 pub(crate) struct NodeSnapshots {
     disk: Box<dyn Snapshots>,
     own: OwnSnapshots,
@@ -63,15 +67,17 @@ pub(crate) struct NodeSnapshots {
     changes: StoreChanges,
     release: Release,
     repair: LogRepair,
-    /// The store whose old views are kept within their bound.
+    /// Identifies the store at the last tick, so that its views can be closed if it has been
+    /// replaced.
     viewed: Option<ViewOrigin>,
-    /// Why the last snapshot was not written, or not taken over from a peer.
+    /// Why the last snapshot could not be written or installed, if it failed.
     problem: Option<String>,
     numbers: SnapshotMetrics,
 }
 
 impl NodeSnapshots {
-    /// Of a node that starts, perhaps from a snapshot, over a log that holds so many records.
+    /// Creates the state at startup. `loaded` is the snapshot that the node starts from, if any,
+    /// and `end` is the end of the log.
     pub(crate) fn new(
         id: NodeId,
         disk: Box<dyn Snapshots>,
@@ -106,33 +112,34 @@ impl NodeSnapshots {
         self.problem.as_deref()
     }
 
-    /// Whether stores differ, and have for so long that writes are refused.
+    /// Returns whether a dispute has lasted long enough that writes are refused.
     pub(crate) fn stops_writes(&self) -> bool {
         self.comparison.dispute().stops_writes()
     }
 
-    /// The store that is being built, while this node is a learner without one.
+    /// Returns the rebuild in progress, if this node is a learner without a store.
     pub(crate) fn rebuild(&mut self) -> Option<&mut StoreRebuild> {
         self.changes.rebuild_mut()
     }
 
-    /// The last slot that the store which is being built includes.
+    /// Returns the last slot applied to the store that is being rebuilt.
     pub(crate) fn rebuilt_slot(&self) -> Option<Slot> {
         self.changes.rebuild().and_then(StoreRebuild::slot)
     }
 
-    /// From this size on, a store is dropped before that of a peer is loaded.
+    /// Sets the size from which the store is dropped before a peer's snapshot is loaded.
     pub(crate) fn set_large_store(&mut self, bytes: u64) {
         self.changes.set_large_store(bytes);
     }
 
-    /// What is wrong with stores or files, beside [`NodeSnapshots::problem`], and what to do.
+    /// Returns the problems with stores and files other than [`NodeSnapshots::problem`], each with
+    /// a hint.
     pub(crate) fn ailments(&self, node: &Node<impl World>) -> Vec<(String, String)> {
         let dispute = self.comparison.dispute().ailment(node);
         [dispute, self.repair.ailment(), self.release.ailment()].into_iter().flatten().collect()
     }
 
-    /// The snapshot that comes from a peer, if one does.
+    /// Returns the progress of the current snapshot download, if any.
     pub(crate) fn progress(&self) -> Option<Progress> {
         self.transfer.progress()
     }
@@ -141,7 +148,8 @@ impl NodeSnapshots {
         [self.readers.depth(), self.own.depth()]
     }
 
-    /// A snapshot is due. None is written while a store is built, which needs the entries.
+    /// Writes a snapshot that is due. It is skipped during a rebuild, which needs the entries that
+    /// the snapshot would truncate.
     pub(crate) fn take(&mut self, due: Due, node: &Node<impl World>) {
         let is_read = self.readers.oldest(node.now()).is_some();
         if self.changes.rebuild().is_none() && self.own.admits(&due, is_read) {
@@ -149,12 +157,13 @@ impl NodeSnapshots {
         }
     }
 
-    /// The log is durable up to the position.
+    /// Records that the log is durable up to `position`.
     pub(crate) fn persisted(&mut self, position: LogPosition) {
         self.own.persisted(position, &mut *self.disk);
     }
 
-    /// A tick passed. `logs_end` says whether the cluster's version is known to have snapshots.
+    /// Advances all state machines. `logs_end` is true if the cluster version is known to support
+    /// snapshots and log truncation.
     pub(crate) fn tick(
         &mut self,
         log: &mut AcceptorLog<impl Log>,
@@ -203,7 +212,7 @@ impl NodeSnapshots {
         self.transfer.tick(rows_from, node, network);
     }
 
-    /// Ends the views that keep too much memory, and all of a store that was given up.
+    /// Closes old views that pin too much memory, and all views of a store that was dropped.
     fn end_old_views(&mut self, node: &Node<impl World>) {
         let origin = node.applied.view().map(|view| view.rows().origin());
         let is_same = |before: &ViewOrigin| origin.iter().any(|now| now.is_of_same_store(before));
@@ -214,8 +223,8 @@ impl NodeSnapshots {
         self.viewed = origin;
     }
 
-    /// No entry is dropped while stores are in dispute: a store that lags gets no new snapshot
-    /// then, and the store here may be discarded.
+    /// Truncates the log, unless the stores are in dispute. The entries are still needed then: a
+    /// lagging store cannot get a new snapshot, and the local store may be discarded.
     fn truncate(&mut self, node: &mut Node<impl World>, network: &Network<impl Peers>) {
         let is_awaited = |slot| self.comparison.awaits_digests(slot, node, network);
         self.own.await_comparison(node.now(), is_awaited);
@@ -227,7 +236,7 @@ impl NodeSnapshots {
         }
     }
 
-    /// The slot of which this node needs the stores to take a snapshot, or of a later one.
+    /// If this node needs the stores to take a new snapshot, returns the lowest slot that would do.
     fn wanted(&self, node: &Node<impl World>) -> Option<Slot> {
         match self.changes.rebuild() {
             Some(StoreRebuild::Fetching(from)) => {
@@ -245,8 +254,9 @@ impl NodeSnapshots {
         }
     }
 
-    /// Writes a snapshot of the last applied slot. Peers may need it to catch up, and this node
-    /// needs it at its next start. A node that builds a store gets one with that store.
+    /// Writes an unscheduled snapshot at the last applied slot, to replace a damaged file. Peers
+    /// may need it to catch up, and this node needs it to restart. It is skipped during a rebuild,
+    /// because the new store comes with its own snapshot.
     fn write_from_memory(&mut self, node: &Node<impl World>) {
         if self.changes.rebuild().is_none()
             && self.own.is_extra(node.applied.slot()) != Some(false)
@@ -256,7 +266,7 @@ impl NodeSnapshots {
         }
     }
 
-    /// Another node says something about snapshots.
+    /// Handles a snapshot message from a peer.
     pub(crate) fn on_message(
         &mut self,
         from: NodeId,
@@ -315,7 +325,7 @@ impl NodeSnapshots {
         }
     }
 
-    /// Something became of a snapshot on this node's disk. What was loaded is for the driver.
+    /// Handles the result of a snapshot operation on disk. The driver handles `Loaded` itself.
     pub(crate) fn on_event(
         &mut self,
         event: SnapshotEvent,
@@ -352,7 +362,7 @@ impl NodeSnapshots {
                 let is_withheld = self.comparison.withholds(to, node, network)
                     && self.held().backed() != Some(slot);
                 if self.changes.is_damaged() || is_withheld {
-                    // The peer turns to another node.
+                    // An empty chunk makes the peer try another node.
                     bytes.clear();
                 }
                 if !bytes.is_empty() {
@@ -381,14 +391,15 @@ impl NodeSnapshots {
         self.problem = Some(problem);
     }
 
-    /// The transfer is over. Answers how long the peer's file is, if this node had asked for it.
+    /// Ends the download. Returns the file's size, or `None` if no download was in progress.
     pub(crate) fn loaded(&mut self) -> Option<u64> {
         let bytes = self.transfer.progress().map(|progress| progress.bytes);
         self.transfer.loaded();
         bytes
     }
 
-    /// Whether a peer's snapshot turned out to be in dispute while it came. It is removed then.
+    /// Returns whether a snapshot became disputed while it was being downloaded, and if so deletes
+    /// it.
     pub(crate) fn rejects(&mut self, loaded: &Loaded, node: &Node<impl World>) -> bool {
         let is_rejected = self.comparison.contests(loaded, node);
         if is_rejected {
@@ -401,7 +412,8 @@ impl NodeSnapshots {
         is_rejected
     }
 
-    /// The node went on from a peer's snapshot, and the log says so before this position.
+    /// Records that a peer's snapshot was installed. The log record of the installation ends at
+    /// `end`.
     pub(crate) fn installed(&mut self, newest: Newest, end: LogPosition) {
         info!(slot = %newest.slot, "goes on from a snapshot of a peer");
         self.numbers.installed.inc();
@@ -410,13 +422,14 @@ impl NodeSnapshots {
         self.problem = None;
     }
 
-    /// This node's store has this digest at this slot.
+    /// Compares this node's digest at `slot` with the peers' digests, and discards the store if it
+    /// is outvoted.
     pub(crate) fn compare(&mut self, slot: Slot, digest: u64, node: &mut Node<impl World>) {
         self.comparison.compare(slot, digest, node, &mut *self.disk);
         self.discard_if_outvoted(node);
     }
 
-    /// Another digest is known.
+    /// Discards and rebuilds the store if it differs from a majority. Called for each new digest.
     fn discard_if_outvoted(&mut self, node: &mut Node<impl World>) {
         if let Some(slot) = self.held().outvoted_at() {
             error!(
@@ -450,7 +463,7 @@ impl NodeSnapshots {
         }
     }
 
-    /// Ends all work on the snapshots of the store that is gone.
+    /// Cancels all snapshot work for the store that was dropped.
     fn clear(&mut self, was_damaged: bool) {
         self.changes.lost_store(was_damaged);
         self.comparison.forget_own();
@@ -459,7 +472,8 @@ impl NodeSnapshots {
         self.disk.rebuild(RebuildStep::Begin { was_damaged });
     }
 
-    /// The new store begins with this snapshot of a peer, if the log goes on from there.
+    /// Uses a peer's snapshot as the base of the rebuilt store, provided that the log has the
+    /// entries after it.
     pub(crate) fn rebuild_from(
         &mut self,
         newest: Newest,
@@ -473,7 +487,7 @@ impl NodeSnapshots {
         }
     }
 
-    /// Takes the new store into use if it has caught up, and answers whether it did.
+    /// Switches to the rebuilt store if it has caught up, and returns whether it did.
     pub(crate) fn finish_rebuild(&mut self, node: &mut Node<impl World>) -> bool {
         let Some(replay) = self.changes.take_finished(node) else { return false };
         let applied = node.applied.slot();

@@ -1,9 +1,13 @@
-//! This node's own snapshots: has them written, and then drops from the log what they hold.
+//! Writes this node's snapshots, and truncates the log behind them.
 //!
-//! The order is what matters. A snapshot is durable first; then other stores get the chance to
-//! contradict it; then the log gets a record that says where it begins from now on; and once that
-//! record is durable, older snapshots may go. So after a crash at any moment there is a snapshot
-//! that the log goes on from.
+//! The steps must happen in this order:
+//!
+//! 1. The snapshot becomes durable.
+//! 2. The other stores get time to report a conflicting digest.
+//! 3. A record with the new truncation point is appended to the log.
+//! 4. Once that record is durable, older snapshots are deleted.
+//!
+//! After a crash at any point, there is then a snapshot from which the log continues without a gap.
 
 use super::schedule::{Due, SNAPSHOT_AFTER};
 use crate::disk::snapshots::{Loaded, Snapshot, SnapshotHead, Snapshots};
@@ -17,22 +21,25 @@ use crate::store::versions::COORDINATION_VERSION;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// Snapshots that are remembered while they are written: the disk writes one, and a newer one takes
-/// the place of one that waits.
+/// How many unfinished snapshots are tracked. The disk writes one at a time, and a newer snapshot
+/// replaces a queued snapshot.
 const WRITING_MAX: usize = 8;
 
-/// So many snapshots are left out while a peer reads an earlier one, so that it may be five times
-/// as slow as one that gets a snapshot between two. See [`left_out_max`] for large stores.
+/// How many consecutive snapshots may be skipped while a peer is downloading an older snapshot. The
+/// download may thus take five snapshot intervals. See [`left_out_max`] for large stores.
 const LEFT_OUT_MAX: u32 = 4;
 
-/// Five intervals between snapshots of a smaller store are less than a gigabyte of log.
+/// The size from which a store counts as large. For a smaller store, five snapshot intervals are
+/// less than a gigabyte of log.
 const LARGE_STORE_BYTES: u64 = 3 * SNAPSHOT_AFTER;
 
-/// How long the log waits for the digests of other stores: about what a large snapshot takes.
+/// How long truncation waits for the other stores' digests: about the time to write a large
+/// snapshot.
 const COMPARED_WITHIN: Duration = Duration::from_secs(60);
 
-/// Keeps the log within twice the size of a large store. From cluster version 4 on, one interval
-/// has that store's whole size, and below it a quarter.
+/// Returns how many snapshots may be skipped, so that the log stays within twice the size of a
+/// large store. From cluster version 4 on, the log grows by the store's size between snapshots.
+/// Before that, it grows by a quarter of that size.
 fn left_out_max(cluster_version: u16, store_bytes: u64) -> u32 {
     let is_long = cluster_version >= COORDINATION_VERSION && store_bytes >= LARGE_STORE_BYTES;
     if is_long { 1 } else { LEFT_OUT_MAX }
@@ -42,9 +49,10 @@ fn left_out_max(cluster_version: u16, store_bytes: u64) -> u32 {
 #[derive(Debug, Clone, Copy)]
 struct Writing {
     time: ClusterTime,
-    /// Once it is durable, the log needs no entry up to this slot.
+    /// The log can be truncated up to this slot once the snapshot is durable.
     covers: Slot,
-    /// It takes the place of a damaged file, at a slot at which no other node takes one.
+    /// Whether this is an unscheduled snapshot that replaces a damaged file. Other nodes take no
+    /// snapshot at this slot.
     is_extra: bool,
 }
 
@@ -52,9 +60,9 @@ struct Writing {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Newest {
     pub(crate) slot: Slot,
-    /// Replicated time at that slot.
+    /// The replicated time at `slot`.
     pub(crate) time: ClusterTime,
-    /// How long its file is, if this process knows.
+    /// The size of the file, if known.
     pub(crate) bytes: Option<u64>,
 }
 
@@ -64,39 +72,41 @@ impl Newest {
     }
 }
 
-/// What the log is to drop.
+/// A pending truncation of the log.
 #[derive(Debug, Clone, Copy)]
 struct Truncation {
     snapshot: Slot,
     covers: Slot,
-    /// It waits for no peer any longer.
+    /// Whether to truncate even if a peer is still downloading an older snapshot.
     is_overdue: bool,
 }
 
 /// The snapshots that this node writes and keeps.
 pub(super) struct OwnSnapshots {
-    /// They wait until the log is durable up to the position. A start removes a snapshot of slots
-    /// that its log does not know, and other nodes might have dropped them by then.
+    /// Snapshots that may be written only when the log is durable up to the given position. At
+    /// startup, a snapshot that is ahead of the log is deleted, and other nodes might already have
+    /// truncated those entries.
     unlogged: VecDeque<(LogPosition, Snapshot)>,
     writing: BTreeMap<Slot, Writing>,
     newest: Option<Newest>,
-    /// The next truncation while its snapshot waits for the digests of others, and since when.
+    /// A truncation that is waiting for the other stores' digests, and when the wait began.
     uncompared: Option<(Truncation, Duration)>,
     truncation: Option<Truncation>,
-    /// How many snapshots were left out, one after the other.
+    /// How many consecutive snapshots have been skipped.
     left_out: u32,
-    /// Once the log is durable up to the position, snapshots before this one may go.
+    /// When the log is durable up to this position, the snapshots before this slot can be deleted.
     obsolete: Option<(LogPosition, Slot)>,
     durable: LogPosition,
-    /// Before this position the log says that it goes on from the last snapshot of a peer.
+    /// The log position just after the record of the last snapshot installed from a peer.
     installed_at: LogPosition,
 }
 
 impl OwnSnapshots {
-    /// Of a node that starts, perhaps from a snapshot, over a log that ends at this position.
+    /// Creates the state at startup. `loaded` is the snapshot that the node starts from, if any,
+    /// and `end` is the end of the log.
     pub(super) fn new(loaded: Option<&Loaded>, end: LogPosition) -> OwnSnapshots {
-        // The process before may have ended between the snapshot and its record in the log. What a
-        // snapshot without rows covers, only the log can say.
+        // Repeat the truncation, in case the previous process exited before logging it. For a
+        // snapshot without rows, only the log knows how far it is safe to truncate.
         let truncation = loaded.map(|loaded| {
             let snapshot = loaded.head.point.slot;
             let covers = if loaded.store.is_some() { snapshot } else { Slot(0) };
@@ -123,20 +133,23 @@ impl OwnSnapshots {
         Depth::new("snapshots being written", self.writing.len(), WRITING_MAX)
     }
 
-    /// Whether a snapshot of this slot or a later one is being written.
+    /// Returns whether a snapshot at or after `slot` is being written.
     pub(super) fn is_writing_from(&self, slot: Slot) -> bool {
         self.writing.range(slot..).next().is_some()
     }
 
-    /// Whether the snapshot that is being written of this slot replaces a damaged file.
+    /// Returns whether the snapshot being written at `slot` replaces a damaged file, or `None` if
+    /// there is no such snapshot.
     pub(super) fn is_extra(&self, slot: Slot) -> Option<bool> {
         self.writing.get(&slot).map(|writing| writing.is_extra)
     }
 
-    /// Whether a snapshot that is due is written. It is not while a peer reads an earlier one: the
-    /// log would drop the entries that the peer needs next.
+    /// Returns whether a due snapshot should be written. It may be skipped while a peer is
+    /// downloading an older snapshot (`is_read`), because truncation would remove the entries that
+    /// the peer needs next.
     pub(super) fn admits(&mut self, due: &Due, is_read: bool) -> bool {
-        // The snapshot of a former learner may be the only one of its slot, so no head replaces it.
+        // A former learner's snapshot may be the only copy of its data, so a header-only snapshot
+        // must not replace it yet.
         let may_hold_rows = self.newest.is_some_and(|newest| due.covers <= newest.slot);
         if due.snapshot.store.is_none() && may_hold_rows {
             return false;
@@ -150,7 +163,7 @@ impl OwnSnapshots {
         !is_left_out
     }
 
-    /// Has a snapshot written once the log is durable up to `end`.
+    /// Queues a snapshot, to be written once the log is durable up to `end`.
     pub(super) fn write(
         &mut self,
         Due { snapshot, covers }: Due,
@@ -166,7 +179,8 @@ impl OwnSnapshots {
         if planted!(TruncatedBeforeSnapshot) {
             self.truncation = Some(Truncation { snapshot: slot, covers, is_overdue: true });
         }
-        // The first stays, or a slow log would let none through.
+        // Keep the oldest queued snapshot. With a slow log, always replacing it would mean that
+        // none is ever written.
         if self.unlogged.len() > 1 {
             self.unlogged.pop_back();
         }
@@ -174,13 +188,13 @@ impl OwnSnapshots {
         self.follow_log(disk);
     }
 
-    /// The log is durable up to the position.
+    /// Records that the log is durable up to `position`.
     pub(super) fn persisted(&mut self, position: LogPosition, disk: &mut dyn Snapshots) {
         self.durable = self.durable.max(position);
         self.follow_log(disk);
     }
 
-    /// Gives the disk the work that waited for the log.
+    /// Starts the writes and deletions that were waiting for the log to become durable.
     pub(super) fn follow_log(&mut self, disk: &mut dyn Snapshots) {
         while let Some((_, due)) = self.unlogged.pop_front_if(|(after, _)| *after <= self.durable) {
             disk.take(due);
@@ -190,7 +204,8 @@ impl OwnSnapshots {
         }
     }
 
-    /// A snapshot is durable. The one before waits for no comparison any longer.
+    /// Records that a snapshot is durable. The previous snapshot's truncation stops waiting for
+    /// digests.
     pub(super) fn taken(&mut self, slot: Slot, bytes: u64, now: Duration) {
         let written = self.writing.remove(&slot);
         self.writing = self.writing.split_off(&slot);
@@ -205,9 +220,9 @@ impl OwnSnapshots {
         }
     }
 
-    /// Lets the log drop what the newest snapshot holds, unless `is_awaited` says that the digests
-    /// of its slot are still to come. If the stores turn out to differ, the entries are the only
-    /// way for a sound store that lags to catch up.
+    /// Allows truncation up to the newest snapshot, once `is_awaited` returns false for its slot or
+    /// the wait times out. If the stores turn out to differ, a healthy but lagging store can catch
+    /// up only from the log.
     pub(super) fn await_comparison(&mut self, now: Duration, is_awaited: impl Fn(Slot) -> bool) {
         let Some((Truncation { snapshot, .. }, since)) = self.uncompared else { return };
         if !is_awaited(snapshot) || now >= since + COMPARED_WITHIN {
@@ -221,8 +236,9 @@ impl OwnSnapshots {
         }
     }
 
-    /// Drops from the log what a durable snapshot holds, unless a peer that reads the snapshot of
-    /// the slot `read` will ask for it soon.
+    /// Truncates the log behind a durable snapshot. `read` is the slot of the oldest snapshot that
+    /// a peer is downloading. If that peer will need the entries, truncation is postponed unless it
+    /// is overdue.
     pub(super) fn truncate(&mut self, read: Option<Slot>, node: &mut Node<impl World>) {
         let Some(Truncation { snapshot, covers, is_overdue }) = self.truncation else { return };
         if read.is_some_and(|read| read < snapshot) && !is_overdue {
@@ -234,12 +250,14 @@ impl OwnSnapshots {
         self.obsolete = Some((effects.end(), snapshot));
     }
 
-    /// Whether a start would still remove the snapshot that came from a peer.
+    /// Returns whether the log record of an installed snapshot is not yet durable, so that a
+    /// restart would delete that snapshot.
     pub(super) fn is_install_unlogged(&self) -> bool {
         self.durable < self.installed_at
     }
 
-    /// The node went on from a peer's snapshot, and the log says so before this position.
+    /// Records that a peer's snapshot was installed. The log record of the installation ends at
+    /// `end`.
     pub(super) fn installed(&mut self, newest: Newest, end: LogPosition) {
         self.installed_at = end;
         self.newest = Some(newest);
@@ -247,14 +265,15 @@ impl OwnSnapshots {
         self.obsolete = Some((end, newest.slot));
     }
 
-    /// Ends all work on the snapshots of a store that is gone.
+    /// Cancels the pending snapshots and truncations, because the store was dropped.
     pub(super) fn abandon(&mut self) {
         self.writing.clear();
         self.unlogged.clear();
         (self.uncompared, self.truncation) = (None, None);
     }
 
-    /// A new store is in use, which began with this snapshot or with the first slot.
+    /// Records that a rebuilt store is in use. `base` is the snapshot that it started from, or
+    /// `None` if the whole log was replayed.
     pub(super) fn rebuilt(&mut self, base: Option<Newest>) {
         (self.newest, self.obsolete) = (base, None);
         if let Some(Newest { slot, .. }) = base {
@@ -267,8 +286,8 @@ impl OwnSnapshots {
 mod tests {
     use super::*;
 
-    /// `docs/reference/limits.md` allows four times the data, of which two snapshots take half, and
-    /// 1 GB.
+    /// `docs/reference/limits.md` allows four times the data size plus 1 GB on disk. Two snapshots
+    /// take twice the data size, which leaves the rest for the log.
     #[test]
     fn the_log_beside_a_slow_reader_stays_within_the_documented_size() {
         for bytes in (1..100).map(|part| part * SNAPSHOT_AFTER / 4) {

@@ -1,14 +1,15 @@
-//! A node that lacks entries which no log holds any more gets a snapshot from a peer. So does a
-//! learner that lacks a store.
+//! Downloads a snapshot from a peer. A node needs a snapshot if the entries that it is missing have
+//! been truncated from all logs, or if it is a learner without a store.
 //!
-//! The snapshot comes in pieces, a few of them under way at once. Every node with a store has the
-//! same bytes in the snapshot of one slot, so the transfer goes on at another peer, at the byte
-//! that was reached, when a peer falls silent, is much slower than another, or no longer has that
-//! snapshot. It begins anew only when no peer has that one any more.
+//! The snapshot arrives in chunks (*pieces* in the code), with a few in flight at a time. All
+//! stores produce identical files for the same slot. So if the source goes silent, is much slower
+//! than another peer, or has deleted the snapshot, the download resumes from another peer at the
+//! same offset. It restarts only if no peer has that snapshot any more.
 //!
-//! The disk's thread writes and checks the pieces, see [`Snapshots`](crate::disk::snapshots): here
-//! is only what to ask of which peer, and when. Messages may get lost or come twice. Entries are
-//! asked for all the while, and if a peer still has them, the transfer ends.
+//! This module only decides which chunks to request, from which peer, and when. The disk thread
+//! writes and verifies them (see [`Snapshots`](crate::disk::snapshots)). Messages may be lost or
+//! duplicated. The node also keeps requesting the missing entries, and cancels the download if a
+//! peer still has them.
 
 use crate::disk::snapshots::SnapshotPiece;
 use crate::disk::snapshots::reader::lacks_rows;
@@ -24,45 +25,46 @@ use crate::wire::peer::snapshot_call::SnapshotMessage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Pieces that may be under way to this node: one is read there, one travels, one is written here,
-/// and one to spare.
+/// The maximum number of chunks in flight: one being read, one in transit, one being written, and
+/// one spare.
 const PIECES_UNDER_WAY: u64 = 4;
 
-/// A transfer begins when nothing was applied for so long: a peer whose log reaches back further
-/// may have the entries, and is asked within this time.
+/// A download starts only after no slot has been applied for this long. That leaves time to request
+/// the entries from a peer whose log reaches back further.
 const STANDS_STILL: Duration = Duration::from_secs(1);
 
-/// A peer that sends nothing for so long is left for another, if its pieces usually come quickly.
+/// The minimum time that a source may be silent before the download switches to another peer.
 const PATIENCE_MIN: Duration = Duration::from_secs(2);
 
-/// And no peer has longer than this. A megabit link takes eight seconds for a piece.
+/// The maximum time to wait for a chunk. On a 1 Mbit/s link, a chunk takes eight seconds.
 const PATIENCE_MAX: Duration = Duration::from_secs(64);
 
-/// Added to the pace of a peer that sent nothing at all, so that it comes after all that did.
+/// A penalty on the time per chunk of a peer that sent nothing, which ranks it behind all peers
+/// that did send.
 const MUTE: Duration = PATIENCE_MAX;
 
-/// How many times its usual piece a peer may take.
+/// The timeout for a chunk is this many times the duration of the previous chunk.
 const PIECES_PER_PATIENCE: u32 = 4;
 
-/// After so many pieces it is known how fast a peer is.
+/// The number of chunks over which a peer's speed is measured.
 const PIECES_MEASURED: u64 = 16;
 
-/// A peer that takes longer for a piece is left for one that takes less than half as long, or that
-/// was not tried yet. At the rate at which nodes send, a piece takes a tenth of this.
+/// If the source takes longer than this per chunk, the download switches to a peer that is more
+/// than twice as fast, or is untried. At the senders' rate limit, a chunk takes a tenth of this
+/// time.
 const SLOW_PIECE: Duration = Duration::from_millis(300);
 
-/// How long a complete snapshot may take to be checked and loaded: a hundred times what the largest
-/// that fit into memory need.
+/// The timeout for verifying and loading a complete snapshot. It is a hundred times the time needed
+/// for the largest snapshots that fit in memory.
 const LOADED_WITHIN: Duration = Duration::from_secs(600);
 
-/// After a transfer that no peer could go on with, or whose snapshot was of no use, the next one
-/// waits for so long; and twice as long after each further one.
+/// The delay before retrying a failed download. It doubles with each consecutive failure.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 
-/// How often that doubles: up to four minutes.
+/// How many times the retry delay may double, which caps it at about four minutes.
 const PAUSE_DOUBLINGS_MAX: u32 = 8;
 
-/// What is known of the snapshot that comes.
+/// The progress of a download.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Progress {
     pub(crate) from: NodeId,
@@ -75,46 +77,47 @@ pub(crate) struct Progress {
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotTransfer {
     current: Option<Incoming>,
-    /// A learner without a store needs a snapshot of this slot or a later one, though it may lack
-    /// no entries.
+    /// Set if this learner needs a snapshot to build its store, even if its log is current. Holds
+    /// the lowest acceptable slot.
     rows: Option<Slot>,
-    /// No rows are taken from these peers.
+    /// The peers whose store may be corrupted, and from which no snapshot with rows is accepted.
     shunned: BTreeSet<NodeId>,
-    /// The snapshot whose last piece came just now, and from which peer.
+    /// The slot of the snapshot whose final chunk has just arrived, and the peer that sent the
+    /// chunk.
     source: Option<(Slot, NodeId)>,
-    /// How long each peer took for a piece. One that has nothing of use takes for ever.
+    /// Each peer's time per chunk. `Duration::MAX` means that the peer has no usable snapshot.
     paces: BTreeMap<NodeId, Duration>,
-    /// The last slot applied here, and since when it is the last.
+    /// The last applied slot, and when it last changed.
     applied: (Slot, Duration),
-    /// No transfer begins before.
+    /// The earliest time at which the next download may start.
     not_before: Duration,
-    /// How many transfers came to nothing, one after the other.
+    /// The number of consecutive failed downloads.
     failed: u32,
 }
 
 #[derive(Debug)]
 struct Incoming {
     from: NodeId,
-    /// The last slot that the snapshot includes; none before the first piece.
+    /// The last slot in the snapshot, or `None` until the first chunk arrives.
     slot: Option<Slot>,
     file_bytes: u64,
     piece_bytes: u64,
-    /// Everything before this byte is written on this node.
+    /// The offset up to which the file has been written to disk.
     kept: u64,
-    /// Everything before this byte was handed to the disk.
+    /// The offset up to which chunks have been passed to the disk thread.
     arrived: u64,
-    /// Pieces that came before earlier ones, by where they begin.
+    /// Chunks that arrived out of order, by offset.
     early: BTreeMap<u64, SnapshotPiece>,
-    /// Everything before this byte was asked for.
+    /// The offset up to which chunks have been requested.
     asked: u64,
-    /// When `kept` last grew, or the peer was asked first.
+    /// When `kept` last grew, or when the first request was sent to the current source.
     since: Duration,
     patience: Duration,
-    /// Since when the peer's pace is measured, and `kept` at that time.
+    /// The start of the current speed measurement, and the value of `kept` at that time.
     measured: (Duration, u64),
-    /// The peer whose piece came last.
+    /// The peer that sent the most recent chunk.
     sender: Option<NodeId>,
-    /// The bytes from the peer on the lane for snapshots, and when they last grew.
+    /// The byte count of the source's snapshot connection, and when it last grew.
     bytes_seen: (Option<u64>, Duration),
 }
 
@@ -123,8 +126,8 @@ impl Incoming {
         self.slot.is_some() && self.kept == self.file_bytes
     }
 
-    /// How long the peer has sent nothing. A piece that is arriving is not asked for again, unless
-    /// it takes longer than any peer has.
+    /// Returns how long the source has been silent. Bytes of an incomplete chunk count as activity,
+    /// unless the chunk has already taken longer than `PATIENCE_MAX`.
     fn silence(&mut self, now: Duration, network: &Network<impl Peers>) -> Duration {
         let bytes = network.bulk_lane(self.from).map(|lane| lane.snapshot_bytes);
         if bytes != self.bytes_seen.0 {
@@ -138,7 +141,7 @@ impl Incoming {
         }
     }
 
-    /// Asks this peer from now on, beginning with what is missing.
+    /// Switches to the source `from`, and requests chunks starting at the first unwritten byte.
     fn ask_at(&mut self, from: NodeId, now: Duration, network: &mut Network<impl Peers>) {
         self.from = from;
         self.bytes_seen = (network.bulk_lane(from).map(|lane| lane.snapshot_bytes), now);
@@ -152,7 +155,7 @@ impl Incoming {
         self.ask_on(network);
     }
 
-    /// Asks for as many pieces as may be under way.
+    /// Requests further chunks, up to the in-flight limit.
     fn ask_on(&mut self, network: &mut Network<impl Peers>) {
         let end = self.kept.saturating_add(PIECES_UNDER_WAY.saturating_mul(self.piece_bytes));
         while self.slot.is_some() && self.asked < end.min(self.file_bytes) {
@@ -162,7 +165,7 @@ impl Incoming {
         }
     }
 
-    /// The first piece says which snapshot it is.
+    /// Takes the snapshot's slot, file size and chunk size from the first chunk.
     fn begins_with(&mut self, piece: &SnapshotPiece) {
         self.slot = Some(piece.slot);
         self.file_bytes = piece.file_bytes;
@@ -170,7 +173,7 @@ impl Incoming {
         self.asked = self.piece_bytes;
     }
 
-    /// Whether the piece is a part of this snapshot that the disk does not have yet.
+    /// Returns whether the chunk belongs to this snapshot and has not been passed to the disk yet.
     fn lacks(&self, piece: &SnapshotPiece) -> bool {
         let end = piece.offset.checked_add(piece.bytes.len() as u64);
         self.slot == Some(piece.slot)
@@ -179,8 +182,8 @@ impl Incoming {
             && end.is_some_and(|end| end <= self.file_bytes)
     }
 
-    /// Takes in a piece. Answers those that go on from what was handed to the disk. When all others
-    /// that were asked for have come, the missing one is lost, and is asked for again.
+    /// Accepts a chunk, and returns the chunks that can now be written in order. If all requested
+    /// chunks but the next have arrived, that chunk is assumed lost and is requested again.
     fn take_in(
         &mut self,
         piece: SnapshotPiece,
@@ -203,7 +206,7 @@ impl Incoming {
 }
 
 impl SnapshotTransfer {
-    /// What comes now, once that is known.
+    /// Returns the progress of the current download, once its first chunk has arrived.
     pub(crate) fn progress(&self) -> Option<Progress> {
         let incoming = self.current.as_ref()?;
         Some(Progress {
@@ -214,10 +217,10 @@ impl SnapshotTransfer {
         })
     }
 
-    /// No rows are taken from these peers from now on.
+    /// Sets the peers from which no snapshot with rows is accepted.
     pub(super) fn shun(&mut self, peers: BTreeSet<NodeId>) {
         if !self.shunned.is_subset(&peers) {
-            // A peer that refused may send now.
+            // A previously excluded peer is usable again, so retry without delay.
             (self.failed, self.not_before) = (0, Duration::ZERO);
         }
         self.shunned = peers;
@@ -227,13 +230,14 @@ impl SnapshotTransfer {
         needs_rows(node) && self.shunned.contains(&peer)
     }
 
-    /// The snapshot with rows whose last piece has come since the last call, and the peer that sent
-    /// that piece. It has the digest of all rows, so the store will equal that of this peer.
+    /// Returns the slot and the sender if the final chunk of a snapshot with rows has arrived since
+    /// the last call. That chunk holds the digest of all rows, so the new store will match its
+    /// sender's store.
     pub(super) fn take_source(&mut self) -> Option<(Slot, NodeId)> {
         self.source.take()
     }
 
-    /// Begins a transfer when one is needed, and leaves peers that do not answer.
+    /// Starts a download if one is needed, and switches away from an unresponsive source.
     pub(crate) fn tick(
         &mut self,
         rows: Option<Slot>,
@@ -273,7 +277,7 @@ impl SnapshotTransfer {
                 (false, true) => MUTE + incoming.patience,
                 (false, false) => incoming.patience,
             };
-            // A broken link says nothing of how long a piece takes.
+            // Back off only after a timeout. A disconnect does not mean that chunks are slow.
             if waited > incoming.patience {
                 incoming.patience = (incoming.patience * 2).min(PATIENCE_MAX);
             }
@@ -282,13 +286,15 @@ impl SnapshotTransfer {
     }
 
     fn begin(&mut self, hint: NodeId, node: &Node<impl World>, network: &mut Network<impl Peers>) {
-        // The members that this node knows may all be gone.
+        // `sources` may be empty if all members known to this node are gone. `hint` is the
+        // fallback.
         let sources = self.sources(node, network);
-        // After a store's head, this node's log fits a snapshot with rows, should it be promoted.
+        // Prefer a peer with a store even if only the header is needed. This node's log then lines
+        // up with a full snapshot, in case the node is promoted to learner.
         let stores = || sources.iter().copied().filter(|id| has_store(*id, node, network));
         let store = stores().find(|id| *id == hint).or_else(|| stores().next());
         let first = sources.iter().position(|id| *id == store.unwrap_or(hint)).unwrap_or(0);
-        // Each in turn: the file of one may be damaged.
+        // Rotate through the sources after failures, because one peer's file may be damaged.
         let turn = (first + self.failed.div_ceil(2) as usize) % sources.len().max(1);
         let from = sources.get(turn).copied().unwrap_or(hint);
         if self.shuns(from, node) {
@@ -318,12 +324,12 @@ impl SnapshotTransfer {
         self.paces.get(&of).copied().unwrap_or_default()
     }
 
-    /// One that was not tried yet, or else the one with the best pace.
+    /// Returns an untried source if there is one, and otherwise the fastest source.
     fn quickest(&self, sources: &[NodeId]) -> Option<NodeId> {
         sources.iter().copied().min_by_key(|id| self.pace(*id))
     }
 
-    /// The peer that is asked takes so long for a piece: goes on at the quickest one.
+    /// Records `pace` as the current source's time per chunk, and switches to the fastest source.
     fn change_source(
         &mut self,
         pace: Duration,
@@ -335,14 +341,15 @@ impl SnapshotTransfer {
         let sources = self.sources(node, network);
         let has_none = |id: &NodeId| self.pace(*id) == Duration::MAX;
         let next = self.quickest(&sources).filter(|next| !has_none(next));
-        // Dead peers would be asked for ever if they alone may have this snapshot.
+        // Give up if only silent peers might still have this snapshot, or they would be retried for
+        // ever.
         let others_have_none = sources.iter().any(has_none)
             && sources.iter().all(|id| *id == from || self.pace(*id) > MUTE);
         let next = next.filter(|_| !others_have_none);
         match (&mut self.current, next) {
             (Some(incoming), Some(next)) => {
                 if !self.paces.contains_key(&next) {
-                    // It may never answer.
+                    // Use the short timeout, because an untried peer may never respond.
                     incoming.patience = PATIENCE_MIN;
                 }
                 incoming.ask_at(next, node.now(), network);
@@ -351,7 +358,7 @@ impl SnapshotTransfer {
         }
     }
 
-    /// Nothing comes of this transfer. The next one begins with whatever is the newest then.
+    /// Abandons the download. After a delay, the next attempt starts over with the newest snapshot.
     fn fail(&mut self, now: Duration) {
         self.current = None;
         self.paces.clear();
@@ -359,7 +366,8 @@ impl SnapshotTransfer {
         self.failed += 1;
     }
 
-    /// A piece came, or the news that the peer has none. Answers what goes to the disk, in order.
+    /// Handles a chunk, and returns the chunks to write to disk, in order. An empty chunk means
+    /// that the peer cannot provide the snapshot.
     pub(super) fn on_piece(
         &mut self,
         from: NodeId,
@@ -393,7 +401,7 @@ impl SnapshotTransfer {
         next
     }
 
-    /// The disk has everything before the byte `next` of this snapshot.
+    /// Records that the snapshot has been written to disk up to offset `next`.
     pub(crate) fn kept(
         &mut self,
         slot: Slot,
@@ -405,7 +413,7 @@ impl SnapshotTransfer {
         let current = self.current.as_mut().filter(|incoming| incoming.slot == Some(slot));
         let Some(incoming) = current.filter(|incoming| incoming.kept != next) else { return };
         if next < incoming.kept {
-            // The disk dropped what it had, and begins anew.
+            // The disk thread has discarded its partial file, so request the data again.
             incoming.kept = next;
             incoming.ask_at(incoming.from, now, network);
             return;
@@ -413,7 +421,7 @@ impl SnapshotTransfer {
         let patience = now.saturating_sub(incoming.since) * PIECES_PER_PATIENCE;
         incoming.patience = patience.clamp(PATIENCE_MIN, PATIENCE_MAX);
         (incoming.kept, incoming.since) = (next, now);
-        // The disk may hold more of it than was asked for, from an earlier transfer.
+        // The disk may be ahead of the requests, if it kept data from an earlier download.
         incoming.arrived = incoming.arrived.max(next);
         incoming.early = incoming.early.split_off(&incoming.arrived);
         incoming.asked = incoming.asked.max(next);
@@ -433,21 +441,21 @@ impl SnapshotTransfer {
         }
     }
 
-    /// The snapshot is loaded.
+    /// Ends the download after the snapshot has been loaded.
     pub(crate) fn loaded(&mut self) {
         self.current = None;
     }
 
-    /// The disk refused the snapshot, or could not write it.
+    /// Abandons the download because the disk thread rejected the snapshot or could not write it.
     pub(crate) fn refused(&mut self, now: Duration) {
         self.fail(now);
     }
 
-    /// The peers that may have a snapshot which is of use here.
+    /// Returns the peers that may have a usable snapshot.
     fn sources(&self, node: &Node<impl World>, network: &Network<impl Peers>) -> Vec<NodeId> {
         let Some(newest) = node.newest() else { return Vec::new() };
         let mut peers: BTreeSet<NodeId> = newest.members().keys().copied().collect();
-        // All stores may be at nodes that joined in slots which this node lacks.
+        // The current learners may all have joined in slots that this node is missing.
         if node.replica().is_some_and(Replica::is_outdated) && !planted!(OnlyKnownStoresAsked) {
             peers.extend(network.outlook.stores());
         }
@@ -457,7 +465,8 @@ impl SnapshotTransfer {
         let (mut sources, others): (Vec<NodeId>, Vec<NodeId>) = peers.partition(|id| {
             has_store(*id, node, network) || (!needs_rows(node) && newest.takes_part(*id))
         });
-        // A former learner keeps its last snapshot, and the present ones may have none as new.
+        // Also try non-learners: a former learner keeps its last snapshot, which may be newer than
+        // any that the current learners have.
         if needs_rows(node) && (sources.is_empty() || self.failed % 2 == 1) {
             sources.extend(others.into_iter().filter(|id| network.outlook.link(*id) == Some(true)));
         }
@@ -469,7 +478,8 @@ fn needs_rows(node: &Node<impl World>) -> bool {
     node.applied.store().is_some() || node.lacks_store()
 }
 
-/// Whether a peer is a learner. It may have become one in slots that this node lacks.
+/// Returns whether a peer is a learner or has reported a store. It may have been promoted in a slot
+/// that this node is missing.
 fn has_store(peer: NodeId, node: &Node<impl World>, network: &Network<impl Peers>) -> bool {
     node.newest().is_some_and(|newest| newest.learners().any(|id| id == peer))
         || network.outlook.peer(peer).is_some_and(|peer| peer.keeps_store == Some(true))

@@ -1,9 +1,11 @@
-//! Replaces damaged files by a snapshot from memory.
+//! Repairs damaged files by writing a new snapshot from memory.
 //!
-//! A damaged snapshot gets a successor. A damaged segment of the log is deleted once a snapshot
-//! includes its entries: a node with a store writes one itself, and one without asks the stores for
-//! theirs and waits for the truncation point. Promises and votes are in memory all the while, and
-//! the checkpoint of a later segment repeats the promise.
+//! A damaged snapshot is replaced by a newer snapshot. A damaged log segment is deleted once a
+//! snapshot covers its entries. A node with a store writes that snapshot itself. A node without a
+//! store requests snapshots from the stores, and waits until the leader allows it to truncate.
+//!
+//! No promise or vote is lost: they stay in memory throughout, and the checkpoint in a later
+//! segment repeats the promise.
 
 use super::own::{Newest, OwnSnapshots};
 use super::schedule::Due;
@@ -14,11 +16,12 @@ use crate::paxos::ballot::Slot;
 use crate::store::versions::SNAPSHOTS_VERSION;
 use std::time::Duration;
 
-/// How long the node waits for all slots of a damaged segment to be chosen, so that one snapshot
-/// does. They may never be while a peer lacks the entry that cannot be read.
+/// How long to wait for all slots of a damaged segment to be chosen, so that one snapshot can cover
+/// them. The wait is limited, because they may never be chosen while a peer needs the unreadable
+/// entry.
 const CHOSEN_WITHIN: Duration = Duration::from_secs(1);
 
-/// A snapshot that could not be written is tried again after so long.
+/// The delay before retrying a snapshot that could not be written.
 const TRY_AGAIN_AFTER: Duration = Duration::from_secs(60);
 
 /// A damaged segment that the log still needs.
@@ -26,12 +29,13 @@ const TRY_AGAIN_AFTER: Duration = Duration::from_secs(60);
 struct Damaged {
     damage: LogDamage,
     since: Duration,
-    /// The slot of the last snapshot that was begun for it, and when.
+    /// The slot and the start time of the last snapshot attempted for this repair.
     tried: (Slot, Duration),
 }
 
 impl Damaged {
-    /// The slot that a snapshot should include now.
+    /// Returns the slot that the repair snapshot must cover, or `None` if no snapshot is needed
+    /// yet.
     fn target(&self, node: &Node<impl World>) -> Option<Slot> {
         let LogDamage { unreadable, last } = self.damage;
         let whole = last.map(|last| last.max(Slot(1))).filter(|last| *last <= node.applied.slot());
@@ -45,8 +49,8 @@ impl Damaged {
 pub(super) struct LogRepair(Option<Damaged>);
 
 impl LogRepair {
-    /// A tick passed, and the log knows of this damage. Answers whether to write a snapshot now.
-    /// `has_problem` says whether the last one failed.
+    /// Returns whether to write a repair snapshot now. Called on each tick with the damage that the
+    /// log reports. `has_problem` is true if the last snapshot failed.
     pub(super) fn needs_snapshot(
         &mut self,
         damage: Option<LogDamage>,
@@ -72,14 +76,16 @@ impl LogRepair {
         is_due
     }
 
-    /// The slot up to which a node without a store must be allowed to drop its damaged log.
+    /// On a node without a store, returns the slot up to which it must truncate to remove the
+    /// damage.
     pub(super) fn wanted(&self, newest: Option<Newest>, node: &Node<impl World>) -> Option<Slot> {
         let target = self.0.filter(|_| node.applied.store().is_none())?.target(node)?;
-        // It keeps its snapshot until the stores have a later one.
+        // This node keeps its current snapshot until the stores have a newer one, so request a
+        // later slot.
         Some(target.max(newest.map_or(Slot(0), |newest| newest.slot.next())))
     }
 
-    /// What is wrong and what to do, while a segment is damaged.
+    /// Returns a description and a hint for the operator while a segment is damaged.
     pub(super) fn ailment(&self) -> Option<(String, String)> {
         let why = "a file of this node's log is damaged, and waits for a snapshot to replace it";
         let next = "do not restart this node until then, because it would not start; have its disk \
@@ -88,7 +94,7 @@ impl LogRepair {
     }
 }
 
-/// A snapshot of the last applied slot, at which none is due.
+/// Takes an unscheduled snapshot at the last applied slot.
 pub(super) fn from_memory(node: &Node<impl World>) -> Option<Due> {
     let (slot, mut snapshot) = (node.applied.slot(), node.applied.snapshot_or_head()?);
     let has_rows = snapshot.store.is_some();

@@ -1,17 +1,17 @@
-//! At which slots this node takes a snapshot, and what the snapshot says beside the store's rows.
+//! Decides at which slots this node takes a snapshot, and builds the snapshot's header.
 //!
-//! All nodes with a store take theirs at the same slots: so one can be compared with another, and a
-//! node that gets a snapshot from a peer can go on at any other peer. The rule therefore uses only
-//! what is replicated. From cluster version [`SNAPSHOTS_VERSION`] on the sizes of the entries are
-//! added up, and when the sum reaches the store's size, a snapshot is due and the sum
-//! starts from 0, whether or not the snapshot can be written. A snapshot that is taken at another
-//! slot, in place of a damaged one, holds the sum, so that its next one is due with all others.
+//! All stores take their snapshots at the same slots, so that snapshots can be compared and a
+//! download can resume from any peer. The schedule therefore depends only on replicated state. From
+//! cluster version [`SNAPSHOTS_VERSION`] on, each node sums the sizes of the entries. When the sum
+//! reaches the size of the store, a snapshot is due and the sum is reset, even if writing the
+//! snapshot fails. An unscheduled snapshot, which replaces a damaged file, saves the current sum,
+//! so that a node that loads it stays on schedule.
 //!
-//! A node without a store may drop entries once enough stores hold a snapshot of them. An entry of
-//! the log says so, and then the node takes a snapshot that has no rows.
+//! A node without a store may truncate its log once enough stores hold a snapshot. The leader
+//! announces this with a `TruncationPoint` entry, and the node then takes a header-only snapshot.
 //!
-//! From cluster version [`COORDINATION_VERSION`] on, such an entry that drops nothing makes a
-//! snapshot due on all stores. The leader proposes it to have a quiet cluster compare its stores.
+//! From cluster version [`COORDINATION_VERSION`] on, a `TruncationPoint` that drops nothing makes
+//! all stores take a snapshot. The leader uses it to compare the stores of an idle cluster.
 
 use crate::disk::engine::MemoryEngine;
 use crate::disk::snapshots::{Snapshot, SnapshotHead};
@@ -25,22 +25,27 @@ use crate::store::versions::{COORDINATION_VERSION, SNAPSHOTS_VERSION};
 use bytes::Bytes;
 use std::collections::VecDeque;
 
-/// A snapshot covers entries of so many bytes at least. A small store would else be written again
-/// and again, and a node applies so many in less than a second when it starts.
+/// The minimum bytes of entries between two snapshots. Without it, a small store would be rewritten
+/// constantly. Replaying this much at startup takes less than a second.
 pub const SNAPSHOT_AFTER: u64 = 64 << 20;
 
-/// And of what the store and its history take, rounded down to a multiple of the above, so that a
-/// store which lost a few bytes is still compared at the same slots. Snapshots then write about as
-/// much as the log does. Below cluster version 4 only one part in so many of the store counts.
+/// Below cluster version 4, the store's size is divided by this number to get the snapshot
+/// interval.
+///
+/// From version 4 on, the interval is the full size of the store and its history, so snapshots
+/// write about as much as the log does. The interval is rounded down to a multiple of
+/// `SNAPSHOT_AFTER`, so that a corrupted store that lost a few bytes is still compared at the same
+/// slots.
 const STORE_PARTS: u64 = 4;
 
-/// Counted for each slot beside its command. All nodes must count alike, so this never changes.
+/// The overhead counted for each slot, in addition to its command. This must never change, because
+/// all nodes have to compute the same sum.
 const SLOT_BYTES: u64 = 64;
 
 /// A snapshot to be written now.
 pub(crate) struct Due {
     pub(crate) snapshot: Snapshot,
-    /// Once the snapshot is durable, the log needs no entry up to this slot.
+    /// The log can be truncated up to this slot once the snapshot is durable.
     pub(crate) covers: Slot,
 }
 
@@ -50,22 +55,23 @@ pub(crate) struct DueSnapshots {
     configurations: Configurations,
     /// Replicated time.
     time: ClusterTime,
-    /// As far as a node without a store knows it.
+    /// The cluster version to put in the header if this node has no store.
     cluster_version: u16,
-    /// Those that a store would keep; only on a node without a store.
+    /// The trust bundles that a store would retain. Used only on a node without a store.
     bundles: VecDeque<(u64, Bytes)>,
     /// Bytes of entries since the last snapshot.
     counted: u64,
     counted_min: u64,
     due: Option<Due>,
-    /// Nodes without a store may drop entries up to here, as the log says.
+    /// The slot up to which the log allows nodes without a store to truncate.
     droppable: Slot,
-    /// The last entry that asked all stores for a snapshot.
+    /// The slot of the last entry that requested a snapshot from all stores.
     compared_at: Slot,
 }
 
 impl DueSnapshots {
-    /// Before the first slot. A snapshot covers at least `after` bytes of entries.
+    /// Creates the schedule for an empty log. `after` is the minimum bytes of entries between
+    /// snapshots.
     pub(crate) fn new(genesis: &Genesis, after: u64) -> DueSnapshots {
         DueSnapshots {
             genesis: genesis.clone(),
@@ -81,12 +87,12 @@ impl DueSnapshots {
         }
     }
 
-    /// The same rule, before the first slot.
+    /// Creates a schedule with the same parameters, starting again from an empty log.
     pub(crate) fn anew(&self) -> DueSnapshots {
         DueSnapshots::new(&self.genesis, self.counted_min)
     }
 
-    /// Everything that this snapshot includes is applied.
+    /// Resumes the schedule from the header of a loaded snapshot.
     pub(crate) fn go_on_from(&mut self, head: SnapshotHead) {
         self.configurations = Configurations::of(self.genesis.window, head.point.configurations);
         self.time = head.time;
@@ -97,30 +103,31 @@ impl DueSnapshots {
         self.due = None;
     }
 
-    /// From now on this node keeps no store: what only the store knew is remembered here.
+    /// Copies the fields needed for snapshot headers out of a store that is being dropped.
     pub(crate) fn go_on_without(&mut self, store: &Store<MemoryEngine>) {
         self.cluster_version = store.cluster_version();
         self.bundles = store.bundles().into();
     }
 
-    /// Something that claims to be a trust bundle was published, and no store remembers it.
+    /// Remembers a published trust bundle, valid or not, on a node without a store.
     pub(crate) fn published(&mut self, epoch: u64, signed: &Bytes) {
         if self.bundles.len() == BUNDLES_MAX {
             let kept = self.bundles.iter().map(|(_, signed)| signed.clone());
             self.bundles.remove(place_to_drop(kept));
         }
-        // A copy: the entry may lie in a much larger buffer.
+        // Copy the bytes, so that they do not keep a much larger buffer alive.
         self.bundles.push_back((epoch, Bytes::copy_from_slice(signed)));
     }
 
-    /// Replicated time and the cluster version as of the next slot.
+    /// Records the replicated time and the cluster version for the slot about to be passed to
+    /// `applied`.
     pub(crate) fn reached(&mut self, time: ClusterTime, cluster_version: u16) {
         self.time = time;
         self.cluster_version = self.cluster_version.max(cluster_version);
     }
 
-    /// The next slot was applied, to the store if there is one; `before` is the cluster version
-    /// before that.
+    /// Counts an applied slot, and takes a snapshot if one is due. `before` is the cluster version
+    /// before the slot was applied.
     pub(crate) fn applied(
         &mut self,
         slot: Slot,
@@ -154,7 +161,7 @@ impl DueSnapshots {
                 }
             }
             (None, Payload::TruncationPoint(first_kept)) if !is_asked => {
-                // No node may drop what it has not applied, whatever the entry says.
+                // Never truncate past the applied slot, even if the entry allows it.
                 let covers = first_kept.previous().min(slot);
                 self.due = Some(Due { snapshot: self.snapshot(slot, None), covers });
             }
@@ -162,8 +169,8 @@ impl DueSnapshots {
         }
     }
 
-    /// The last slot whose entry nodes without a store may drop, as far as the entries say that
-    /// this process applied.
+    /// Returns the slot up to which nodes without a store may truncate, according to the entries
+    /// applied since startup.
     pub(crate) fn droppable(&self) -> Slot {
         self.droppable
     }
@@ -172,7 +179,7 @@ impl DueSnapshots {
         self.compared_at
     }
 
-    /// Bytes of entries since the last snapshot.
+    /// Returns the bytes of entries since the last snapshot.
     pub(crate) fn counted(&self) -> u64 {
         self.counted
     }
@@ -193,7 +200,7 @@ impl DueSnapshots {
         Snapshot { head, store: store.map(Store::view) }
     }
 
-    /// The snapshot that became due since the last call; the newest, if there were several.
+    /// Takes the newest snapshot that has become due since the last call.
     pub(crate) fn take(&mut self) -> Option<Due> {
         self.due.take()
     }

@@ -1,9 +1,11 @@
-//! Peers that get a snapshot from this node, piece by piece.
+//! Serves snapshots to peers, in chunks (*pieces* in the code).
 //!
-//! Pieces leave at a bounded rate, so that the votes and values of the same node do not wait for
-//! them, neither at the disk nor on the network. What a peer asks for waits here for its turn, and
-//! nodes without a role wait for all others: after a change of the members hundreds may ask.
-//! While a peer reads a snapshot, the entries after it are still needed: see [`Readers::oldest`].
+//! Sending is rate-limited, so that it does not delay this node's consensus traffic on the disk or
+//! the network. Requests are queued, and nodes without a role have the lowest priority, because
+//! hundreds of them may need a snapshot after a membership change.
+//!
+//! A peer that downloads a snapshot will also need the log entries after it. See
+//! [`Readers::oldest`].
 
 use crate::disk::snapshots::{PieceWanted, Snapshots};
 use crate::node::state::world::TICK;
@@ -12,39 +14,39 @@ use crate::paxos::depths::Depth;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// Bytes of snapshots that one node sends in a second, to all peers together. That is a quarter of
-/// what a gigabit link carries, and a store of a million small keys takes ten seconds.
+/// The rate limit for sending snapshots, over all peers. It is a quarter of a gigabit link, and
+/// transfers a store of a million small keys in ten seconds.
 pub const SNAPSHOT_BYTES_PER_SECOND: u64 = 32 << 20;
 
-/// About as long is a piece.
+/// The approximate size of a chunk.
 const PIECE_BYTES: u64 = 1 << 20;
 
 const PIECE_EVERY: Duration =
     Duration::from_nanos(PIECE_BYTES * 1_000_000_000 / SNAPSHOT_BYTES_PER_SECOND);
 
-/// Pieces that peers may wait for: those of a handful of nodes, at two seconds. A peer that gets no
-/// answer asks another node.
+/// The capacity of each request queue: two seconds of sending, which is enough for several peers. A
+/// peer whose request is dropped tries another node.
 const PIECES_WAITING_MAX: usize = 64;
 
-/// A peer that was sent a piece so lately reads on, or it loads the snapshot and then asks for the
-/// entries that follow.
+/// How long a peer counts as a reader after its last chunk. This gives it time to load the snapshot
+/// and to request the following entries.
 const READS_FOR: Duration = Duration::from_secs(60);
 
 /// The peers that download a snapshot from this node.
 #[derive(Debug, Default)]
 pub(crate) struct Readers {
-    /// By nodes with a role.
+    /// The requests from nodes with a role.
     waiting: VecDeque<PieceWanted>,
-    /// By the others.
+    /// The requests from nodes without a role.
     clients_waiting: VecDeque<PieceWanted>,
-    /// When the next piece may be read.
+    /// When the rate limit allows the next chunk to be read.
     next: Duration,
-    /// The snapshot that each peer was last sent a piece of, and when.
+    /// For each peer, the snapshot slot and the time of the last chunk sent.
     sent: BTreeMap<NodeId, (Slot, Duration)>,
 }
 
 impl Readers {
-    /// A peer, with a role or without, wants a piece.
+    /// Queues a request for a chunk. `takes_part` is true if the peer has a role.
     pub(crate) fn ask(&mut self, wanted: PieceWanted, takes_part: bool) {
         let waiting = if takes_part { &mut self.waiting } else { &mut self.clients_waiting };
         if waiting.len() < PIECES_WAITING_MAX && !waiting.contains(&wanted) {
@@ -56,9 +58,9 @@ impl Readers {
         self.waiting.pop_front().or_else(|| self.clients_waiting.pop_front())
     }
 
-    /// Has as many pieces read as the rate allows.
+    /// Starts as many chunk reads as the rate limit allows.
     pub(crate) fn serve(&mut self, disk: &mut dyn Snapshots, now: Duration) {
-        // Ticks are coarser than the rate.
+        // Allow up to one tick of credit, because ticks do not line up with the chunk interval.
         self.next = self.next.max(now.saturating_sub(TICK));
         while self.next <= now
             && let Some(wanted) = self.next_wanted()
@@ -68,18 +70,18 @@ impl Readers {
         }
     }
 
-    /// A piece of this snapshot leaves.
+    /// Records that a chunk of the snapshot at `slot` was sent to a peer.
     pub(crate) fn sent(&mut self, to: NodeId, slot: Slot, now: Duration) {
         self.sent.insert(to, (slot, now));
     }
 
-    /// The oldest snapshot that a peer reads, or that it goes on from now.
+    /// Returns the slot of the oldest snapshot that a peer is downloading or has just downloaded.
     pub(crate) fn oldest(&mut self, now: Duration) -> Option<Slot> {
         self.sent.retain(|_, (_, sent)| now.saturating_sub(*sent) < READS_FOR);
         self.sent.values().map(|(slot, _)| *slot).min()
     }
 
-    /// How many pieces wait for their turn.
+    /// Returns the number of queued requests, and its limit.
     pub(crate) fn depth(&self) -> Depth {
         let waiting = self.waiting.len() + self.clients_waiting.len();
         Depth::new("pieces of snapshots to be sent", waiting, 2 * PIECES_WAITING_MAX)
@@ -91,7 +93,7 @@ mod tests {
     use super::*;
     use crate::disk::snapshots::{Snapshot, SnapshotPiece};
 
-    /// Counts what is read.
+    /// A fake disk that counts chunk reads.
     #[derive(Default)]
     struct Disk(u64);
 

@@ -1,5 +1,5 @@
-//! When a node gives its store up and when it builds another. [`super::store_rebuild`] does the
-//! building.
+//! Decides when a node drops its store, and when it builds a new store. [`super::store_rebuild`]
+//! does the building.
 
 use super::own::Newest;
 use super::store_rebuild::{Replay, StoreRebuild};
@@ -11,45 +11,46 @@ use crate::paxos::ballot::Slot;
 use std::time::Duration;
 use tracing::info;
 
-/// A store that takes so much memory is dropped before a peer's snapshot is loaded. A smaller one
-/// fits twice into what a node keeps free for buffers.
+/// A store of at least this size is dropped before a peer's snapshot is loaded. Two smaller stores
+/// fit into the memory that a node keeps free for buffers.
 const LARGE_STORE_BYTES: u64 = 64 << 20;
 
-/// A node that dropped its store loads it again when the transfer stands still for so long: several
-/// times what it takes to go on at another peer.
+/// If the download stalls for this long, a node that dropped its store reloads it from disk. This
+/// is several times as long as switching to another peer takes.
 const STANDSTILL_MAX: Duration = Duration::from_secs(10);
 
-/// Whether the node dropped its store for that of a peer, since it last lacked no entries.
+/// Whether the store has been dropped to free memory for a peer's snapshot. This happens at most
+/// once each time the node falls behind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Room {
     NotMade,
-    /// It waits for the snapshot, of which it has had so many bytes since that time.
+    /// The store was dropped. The download has reached `bytes`, and last made progress at `since`.
     Made {
         bytes: u64,
         since: Duration,
     },
-    /// It does not drop its store again.
+    /// The store is not dropped again until the node has caught up.
     Used,
 }
 
 /// What a change of the node's roles means for its store.
 pub(super) enum RoleChange {
-    /// It is a learner without one, and has begun to build it.
+    /// The node is a learner without a store, and has started to build one.
     NeedsStore,
-    /// It has none, and needs none any more.
+    /// The node has no store, and no longer needs one.
     NeedsNone,
 }
 
 /// Decides when this node drops or builds a store.
 pub(super) struct StoreChanges {
-    /// While this node is a learner without a store.
+    /// The rebuild in progress, while this node is a learner without a store.
     rebuild: Option<StoreRebuild>,
     /// See [`LARGE_STORE_BYTES`].
     large_store: u64,
     room: Room,
-    /// Its snapshots are those of a store that it discarded.
+    /// Whether the snapshots on disk come from a store that was discarded as corrupted.
     is_damaged: bool,
-    /// The disk may still refuse snapshots without rows.
+    /// Whether the disk thread may still be set to reject header-only snapshots.
     wants_rows: bool,
 }
 
@@ -76,15 +77,17 @@ impl StoreChanges {
         self.rebuild.as_mut()
     }
 
-    /// Whether this node's snapshots are those of a store that it discarded.
+    /// Returns whether the snapshots on disk come from a store that was discarded as corrupted.
     pub(super) fn is_damaged(&self) -> bool {
         self.is_damaged
     }
 
-    /// Drops a large store once a peer's snapshot is on its way, so that the node holds only one.
-    /// The store comes back from this node's own disk if the snapshot is not needed after all, or
-    /// does not arrive; the transfer then goes on beside it. `received` is how much of the
-    /// snapshot has come. Answers whether the store was dropped just now.
+    /// Drops a large store once a snapshot download has begun, so that two stores are never in
+    /// memory together. `received` is the number of bytes downloaded. Returns whether this call
+    /// dropped the store.
+    ///
+    /// If the snapshot turns out not to be needed, or the download stalls, the store is reloaded
+    /// from the local disk. The download may continue in parallel.
     pub(super) fn make_room(
         &mut self,
         received: Option<u64>,
@@ -117,10 +120,10 @@ impl StoreChanges {
         false
     }
 
-    /// Builds a store for as long as the node is a learner without one.
+    /// Starts or cancels a rebuild, depending on whether this node is a learner without a store.
     pub(super) fn follow_role(&mut self, node: &mut Node<impl World>) -> Option<RoleChange> {
-        // A node that joins begins with a store. As a client it reads no more of the log, and so
-        // may never see the configuration govern that takes the store away.
+        // A joining node starts with a store. If it has no role, it stops following the log, and
+        // may never see its configuration take effect. So drop the store here.
         let is_client = node.replica().is_some_and(|now| now.is_client() && !now.is_outdated());
         if is_client && node.newest().is_some_and(|newest| newest.member(node.id()).is_some()) {
             node.applied.drop_store();
@@ -131,7 +134,7 @@ impl StoreChanges {
                 Some(RoleChange::NeedsStore)
             }
             (Some(StoreRebuild::Clearing), _) => None,
-            // From now on a peer's snapshot without rows will do.
+            // The node needs no store, so a header-only snapshot is acceptable from now on.
             (_, false) if self.wants_rows && node.applied.store().is_none() => {
                 self.wants_rows = false;
                 self.set_rebuild(None);
@@ -141,7 +144,7 @@ impl StoreChanges {
         }
     }
 
-    /// Begins to build a store. The disk must be told to end its work on the last one.
+    /// Starts a rebuild. The caller must make the disk thread stop its work for the previous store.
     pub(super) fn begin(&mut self) {
         info!("builds a store, and serves its clients from that of a peer meanwhile");
         (self.wants_rows, self.room) = (true, Room::Used);
@@ -158,7 +161,7 @@ impl StoreChanges {
         }
     }
 
-    /// The disk has ended its work on the last store.
+    /// Continues the rebuild after the disk thread has stopped its work for the previous store.
     pub(super) fn cleared(&mut self, node: &Node<impl World>, disk: &mut dyn Snapshots) {
         let Some(StoreRebuild::Clearing) = self.rebuild else { return };
         if matches!(self.room, Room::Made { .. }) {
@@ -168,9 +171,11 @@ impl StoreChanges {
         }
     }
 
-    /// A peer's snapshot is asked for as well, unless the log is whole.
+    /// Rebuilds from the local snapshot and log. If the log has been truncated, also requests a
+    /// peer's snapshot.
     fn rebuild_from_own_disk(&mut self, node: &Node<impl World>, disk: &mut dyn Snapshots) {
-        // A store that was damaged never comes from this node alone: the damage might come again.
+        // Never rebuild a corrupted store from local data alone, because the corruption might
+        // recur.
         if !self.is_damaged && node.dropped() > Slot(0) {
             disk.rebuild(RebuildStep::LoadOwn { from: node.dropped() });
         }
@@ -180,8 +185,8 @@ impl StoreChanges {
         });
     }
 
-    /// Begins the new store with this snapshot of a peer if the log goes on from there, and answers
-    /// whether it did.
+    /// Uses a peer's snapshot as the base of the new store, provided that the log has the entries
+    /// after it. Returns whether the snapshot was used.
     pub(super) fn begin_with(
         &mut self,
         newest: Newest,
@@ -198,7 +203,7 @@ impl StoreChanges {
         true
     }
 
-    /// The new store, once it has caught up.
+    /// Takes the new store if it has caught up.
     pub(super) fn take_finished(&mut self, node: &Node<impl World>) -> Option<Box<Replay>> {
         let applied = node.applied.slot();
         let is_done = |new: &mut StoreRebuild| new.slot() == Some(applied) && node.lacks_store();

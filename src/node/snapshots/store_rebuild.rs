@@ -1,14 +1,15 @@
-//! A learner without a store builds one while it runs: it was promoted, it dropped a large store
-//! for that of a peer, or it discarded one that differed from those of a majority.
+//! Builds a store on a running learner that has none. This happens after a promotion, after a large
+//! store was dropped to make space for a peer's snapshot, or after a store was discarded because it
+//! differed from the majority.
 //!
-//! Meanwhile it is a node without a store like any other: it votes, and serves its clients from the
-//! store of a peer. The new store grows beside that. It begins empty if the log is whole, and else
-//! with a snapshot: a peer's, or one from this node's earlier time as a learner. The rest comes
-//! from its own log, which drops nothing meanwhile.
-//! Once the store has reached the last applied slot, the node takes it into use.
+//! During the rebuild, the node keeps voting and serves its clients from a peer's store. If the log
+//! has never been truncated, the new store starts empty. Otherwise it starts from a snapshot,
+//! either a peer's or one left from this node's earlier time as a learner. The remaining entries
+//! come from the local log, which is not truncated in the meantime. The node switches to the new
+//! store when it reaches the last applied slot.
 //!
-//! Nothing here is durable. After a crash the newest snapshot either has rows, and the node starts
-//! with them, or has none, and all of this begins again.
+//! The progress of a rebuild is not persisted. After a crash, the node starts from its newest
+//! snapshot if that has rows, and otherwise begins the rebuild again.
 
 use super::own::Newest;
 use crate::disk::ReadBack;
@@ -23,40 +24,41 @@ use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A read of the log is repeated after this: the reader drops what it has no time for.
+/// The delay before a log read is retried. The log's reader drops requests when it is busy.
 const READ_AGAIN: Duration = Duration::from_secs(1);
 
-/// After so many reads in vain the entry counts as damaged, and a snapshot must include it.
+/// After this many failed reads, the entry is assumed to be damaged, and the rebuild waits for a
+/// snapshot that covers it.
 const READS_MAX: u32 = 60;
 
-/// Entries that are kept while the log is read: a tenth of a second of the busiest cluster. More
-/// are read from the log.
+/// How many new entries are buffered during a log read: a tenth of a second at peak load. Any
+/// further entries are read from the log later.
 const RECENT_MAX: usize = 16 * 1024;
 
-/// How far it is.
+/// The stage of a rebuild.
 pub(crate) enum StoreRebuild {
-    /// The disk ends its work on earlier snapshots.
+    /// Waiting for the disk thread to stop its work on earlier snapshots.
     Clearing,
-    /// It waits for a peer's snapshot of this slot or a later one.
+    /// Waiting for a snapshot at or after this slot.
     Fetching(Slot),
-    /// It applies the entries after that.
+    /// Applying log entries to the new store.
     Replaying(Box<Replay>),
 }
 
-/// A store that catches up with the node.
+/// A new store that is catching up with the node's last applied slot.
 pub(crate) struct Replay {
     pub(crate) applied: Applied,
-    /// The snapshot that it began with.
+    /// The snapshot that the store started from, if any.
     pub(crate) base: Option<Newest>,
-    /// What the node applied since the log was asked. Without these, a store would always be one
-    /// read behind while clients write.
+    /// The entries that the node has applied since the pending log read began. Without this buffer,
+    /// the new store would stay one read behind for as long as clients write.
     recent: Vec<(Slot, Arc<Entry<Bytes>>)>,
     asked: Option<Duration>,
     unanswered: u32,
 }
 
 impl StoreRebuild {
-    /// Begins with a snapshot, or with the first slot.
+    /// Starts replaying from the given snapshot, or from the first slot if there is none.
     pub(super) fn replaying(
         node: &Node<impl World>,
         from: Option<(Newest, Loaded)>,
@@ -67,7 +69,7 @@ impl StoreRebuild {
         StoreRebuild::Replaying(Box::new(replay))
     }
 
-    /// The last slot that the new store includes, once there is one.
+    /// Returns the last slot applied to the new store, or `None` before replaying starts.
     pub(crate) fn slot(&self) -> Option<Slot> {
         match self {
             StoreRebuild::Replaying(replay) => Some(replay.applied.slot()),
@@ -75,7 +77,7 @@ impl StoreRebuild {
         }
     }
 
-    /// The node applied the next slot.
+    /// Passes an entry that the node has just applied on to the new store.
     pub(crate) fn applied(&mut self, slot: Slot, entry: &Arc<Entry<Bytes>>) {
         let StoreRebuild::Replaying(replay) = self else { return };
         let backlog = &mut replay.applied.backlog;
@@ -86,7 +88,8 @@ impl StoreRebuild {
         }
     }
 
-    /// What is to be read from the log now. One piece at a time, so votes wait for no more.
+    /// Returns the next log read to start, if any. Only one chunk is read at a time, to limit the
+    /// delay for votes.
     pub(crate) fn next_read(&mut self, node: &Node<impl World>) -> Option<LogRead> {
         let StoreRebuild::Replaying(replay) = self else { return None };
         let (now, first, chosen) = (node.now(), replay.applied.slot().next(), node.applied.slot());
@@ -106,7 +109,7 @@ impl StoreRebuild {
         Some(LogRead { to: node.id(), first, chosen, pieces: 1 })
     }
 
-    /// The log was read. Answers may come late and twice.
+    /// Queues the entries from a completed log read. Late and duplicate results are ignored.
     pub(crate) fn read_back(&mut self, read: ReadBack) {
         let StoreRebuild::Replaying(replay) = self else { return };
         let Replay { applied, recent, asked, unanswered, .. } = &mut **replay;
@@ -119,14 +122,14 @@ impl StoreRebuild {
         }
     }
 
-    /// Applies what was read, as far as one turn may.
+    /// Applies queued entries, up to the work limit of one iteration of the event loop.
     pub(crate) fn apply(&mut self, node: &Node<impl World>) {
         let StoreRebuild::Replaying(replay) = self else { return };
         replay.applied.backlog.next_turn();
         replay.applied.apply_backlog(node.now(), |apply| node.offload_slot(apply));
     }
 
-    /// Whether the next turn has something to apply.
+    /// Returns whether there are entries ready to be applied.
     pub(crate) fn has_work(&self) -> bool {
         matches!(self, StoreRebuild::Replaying(replay) if replay.applied.has_work())
     }

@@ -1,8 +1,9 @@
-//! How a log begins: the genesis file is consumed, once, durably.
+//! Initializes a new log from the *genesis* file, which holds the cluster's id and first
+//! configuration. The genesis is durably appended to the log, and then the file is deleted.
 //!
-//! A log without a genesis takes no part in anything. One that has a genesis keeps it, whatever
-//! file turns up later: a second file for the same cluster is what a crash between the two steps
-//! below leaves behind, and one for another cluster is a mistake that is reported and not applied.
+//! A node whose log has no genesis does not take part in any cluster. Once a log has a genesis, no
+//! file can replace it. A file for the same cluster is a leftover from a crash before the deletion,
+//! and is removed. A file for a different cluster is reported as an error.
 
 use super::restored::first_snapshot;
 use crate::advice::Advise;
@@ -24,23 +25,23 @@ use std::sync::mpsc::Receiver;
 use std::time::Duration;
 use tracing::info;
 
-/// The file's name in the data directory.
+/// The name of the genesis file in the data directory.
 pub const GENESIS_FILE: &str = "genesis.yaml";
 
-/// How long the records that are added before a node takes part may take to become durable. After
-/// that the start fails, and an operator should look at the disk.
+/// The timeout for syncing the records that are appended at startup. If it expires, the node fails
+/// to start, and an operator should check the disk.
 const FIRST_SYNC_MAX: Duration = Duration::from_secs(60);
 
-/// Whether this error may be transient, so that a later start may succeed without an operator: a
-/// disk that does not answer, is full or is not yet mounted, or too many open files. A file that is
-/// missing, not readable by this account, or not text is a permanent error.
+/// Returns whether an I/O error may be transient, so that a restart could succeed without an
+/// operator. Examples are an unresponsive, full or not yet mounted disk, and too many open files. A
+/// missing file, denied access and invalid text are permanent errors.
 pub fn may_pass(error: &io::Error) -> bool {
     use io::ErrorKind::{InvalidData, IsADirectory, NotADirectory, NotFound, PermissionDenied};
     let lasts = [NotFound, PermissionDenied, InvalidData, IsADirectory, NotADirectory];
     !lasts.contains(&error.kind())
 }
 
-/// Why a log cannot begin.
+/// Why the log could not be initialized or recovered.
 #[derive(Debug, thiserror::Error)]
 pub enum FoundingError {
     /// The file cannot be read or removed.
@@ -61,7 +62,7 @@ pub enum FoundingError {
         /// What is wrong with the file.
         source: GenesisError,
     },
-    /// The log belongs to another cluster than the file.
+    /// The log and the genesis file belong to different clusters.
     #[error(
         "{path} founds cluster {wanted}, but the log beside it belongs to cluster {found}; {}",
         self.hint()
@@ -127,8 +128,8 @@ impl Advise for FoundingError {
 }
 
 impl FoundingError {
-    /// The exit code of the node's process. [`Code::BadSettings`] is final and needs an operator;
-    /// after any other code the process is restarted.
+    /// Returns the code with which the process exits. [`Code::BadSettings`] and `Code::Corrupt`
+    /// need an operator. After any other code the process is restarted.
     pub(crate) fn failure_code(&self) -> Code {
         match self {
             FoundingError::Io { source, .. }
@@ -144,11 +145,11 @@ impl FoundingError {
     }
 }
 
-/// Consumes the genesis file in `data_dir`, if there is one, into a log that has none, and the
-/// backup that it names.
+/// Initializes the log from the genesis file in `data_dir`, and restores the backup that the file
+/// refers to, if any. Both files are then deleted. Does nothing if there is no genesis file.
 ///
 /// # Errors
-/// When the file or the backup cannot be used, or is for another cluster than the log.
+/// Fails if the file or the backup is unusable, or belongs to a different cluster than the log.
 pub fn found(
     (data_dir, me): (&Path, NodeId),
     log: &mut DiskLog,
@@ -169,7 +170,8 @@ pub fn found(
             found: genesis.cluster.to_string(),
         });
     }
-    // Of the two records, a crash may have left only the first.
+    // A crash may have left the `Genesis` record without the `Installed` record, so check each
+    // separately.
     let snapshot = first_snapshot(data_dir, me, &file, revision, recovered.chosen, disk)?;
     let genesis = recovered
         .genesis
@@ -184,7 +186,7 @@ pub fn found(
     consumed(&path)
 }
 
-/// The file's text; none if there is no file.
+/// Reads a text file, or returns `None` if it does not exist.
 pub(super) fn read_optional(path: &Path) -> Result<Option<String>, FoundingError> {
     match std::fs::read_to_string(path) {
         Ok(text) => Ok(Some(text)),

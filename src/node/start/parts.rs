@@ -1,4 +1,4 @@
-//! What a driver is given when its node starts.
+//! The inputs from which a node's driver is built at startup.
 
 use crate::config::TimeoutBounds;
 use crate::disk::snapshots::{Loaded, Snapshots};
@@ -8,15 +8,15 @@ use crate::paxos::record::Recovered;
 use crate::telemetry::metrics::ConsensusMetrics;
 use bytes::Bytes;
 
-/// What a driver is made of.
+/// The arguments of `Driver::new`.
 pub struct Parts<L, P, W> {
-    /// Which node this is.
+    /// This node's id.
     pub id: NodeId,
-    /// The cluster's name; with the id it makes the principal of the node's session.
+    /// The cluster's name. Together with `id`, it forms the principal of the node's session.
     pub cluster: String,
     /// The acceptor's log.
     pub log: L,
-    /// What the log held.
+    /// The state recovered from the log.
     pub recovered: Recovered<Bytes>,
     /// The links to other nodes.
     pub peers: P,
@@ -32,8 +32,8 @@ pub struct Parts<L, P, W> {
     pub snapshots: Box<dyn Snapshots>,
     /// The newest snapshot that the log continues from, if there is one.
     pub loaded: Option<Loaded>,
-    /// A snapshot covers entries of at least this many bytes:
-    /// [`SNAPSHOT_AFTER`](crate::node::snapshots::schedule::SNAPSHOT_AFTER), the same on all nodes
-    /// of a cluster.
+    /// The minimum bytes of entries between two snapshots, normally
+    /// [`SNAPSHOT_AFTER`](crate::node::snapshots::schedule::SNAPSHOT_AFTER). It must be the same on
+    /// all nodes of a cluster.
     pub snapshot_after: u64,
 }

@@ -1,12 +1,13 @@
-//! Initialises the log of a node whose cluster is restored from a backup.
+//! Initializes the log of a node whose cluster is restored from a backup.
 //!
-//! The controller puts the backup beside the genesis file of each node that keeps a store, and the
-//! genesis names it. The node makes its first snapshot of the backup's keys, and its log says that
-//! this snapshot was installed, as if a peer had sent it. A node without a store needs only what
-//! the genesis says.
+//! The genesis file, which defines the new cluster, refers to the backup. `paxos-ctl` copies the
+//! backup next to that file on each node with a store. The node converts the backup into its first
+//! snapshot, and records it in the log as if a peer had sent it. A node without a store needs only
+//! the genesis file.
 //!
-//! What must never happen: a node of such a cluster begins with nothing. It would vote for slots
-//! that the others hold already. So a genesis that names a backup is consumed together with it.
+//! A node of a restored cluster must never start with an empty log, because it would vote on slots
+//! that the other nodes already hold. The genesis file and its backup are therefore always applied
+//! together.
 
 use super::genesis::FoundingError;
 use crate::disk::files::Storage;
@@ -19,11 +20,11 @@ use std::path::Path;
 use std::sync::Arc;
 use tracing::info;
 
-/// The node's snapshots, in its data directory.
+/// The subdirectory of the data directory that holds the snapshots.
 pub const SNAPSHOTS: &str = "store";
 
-/// Makes the first snapshot of a node whose genesis names a backup, and returns its position in the
-/// log; none if there is no backup, or the log already exists.
+/// Creates the first snapshot from the backup, and returns its position in the log. Returns `None`
+/// if the genesis refers to no backup, or if the backup has already been restored.
 pub(super) fn first_snapshot(
     data_dir: &Path,
     me: NodeId,

@@ -1,7 +1,8 @@
-//! Applies an unsafe recovery to a survivor's log; see [`crate::paxos::members::unsafe_recovery`].
+//! Applies an unsafe recovery to the log of a node that survived the loss of the quorum. See
+//! [`crate::paxos::members::unsafe_recovery`].
 //!
-//! The file is applied when the process starts, durably, before the node answers anything. Until it
-//! is removed, each start repeats it, with the same result.
+//! The recovery file is applied durably at startup, before the node responds to any message.
+//! Applying it is idempotent, so it is safe to restart before the file has been removed.
 
 use super::genesis::{FoundingError, append, consumed, read_optional};
 use crate::disk::LogEvent;
@@ -20,7 +21,7 @@ use tracing::warn;
 /// Applies the recovery file in `data_dir`, if there is one, to the log of node `me`.
 ///
 /// # Errors
-/// When the file cannot be used, or is not for this log; then the log is as it was.
+/// Fails if the file is unusable or does not match this log. The log is then unchanged.
 pub fn take_up(
     data_dir: &Path,
     me: NodeId,
@@ -44,7 +45,8 @@ pub fn take_up(
     consumed(&path)
 }
 
-/// The records to append. A log without a vote first becomes the new voter that the recovery names.
+/// Returns the records to append. If the log is fenced or has no voter generation, it first adopts
+/// the generation that the recovery assigns to this node.
 fn records(
     recovered: &Recovered<Bytes>,
     me: NodeId,
@@ -61,8 +63,8 @@ fn records(
     Ok([vec![voter, promise], recovery_records(&reborn, me, recovery)?].concat())
 }
 
-/// Whether a recovery file in `data_dir` makes node `me` keep a store. An unusable file is reported
-/// when it is applied.
+/// Returns whether a recovery file in `data_dir` makes node `me` a learner. An unusable file is
+/// ignored here, and reported later by `take_up`.
 pub(crate) fn makes_learner(data_dir: &Path, me: NodeId) -> bool {
     let text = read_optional(&data_dir.join(RECOVERY_FILE)).ok().flatten();
     let recovery = text.and_then(|text| decode_recovery(&text).ok());

@@ -1,5 +1,8 @@
-//! The acceptor's log: how far it is durable, which pledges wait for that, and what the acceptor
-//! may have pledged. No pledge leaves here before its record is durable.
+//! Wraps the acceptor's log, and holds back each *pledge* (a Paxos promise or vote) until its
+//! record is durable.
+//!
+//! It also remembers which pledges the acceptor may have sent, so that a rolled-back log can be
+//! detected.
 
 use super::own_votes::OwnVotes;
 use crate::disk::{Log, LogDamage};
@@ -13,35 +16,39 @@ use bytes::Bytes;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Pledges that wait for the disk. A peer that gets none repeats what it asked, and each repetition
-/// is pledged anew, so a disk that hangs would gather them without end. Several times what all
-/// batches of all peers in flight need; what comes then is lost, as on the network.
+/// The maximum number of pledges that wait for a sync. Further pledges are dropped, as if the
+/// network had lost them.
+///
+/// Peers retry unanswered requests and each retry produces a new pledge, so a hung disk would
+/// otherwise make the queue grow without bound. The limit is several times the number needed for
+/// all in-flight batches of all peers.
 const PLEDGES_WAITING_MAX: usize = 16 * 1024;
 
-/// How long entries that this node learned may wait for the sync of a pledge. A node that leaves
-/// the cluster is stopped once the others durably hold the log, also while clients write nothing.
+/// How long chosen entries may stay unsynced if no pledge triggers a sync. They must be synced even
+/// in an idle cluster, because a departing node is stopped only after the other nodes hold the log
+/// durably.
 const LEARNED_SYNC_AFTER: Duration = Duration::from_secs(1);
 
 /// Entries that are chosen, and whose records are not durable yet.
 struct Learned {
-    /// The last of them.
+    /// The slot of the last entry.
     slot: Slot,
-    /// Where the log goes on after their records.
+    /// The log position after the entries' records.
     end: LogPosition,
     since: Duration,
     is_synced: bool,
 }
 
-/// The log, and the pledges that wait for it.
+/// The log, and the pledges that wait for it to be synced.
 pub(crate) struct AcceptorLog<L> {
     log: L,
     durable: LogPosition,
-    /// Up to here the log was asked to become durable.
+    /// The position up to which a sync has been requested.
     synced_to: LogPosition,
     held: VecDeque<PendingPledge<Bytes>>,
     memory: Memory,
     own_votes: OwnVotes,
-    /// The log durably holds everything up to here, all of it chosen.
+    /// All slots up to this one are chosen and durable in the log.
     durable_slot: Slot,
     learned: Option<Learned>,
 }
@@ -51,7 +58,8 @@ fn is_overdue(learned: &Learned, now: Duration) -> bool {
 }
 
 impl<L: Log> AcceptorLog<L> {
-    /// A log that held so many records when the process began, and what the acceptor remembers.
+    /// Wraps a log that ended at position `end` at startup. `memory` describes the pledges found in
+    /// the log.
     pub(crate) fn new(log: L, end: LogPosition, memory: Memory) -> AcceptorLog<L> {
         AcceptorLog {
             log,
@@ -65,12 +73,12 @@ impl<L: Log> AcceptorLog<L> {
         }
     }
 
-    /// Whether it can take no more values for now.
+    /// Returns whether the log is temporarily unable to accept more values.
     pub(crate) fn is_full(&self) -> bool {
         self.log.is_full()
     }
 
-    /// Whether the disk has room for the next file of the log.
+    /// Returns whether the disk has space for the next log file.
     pub(crate) fn has_room(&self) -> bool {
         self.log.has_room()
     }
@@ -95,7 +103,7 @@ impl<L: Log> AcceptorLog<L> {
         self.log.damage()
     }
 
-    /// Hands records over, and has those made durable for which a pledge waits.
+    /// Appends the records in `effects`, and requests a sync if a pledge depends on them.
     pub(crate) fn write(&mut self, effects: &mut Effects<Bytes>) {
         let records = effects.take_records();
         for record in &records {
@@ -113,12 +121,12 @@ impl<L: Log> AcceptorLog<L> {
         }
     }
 
-    /// Has all records made durable now, though no pledge waits for them.
+    /// Requests a sync of all records, even if no pledge is waiting.
     pub(crate) fn sync(&mut self) {
         self.log.sync();
     }
 
-    /// Takes pledges in; they come out of [`AcceptorLog::next_due`].
+    /// Queues pledges until [`AcceptorLog::next_due`] releases them.
     pub(crate) fn hold(&mut self, pledges: Vec<PendingPledge<Bytes>>) {
         if pledges.is_empty() {
             return;
@@ -127,7 +135,7 @@ impl<L: Log> AcceptorLog<L> {
         self.held.extend(pledges.into_iter().take(room));
     }
 
-    /// The log is durable up to the position.
+    /// Records that the log is durable up to `position`.
     pub(crate) fn persisted(&mut self, position: LogPosition) {
         self.durable = self.durable.max(position);
         if let Some(learned) = self.learned.take_if(|learned| learned.end <= self.durable) {
@@ -135,7 +143,8 @@ impl<L: Log> AcceptorLog<L> {
         }
     }
 
-    /// Everything up to `slot` is chosen, and the log goes on at `end`.
+    /// Records that all slots up to `slot` are chosen and that their records end at `end`. Requests
+    /// a sync if chosen entries have been unsynced for too long.
     pub(crate) fn learned(&mut self, slot: Slot, end: LogPosition, now: Duration) {
         match &mut self.learned {
             None if slot > self.durable_slot => {
@@ -150,12 +159,12 @@ impl<L: Log> AcceptorLog<L> {
         }
     }
 
-    /// The log durably holds everything up to here, all of it chosen.
+    /// Returns the slot up to which all entries are chosen and durable.
     pub(crate) fn durable_slot(&self) -> Slot {
         self.durable_slot
     }
 
-    /// The next pledge whose record is durable; the caller sends it.
+    /// Takes the next pledge whose record is durable. The caller must send it.
     pub(crate) fn next_due(&mut self) -> Option<PendingPledge<Bytes>> {
         let durable = self.durable;
         let held = self.held.pop_front_if(|held| {
@@ -169,33 +178,36 @@ impl<L: Log> AcceptorLog<L> {
         Some(held)
     }
 
-    /// Looks for a durable vote of the acceptor for its own node's proposals.
+    /// Records this acceptor's durable vote for its own node's proposal, if `note` reports such a
+    /// vote.
     pub(crate) fn note(&mut self, note: &Note) {
         if let Note::AcceptedItself { ballot, generation, first, last } = *note {
             self.own_votes.cast(Pledge::Accepted { ballot, generation, first, last });
         }
     }
 
-    /// The vote of its own that peers are to see now; the caller sends it.
+    /// Takes the leader's own vote if it is time to report it to the peers. The caller must send
+    /// it.
     pub(crate) fn own_vote_due(&mut self, now: Duration) -> Option<Pledge<Bytes>> {
         let vote = self.own_votes.take_due(now)?;
         self.memory.pledged(&vote);
         Some(vote)
     }
 
-    /// Whether the acceptor may have pledged what a peer saw. If not, the log was rolled back.
+    /// Returns whether the log is consistent with a pledge that a peer has seen from this acceptor.
+    /// If not, the log was rolled back.
     pub(crate) fn bears_out(&self, seen: HighestPledge) -> bool {
         self.memory.bears_out(seen)
     }
 
-    /// Drops what waits for the disk: it comes from a memory with gaps.
+    /// Discards all unsent pledges, because they are based on a log that was rolled back.
     pub(crate) fn withhold(&mut self) {
         self.held.clear();
         self.own_votes.forget();
     }
 
-    /// A peer lags, and memory no longer holds what it misses. What the log cannot read or has no
-    /// time for is not sent, and the peer asks another node.
+    /// Starts reading entries that a lagging peer needs and that are no longer in memory. If the
+    /// read fails or the log is too busy, nothing is sent and the peer tries another node.
     pub(crate) fn read_for_peer(&mut self, read: LogRead) {
         if planted!(NodeThreadReads) {
             drop(self.log.read(read.first, read.chosen, 1));
@@ -203,7 +215,7 @@ impl<L: Log> AcceptorLog<L> {
         self.log.read_for_peer(read);
     }
 
-    /// How many pledges wait.
+    /// Returns the number of waiting pledges, and its limit.
     pub(crate) fn depth(&self) -> Depth {
         Depth::new("pledges waiting for the disk", self.held.len(), PLEDGES_WAITING_MAX)
     }

@@ -1,12 +1,12 @@
-//! What the chosen entries amount to on this node: a store, if it is a learner, and in any case how
-//! far they reach, what time it is, and which trust bundle is the newest. Readers get the store and
-//! the bundle from here without asking the node's thread.
+//! The state that results from applying chosen entries: the last slot, the replicated time, the
+//! newest trust bundle and, on a learner, the store. Other threads read the store and the bundle
+//! without involving the driver. A node without a store keeps no values in memory.
 //!
-//! The first entries may be in a snapshot only: a node starts from the newest one that it has, and
-//! one that lacks entries which no log holds any more goes on from a snapshot of a peer.
+//! A node starts from its newest snapshot. If it later needs entries that every log has truncated,
+//! it continues from a peer's snapshot.
 //!
-//! A node that only votes or proposes takes entries in to know their configurations and their time,
-//! and keeps no value of them in memory.
+//! An entry's *stamp* is the replicated time of its proposal, and its *mark* identifies the leader
+//! that proposed it. An entry is *void* (has no effect) if it follows an entry of a later leader.
 
 use super::backlog::{Backlog, LargeSlot, Prepared};
 use super::cluster_clock::ClusterClock;
@@ -42,45 +42,45 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// What clients read: immutable, shared without locks.
+/// An immutable view of the store, which readers share without locks.
 pub type StoreView = crate::store::View<<MemoryEngine as Engine>::Snapshot>;
 
 /// A slot that was applied.
 pub(crate) struct Executed {
     pub(crate) slot: Slot,
     pub(crate) entry: Arc<Entry<Bytes>>,
-    /// What the entry holds, where there is a store to execute it.
+    /// The decoded entry, or `None` on a node without a store.
     pub(crate) contents: Option<Box<Contents>>,
-    /// That of its command, unless that is void.
+    /// The outcome of the entry's command, unless the entry is void.
     pub(crate) outcome: Option<Outcome>,
 }
 
 /// Bytes of log read at once while a store is rebuilt.
 const LOG_READ_BYTES: usize = 1 << 20;
 
-/// So many entries are read on one thread while they are applied on another. Fewer take a tenth of
-/// a second.
+/// Above this many entries, a rebuild reads the log and applies it on separate threads. Fewer
+/// entries take only a tenth of a second.
 const READ_AHEAD_FROM_ENTRIES: u64 = 32_768;
 
-/// Entries whose rows are fetched together: about as many reads as a processor has under way.
+/// How many entries are prefetched together: about as many loads as a CPU keeps in flight.
 const PREFETCHED_MAX: usize = 32;
 
-/// A store that takes less memory lies in the processor's caches.
+/// Prefetching starts at this store size. A smaller store fits in the CPU caches.
 const PREFETCHED_FROM_BYTES: u64 = 8 << 20;
 
-/// Judges the trust bundles that come by, in their order: what they claim as epoch, and their text.
+/// Validates each trust bundle in log order, given its claimed epoch and its signed text.
 pub type Judge = Box<dyn FnMut(u64, &[u8]) -> Option<Published> + Send>;
 
-/// What the chosen entries are applied to when a node starts, and how.
+/// The inputs from which `Applied` is built at startup.
 pub(crate) struct Foundation {
     pub(crate) judge: Judge,
     /// The newest snapshot, if there is one.
     pub(crate) loaded: Option<Loaded>,
-    /// A snapshot covers at least so many bytes of entries.
+    /// The minimum number of entry bytes between two snapshots.
     pub(crate) snapshot_after: u64,
 }
 
-/// What the slots so far amount to, and those that come next.
+/// The applied state, and the backlog of chosen slots still to apply.
 pub(crate) struct Applied {
     pub(crate) backlog: Backlog,
     revision_slots: RevisionSlots,
@@ -88,29 +88,29 @@ pub(crate) struct Applied {
     large: Option<LargeSlot>,
     /// The highest cluster version that an entry has reported since this process started.
     reported_version: u16,
-    /// The highest one that a store has shown.
+    /// The highest cluster version learned from a response of a node with a store.
     shown_version: u16,
     store: Option<Store<MemoryEngine>>,
     slot: Slot,
-    /// The highest stamp that counts.
+    /// The highest stamp of any entry that was not void.
     time: ClusterTime,
     clock: ClusterClock,
     order: Order,
-    /// As far as this node knows; a node without a store learns only versions from 4 on.
+    /// The known cluster version. A node without a store can detect only versions 4 and later.
     cluster_version: u16,
     judge: Judge,
     views: Arc<ArcSwapOption<StoreView>>,
-    /// The published status does not tell of the store yet, so only its view shows that it exists.
+    /// Whether the published status still omits the store, so that the view must stay published.
     is_store_new: bool,
     bundles: watch::Sender<Option<Published>>,
-    /// None on a node that was never given a genesis.
+    /// The snapshot schedule, or `None` if this node never joined a cluster.
     snapshots: Option<DueSnapshots>,
-    /// The batch of renewals in the last slot, unless that was void.
+    /// The id of the batch of lease renewals in the last slot, unless that entry was void.
     renewed: Option<(u64, u64)>,
 }
 
 impl Applied {
-    /// What the snapshot holds, or nothing yet.
+    /// Creates the state from the snapshot in `foundation`, or empty if there is no snapshot.
     pub(crate) fn new(
         with_store: bool,
         genesis: Option<&Genesis>,
@@ -136,16 +136,16 @@ impl Applied {
             snapshots: genesis.map(|genesis| DueSnapshots::new(genesis, snapshot_after)),
             renewed: None,
         };
-        // A node that only came to keep a store has snapshots without rows.
+        // A snapshot from before this node became a learner has no rows to load.
         if let Some(loaded) = loaded.filter(|loaded| loaded.store.is_some() || !with_store) {
             applied.go_on_from(loaded, Duration::ZERO);
         }
         applied
     }
 
-    /// A store beside this one that no reader sees: what the snapshot holds, or nothing yet.
+    /// Creates a second state, hidden from readers, in which to rebuild a store from `loaded`.
     pub(crate) fn anew(&self, loaded: Option<Loaded>) -> Applied {
-        // Trust bundles were judged when they came by first.
+        // `self` has already validated the trust bundles.
         let foundation =
             Foundation { judge: Box::new(|_, _| None), loaded: None, snapshot_after: 0 };
         let mut anew = Applied::new(true, None, foundation);
@@ -157,7 +157,7 @@ impl Applied {
         anew
     }
 
-    /// From now on this node keeps the store that was built beside it.
+    /// Takes over the rebuilt store from `built`, and publishes it.
     pub(crate) fn adopt(&mut self, built: Applied) {
         assert_eq!(built.slot, self.slot, "a store is taken into use when it has caught up");
         (self.store, self.snapshots) = (built.store, built.snapshots);
@@ -168,8 +168,8 @@ impl Applied {
         self.publish();
     }
 
-    /// Takes the place of what was applied: the same as if all slots up to that of the snapshot
-    /// had been applied here. On a node with a store the snapshot must have one.
+    /// Replaces the state with a snapshot, as if all slots up to the snapshot's had been applied.
+    /// If this node has a store, the snapshot must contain a store too.
     pub(crate) fn go_on_from(&mut self, Loaded { head, store, .. }: Loaded, now: Duration) {
         assert!(head.point.slot > self.slot, "a snapshot of slots that are applied");
         self.slot = head.point.slot;
@@ -178,11 +178,11 @@ impl Applied {
         if self.store.is_some() {
             let before = self.store.replace(store.expect("the snapshot of another store has rows"));
             if self.views.load().is_some() {
-                // The view that readers have holds the old rows as well.
+                // The published view also references the old rows.
                 free_elsewhere((before, self.views.swap(self.view().map(Arc::new))));
             }
         }
-        // Each may be signed by a key that only the one before names.
+        // Validate in order: a bundle may be signed by a key that only its predecessor lists.
         for (epoch, signed) in &head.bundles {
             self.judge_bundle(*epoch, signed);
         }
@@ -199,7 +199,7 @@ impl Applied {
         }
     }
 
-    /// Takes in what the log holds up to `chosen`.
+    /// Replays the log up to slot `chosen`.
     pub(crate) fn rebuild<L: Log>(
         &mut self,
         log: &mut L,
@@ -246,7 +246,7 @@ impl Applied {
         Ok(())
     }
 
-    /// These entries come next: has the processor fetch the rows that they write.
+    /// Prefetches into the CPU cache the rows that these upcoming entries write.
     fn prefetch<'a>(&self, entries: impl Iterator<Item = &'a Arc<Entry<Bytes>>>) {
         let store = self.store.as_ref().filter(|store| store.memory() >= PREFETCHED_FROM_BYTES);
         let Some(store) = store else { return };
@@ -257,29 +257,29 @@ impl Applied {
         store.prefetch(&keys.collect::<Vec<_>>());
     }
 
-    /// The version that the cluster is at, if this program does not know it yet. A log begins at
-    /// the first, so older ones come by.
+    /// Returns the cluster version if it is too new for this binary. Old versions are accepted,
+    /// because every log starts at version 1.
     fn too_new(&self) -> Option<u16> {
         Some(self.cluster_version).filter(|version| *version > Build::own().cluster_versions.1)
     }
 
-    /// Whether a slot of the backlog could be applied now, or in the next turn.
+    /// Returns whether a slot of the backlog is ready to be applied.
     pub(crate) fn has_work(&self) -> bool {
         !self.backlog.is_empty() && self.large.as_ref().is_none_or(LargeSlot::is_done)
     }
 
-    /// The slot that produced a recent revision.
+    /// Returns the slot that produced a recent revision.
     pub(crate) fn slot_of(&self, revision: u64) -> Option<Slot> {
         self.revision_slots.find(revision)
     }
 
-    /// Whether another thread has a large slot.
+    /// Returns whether another thread is applying a large slot.
     pub(crate) fn is_paused(&self) -> bool {
         self.large.is_some()
     }
 
-    /// The next slot of the backlog, if it can be applied at once. A large one is handed to
-    /// `offload`, and comes out of a later call.
+    /// Decodes the next slot of the backlog, if it can be applied now. A large slot is passed to
+    /// `offload` instead, and a later call returns the result.
     pub(crate) fn prepare(&mut self, offload: impl FnOnce(SlotTask)) -> Option<Prepared> {
         let entry = self.backlog.next()?;
         if self.large.is_none() {
@@ -304,19 +304,19 @@ impl Applied {
         self.large.take_if(|large| large.is_done())?.take()
     }
 
-    /// Applies as much of the backlog as this turn may. No slot was stamped by this node.
+    /// Applies slots up to this loop iteration's work limit, treating all stamps as another node's.
     pub(crate) fn apply_backlog(&mut self, now: Duration, offload: impl Fn(SlotTask)) {
         while let Some(prepared) = self.prepare(&offload) {
             self.apply(prepared, Some(now));
         }
     }
 
-    /// Takes in the slot that was prepared. `now` is what the node's steady clock shows, unless
-    /// this node stamped the slot under its present ballot.
+    /// Applies a prepared slot. `now` is the time on the steady clock, or `None` if this node
+    /// stamped the slot under its current ballot.
     ///
     /// # Panics
-    /// When the cluster is raised to a version that this program does not know: what comes next in
-    /// the log would be read wrongly, and a process that is started anew says what to do.
+    /// Panics if the slot raises the cluster to a version that this binary does not support,
+    /// because later entries would be misread. On restart, the node tells the operator what to do.
     pub(super) fn apply(&mut self, prepared: Prepared, now: Option<Duration>) -> Executed {
         let Prepared { contents, applied } = prepared;
         let (slot, entry) = self.backlog.pop().expect("a prepared slot is in the backlog");
@@ -399,7 +399,7 @@ impl Applied {
         }
     }
 
-    /// The batch of renewals that the last slot executed.
+    /// Returns the id of the batch of lease renewals that the last slot executed.
     pub(crate) fn renewed(&self) -> Option<(u64, u64)> {
         self.renewed
     }
@@ -420,79 +420,79 @@ impl Applied {
         }
     }
 
-    /// Up to where nodes without a store may drop entries.
+    /// Returns the slot up to which nodes without a store may truncate their logs.
     pub(crate) fn droppable(&self) -> Slot {
         self.snapshots.as_ref().map_or(Slot(0), DueSnapshots::droppable)
     }
 
-    /// The slot of the last entry that asked all stores for a snapshot.
+    /// Returns the slot of the last entry that requested a snapshot from all stores.
     pub(crate) fn compared_at(&self) -> Slot {
         self.snapshots.as_ref().map_or(Slot(0), DueSnapshots::compared_at)
     }
 
-    /// Bytes of entries since the last snapshot.
+    /// Returns the bytes of entries applied since the last snapshot.
     pub(crate) fn since_snapshot(&self) -> u64 {
         self.snapshots.as_ref().map_or(0, DueSnapshots::counted)
     }
 
-    /// The snapshot that is to be written now.
+    /// Takes the snapshot that is due to be written, if any.
     pub(crate) fn take_due_snapshot(&mut self) -> Option<Due> {
         self.snapshots.as_mut()?.take()
     }
 
-    /// A snapshot of the store as it is now; none on a node that keeps none.
+    /// Returns a snapshot of the current store, or `None` if this node has no store.
     pub(crate) fn snapshot(&self) -> Option<Snapshot> {
         self.snapshot_or_head().filter(|snapshot| snapshot.store.is_some())
     }
 
-    /// The same, or its head on a node that keeps no store.
+    /// Returns a snapshot of the current state. Without a store, it consists of the header only.
     pub(crate) fn snapshot_or_head(&self) -> Option<Snapshot> {
         Some(self.snapshots.as_ref()?.snapshot(self.slot, self.store.as_ref()))
     }
 
-    /// The last slot taken in.
+    /// Returns the last applied slot.
     pub(crate) fn slot(&self) -> Slot {
         self.slot
     }
 
-    /// The cluster's version, as far as this node knows it.
+    /// Returns the cluster version, as far as this node knows it.
     pub(crate) fn cluster_version(&self) -> u16 {
         self.cluster_version
     }
 
-    /// A store has shown that the cluster is at this version. A client gets no entries that would.
+    /// Records a cluster version reported by a store. A node without a role has no log to read it
+    /// in.
     pub(crate) fn learn_version(&mut self, version: u16) {
         self.shown_version = self.shown_version.max(version);
     }
 
-    /// The version whose writes all nodes can apply.
+    /// Returns the highest version whose writes all nodes are known to support.
     pub(crate) fn writable_version(&self) -> u16 {
         self.cluster_version.max(self.shown_version)
     }
 
-    /// Whether the log has told the nodes without a store of the cluster's version.
+    /// Returns whether nodes without a store can tell the current cluster version from the log.
     pub(crate) fn is_version_reported(&self) -> bool {
-        // A mark shows version 4.
+        // Any marked entry implies version 4.
         let reported = self.reported_version.max(COORDINATION_VERSION);
         self.order.latest().is_some() && self.cluster_version <= reported
     }
 
-    /// Whether this node knows that the cluster is at version 4 or later.
+    /// Returns whether the cluster is known to be at version 4 or later, where entries have marks.
     pub(crate) fn has_marks(&self) -> bool {
         self.cluster_version >= COORDINATION_VERSION
     }
 
-    /// Replicated time when the node's steady clock shows `now`.
+    /// Converts `now`, a reading of the node's steady clock, to replicated time.
     pub(crate) fn time(&self, now: Duration) -> ClusterTime {
         self.clock.read(now)
     }
 
-    /// The store, on a learner.
     pub(crate) fn store(&self) -> Option<&Store<MemoryEngine>> {
         self.store.as_ref()
     }
 
-    /// From now on this node keeps no store.
+    /// Discards the store, and frees its memory on another thread.
     pub(crate) fn drop_store(&mut self) {
         let Some(store) = self.store.take() else { return };
         self.large = None;
@@ -502,25 +502,25 @@ impl Applied {
         free_elsewhere((store, self.views.swap(None)));
     }
 
-    /// The store as it is now.
+    /// Returns a view of the current store.
     pub(crate) fn view(&self) -> Option<StoreView> {
         self.store.as_ref().map(Store::view)
     }
 
-    /// Takes the view from readers until the next [`Applied::publish`]. While a view shares the
-    /// tree, each write copies the nodes on its path.
+    /// Unpublishes the view until the next [`Applied::publish`]. This speeds up writes, which must
+    /// copy the tree nodes on their path as long as a view shares the tree.
     pub(crate) fn withdraw(&self) {
         if self.store.is_some() && !self.is_store_new {
             self.views.store(None);
         }
     }
 
-    /// The published status tells of the store.
+    /// Records that the published status now shows the store.
     pub(crate) fn announced(&mut self) {
         self.is_store_new = false;
     }
 
-    /// Shows readers the store as it is now.
+    /// Publishes a view of the current store to readers.
     pub(crate) fn publish(&self) {
         let shown = self.views.load().as_ref().map(|view| view.applied());
         if shown != self.store.as_ref().map(Store::applied) {
@@ -528,23 +528,23 @@ impl Applied {
         }
     }
 
-    /// The store as readers see it.
+    /// Returns the shared cell from which readers load the published view.
     pub(crate) fn views(&self) -> Arc<ArcSwapOption<StoreView>> {
         Arc::clone(&self.views)
     }
 
-    /// The newest valid trust bundle.
+    /// Subscribes to the newest valid trust bundle.
     pub(crate) fn bundles(&self) -> watch::Receiver<Option<Published>> {
         self.bundles.subscribe()
     }
 }
 
-/// What the entry holds, as far as this node has a use for it.
+/// Decodes the parts of an entry that this node needs.
 fn contents(entry: &Entry<Bytes>, has_store: bool) -> Contents {
     let Payload::Command(bytes) = &entry.payload else { return Contents::default() };
     let (mark, inner) = split_mark(bytes);
-    // A command that this version cannot read is one that no version could write: the codec of its
-    // origin checked it. It changes nothing, on any node alike.
+    // The submitting node's codec validated the command, so no version writes a command that fails
+    // to decode here. If decoding does fail, every node treats the command as a no-op.
     let inner = bytes.slice_ref(inner);
     if (has_store || publishes_bundle(&inner))
         && let Ok(command) = decode_command(&inner)

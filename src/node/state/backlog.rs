@@ -1,9 +1,10 @@
-//! Chosen slots on their way into the store.
+//! The queue of chosen slots that have not been applied to the store yet.
 //!
-//! The node's thread applies only so much work in one turn, and then serves its peers again. A slot
-//! that is large by itself is applied on another thread, to a copy of the store that shares its
-//! memory. The node goes on with the store as it was, and takes the copy when it is done. So no
-//! reader sees a part of a slot, and heartbeats and votes never wait for one.
+//! The driver does a limited amount of work in each *turn* (iteration of the event loop), so that
+//! it stays responsive to its peers. A single large slot is applied on another thread, to a
+//! copy-on-write fork of the store. The driver keeps using the old store, and switches to the fork
+//! when the slot is done. Readers therefore never see a partly applied slot, and a large slot never
+//! delays heartbeats or votes.
 
 use super::world::{AppliedSlot, SlotTask};
 use crate::disk::engine::MemoryEngine;
@@ -18,20 +19,21 @@ use bytes::Bytes;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Work after which a turn applies no further slot: about twenty milliseconds.
+/// A turn stops applying slots after this many units of work, which take about 20 ms.
 pub const TURN_WORK_MAX: u64 = 16 * 1024;
 
-/// With so many bytes of entries waiting, a node takes no more values from its peers.
+/// When the backlog reaches this many bytes, the node stops accepting values from its peers.
 const BYTES_MAX: usize = 32 << 20;
 
-/// Entries that it holds already may be chosen after that: its votes, and what its peers send in
-/// one turn.
+/// The upper bound on the backlog's size. It can grow past `BYTES_MAX`, because entries that the
+/// node has already voted for, or received in the current turn, may still be chosen.
 const BYTES_BOUND: usize = 32 * BYTES_MAX;
 
 /// Work for another thread.
 pub(crate) type Task = Box<dyn FnOnce() + Send>;
 
-/// How the work on slots is divided. Only tests change it, so that small stores suffice.
+/// Controls how the work of applying slots is split up. Only tests change it, in order to reach the
+/// limits with small stores.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Pacing {
     pub(crate) turn_work_max: u64,
@@ -45,13 +47,13 @@ impl Default for Pacing {
     }
 }
 
-/// The entries, in the order of their slots.
+/// The chosen entries that wait to be applied, in slot order.
 #[derive(Default)]
 pub(crate) struct Backlog {
     pub(crate) pacing: Pacing,
     entries: VecDeque<(Slot, Arc<Entry<Bytes>>)>,
     bytes: usize,
-    /// Done in this turn.
+    /// The units of work done in the current turn.
     work: u64,
     has_turn_ended: bool,
 }
@@ -82,7 +84,7 @@ impl Backlog {
         self.entries.iter().map(|(_, entry)| entry)
     }
 
-    /// The next entry, unless this turn has done enough.
+    /// Returns the next entry, unless the current turn has reached its work limit.
     pub(crate) fn next(&self) -> Option<&Arc<Entry<Bytes>>> {
         let has_time = (self.work < self.pacing.turn_work_max && !self.has_turn_ended)
             || planted!(LargeSlotBlocks);
@@ -105,7 +107,7 @@ impl Backlog {
         self.has_turn_ended = true;
     }
 
-    /// Gives the work of the turn that has ended.
+    /// Starts a new turn, and returns the work done in the previous turn.
     pub(crate) fn next_turn(&mut self) -> u64 {
         self.has_turn_ended = false;
         std::mem::take(&mut self.work)
@@ -117,9 +119,9 @@ impl Backlog {
     }
 }
 
-/// The next slot, decoded, and perhaps applied already to a copy of the store.
+/// The next slot, decoded. A large slot has also been applied already, to a fork of the store.
 pub(crate) struct Prepared {
-    /// Boxed, for it is passed on several times.
+    /// Boxed because it is moved several times.
     pub(super) contents: Box<Contents>,
     pub(super) applied: Option<Box<(Store<MemoryEngine>, Option<Outcome>)>>,
 }
@@ -128,7 +130,7 @@ pub(crate) struct Prepared {
 pub(super) struct LargeSlot(Arc<Mutex<Option<Prepared>>>);
 
 impl LargeSlot {
-    /// The slot, and the work that ends it.
+    /// Returns a handle for the result, and the task that applies the slot.
     pub(super) fn new(
         store: &Store<MemoryEngine>,
         stamp: ClusterTime,

@@ -1,4 +1,5 @@
-//! A client as the driver knows it: its user, its connection, and whether it is still there.
+//! Identifies the client behind a request: its user, its connection, and whether it is still
+//! connected.
 
 use crate::store::leases::holders::Insight;
 use crate::store::leases::scope::{LoginName, Requester, Scope};
@@ -9,7 +10,8 @@ use crate::tenants::turns::Lane;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
-/// Only the order of two numbers matters, so a simulation repeats itself beside others.
+/// The next connection number. Only the relative order of the numbers matters, so simulations that
+/// share this counter remain deterministic.
 static CONNECTIONS: AtomicU64 = AtomicU64::new(1);
 
 /// One connection of one user. Clones are the same caller.
@@ -28,13 +30,14 @@ struct State {
 }
 
 impl Caller {
-    /// A new connection of a user who may read and write these keys, or of an admin.
+    /// Creates a caller on a new connection. The user may read and write the keys in `writable`, or
+    /// is an admin if `writable` is `None`.
     pub fn new(user: &str, writable: Option<&[KeyRange]>) -> Caller {
         let insight = writable.map_or(Insight::Admin, |it| Insight::Reader(Some(Scope::of(it))));
         Caller::with_insight(user, None, writable, insight)
     }
 
-    /// An admin on the node's host, who claims this login name.
+    /// Creates a caller for an admin on the node's host, with a self-declared login name.
     pub fn claiming(user: &str, login: &str) -> Caller {
         Caller::with_insight(user, LoginName::new(login.as_bytes()), None, Insight::Admin)
     }
@@ -49,7 +52,8 @@ impl Caller {
         Caller::on(CONNECTIONS.fetch_add(1, Ordering::Relaxed), requester, insight)
     }
 
-    /// A user who may write all keys. All such callers of one name count as one connection.
+    /// Creates a caller that may write all keys. Callers created this way for the same user count
+    /// as one connection.
     pub(crate) fn named(user: &str) -> Caller {
         Caller::on(0, Requester { user: user.into(), ..Requester::default() }, Insight::Nothing)
     }
@@ -64,7 +68,8 @@ impl Caller {
         &self.0.tenant
     }
 
-    /// Its place in a queue.
+    /// Returns the tenant and connection under which this caller's requests are queued for fair
+    /// scheduling.
     pub(crate) fn lane(&self) -> Lane<'_> {
         (self.tenant(), self.0.connection)
     }
@@ -89,7 +94,7 @@ impl Caller {
         self.0.connection
     }
 
-    /// The client has closed its connection: its reads end.
+    /// Marks the client as disconnected, which cancels its reads.
     pub fn leave(&self) {
         self.0.is_gone.store(true, Ordering::Relaxed);
     }
@@ -98,7 +103,7 @@ impl Caller {
         self.0.is_gone.load(Ordering::Relaxed)
     }
 
-    /// How many renewals of this connection wait in the places that are its own.
+    /// Returns the counter of pending lease renewals that use this connection's reserved capacity.
     pub(crate) fn renewals(&self) -> &AtomicUsize {
         &self.0.renewals
     }

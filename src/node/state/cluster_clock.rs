@@ -1,36 +1,40 @@
-//! Replicated time on this node: the highest stamp of the log, carried on by the node's own clock.
+//! This node's estimate of replicated time: the highest timestamp in the log, plus the local time
+//! that has elapsed since.
 //!
-//! It must never pass faster than real time. So the clock is set to replicated time, also back, at
-//! each stamp of another leader: a node whose clock ran on while its leader lost time in a restart
-//! would otherwise jump ahead once it leads. A leader's own stamps leave its clock alone. They are
-//! one commit old when they are applied, and time would stand still under load.
+//! Replicated time must never run faster than real time. So whenever the node applies a timestamp
+//! from another leader, it resets the estimate, even backwards. Otherwise, if the leader lost time
+//! in a restart, a follower's estimate would stay ahead, and replicated time would jump when that
+//! follower became leader.
 //!
-//! All readings are of [`World::steady`](super::world::World::steady).
+//! A leader does not reset the estimate for its own timestamps. They are already one commit latency
+//! old when they are applied, so time would stand still under load.
+//!
+//! All local times are readings of [`World::steady`](super::world::World::steady).
 
 use crate::paxos::ballot::ClusterTime;
 use std::time::Duration;
 
-/// The last stamp, and when it was applied here.
+/// The last applied timestamp, and the local time at which it was applied.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ClusterClock {
     time: ClusterTime,
-    /// What the node's clock showed at `time`.
+    /// The local time that corresponds to `time`.
     at: Duration,
 }
 
 impl ClusterClock {
-    /// Goes on from `time` when the node's clock shows `now`.
+    /// Creates a clock that reads `time` at local time `now`.
     pub(crate) fn new(time: ClusterTime, now: Duration) -> ClusterClock {
         ClusterClock { time, at: now }
     }
 
-    /// What it shows when the node's clock shows `now`.
+    /// Returns the replicated time at local time `now`.
     pub(crate) fn read(&self, now: Duration) -> ClusterTime {
         let since = u64::try_from(now.saturating_sub(self.at).as_nanos()).unwrap_or(u64::MAX);
         ClusterTime(self.time.0.saturating_add(since))
     }
 
-    /// Another leader's stamp was applied, and replicated time is `time`.
+    /// Resets the clock to `time`, after a timestamp from another leader was applied.
     pub(crate) fn set(&mut self, time: ClusterTime, now: Duration) {
         let time = if planted!(ClockNeverSetBack) { time.max(self.read(now)) } else { time };
         *self = ClusterClock::new(time, now);

@@ -1,14 +1,15 @@
-//! The distance to a peer: the quickest round trip of the last seconds.
+//! The *distance* to a peer: the minimum round-trip time over the last few seconds.
 //!
-//! Load and jitter only ever add to a round trip, so they do not show in it. A route that becomes
-//! longer does, once the quicker samples are forgotten.
+//! Load and jitter can only lengthen a round trip, so taking the minimum filters them out. If the
+//! route itself gets slower, the distance rises once the older samples have expired.
 
 use std::time::Duration;
 
-/// A sample counts for one to two of these.
+/// A sample expires after one to two periods of this length.
 const PERIOD: Duration = Duration::from_secs(5);
 
-/// Samples must span this time: those of a single moment may all have met one pause.
+/// The samples must span at least this long, because samples taken close together may all have been
+/// delayed by the same pause.
 const SPAN_MIN: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy)]
@@ -16,7 +17,7 @@ struct Samples {
     first: Duration,
     last: Duration,
     period_began: Duration,
-    /// Of the last period, and of this one.
+    /// The minimum round-trip times of the previous period and of the current period.
     quickest: (Duration, Duration),
 }
 
@@ -34,10 +35,10 @@ impl Distance {
         (it.last, it.quickest.1) = (now, it.quickest.1.min(took));
     }
 
-    /// None if the peer has not answered for long enough, or not lately.
+    /// Returns the distance, or `None` if the samples span too short a time or are too old.
     pub(crate) fn get(&self, now: Duration) -> Option<Duration> {
         let it = self.0.filter(|it| it.last >= it.first + SPAN_MIN && now < it.last + PERIOD)?;
-        // The messages that carry it have whole microseconds.
+        // Round down to microseconds, the precision with which distances are sent to peers.
         Some(Duration::from_micros(it.quickest.0.min(it.quickest.1).as_micros() as u64))
     }
 }

@@ -1,4 +1,5 @@
-//! Everything that can happen to a node: a closed list, in one queue, handled one at a time.
+//! The events that a node's driver handles. They all go through one queue, and are handled one at a
+//! time.
 
 use super::applied::StoreView;
 use super::caller::Caller;
@@ -32,33 +33,33 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Called exactly once with what became of a request, from the node's own thread: it must not
-/// block.
+/// A callback that receives the result of a request. It is called exactly once, on the driver's
+/// thread, so it must not block.
 pub type Reply<T> = Box<dyn FnOnce(Result<T, RequestError>) + Send>;
 
-/// Why a request was not answered as asked. Each text says what was tried, what went wrong and what
-/// to do.
+/// Why a request failed. Each message states what was attempted, what went wrong and what to do.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RequestError {
-    /// No leader took it up in time; it was certainly not applied.
+    /// No leader accepted the request in time. It was definitely not applied.
     NoQuorum(String),
-    /// It was on its way when time ran out; it may have been applied.
+    /// The request was in flight when its deadline passed. It may have been applied.
     UnknownOutcome(String),
-    /// There is more to do than the limits allow; it was certainly not applied.
+    /// The node is overloaded or a limit was reached. The request was definitely not applied.
     Busy(String),
-    /// It adds data, and there is no space for more; it was certainly not applied.
+    /// There is no space for the data that the request adds. It was definitely not applied.
     NoSpace {
-        /// What is full.
+        /// Describes which resource is full.
         message: String,
         /// How to free space, if that is known.
         hint: Option<String>,
     },
-    /// A defect; it may have been applied.
+    /// A bug caused the failure. The request may have been applied.
     Internal(String),
 }
 
 impl RequestError {
-    /// Ends the message of `NoSpace`. Other nodes look for it to find where the hint begins.
+    /// The suffix of every `NoSpace` message. Other nodes search for it to find where the hint
+    /// begins.
     const NOT_WRITTEN: &str = "; nothing was written";
 
     pub(crate) fn no_space(what: &str, hint: &str) -> RequestError {
@@ -76,15 +77,15 @@ impl RequestError {
         RequestError::NoSpace { message: message.to_owned(), hint: hint.map(str::to_owned) }
     }
 
-    /// No majority says which of two stores is right.
+    /// Builds the error for when two stores have diverged and no majority shows which is correct.
     pub(crate) fn stores_differ() -> RequestError {
         let why = "the stores of two nodes differ, and no majority says which is right; nothing \
                    was written: `paxos status` shows how to name the sound store";
         RequestError::Busy(why.to_owned())
     }
 
-    /// For a write that has left this node. It may be applied later still, so a read proves
-    /// nothing.
+    /// Builds the error for a write that was already sent. The write may still be applied later, so
+    /// a read cannot prove that it failed.
     pub(crate) fn unknown_outcome(why: &str) -> RequestError {
         RequestError::UnknownOutcome(format!(
             "{why}; it may have been applied, or may still be, and a read cannot tell: repeat it \
@@ -92,14 +93,14 @@ impl RequestError {
         ))
     }
 
-    /// The driver's queue is full.
+    /// Builds the error for when the driver's queue is full.
     pub(crate) fn inbox_full() -> RequestError {
         let why = "this node has more requests than it can look at; nothing was applied: try again \
                    shortly";
         RequestError::Busy(why.to_owned())
     }
 
-    /// Of a node that takes part in nothing.
+    /// Builds the error for a node that never joined a cluster.
     pub(crate) fn no_genesis() -> RequestError {
         RequestError::NoQuorum(
             "this node has no log and belongs to no cluster; nothing was applied: ask another \
@@ -124,205 +125,209 @@ impl fmt::Display for RequestError {
 
 impl std::error::Error for RequestError {}
 
-/// A write that a client of this node wants.
+/// A write from a client of this node.
 pub struct Write {
-    /// Its user's name scopes the request id.
+    /// The client. Request ids are scoped by its user name.
     pub caller: Caller,
-    /// What is asked.
+    /// The operation to apply.
     pub operation: Operation,
-    /// A name under which a retry by hand finds the first outcome.
+    /// An idempotency key: a retry with the same id gets the outcome of the first attempt.
     pub request_id: Option<String>,
-    /// On the node's clock.
+    /// The deadline, on the node's clock.
     pub deadline: Duration,
     /// Receives the outcome.
     pub reply: Reply<Outcome>,
 }
 
 impl Write {
-    /// The first cluster version at which all nodes can apply it.
+    /// Returns the lowest cluster version at which all nodes can apply this write.
     pub(crate) fn needs_version(&self) -> u16 {
         self.operation.facts().map_or(1, |facts| facts.cluster_version)
     }
 
-    /// Its request id with the name of its client, so that two clients may use one id.
+    /// Returns the request id prefixed with the user name, so that different users' ids cannot
+    /// collide.
     pub(crate) fn scoped_id(&self) -> Option<String> {
         self.request_id.as_ref().map(|id| format!("{}\n{id}", self.caller.user()))
     }
 }
 
-/// The response to a request, or the outcome that refuses it.
+/// The response to a request or, if the store refused it, the outcome that gives the reason.
 pub type Answered = Result<Response, Outcome>;
 
-/// Any request of a client of this node.
+/// A request of any kind from a client of this node.
 pub struct Asked {
     /// The client.
     pub caller: Caller,
-    /// What is asked.
+    /// The request to execute.
     pub request: Request,
-    /// A name under which a retry by hand finds the first outcome.
+    /// An idempotency key: a retry with the same id gets the outcome of the first attempt.
     pub request_id: Option<String>,
-    /// On the node's clock.
+    /// The deadline, on the node's clock.
     pub deadline: Duration,
-    /// Told the answer, perhaps from another thread.
+    /// Receives the response. It may be called on a thread other than the driver's.
     pub reply: Reply<Answered>,
 }
 
-/// A linearizable read that a client of this node wants.
+/// A linearizable read from a client of this node.
 pub struct Read {
-    /// On the node's clock.
+    /// The deadline, on the node's clock.
     pub deadline: Duration,
-    /// Told when the node's store is as new as anything that was acknowledged before the read
+    /// Called once the local store includes every write that was acknowledged before the read
     /// arrived.
     pub reply: Reply<()>,
 }
 
-/// Something to be looked up in the store, on a node that has none itself.
+/// A lookup that a node without a store forwards to a node with a store.
 pub struct Lookup {
-    /// Names it, in this life of the node; look-ups with one token, one after the other, read one
-    /// unchanging view.
+    /// Identifies the lookup within this process. Successive lookups with the same token read the
+    /// same view of the store.
     pub token: u64,
-    /// Whether the store must be as new as anything that was acknowledged before.
+    /// Whether the view must include every write that was acknowledged before the lookup.
     pub linearizable: bool,
-    /// How many look-ups with this token were answered before.
+    /// How many lookups with this token have already completed.
     pub page: u64,
-    /// What.
+    /// The query to run.
     pub query: Query,
-    /// On the node's clock.
+    /// The deadline, on the node's clock.
     pub deadline: Duration,
-    /// Told what was found.
+    /// Receives the result.
     pub reply: Reply<Found>,
 }
 
-/// A request that another node lead.
+/// A request to transfer leadership.
 pub struct Transfer {
-    /// The node that should lead; if none is named, the best-placed one.
+    /// The node that should lead, or `None` to choose the most suitable node.
     pub to: Option<NodeId>,
-    /// On the node's clock.
+    /// The deadline, on the node's clock.
     pub deadline: Duration,
-    /// Receives the node that leads then.
+    /// Receives the id of the new leader.
     pub reply: Reply<NodeId>,
 }
 
-/// A change of the members that a client of this node wants.
+/// A membership change requested by a client of this node.
 pub struct ChangeMembers {
-    /// Which.
+    /// The change to make.
     pub change: MemberChange,
-    /// On the node's clock.
+    /// The deadline, on the node's clock.
     pub deadline: Duration,
-    /// Told the configuration that has it, or why it is not made.
+    /// Receives the configuration that includes the change, or the reason for refusing it.
     pub reply: Reply<Result<MembersChanged, Failure>>,
 }
 
-/// A client takes a snapshot of the store with it.
+/// A client's request for a snapshot of the store.
 pub struct TakeSnapshot {
-    /// Told the snapshot; none on a node that keeps no store.
+    /// Receives the snapshot, or `None` if this node has no store.
     pub reply: Reply<Option<Snapshot>>,
 }
 
-/// A client reads what the recorder holds.
+/// A client's request for the recent protocol events that this node has recorded.
 pub struct Recall {
-    /// From this number on, or from the oldest event that is kept.
+    /// The number of the first event to return. If it is gone, the oldest retained event comes
+    /// first.
     pub since: u64,
-    /// Told a bounded part of it.
+    /// Receives a limited number of events.
     pub reply: Reply<Recalled>,
 }
 
-/// A client asks how a slot was chosen.
+/// A client's request to trace how a slot was chosen.
 pub struct Trace {
-    /// Which.
+    /// The slot to trace.
     pub slot: Slot,
-    /// On the node's clock.
+    /// The deadline, on the node's clock.
     pub deadline: Duration,
-    /// Told what the members' recorders hold of it.
+    /// Receives the events that the members recorded for the slot.
     pub reply: Reply<Traced>,
 }
 
-/// What the driver takes in.
+/// An input to the driver.
 pub enum Event {
-    /// A peer, authenticated by its certificate, said something.
+    /// A Paxos message from a peer, which was authenticated by its certificate.
     Peer(NodeId, Message<Bytes>),
-    /// A peer tells what it saw this node's acceptor pledge.
+    /// A peer reports the highest promise or vote that it has seen from this node's acceptor.
     RollbackCheck(NodeId, HighestPledge),
-    /// The log is durable up to the position; the sync took so long.
+    /// The log is durable up to this position. Also holds the duration of the sync.
     Persisted(LogPosition, Duration),
-    /// The disk has no room, or has room again.
+    /// The disk became full (`true`), or has free space again (`false`).
     DiskFull(bool),
-    /// The log read entries for a peer that lags.
+    /// Entries for a lagging peer have been read from the log.
     ReadBack(ReadBack),
-    /// This node's link to a peer stands.
+    /// This node's connection to a peer was established.
     LinkUp(NodeId),
-    /// This node's link to a peer broke; `refused` when the peer's host refused a new one at once,
-    /// which is what a dead process looks like.
+    /// This node's connection to a peer was lost.
     LinkDown {
         /// The peer.
         peer: NodeId,
-        /// Whether the redial was refused.
+        /// Whether the peer's host refused to reconnect at once, which suggests that the process
+        /// died.
         refused: bool,
-        /// In the transport's words.
+        /// The transport's error message.
         error: String,
     },
-    /// A client writes.
+    /// A client's write.
     Write(Write),
-    /// A client asks anything else.
+    /// A client's request that has no event of its own.
     Ask(Asked),
-    /// A reader on another thread came while the view was withdrawn. None without a store.
+    /// Another thread needs a view of the store, and found none published. The reply is `None` if
+    /// this node has no store.
     View(Reply<Option<Arc<StoreView>>>),
-    /// A client reads.
+    /// A client's linearizable read.
     Read(Read),
-    /// A client of this node, which has no store, reads.
+    /// A client's read on a node that has no store.
     Lookup(Lookup),
-    /// That client has read enough under this token.
+    /// The client has finished the lookups with this token, so their view can be released.
     Leave(u64),
-    /// A node without a store asks this one.
+    /// A request from a node that has no store.
     StoreCall(NodeId, StoreCall),
-    /// A node with a store answers this one.
+    /// The response to a `StoreCall` that this node sent.
     StoreAnswer(NodeId, StoreAnswer),
-    /// A client, or the stop of this node, wants another leader.
+    /// A leadership transfer, requested by a client or because this node is shutting down.
     Transfer(Transfer),
-    /// A client wants other members.
+    /// A client's request for a membership change.
     ChangeMembers(ChangeMembers),
-    /// Another node says something about the members.
+    /// A membership message from a peer.
     Members(NodeId, MemberMessage),
-    /// Another node tells of its own faults.
+    /// A peer's report of its own faults.
     Condition(NodeId, Condition),
-    /// Another node says something about the lines between nodes.
+    /// A peer's message about latencies between nodes, or about leader placement.
     Sites(NodeId, SiteMessage),
-    /// A client takes a snapshot of the store with it.
+    /// A client's request for a snapshot of the store.
     TakeSnapshot(TakeSnapshot),
-    /// A client reads what the recorder holds.
+    /// A client's request for recorded protocol events.
     Recall(Recall),
-    /// A client asks how a slot was chosen.
+    /// A client's request to trace how a slot was chosen.
     Trace(Trace),
-    /// A client asks which slot produced this revision.
+    /// A client's request for the slot that produced this revision.
     FindSlot(u64, Reply<Option<Slot>>),
-    /// A member asks what this one recorded, or answers.
+    /// A peer's request for recorded events, or its response to such a request.
     TraceMessage(NodeId, TraceMessage),
-    /// Another node says something about snapshots.
+    /// A snapshot message from a peer.
     SnapshotMessage(NodeId, SnapshotMessage),
-    /// Something became of a snapshot on this node's disk.
+    /// The result of a snapshot operation on this node's disk.
     Snapshot(SnapshotEvent),
-    /// The settings have these waits of the protocol now.
+    /// New settings for the protocol timeouts.
     Timeouts(Timeouts),
-    /// The settings have this limit for the memory of the store now.
+    /// A new memory limit for the store.
     StoreLimit(StoreLimit),
-    /// The settings have this limit for the memory of the history now.
+    /// A new memory limit for the history.
     HistoryLimit(u64),
-    /// The settings keep changes for this long now.
+    /// A new retention period for the history.
     HistoryKeep(Duration),
-    /// The settings have these quotas and rates now.
+    /// New quotas and rate limits.
     TenantLimits(TenantLimits),
-    /// The settings say this of the autopilot now.
+    /// New settings for the autopilot.
     Autopilot(AutopilotSettings),
-    /// The settings say this of the leader's place now.
+    /// New settings for leader placement.
     Leader(LeaderSettings),
-    /// Work on another thread has ended.
+    /// Another thread has finished work for the driver.
     Resume,
     /// One tick passed.
     Tick,
 }
 
 impl Event {
-    /// A peer's message has arrived. Padding is no event.
+    /// Converts a peer's message to an event. Returns `None` for padding, which only tests the
+    /// link.
     pub fn from_peer(from: NodeId, message: PeerMessage) -> Option<Event> {
         Some(match message {
             PeerMessage::Paxos(message) => Event::Peer(from, message),
@@ -338,7 +343,7 @@ impl Event {
         })
     }
 
-    /// Answers a read or a write with this error. Gives back whatever else it is.
+    /// Fails a read or a write with `error`. Returns any other event unchanged.
     pub(crate) fn refuse(self, error: impl FnOnce() -> RequestError) -> Option<Event> {
         match self {
             Event::Write(write) => (write.reply)(Err(error())),

@@ -1,11 +1,13 @@
-//! Bytes that arrive from a peer stand in for its late heartbeats and acknowledgements.
+//! Prevents needless elections when heartbeats are delayed on a saturated link.
 //!
-//! On a full line these wait in the routers' queues behind large values, for longer than an
-//! election timeout. So while bytes of the peer arrive, its last one is delivered again. The
-//! network may duplicate and delay any message, so this is as safe as the protocol.
+//! On a saturated link, heartbeats and their acknowledgements can wait behind large values in
+//! router queues for longer than an election timeout. So as long as bytes keep arriving from a
+//! peer, this module redelivers that peer's last heartbeat or acknowledgement. This is safe because
+//! Paxos tolerates duplicated and delayed messages.
 //!
-//! A full queue also drops packets, and TCP then delivers nothing for a second or so. That is borne
-//! on a line that was seen to be full, and by a leader that is sending large messages itself.
+//! A full router queue also drops packets, after which TCP delivers nothing for about a second.
+//! Such a silence is tolerated if the link was recently saturated, or if this node is the leader
+//! and is itself sending large messages.
 
 use super::world::TICK;
 use crate::paxos::ballot::NodeId;
@@ -16,36 +18,39 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// For how long bytes stand in: four of TCP's retransmissions. After that, the connection for
-/// heartbeats is taken to be broken.
+/// How long a message may be redelivered: the time of four TCP retransmissions. After that, the
+/// heartbeat connection is considered broken.
 const STANDS_IN_FOR: Duration = Duration::from_secs(4);
 
-/// A line is full if bytes come in so many ticks while one heartbeat is late. Those of a peer that
-/// was only held up come at once.
+/// A link counts as saturated if bytes arrive in this many different ticks while a heartbeat is
+/// late. If the peer was merely paused, its bytes arrive all at once.
 const FULL_FROM_TICKS: u32 = 3;
 
-/// For how long it then counts as full.
+/// How long a link counts as saturated after saturation was detected.
 const FULL_FOR: Duration = Duration::from_secs(30);
 
-/// The silence that is borne on such a line: two of TCP's retransmissions.
+/// The silence tolerated on a saturated link: the time of two TCP retransmissions.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 
 struct Last {
     statement: Statement<Bytes>,
     came: Duration,
-    /// When it was last delivered.
+    /// When `statement` was last delivered.
     delivered: Duration,
-    /// Of the peer, at the last tick at which this was late.
+    /// The count of bytes received from the peer, as of the last tick in which its message was
+    /// late.
     socket_bytes: Option<u64>,
-    /// In how many ticks they have grown since, and when last.
+    /// The number of ticks in which `socket_bytes` grew. `arrived` is the time of the last such
+    /// tick.
     arrivals: u32,
     arrived: Duration,
-    /// Until when the line counts as full.
+    /// The link counts as saturated until this time.
     full_until: Duration,
 }
 
 impl Last {
-    /// One tick passed while it is late. Answers whether the line explains that.
+    /// Returns whether traffic on the link explains the delay. Called on each tick while the peer's
+    /// next message is late.
     fn is_held_up(&mut self, socket_bytes: Option<u64>, now: Duration) -> bool {
         let before = std::mem::replace(&mut self.socket_bytes, socket_bytes);
         if before.is_some() && socket_bytes > before {
@@ -68,7 +73,7 @@ impl LateHeartbeats {
     pub(crate) fn heard(&mut self, from: NodeId, message: &Message<Bytes>, now: Duration) {
         let Message::Statement(statement) = message else { return };
         match statement {
-            // It is the question of a read.
+            // This is a follower's read request, which only reuses the message type.
             Statement::HeartbeatAck { round, .. } if token_in(*round).is_some() => {}
             Statement::Heartbeat { .. } | Statement::HeartbeatAck { .. } => {
                 let last = Last {
@@ -82,7 +87,7 @@ impl LateHeartbeats {
                 };
                 self.last.insert(from, last);
             }
-            // It neither leads nor follows any longer.
+            // The peer is campaigning, so it is no longer a leader or a follower.
             Statement::PreVoteRequest { .. } | Statement::Prepare { .. } => self.forget(from),
             _ => {}
         }
@@ -92,8 +97,8 @@ impl LateHeartbeats {
         self.last.remove(&peer);
     }
 
-    /// One tick passed. Gives what is to be delivered again. `fills_line` says whether this node
-    /// leads, and is sending large messages.
+    /// Returns the messages to redeliver on this tick. `fills_line` is true if this node is the
+    /// leader and is sending large messages.
     pub(super) fn take_due(
         &mut self,
         now: Duration,
@@ -122,7 +127,7 @@ mod tests {
     use crate::paxos::ballot::{Ballot, Slot};
     use crate::paxos::configuration::ConfigurationNumber;
 
-    /// The ticks at which a heartbeat of tick 0 is delivered again.
+    /// Returns the ticks at which a heartbeat received at tick 0 is redelivered.
     fn repeated(then: Statement<Bytes>, bytes_at: impl Fn(u32) -> u32) -> Vec<u32> {
         let (ballot, chosen, configuration) = (Ballot::ZERO, Slot(0), ConfigurationNumber(1));
         let mut late = LateHeartbeats::default();

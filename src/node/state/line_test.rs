@@ -1,10 +1,13 @@
-//! Measures this node's lines to a quorum without the leader, when the leader's own are slow.
+//! A bandwidth test that a follower runs when the leader reports slow links. It measures the
+//! bandwidth from this node to a quorum that excludes the leader.
 //!
-//! Followers send each other nothing, so only a test tells whether one of them would be a faster
-//! leader. It sends padding of doubling size until one round takes long. A slow line carries only
-//! the first round, and one that allows a short burst is not taken for fast.
+//! Followers normally send each other no data, so only a test can show whether a follower would be
+//! a faster leader. The test sends padding, and doubles its size until a round takes long. This way
+//! a slow link carries only the first round, and a link that allows short bursts is not mistaken
+//! for a fast link.
 //!
-//! A node that has given way also tests, so that leadership can move back once its lines are good.
+//! A node that stepped down because of its links also runs the test, so that leadership can return
+//! once they recover.
 
 use super::network::Network;
 use super::node::Node;
@@ -16,50 +19,54 @@ use crate::wire::peer::condition::Condition;
 use crate::wire::peer::envelope::PeerMessage;
 use std::time::Duration;
 
-/// The last round. Its time is measured to a tick, which tells rates up to 100 MB/s.
+/// The size of the largest round. With a resolution of one tick, it measures rates up to 100 MB/s.
 const ROUND_BYTES_MAX: usize = 1 << 20;
 
 /// A round that takes this long is the last.
 const LONG_ROUND: Duration = Duration::from_millis(400);
 
-/// A test without a result is given up after this.
+/// The test is abandoned if a round has not completed after this long.
 const ROUND_MAX: Duration = Duration::from_secs(5);
 
-/// For how long a result is told.
+/// How long a result is reported to peers.
 const RESULT_COUNTS: Duration = Duration::from_secs(10);
 
-/// Between two tests for one leader. A test takes a line of 100 KB/s for a second or two.
+/// The interval between tests under the same leader. A test occupies a 100 KB/s link for a second
+/// or two.
 const TEST_EVERY: Duration = Duration::from_secs(30);
 
-/// Between two tests of a node that has given way: its lines may stay slow for good.
+/// The interval between tests on a node that has stepped down. It is long because the node's links
+/// may be permanently slow.
 const RETEST_EVERY: Duration = Duration::from_secs(120);
 
 struct Round {
     bytes: usize,
     began: Duration,
-    /// The peers that are sent the padding, and their receipts until then.
+    /// The peers that receive the padding, each with its count of delivery receipts before the
+    /// round.
     peers: Vec<(NodeId, u64)>,
-    /// So many of them must confirm it.
+    /// How many peers must confirm delivery.
     needed: usize,
-    /// The leader, if its lines are in doubt.
+    /// The leader, if it is excluded from the test because it reported slow links.
     left_out: Option<NodeId>,
 }
 
 #[derive(Default)]
 pub(crate) struct LineTest {
     round: Option<Round>,
-    /// For which leader the last test began, and when.
+    /// The leader at the start of the last test, and the start time.
     last: Option<(NodeId, Duration)>,
-    /// Bytes in a second, and when that was measured.
+    /// The measured bandwidth in bytes per second, and the time of the measurement.
     result: Option<(u64, Duration)>,
-    /// The last rate at which this node, leading, held batches up.
+    /// The bandwidth last measured while this node was the leader and its links delayed batches.
     slow_rate: u64,
-    /// It has given way, and no test has found its lines far faster than that since.
+    /// Whether this node has stepped down, and no later test measured far more than `slow_rate`.
     pub(crate) has_slow_lines: bool,
 }
 
 impl LineTest {
-    /// Gives the rate for this node's [`Condition`]. `may_return` if leadership could move here.
+    /// Advances the test, and returns the bandwidth to report in this node's [`Condition`].
+    /// `may_return` is true if leadership could move back to this node.
     pub(crate) fn tick(
         &mut self,
         may_return: bool,
@@ -102,7 +109,7 @@ impl LineTest {
         } else if took < LONG_ROUND && bytes < ROUND_BYTES_MAX {
             self.round = begin(2 * bytes, *left_out, node, network);
         } else {
-            // As leader, this node would share its line among all nodes with a role.
+            // As leader, this node would share its bandwidth among all nodes with a role.
             let all = node.replica().map_or(0, |it| it.configurations().participants().len());
             let share = peers.len() as f64 / all.saturating_sub(1).max(1) as f64;
             let rate = (bytes as f64 * share / took.as_secs_f64()) as u64;
@@ -113,7 +120,8 @@ impl LineTest {
     }
 }
 
-/// None if there is no quorum without that node, or one that needs no line.
+/// Starts a round. Returns `None` if no quorum is reachable without `left_out`, or if this node is
+/// a quorum by itself.
 fn begin(
     bytes: usize,
     left_out: Option<NodeId>,
@@ -140,7 +148,7 @@ fn ticks_in_a_second() -> u64 {
     (Duration::from_secs(1).as_micros() / TICK.as_micros()) as u64
 }
 
-/// What the replica is to know of the peers' reports.
+/// Summarizes the peers' fault reports for the replica.
 pub(crate) fn reported<'a>(
     me: NodeId,
     conditions: impl Iterator<Item = (NodeId, &'a Condition)>,
@@ -155,7 +163,7 @@ pub(crate) fn reported<'a>(
         let rate = it.line_rate.filter(|_| !is_ailing);
         reported.rates.extend(rate.map(|rate| (id, rate / ticks_in_a_second())));
     }
-    // A test shows only the way out.
+    // A test measures only outbound bandwidth, so ignore nodes that some peer cannot send to.
     reported.rates.retain(|id, _| !unreached.contains(id));
     reported
 }

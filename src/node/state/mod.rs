@@ -1,6 +1,8 @@
-//! The parts of a node's state that every request touches: the protocol's roles, the store, the log
-//! and the peers. [`events`] lists what can happen to them, and [`world`] and [`peers`] what they
-//! need from outside.
+//! The parts of a node's state that every request uses: the Paxos roles, the store, the log and the
+//! peers.
+//!
+//! [`events`] defines the driver's inputs. [`world`] and [`peers`] define its interfaces to the
+//! clock, randomness, threads and the network.
 
 pub(crate) mod acceptor_log;
 pub(crate) mod applied;

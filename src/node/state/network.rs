@@ -1,5 +1,8 @@
-//! The other nodes: the way to them, what they look like from here, how long to wait for them, and
-//! what their acceptors pledged.
+//! The driver's interface to its peers. It sends messages, tracks each peer's health, and derives
+//! timeouts from measured delays.
+//!
+//! It also remembers each acceptor's highest *pledge* (promise or vote). Sending that pledge back
+//! lets the acceptor detect that its log was rolled back.
 
 use super::late_heartbeats::LateHeartbeats;
 use super::node::Node;
@@ -23,25 +26,24 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Silence for so many election timeouts means something.
+/// A peer is suspected after this many election timeouts of silence.
 pub(crate) const SILENT_ELECTIONS: u32 = 2;
 
-/// This node's peers, and the way to them.
+/// The transport to the peers, and this node's knowledge of them.
 pub(crate) struct Network<P> {
     links: P,
     pub(crate) outlook: PeerTable,
     pub(crate) copies: StoreCopies,
     late_heartbeats: LateHeartbeats,
-    /// The highest pledge of each acceptor that was seen.
+    /// The highest pledge received from each acceptor.
     highest_pledges: BTreeMap<NodeId, HighestPledge>,
     timeouts: Timeouts,
-    /// Of this node's own log.
+    /// The smoothed duration of a sync of this node's log.
     sync_time: Smoothed,
     timing: Timing,
 }
 
 impl<P: Peers> Network<P> {
-    /// Nothing is measured yet.
     pub(crate) fn new(links: P, timeouts: Timeouts) -> Network<P> {
         Network {
             links,
@@ -72,23 +74,24 @@ impl<P: Peers> Network<P> {
         self.links.has_expired_certificate()
     }
 
-    /// The peers for which earlier messages still wait to be sent.
+    /// Returns the peers that still have unsent messages queued.
     pub(crate) fn backlogged(&self) -> BTreeSet<NodeId> {
         self.links.backlogged()
     }
 
-    /// Tells the replica how large messages move. Called once in each tick.
+    /// Reports the progress of large messages to the replica. Called once per tick.
     pub(crate) fn observe_lanes(&self, replica: &mut Replica<Bytes>) {
         replica.observe_lanes(|peer| self.links.bulk_lane(peer));
     }
 
-    /// A message of the protocol came.
+    /// Records the arrival of a Paxos message.
     pub(crate) fn heard(&mut self, from: NodeId, message: &Message<Bytes>, now: Duration) {
         self.outlook.heard(from, message, now);
         self.late_heartbeats.heard(from, message, now);
     }
 
-    /// Lets bytes that arrive stand in for late heartbeats. Called once in each tick.
+    /// Redelivers a peer's last heartbeat or acknowledgement if other traffic is delaying the next
+    /// one. Called once per tick.
     pub(crate) fn repeat_late_heartbeats(&mut self, node: &mut Node<impl World>) {
         let (now, links) = (node.now(), &self.links);
         let socket_bytes = |peer| Some(links.bulk_lane(peer)?.socket_bytes);
@@ -97,7 +100,8 @@ impl<P: Peers> Network<P> {
             self.late_heartbeats.take_due(now, self.timing, fills_line, socket_bytes)
         {
             let Some((replica, effects)) = node.protocol() else { return };
-            // It keeps a leadership, and brings none back.
+            // A redelivered message may sustain the current leader, but must not revive a former
+            // one.
             let is_current = match statement {
                 Statement::Heartbeat { .. } => replica.status().leader == Some(from),
                 _ => replica.is_leading(),
@@ -109,7 +113,7 @@ impl<P: Peers> Network<P> {
         }
     }
 
-    /// This node's link to a peer broke, or cannot be made.
+    /// Records that the connection to a peer was lost, or could not be established.
     pub(crate) fn link_down(&mut self, peer: NodeId, error: String, now: Duration) {
         self.outlook.link_down(peer, error, now);
         self.late_heartbeats.forget(peer);
@@ -125,7 +129,7 @@ impl<P: Peers> Network<P> {
         self.links.dialled_by(node)
     }
 
-    /// This node's link to a peer stands. The peer learns what its acceptor was seen to pledge.
+    /// Records a new connection to a peer, and sends the peer the highest pledge seen from it.
     pub(crate) fn link_up(&mut self, peer: NodeId, now: Duration) {
         self.outlook.link_up(peer, now);
         self.copies.link_up(peer);
@@ -134,9 +138,10 @@ impl<P: Peers> Network<P> {
         }
     }
 
-    /// Keeps the highest pledge of each acceptor, to send it to that acceptor when a link to it
-    /// stands again. One that pledges under another ballot now is sent it at once: if that pledge
-    /// is from an old log, what is kept here is about to be replaced.
+    /// Records an acceptor's highest pledge, to be sent back to it after a reconnect.
+    ///
+    /// If the ballot has changed, the previously recorded pledge is sent back at once. The new
+    /// pledge might come from a rolled-back log, and would overwrite the evidence.
     pub(crate) fn remember_pledge(
         &mut self,
         of: NodeId,
@@ -156,32 +161,33 @@ impl<P: Peers> Network<P> {
         }
     }
 
-    /// Whether a peer answers this node, which leads.
+    /// Returns whether a peer is responding. Meaningful only on the leader.
     pub(crate) fn answers(&self, id: NodeId, now: Duration) -> bool {
         let limit = self.election_timeout() * SILENT_ELECTIONS;
         let state = |peer: &Peer| peer.state(now, limit, Silence::AfterQuestion);
         self.outlook.peer(id).map(state) == Some(PeerState::Up)
     }
 
-    /// Whether a peer said that it keeps no store.
+    /// Returns whether a peer has reported that it has no store.
     pub(crate) fn lacks_store(&self, id: NodeId) -> bool {
         self.outlook.peer(id).is_some_and(|peer| peer.keeps_store == Some(false))
     }
 
-    /// A sync of this node's log took so long.
+    /// Records the duration of a sync of this node's log.
     pub(crate) fn synced(&mut self, took: Duration) {
         self.sync_time.add(took);
     }
 
-    /// Other bounds hold from the next tick on.
+    /// Sets new bounds for the timeouts. They take effect on the next tick.
     pub(crate) fn set_timeouts(&mut self, timeouts: Timeouts) {
         self.timeouts = timeouts;
     }
 
-    /// Has the replica wait for as long as suits what is measured now.
+    /// Adapts the replica's timeouts to the current measurements.
     pub(crate) fn retime(&mut self, replica: &mut Replica<Bytes>, now: Duration) {
         if replica.is_client() {
-            // A client gets few heartbeats, so the time between them says nothing of the network.
+            // A node without a role gets few heartbeats, so their spacing does not reflect the
+            // network.
             self.outlook.forget_gap();
         }
         let round_trip = self.outlook.slowest_round_trip(replica.configurations().newest());
@@ -205,7 +211,7 @@ impl<P: Peers> Network<P> {
         self.timing
     }
 
-    /// The silence after which a leader is given up.
+    /// Returns how long a leader may be silent before it is considered lost.
     pub(crate) fn election_timeout(&self) -> Duration {
         TICK * self.timing.election
     }

@@ -1,5 +1,5 @@
-//! This node itself: its id, its clock, its part in the protocol, and what the chosen entries
-//! amount to here. All other parts of the driver look at it.
+//! The core state of a node: its id, its clock, its Paxos replica, and the applied state. All other
+//! components of the driver use it.
 
 use super::applied::{Applied, Executed, Foundation};
 use super::backlog::Task;
@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Gives the driver a turn, from any thread.
+/// A callback that wakes the driver's event loop from any thread.
 pub(crate) type Wake = Arc<dyn Fn() + Send + Sync>;
 
 fn then_wake(work: Task, wake: &Wake) -> Task {
@@ -37,25 +37,26 @@ fn slot_then_wake(apply: SlotTask, wake: &Wake) -> SlotTask {
     })
 }
 
-/// The node itself.
 pub(crate) struct Node<W> {
-    /// Does nothing until a runner sets it: the next tick is a turn too.
+    /// Wakes the driver. The default does nothing, which only delays the driver until the next
+    /// tick.
     pub(crate) wake: Wake,
     id: NodeId,
     world: W,
-    /// None on a node that was never given a genesis.
+    /// `None` if this node never joined a cluster.
     replica: Option<Replica<Bytes>>,
-    /// What the replica wants done; the driver does it.
+    /// The effects that the replica has requested and the driver has yet to carry out.
     pub(crate) effects: Effects<Bytes>,
     pub(crate) applied: Applied,
-    /// When the replica last sent the commands that it had gathered for the leader.
+    /// When the replica last sent its batched commands to the leader.
     flushed: Duration,
-    /// When the last stamp was applied, if this node made it under its present ballot.
+    /// When the latest timestamp was applied, provided that this node issued it under its current
+    /// ballot.
     stamped: Option<Duration>,
 }
 
 impl<W: World> Node<W> {
-    /// As its log left it. This decides which roles it has, and whether it keeps a store.
+    /// Restores the node from its log, which determines its roles and whether it has a store.
     pub(crate) fn start(
         id: NodeId,
         mut world: W,
@@ -72,8 +73,9 @@ impl<W: World> Node<W> {
         }
         let seed = world.random();
         let replica = Replica::new(Start { id, incarnation, seed, timing, recovered });
-        // Of a node that became a learner later, the snapshots hold no rows. Where the log does not
-        // hold the beginning either, the node votes on, and gets the rows from a peer.
+        // A snapshot taken before this node became a learner has no rows. If the log is also
+        // truncated, the node starts without a store, keeps voting, and fetches the rows from a
+        // peer.
         let has_rows = foundation.loaded.as_ref().is_none_or(|loaded| loaded.store.is_some());
         let keeps_store = replica.as_ref().is_some_and(|replica| {
             let is_to_keep_one = replica.configurations().newest().keeps_store(id);
@@ -100,27 +102,28 @@ impl<W: World> Node<W> {
         self.id
     }
 
-    /// Time on this node's clock.
+    /// Returns the time on this node's monotonic clock.
     pub(crate) fn now(&self) -> Duration {
         self.world.now()
     }
 
-    /// Time on the clock that replicated time is measured with.
+    /// Returns the time on the unadjusted clock that is used to advance replicated time.
     pub(crate) fn steady(&self) -> Duration {
         self.world.steady()
     }
 
-    /// Replicated time, carried on by this node's clock.
+    /// Returns the replicated time, extrapolated with this node's clock.
     pub(crate) fn time(&self) -> ClusterTime {
         self.applied.time(self.steady())
     }
 
-    /// When the last stamp was applied, if this node made it under its present ballot.
+    /// Returns when the latest timestamp was applied, provided that this node issued it under its
+    /// current ballot.
     pub(crate) fn stamped(&self) -> Option<Duration> {
         self.stamped
     }
 
-    /// Takes in the next slot of the backlog, unless it has to wait.
+    /// Applies the next chosen slot, if one is ready.
     pub(crate) fn apply_next(&mut self) -> Option<Executed> {
         let Node { applied, world, wake, .. } = self;
         let prepared = applied.prepare(|apply| world.offload_slot(slot_then_wake(apply, wake)))?;
@@ -137,7 +140,7 @@ impl<W: World> Node<W> {
         Some(executed)
     }
 
-    /// The time of day, for people.
+    /// Returns the wall-clock time, for display only.
     pub(crate) fn wall(&self) -> Duration {
         self.world.wall()
     }
@@ -146,12 +149,12 @@ impl<W: World> Node<W> {
         self.world.random()
     }
 
-    /// See [`World::offload_slot`]. The driver gets a turn when the work is done.
+    /// Calls [`World::offload_slot`], and wakes the driver when the work is done.
     pub(crate) fn offload_slot(&self, apply: SlotTask) {
         self.world.offload_slot(slot_then_wake(apply, &self.wake));
     }
 
-    /// The same for [`World::offload_gently`].
+    /// Calls [`World::offload_gently`], and wakes the driver when the work is done.
     pub(crate) fn offload_gently(&self, work: Task) {
         self.world.offload_gently(then_wake(work, &self.wake));
     }
@@ -160,17 +163,17 @@ impl<W: World> Node<W> {
         self.replica.as_ref()
     }
 
-    /// The replica, and where it puts what it wants done.
+    /// Returns the replica, together with the buffer for its effects.
     pub(crate) fn protocol(&mut self) -> Option<(&mut Replica<Bytes>, &mut Effects<Bytes>)> {
         self.replica.as_mut().map(|replica| (replica, &mut self.effects))
     }
 
-    /// The newest configuration that it knows.
+    /// Returns the newest configuration that this node knows.
     pub(crate) fn newest(&self) -> Option<&Configuration> {
         self.replica.as_ref().map(|replica| replica.configurations().newest())
     }
 
-    /// The member as the newest configuration has it, or the one before.
+    /// Looks up a member in the newest configuration, or else in the previous configuration.
     fn member(&self, id: NodeId) -> Option<&Member> {
         self.replica.as_ref().and_then(|replica| replica.configurations().member(id))
     }
@@ -179,39 +182,43 @@ impl<W: World> Node<W> {
         self.member(id).is_some()
     }
 
-    /// Whether entries that this node lacks are in no log any more, as far as it was told.
+    /// Returns whether this node needs a snapshot, because its peers have truncated entries that it
+    /// is missing.
     pub(crate) fn lacks_entries(&self) -> bool {
         self.replica.as_ref().is_some_and(|replica| replica.needs_snapshot().is_some())
     }
 
-    /// The last slot that its log no longer holds.
+    /// Returns the last slot that has been truncated from this node's log.
     pub(crate) fn dropped(&self) -> Slot {
         self.replica.as_ref().map_or(Slot(0), |replica| replica.truncation_point().previous())
     }
 
-    /// What a member is called, or its id.
+    /// Returns a member's name, or its id if the name is unknown.
     pub(crate) fn name(&self, id: NodeId) -> String {
         self.member(id).map_or_else(|| id.to_string(), |member| member.name.clone())
     }
 
-    /// Its log becomes the memory of a new voter, if it is that of none.
+    /// Gives the log a new voter generation (the identity under which an acceptor votes), unless it
+    /// already has a usable one.
     pub(crate) fn become_voter(&mut self) {
-        // Drawn here, and anew for each question: no other node ever names it, and one that comes
-        // late cannot bring back a voter whose promises are lost.
+        // The generation is drawn locally for each request, and never supplied by a peer. A delayed
+        // request therefore cannot revive a voter whose promises were lost.
         let generation = VoterGeneration(self.random());
         if let Some((replica, effects)) = self.protocol() {
             replica.become_voter(generation, effects);
         }
     }
 
-    /// Whether it is a learner that keeps no store yet. It builds one: see `store_rebuild`.
+    /// Returns whether this node is a learner that still has to build its store (see
+    /// `store_rebuild`).
     pub(crate) fn lacks_store(&self) -> bool {
         let member = self.newest().and_then(|newest| newest.member(self.id));
         member.is_some_and(|member| member.roles.learner) && self.applied.store().is_none()
     }
 
-    /// Another configuration governs: a node that is no learner any more lets its store go, for
-    /// nothing keeps it up to date. Its clients are served from the store of another node.
+    /// Drops the store if this node is no longer a learner, because the store would go stale. The
+    /// node then serves its clients from another node's store. Called when a new configuration
+    /// takes effect.
     pub(crate) fn follow_roles(&mut self) {
         let Some(replica) = &self.replica else { return };
         let next = replica.status().chosen.next();
@@ -221,14 +228,15 @@ impl<W: World> Node<W> {
         }
     }
 
-    /// Has a command chosen, if it gets to a leader.
+    /// Submits a command for consensus. The command may be lost before it reaches a leader.
     pub(crate) fn propose(&mut self, token: u64, command: Bytes) {
         if let Some((replica, effects)) = self.protocol() {
             replica.propose(Token(token), command, effects);
         }
     }
 
-    /// Asks the leader how far to apply before the reads under this token may be answered.
+    /// Requests a read index from the leader: the slot that must be applied before the reads with
+    /// this token can be served.
     pub(crate) fn read(&mut self, token: u64) {
         let is_version_4 = self.applied.has_marks();
         if let Some((replica, effects)) = self.protocol() {
@@ -239,7 +247,7 @@ impl<W: World> Node<W> {
         }
     }
 
-    /// One tick passed, and messages to these peers still wait to be sent.
+    /// Advances the replica by one tick. `backlogged` lists the peers with unsent messages queued.
     pub(crate) fn tick(&mut self, backlogged: BTreeSet<NodeId>) {
         self.read_clock();
         if let Some((replica, effects)) = self.protocol() {
@@ -249,7 +257,7 @@ impl<W: World> Node<W> {
         }
     }
 
-    /// Sends what the replica gathered.
+    /// Makes the replica send the work that it has batched.
     pub(crate) fn flush(&mut self) {
         self.read_clock();
         if let Some((replica, effects)) = self.protocol() {
@@ -258,8 +266,8 @@ impl<W: World> Node<W> {
         }
     }
 
-    /// Comes before each step in which the replica may propose: a stale stamp would make the next
-    /// one a jump.
+    /// Passes the current replicated time to the replica. This must precede every step that may
+    /// propose, because after a stale timestamp the next timestamp would make time jump.
     fn read_clock(&mut self) {
         let (applied, has_marks) = (self.applied.slot(), self.applied.has_marks());
         let stamps = Stamps {
@@ -273,12 +281,12 @@ impl<W: World> Node<W> {
         }
     }
 
-    /// When what gathered was sent last.
+    /// Returns when the replica last sent its batched commands.
     pub(crate) fn flushed(&self) -> Duration {
         self.flushed
     }
 
-    /// Why a request may have got no answer.
+    /// Describes the likely reason why a request timed out.
     pub(crate) fn why_unanswered(&self) -> String {
         let Some(replica) = &self.replica else { return "this node holds no log".to_owned() };
         match replica.status().leader {

@@ -1,10 +1,13 @@
-//! Tells other nodes now and then how far the leader's own acceptor has voted.
+//! Periodically reports the leader's own votes to the other nodes.
 //!
-//! A leader counts its own votes without a message. So no peer could tell that its log was put
-//! back to an older state (see [`rollback`](crate::paxos::rollback)), however long it had led
-//! since. Its newest durable vote is therefore sent as an ordinary `Accepted`: the first of a
-//! ballot at once, later ones at most every [`TELL_EVERY`]. A cluster without writes sends none.
-//! It must never send a vote after a pledge under a higher ballot.
+//! A leader counts its own votes without sending a message. Its peers would therefore be unable to
+//! detect that its log was restored to an older state (see [`rollback`](crate::paxos::rollback)).
+//! To close this gap, the leader sends its newest durable vote as an ordinary `Accepted` message.
+//! The first vote of a ballot is sent at once, and later votes at most once per [`TELL_EVERY`]. An
+//! idle cluster sends nothing.
+//!
+//! A vote must never be reported after the acceptor has sent a *pledge* (a promise or a vote) with
+//! a higher ballot.
 
 use crate::paxos::ballot::{Ballot, NodeId};
 use crate::paxos::configuration::Configuration;
@@ -13,34 +16,38 @@ use crate::paxos::rollback::HighestPledge;
 use bytes::Bytes;
 use std::time::Duration;
 
-/// A copy that lacks only the votes of this long a time may go unnoticed. Each vote that is told
-/// costs a message to each peer, and a busy leader casts thousands a second.
+/// The minimum interval between reports. A rollback by less than this may go unnoticed. Reporting
+/// every vote would be too expensive: each costs a message per peer, and a busy leader casts
+/// thousands per second.
 const TELL_EVERY: Duration = Duration::from_secs(1);
 
-/// When this node last reported its own vote.
+/// Decides when to report this node's own votes.
 #[derive(Debug, Default)]
 pub(crate) struct OwnVotes {
-    /// The newest one, if it was not told yet.
+    /// The newest vote, if it has not been reported yet.
     untold: Option<Pledge<Bytes>>,
-    /// Under which ballot one was told last, and when.
+    /// The ballot of the last reported vote, and the time of the report.
     told: Option<(Ballot, Duration)>,
-    /// The highest ballot of the pledges that left for other reasons.
+    /// The highest ballot among the pledges that the acceptor sent through the normal protocol.
     pledged: Option<Ballot>,
 }
 
 impl OwnVotes {
-    /// This vote is durable.
+    /// Records a vote that has become durable.
     pub(super) fn cast(&mut self, vote: Pledge<Bytes>) {
         self.untold = Some(vote);
     }
 
-    /// Another pledge of the acceptor leaves.
+    /// Records a pledge that the acceptor sends through the normal protocol.
     pub(crate) fn pledged(&mut self, pledge: &Pledge<Bytes>) {
         self.pledged = self.pledged.max(Some(HighestPledge::of(pledge).ballot));
     }
 
-    /// The vote to tell now. None is told after a pledge under a higher ballot: the acceptor would
-    /// not remember having said it, and would be fenced when a peer reported it.
+    /// Takes the vote to report now, if any.
+    ///
+    /// The vote is discarded if a pledge with a higher ballot was already sent. The acceptor would
+    /// not remember sending the older vote, and would be fenced when a peer reported that vote
+    /// back.
     pub(super) fn take_due(&mut self, now: Duration) -> Option<Pledge<Bytes>> {
         let ballot = HighestPledge::of(self.untold.as_ref()?).ballot;
         if self.pledged > Some(ballot) {
@@ -54,13 +61,13 @@ impl OwnVotes {
         self.untold.take()
     }
 
-    /// The log is fenced, or another voter's from now on.
+    /// Discards the unreported vote. Called when the log is fenced or gets a new voter generation.
     pub(crate) fn forget(&mut self) {
         self.untold = None;
     }
 }
 
-/// The other nodes whose report of an old log this node would believe.
+/// Returns the peers from which this node accepts a rollback report: the proposers and learners.
 pub(crate) fn witnesses(me: NodeId, configuration: &Configuration) -> Vec<NodeId> {
     let reports = |id: &NodeId| {
         let roles = configuration.member(*id).map(|member| member.roles);

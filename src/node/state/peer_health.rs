@@ -1,4 +1,5 @@
-//! What a node thinks of its peers, for people and for timeouts. Never input to safety.
+//! Tracks the health and round-trip time of each peer, for status reports and timeouts. The safety
+//! of Paxos never depends on this information.
 
 use super::distance::Distance;
 use super::timeouts::Smoothed;
@@ -15,36 +16,37 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-/// Heartbeats whose time of sending is remembered: more than fit in an election timeout.
+/// How many heartbeat send times are kept. This is more than fit in an election timeout.
 const HEARTBEATS_REMEMBERED: usize = 64;
 
-/// Pre-votes whose time of sending is remembered. Without a leader there are a few in a second, and
-/// the longest timeouts are seconds.
+/// How many pre-vote send times are kept. A node without a leader sends a few pre-votes per second,
+/// and the longest timeouts are several seconds.
 const PRE_VOTES_REMEMBERED: usize = 64;
 
-/// Acknowledgements that come within so short a time are one burst: a peer that was stopped answers
-/// all it missed at once, and only the quickest of those answers says anything about the network.
+/// Acknowledgements that arrive within this interval form one burst, and only the fastest is used.
+/// A peer that was paused acknowledges all missed heartbeats at once, which says nothing about the
+/// network.
 const BURST: Duration = Duration::from_millis(40);
 
-/// Load is taken to lengthen a round trip by this factor at most.
+/// Load is assumed to lengthen a round trip by at most this factor.
 const LOAD_FACTOR_MAX: u32 = 8;
 
-/// How long it counts what a peer said of its space. It repeats that every five seconds, so one
-/// message may get lost. If its last one is, which says that it has room again, writes are refused
-/// in vain for this long.
+/// How long a peer's low-space report stays valid. Reports repeat every five seconds, so this
+/// tolerates one loss. If the final report of free space is lost, writes are needlessly refused for
+/// this long.
 const SPACE_COUNTS: Duration = Duration::from_secs(11);
 
-/// How long a peer's report of its faults counts. It repeats that every second.
+/// How long a peer's fault report stays valid. Reports repeat every second.
 const CONDITION_COUNTS: Duration = Duration::from_secs(3);
 
-/// What it means that a peer says nothing.
+/// How to interpret silence from a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Silence {
-    /// Nothing: it talks to its leader, and that is neither of the two.
+    /// Silence is normal: both nodes are followers, which talk only to the leader.
     Natural,
-    /// This node leads, or sends pre-votes for want of a leader: the peer should answer.
+    /// This node sends heartbeats or pre-votes, and the peer should respond to them.
     AfterQuestion,
-    /// It leads, and so should send heartbeats all the time to a node that takes part.
+    /// The peer is the leader, and should send regular heartbeats to every node with a role.
     OfLeader,
 }
 
@@ -52,39 +54,40 @@ pub(crate) enum Silence {
 #[derive(Debug, Default)]
 pub(crate) struct Peer {
     pub(crate) last_heard: Option<Duration>,
-    /// Since when it owes this node an answer to a heartbeat or a pre-vote.
+    /// When this node sent the oldest heartbeat or pre-vote that the peer has not responded to.
     asked: Option<Duration>,
     pub(crate) round_trip: Smoothed,
     distance: Distance,
-    /// The quickest round trip since this node came to lead.
+    /// The shortest round trip since this node became leader.
     quickest: Option<Duration>,
-    /// When the latest burst of acknowledgements began, and the quickest of them.
+    /// When the latest burst of acknowledgements began, and its shortest round trip.
     burst: Option<(Duration, Duration)>,
     pub(crate) chosen: Option<Slot>,
-    /// Under which voter generation it says that it votes, if it said anything of that: none of a
-    /// node whose acceptor has lost its log, or is fenced.
+    /// The voter generation that the peer last reported. `Some(None)` means that its acceptor has
+    /// lost its log or is fenced.
     pub(crate) votes_as: Option<Option<VoterGeneration>>,
-    /// How its disk does, by its last answer to a heartbeat.
+    /// The disk health in the peer's last heartbeat acknowledgement.
     pub(crate) disk: DiskHealth,
-    /// Whether it says that it keeps a store, if it said anything of that.
+    /// Whether the peer has a store, or `None` if it has not reported that.
     pub(crate) keeps_store: Option<bool>,
-    /// The newest configuration that it knew when it said so.
+    /// The peer's newest configuration when it reported `keeps_store`.
     said_in: Option<ConfigurationNumber>,
-    /// The last configuration in which it may have been no learner, and dropped its store.
+    /// The last configuration in which the peer may have lacked the learner role, and so dropped
+    /// its store.
     no_learner_in: Option<ConfigurationNumber>,
-    /// Whether this node told it of the members over the link that stands.
+    /// Whether this node has announced the membership over the current connection.
     is_told: bool,
-    /// It is to be told even if no link to it was reported: that report may have come before the
-    /// peer was a member, and was forgotten then.
+    /// Whether to announce the membership even if no connection is known. A connection that came up
+    /// before the peer became a member may have been forgotten.
     is_owed: bool,
     /// See [`PeerTable::link`].
     linked: Option<bool>,
-    /// Since when it does not, and why.
+    /// If the connection is down: when it failed, and the latest error.
     pub(crate) broken: Option<(Duration, String)>,
 }
 
 impl Peer {
-    /// In one word; beyond `limit` the silence means something.
+    /// Classifies the peer. It is suspect after an unexpected silence longer than `limit`.
     pub(crate) fn state(&self, now: Duration, limit: Duration, silence: Silence) -> PeerState {
         let since = match silence {
             Silence::Natural => None,
@@ -103,14 +106,16 @@ impl Peer {
 }
 
 impl Peer {
-    /// Its round trip without load. A route that became longer shows only in the mean.
+    /// Estimates the round-trip time without load. The mean is used as well as the minimum, because
+    /// the minimum cannot show that a route has become slower.
     fn link(&self) -> Option<Duration> {
         Some(self.quickest?.max(self.round_trip.mean().unwrap_or_default() / LOAD_FACTOR_MAX))
     }
 
-    /// It answered a heartbeat or a pre-vote of that time, however late. Were reports that come too
-    /// late for their pre-vote not measured, nodes farther apart than the least timeout bears would
-    /// never elect a first leader, and only a leader measures anything else.
+    /// Records the response to a heartbeat or pre-vote that was sent at time `asked`.
+    ///
+    /// Even a response to an expired pre-vote is measured. Otherwise nodes whose round trip exceeds
+    /// the minimum timeout would never raise that timeout, and could not elect a first leader.
     fn answered(&mut self, asked: Duration, now: Duration) {
         let took = now.saturating_sub(asked);
         self.distance.add(took, now);
@@ -133,19 +138,19 @@ impl Peer {
 #[derive(Debug, Default)]
 pub(crate) struct PeerTable {
     peers: BTreeMap<NodeId, Peer>,
-    /// What those said that have little space left, and when. Mostly empty.
+    /// The latest report of each peer that is low on space, with its arrival time. Usually empty.
     spaces: BTreeMap<NodeId, (MemberSpace, Duration)>,
-    /// The same for those that have faults.
+    /// The latest report of each peer that has faults, with its arrival time.
     conditions: BTreeMap<NodeId, (Condition, Duration)>,
     heartbeats: VecDeque<(Ballot, u64, Duration)>,
     pre_votes: VecDeque<(u64, Duration)>,
-    /// Between heartbeats of one leader under one ballot.
+    /// The smoothed interval between received heartbeats of the same ballot.
     gap: Smoothed,
     last_heartbeat: Option<(Ballot, Duration)>,
 }
 
 impl PeerTable {
-    /// How many rounds of heartbeats and of pre-votes are remembered.
+    /// Returns how many heartbeat and pre-vote send times are stored, and the limits.
     pub(crate) fn depths(&self) -> [Depth; 2] {
         let heartbeats = self.heartbeats.len();
         [
@@ -158,17 +163,17 @@ impl PeerTable {
         self.peers.get(&id)
     }
 
-    /// Whether this node's own link to a peer stands; none if it was never tried.
+    /// Returns whether this node's connection to a peer is up, or `None` if it was never attempted.
     pub(crate) fn link(&self, id: NodeId) -> Option<bool> {
         self.peer(id).and_then(|peer| peer.linked)
     }
 
-    /// A peer said something beside the protocol: it is there.
+    /// Records that a peer is alive, because it sent a message other than a Paxos message.
     pub(crate) fn alive(&mut self, from: NodeId, now: Duration) {
         self.peers.entry(from).or_default().last_heard = Some(now);
     }
 
-    /// A peer has answered the probe of that time.
+    /// Records a peer's response to the latency probe that was sent at time `sent`.
     pub(crate) fn echoed(&mut self, from: NodeId, sent: Duration, now: Duration) {
         if let Some(took) = now.checked_sub(sent) {
             self.peers.entry(from).or_default().distance.add(took, now);
@@ -180,13 +185,13 @@ impl PeerTable {
         self.peer(id).filter(|peer| peer.linked != Some(false))?.distance.get(now)
     }
 
-    /// A peer is there, and owes no answer.
+    /// Records that a peer is alive and has no response outstanding.
     pub(super) fn answers(&mut self, from: NodeId, now: Duration) {
         let peer = self.peers.entry(from).or_default();
         (peer.last_heard, peer.asked) = (Some(now), None);
     }
 
-    /// A peer said something; if it answers a heartbeat, the round trip is measured.
+    /// Records a Paxos message from a peer, and measures the round trip if it is a response.
     pub(crate) fn heard(&mut self, from: NodeId, message: &Message<Bytes>, now: Duration) {
         let peer = self.peers.entry(from).or_default();
         (peer.last_heard, peer.asked) = (Some(now), None);
@@ -228,8 +233,7 @@ impl PeerTable {
         }
     }
 
-    /// This node sent something; the time of a heartbeat is remembered, and which peers owe an
-    /// answer.
+    /// Records the send time of an outgoing heartbeat or pre-vote, and which peers should respond.
     pub(crate) fn said(&mut self, outgoing: &Outgoing<Bytes>, now: Duration) {
         let asks = |said: &_| {
             matches!(said, Statement::Heartbeat { .. } | Statement::PreVoteRequest { .. })
@@ -256,9 +260,9 @@ impl PeerTable {
         }
     }
 
-    /// The peer greeted over this node's own link, so it is alive.
+    /// Records that this node has connected to a peer, which also proves that the peer is alive.
     pub(crate) fn link_up(&mut self, peer: NodeId, now: Duration) {
-        // It may have been started anew, and says so again if it has little space still.
+        // The peer may have restarted. If it is still low on space, it will report that again.
         self.spaces.remove(&peer);
         let peer = self.peers.entry(peer).or_default();
         (peer.linked, peer.is_told) = (Some(true), false);
@@ -275,7 +279,7 @@ impl PeerTable {
         peer.broken = Some((since, error));
     }
 
-    /// A peer told what it knows of the members; one that knows less than this node is told again.
+    /// Records a peer's membership announcement. If it is outdated, this node will announce again.
     pub(crate) fn told_of_members(
         &mut self,
         from: NodeId,
@@ -287,7 +291,7 @@ impl PeerTable {
         peer.is_told &= known.configuration >= newest;
     }
 
-    /// This node learned a configuration, and `before` was the newest until then.
+    /// Records that this node's newest configuration has changed from `before` to `newest`.
     pub(crate) fn reconfigured(&mut self, before: ConfigurationNumber, newest: &Configuration) {
         let previous = ConfigurationNumber(newest.number.0 - 1);
         for (id, peer) in &mut self.peers {
@@ -299,37 +303,37 @@ impl PeerTable {
         }
     }
 
-    /// The peers that said last that they keep a store.
+    /// Returns the peers that have a store according to their latest report.
     pub(crate) fn stores(&self) -> impl Iterator<Item = NodeId> {
         self.peers.iter().filter(|(_, peer)| peer.keeps_store == Some(true)).map(|(id, _)| *id)
     }
 
-    /// Whether a learner has reported a store since it became one.
+    /// Returns whether a peer has reported a store since it last became a learner.
     pub(crate) fn has_reported_store(&self, id: NodeId) -> bool {
         self.peer(id)
             .is_some_and(|peer| peer.keeps_store == Some(true) && peer.said_in > peer.no_learner_in)
     }
 
-    /// These peers are to be told again.
+    /// Schedules another membership announcement to these peers.
     pub(crate) fn tell_again(&mut self, ids: impl Iterator<Item = NodeId>) {
         for id in ids {
             self.peers.entry(id).and_modify(|peer| (peer.is_told, peer.is_owed) = (false, true));
         }
     }
 
-    /// A peer told what it has left for more data.
+    /// Records a peer's report of its free space.
     pub(crate) fn told_of_space(&mut self, from: NodeId, space: MemberSpace, now: Duration) {
         self.spaces.insert(from, (space, now));
     }
 
-    /// What peers said of their space lately.
+    /// Returns the peers' unexpired reports of their free space.
     pub(crate) fn spaces(&self, now: Duration) -> impl Iterator<Item = (NodeId, MemberSpace)> {
         let counts = move |when: Duration| now.saturating_sub(when) < SPACE_COUNTS;
         let spaces = self.spaces.iter().filter(move |(_, (_, when))| counts(*when));
         spaces.map(|(id, (space, _))| (*id, *space))
     }
 
-    /// A peer told of its faults.
+    /// Records a peer's fault report.
     pub(crate) fn told_of_condition(&mut self, from: NodeId, condition: Condition, now: Duration) {
         self.conditions.retain(|id, (_, when)| *id != from && now < *when + CONDITION_COUNTS);
         if condition != Condition::default() {
@@ -337,25 +341,25 @@ impl PeerTable {
         }
     }
 
-    /// What a peer said of its faults lately.
+    /// Returns a peer's fault report, unless it has expired.
     pub(crate) fn condition(&self, peer: NodeId, now: Duration) -> Option<&Condition> {
         let (condition, when) = self.conditions.get(&peer)?;
         (now < *when + CONDITION_COUNTS).then_some(condition)
     }
 
-    /// The same of all peers.
+    /// Returns the unexpired fault reports of all peers.
     pub(crate) fn conditions(&self, now: Duration) -> impl Iterator<Item = (NodeId, &Condition)> {
         let fresh =
             self.conditions.iter().filter(move |(_, (_, when))| now < *when + CONDITION_COUNTS);
         fresh.map(|(id, (condition, _))| (*id, condition))
     }
 
-    /// What this node tells of itself has changed: all are to be told again.
+    /// Schedules a membership announcement to all peers, because its content has changed.
     pub(crate) fn tell_anew(&mut self) {
         self.peers.values_mut().for_each(|peer| peer.is_told = false);
     }
 
-    /// The peers to be told of the members now. They count as told from now on.
+    /// Returns the peers that are due a membership announcement, and marks it as sent.
     pub(crate) fn take_untold(&mut self) -> Vec<NodeId> {
         let peers = self.peers.iter_mut();
         let untold = peers.filter(|(_, peer)| peer.linked.unwrap_or(peer.is_owed) && !peer.is_told);
@@ -366,15 +370,15 @@ impl PeerTable {
         untold.map(tell).collect()
     }
 
-    /// Forgets the peers to which no links are kept any more.
+    /// Forgets all peers that are not in `contacts`.
     pub(crate) fn keep(&mut self, contacts: &BTreeSet<NodeId>) {
         self.peers.retain(|id, _| contacts.contains(id));
         self.spaces.retain(|id, _| contacts.contains(id));
     }
 
-    /// Another node leads. Round trips are no longer measured here, and what load made of the last
-    /// ones must not decide how long the next leader's silence is borne: of each peer only the
-    /// quickest is kept, which is what the network itself takes.
+    /// Resets each round-trip estimate to its minimum when another node becomes leader. A follower
+    /// takes no new samples, so estimates inflated by load would keep its election timeout too
+    /// long.
     pub(crate) fn follow(&mut self) {
         for peer in self.peers.values_mut() {
             if let Some(quickest) = peer.quickest.take() {
@@ -383,18 +387,17 @@ impl PeerTable {
         }
     }
 
-    /// Measures anew how far apart heartbeats arrive.
+    /// Discards the measured interval between heartbeats.
     pub(super) fn forget_gap(&mut self) {
         self.gap = Smoothed::default();
     }
 
-    /// How far apart a leader's heartbeats arrive at this node.
+    /// Returns the smoothed interval at which the leader's heartbeats arrive.
     pub(super) fn gap(&self) -> Smoothed {
         self.gap
     }
 
-    /// The round trip that a quorum's worth of heartbeats has to wait for: that of the slowest
-    /// acceptor that answers. Peers that are gone do not count.
+    /// Returns the round-trip time of the slowest acceptor, ignoring disconnected acceptors.
     pub(super) fn slowest_round_trip(&self, configuration: &Configuration) -> Smoothed {
         let measured = configuration.acceptors().filter_map(|id| self.peers.get(&id));
         measured
@@ -404,7 +407,7 @@ impl PeerTable {
             .unwrap_or_default()
     }
 
-    /// The distance within which an acceptor finds the others that its election takes.
+    /// Returns the round-trip time within which this node reaches enough acceptors to be elected.
     pub(super) fn election_distance(
         &self,
         configuration: &Configuration,
@@ -416,14 +419,15 @@ impl PeerTable {
         all.into_iter().take(configuration.quorums().campaign() - 1).next_back()
     }
 
-    /// This leader's quickest round trip to the farthest acceptor. A later queue does not show.
+    /// Returns the minimum round-trip time to the farthest acceptor, which excludes queueing
+    /// delays.
     pub(super) fn idle_round_trip(&self, configuration: &Configuration) -> Smoothed {
         let measured = configuration.acceptors().filter_map(|id| self.peers.get(&id));
         let linked = measured.filter(|peer| peer.linked != Some(false));
         linked.filter_map(|peer| peer.quickest).max().map(Smoothed::steady).unwrap_or_default()
     }
 
-    /// The slowest round trip without load: what the network itself takes.
+    /// Returns the longest estimated round-trip time to an acceptor in the absence of load.
     pub(super) fn longest_link(&self, configuration: &Configuration) -> Option<Duration> {
         let measured = configuration.acceptors().filter_map(|id| self.peers.get(&id));
         measured.filter(|peer| peer.linked != Some(false)).filter_map(Peer::link).max()
@@ -484,7 +488,7 @@ mod tests {
         table.link_up(PEER, second(0));
         let after = Silence::AfterQuestion;
         assert_eq!(state(&table, second(9), after), PeerState::Up, "nobody asked it anything");
-        // Asking again does not start the time anew.
+        // A repeated request does not restart the timer.
         request_pre_votes(&mut table, second(9));
         request_pre_votes(&mut table, second(10));
         assert_eq!(state(&table, second(10), after), PeerState::Up);
@@ -511,8 +515,8 @@ mod tests {
         assert_eq!(state(&table), (PeerState::Up, Some(Duration::ZERO)), "its greeting was heard");
     }
 
-    /// A leader under load sees acknowledgements late. Once it follows, nothing measures anew, and
-    /// it would bear the next leader's silence for ten of those round trips.
+    /// A leader under load measures long round trips. As a follower it takes no new samples, so
+    /// without a reset its election timeout would stay at ten of those round trips.
     #[test]
     fn a_leader_that_follows_forgets_what_load_did_to_its_round_trips() {
         let every = Duration::from_millis(50);
@@ -543,9 +547,8 @@ mod tests {
         assert!(table.peer(PEER).and_then(Peer::link) > Some(Duration::from_millis(5)));
     }
 
-    /// A peer that was stopped for two seconds answers forty heartbeats at once. Taken one by one
-    /// they would say that its round trip is a second, and the next dead leader would be borne for
-    /// as long.
+    /// A peer that was paused for two seconds acknowledges forty heartbeats at once. As separate
+    /// samples, they would suggest a round trip of one second and delay the next failover.
     #[test]
     fn a_backlog_of_answers_is_one_measurement() {
         let every = Duration::from_millis(50);

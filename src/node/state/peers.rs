@@ -7,22 +7,26 @@ use crate::transport::peers::routes::Reach;
 use crate::wire::peer::envelope::PeerMessage;
 use std::collections::BTreeSet;
 
-/// The way to other nodes. It may drop, duplicate, delay and reorder, but not invent.
+/// The transport to other nodes. It may drop, duplicate, delay and reorder messages, but must not
+/// forge them.
 pub trait Peers {
-    /// Sends one message to each of `to`. Never blocks; what does not fit is dropped.
+    /// Sends a message to each node in `to`. Never blocks: the message is dropped if a queue is
+    /// full.
     fn send(&mut self, to: &[NodeId], message: PeerMessage);
-    /// Whether this peer understands reports of conditions, which older versions do not.
+    /// Returns whether the peer understands fault reports (`Condition`). Older versions do not.
     fn takes_reports(&self, peer: NodeId) -> bool;
-    /// Whether a certificate by which peers and clients know this node has expired.
+    /// Returns whether a certificate that identifies this node to peers and clients has expired.
     fn has_expired_certificate(&self) -> bool;
-    /// The peers for which earlier messages still wait to be sent.
+    /// Returns the peers that still have unsent messages queued.
     fn backlogged(&self) -> BTreeSet<NodeId>;
-    /// The progress of large messages to and from a peer; none if this way cannot tell.
+    /// Returns the progress of large messages to and from a peer, or `None` if the transport does
+    /// not track it.
     fn bulk_lane(&self, peer: NodeId) -> Option<BulkLane>;
-    /// Whether a node, which may be this one, answers at an address; none if this way to other
-    /// nodes cannot tell. Never blocks.
+    /// Returns whether a node (possibly this node) is reachable at the given address, or `None` if
+    /// the transport cannot test that. Never blocks.
     fn reach(&self, peer: &PeerAddress) -> Option<Reach>;
-    /// If a node, which may be this one, dials out: the other such nodes that it has dialled and is
-    /// linked to, with the addresses.
+    /// Returns `None` unless `node` (possibly this node) is a dial-out node, which opens its
+    /// connections itself, for example from behind NAT. For such a node, returns the other dial-out
+    /// nodes that it has dialled and is connected to, with their addresses.
     fn dialled_by(&self, node: NodeId) -> Option<Vec<(NodeId, String)>>;
 }

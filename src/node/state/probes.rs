@@ -1,7 +1,9 @@
-//! Linearizable reads of nothing, sent to the upstream while a read takes long.
+//! Probes that distinguish a slow read from a stuck upstream. The *upstream* is the node to which a
+//! node without a store forwards its reads.
 //!
-//! As long as they are answered, the delay is the read's own. Leaving the upstream for it would end
-//! the lists of all other clients, and start the read again elsewhere.
+//! While a read is taking long, the node sends empty linearizable reads as probes. If they succeed,
+//! the upstream is healthy and the read itself is slow. Switching to another upstream would then
+//! only restart the read, and abort the paginated listings of all other clients.
 
 use crate::store::answer::{Purpose, Question};
 use crate::store::leases::scope::Requester;
@@ -9,17 +11,19 @@ use crate::store::request::Request;
 use crate::store::txn::Txn;
 use std::time::Duration;
 
-/// Between two probes: several fit into the time after which an upstream counts as stuck.
+/// The interval between probes. Several probes fit into the time after which an upstream counts as
+/// stuck.
 pub(crate) const PROBE_EVERY: Duration = Duration::from_millis(500);
 
-/// Tokens of probes count up from here, far from those of lists and of other questions.
+/// Probe tokens count up from this value, so that they do not collide with the tokens of other
+/// requests.
 const FIRST_TOKEN: u64 = 1 << 61;
 
 #[derive(Default)]
 pub(crate) struct Probes {
     count: u64,
     sent: Duration,
-    /// When the upstream last answered one.
+    /// When the upstream last responded to a probe.
     pub(crate) answered: Duration,
 }
 
@@ -28,7 +32,7 @@ impl Probes {
         now >= self.sent + PROBE_EVERY
     }
 
-    /// The token and the question of the next probe. None is repeated.
+    /// Returns the token and the query for a new probe. Probes are never retried.
     pub(crate) fn next(&mut self, now: Duration) -> (u64, Question) {
         (self.count, self.sent) = (self.count + 1, now);
         let (request, requester) = (Request::txn(Txn::default()), Requester::default());
@@ -36,7 +40,7 @@ impl Probes {
         (FIRST_TOKEN + self.count, Question::new(request, purpose, requester, insight))
     }
 
-    /// The upstream has answered under this token, which may be that of a probe.
+    /// Records a response from the upstream if `token` belongs to a probe.
     pub(crate) fn on_answer(&mut self, token: u64, now: Duration) {
         if (1..=self.count).contains(&token.wrapping_sub(FIRST_TOKEN)) {
             self.answered = now;

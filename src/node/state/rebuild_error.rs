@@ -9,38 +9,38 @@ use crate::wire::error::Code;
 /// The store cannot be rebuilt from the log.
 #[derive(Debug, thiserror::Error)]
 pub enum RebuildError {
-    /// What is in it is not what it should be.
+    /// The log is corrupt or incomplete.
     #[error("cannot rebuild the store from the log: {0}; {hint}", hint = self.hint())]
     Log(String),
-    /// The disk did not return it this time.
+    /// Reading the log failed with an I/O error that may be transient.
     #[error("cannot read slots from {slot} on to rebuild the store: {source}")]
     Unread {
-        /// The first slot that is missing.
+        /// The first slot that could not be read.
         slot: Slot,
-        /// What the disk said.
+        /// The underlying error.
         source: LogError,
     },
-    /// The log no longer holds the first entries, and no snapshot takes their place.
+    /// The log has been truncated, and no usable snapshot covers the removed entries.
     #[error(
         "the log begins at slot {}, and no snapshot of what came before can be used; {}",
         .before.next(), self.hint()
     )]
     NoSnapshot {
-        /// The last slot that the log does not hold.
+        /// The last slot that was truncated from the log.
         before: Slot,
-        /// The last one that it does.
+        /// The last chosen slot in the log.
         chosen: Slot,
     },
-    /// It is of a cluster that has gone on.
+    /// The cluster version is too new for this binary.
     #[error(
         "the cluster is at version {version}, and this program runs clusters of version \
          {} to {}; {}",
         .runs.0, .runs.1, self.hint()
     )]
     Version {
-        /// The cluster's.
+        /// The cluster version.
         version: u16,
-        /// What this program runs.
+        /// The lowest and highest cluster versions that this binary supports.
         runs: (u16, u16),
     },
 }
@@ -76,8 +76,8 @@ impl RebuildError {
         }
     }
 
-    /// How the node's process ends: after [`Code::Corrupt`] and [`Code::BadSettings`] it is not
-    /// started again without a person.
+    /// Returns the code with which the process exits. After [`Code::Corrupt`] or
+    /// [`Code::BadSettings`], the node is not restarted automatically.
     pub(crate) fn failure_code(&self) -> Code {
         match self {
             RebuildError::Log(_) | RebuildError::NoSnapshot { .. } => Code::Corrupt,

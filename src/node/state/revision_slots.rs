@@ -28,7 +28,8 @@ impl RevisionSlots {
         self.0.push_back((revision, slot));
     }
 
-    /// The slot that produced `revision`, unless it is too old or arrived in a snapshot.
+    /// Returns the slot that produced `revision`, or `None` if the revision is too old or came from
+    /// a snapshot.
     pub(super) fn find(&self, revision: u64) -> Option<Slot> {
         self.0.iter().rfind(|(recorded, _)| *recorded == revision).map(|(_, slot)| *slot)
     }

@@ -1,9 +1,9 @@
-//! The settings as the parts of a node take them.
+//! Converts the node's settings to the form that the transport uses.
 
 use crate::config::{Settings, SshSettings};
 use crate::transport::settings::Settings as TransportSettings;
 
-/// What the SSH server and the links to peers take.
+/// Returns the settings for the SSH server and for connections to peers.
 pub(crate) fn transport(settings: &Settings) -> TransportSettings {
     let SshSettings {
         login_timeout,
@@ -38,7 +38,7 @@ pub(crate) fn transport(settings: &Settings) -> TransportSettings {
         keepalive_max: peer_keepalives_max,
         redial_min: redial_pause.min,
         redial_max: redial_pause.max,
-        // Memory that russh keeps, and a limit of the ciphers.
+        // The remaining fields, russh's buffer sizes and a cipher limit, are not configurable.
         ..TransportSettings::default()
     }
 }
@@ -47,7 +47,7 @@ pub(crate) fn transport(settings: &Settings) -> TransportSettings {
 mod tests {
     use super::*;
 
-    /// Clients and tests take the transport's own defaults.
+    /// Clients and tests use the transport's defaults directly, so the node's defaults must match.
     #[test]
     fn the_defaults_are_those_of_the_transport() {
         let ours = format!("{:?}", transport(&Settings::default()));

@@ -1,34 +1,36 @@
-//! Timeouts that follow what is measured.
+//! Adaptive timeouts, derived from measured delays.
 //!
-//! Round trips and sync times are smoothed as RFC 6298 §2 smooths round trips: a mean and a mean
-//! deviation, each new sample weighing 1/8 and 1/4. A timeout is the time that heartbeats need in a
-//! bad moment (mean plus four deviations), times a margin, between the operator's bounds.
+//! Round-trip times and sync times are smoothed as in RFC 6298 §2: a new sample has a weight of 1/8
+//! in the mean, and 1/4 in the mean deviation. A timeout is a pessimistic delay (the mean plus four
+//! deviations), multiplied by a safety factor and clamped to the configured bounds.
 
 use super::world::TICK;
 use crate::config::Timeouts;
 use crate::paxos::timing::Timing;
 use std::time::Duration;
 
-/// Round trips that may go missing in a row before a leader is given up.
+/// The election timeout spans at least this many round trips.
 const ROUND_TRIPS_PER_ELECTION: u32 = 10;
 
-/// Round trips to a quorum that an election timeout spans at least, so that a request has two.
+/// The election timeout spans at least this many unloaded round trips to a quorum. The request
+/// timeout is half as long, and so spans two.
 const DISTANCES_PER_ELECTION: u32 = 4;
 
-/// A disk hangs when it has made nothing durable for so many of its usual syncs and the time that a
-/// leader may be silent.
+/// A disk counts as hung when it has made no progress for an election timeout plus this many
+/// typical syncs.
 const SYNCS_UNTIL_HUNG: u32 = 2;
 
-/// The fewest ticks of an election timeout, so that its parts are whole ticks.
+/// The minimum election timeout in ticks, so that the timeouts derived from it are still whole
+/// ticks.
 const ELECTION_TICKS_MIN: u32 = 10;
 
-/// A sample above so many means is an outlier,
+/// A sample is capped at this many times the mean.
 const OUTLIER_MEANS: u32 = 4;
 
-/// unless it is below this, which no timeout notices.
+/// The cap on a sample is never below this value, which is too small to affect any timeout.
 const OUTLIER_FLOOR: Duration = Duration::from_millis(10);
 
-/// Gaps between heartbeats that an election timeout spans.
+/// The election timeout spans at least this many intervals between heartbeats.
 const GAPS_PER_ELECTION: u32 = 3;
 
 /// A smoothed delay.
@@ -40,9 +42,9 @@ pub struct Smoothed {
 }
 
 impl Smoothed {
-    /// Takes in one measurement. One far above what came before counts as a few times the mean: a
-    /// peer that was stopped answers old heartbeats seconds later, which says nothing about the
-    /// network. If it stays that slow, the mean follows within a second of heartbeats.
+    /// Adds a sample, capped at a few times the mean. The cap is needed because a paused peer
+    /// acknowledges old heartbeats seconds later, even on a fast network. If the delay persists,
+    /// the mean catches up within a second of heartbeats.
     pub fn add(&mut self, sample: Duration) {
         let sample = sample.min((self.mean * OUTLIER_MEANS).max(OUTLIER_FLOOR));
         if self.samples == 0 {
@@ -55,47 +57,49 @@ impl Smoothed {
         self.samples += 1;
     }
 
-    /// A delay that was always this.
+    /// Creates an estimate with this mean and no deviation.
     pub fn steady(mean: Duration) -> Smoothed {
         Smoothed { mean, deviation: Duration::ZERO, samples: 1 }
     }
 
-    /// Long enough for a quorum at this distance. A follower has no round trips of heartbeats, and
-    /// would otherwise give its campaign up before the answers could come.
+    /// Raises the estimate if necessary, to suit a quorum whose round-trip time is `distance`. A
+    /// follower does not measure heartbeat round trips, and would otherwise abandon its campaign
+    /// before the responses could arrive.
     pub(super) fn at_distance(self, distance: Duration) -> Smoothed {
         let least = distance * DISTANCES_PER_ELECTION / ROUND_TRIPS_PER_ELECTION;
         if self.bound() < least { Smoothed::steady(least) } else { self }
     }
 
-    /// The mean, once anything was measured.
+    /// Returns the mean, or `None` if there are no samples.
     pub fn mean(&self) -> Option<Duration> {
         (self.samples > 0).then_some(self.mean)
     }
 
-    /// What most samples stay below: RFC 6298's retransmission timeout, without its floor.
+    /// Returns an upper bound for most samples: RFC 6298's retransmission timeout, without its
+    /// minimum.
     pub fn bound(&self) -> Duration {
         self.mean + self.deviation * 4
     }
 }
 
-/// What a node has measured.
+/// The delays that a node has measured.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Measured {
-    /// To the slowest acceptor that answers; measured by a leader, and by a node that sends
-    /// pre-votes.
+    /// The round-trip time to the slowest responsive acceptor. Measured by a leader, and by a node
+    /// that sends pre-votes.
     pub round_trip: Smoothed,
-    /// Between two heartbeats of the leader; a follower's measure.
+    /// The interval between the leader's heartbeats. Measured by a follower.
     pub gap: Smoothed,
-    /// Of the node's own log.
+    /// The duration of a sync of the node's own log.
     pub sync: Smoothed,
 }
 
-/// The waits that suit what was measured. Disks are no part of them: heartbeats wait for none, and
-/// a candidate waits for an acceptor's disk for as long as the acceptor answers.
+/// Computes the protocol timeouts from the measurements. Sync times are ignored: heartbeats never
+/// wait for a disk, and a candidate waits for an acceptor's disk as long as the acceptor responds.
 ///
-/// The pace of heartbeats follows the settings and nothing else: followers measure for themselves
-/// how long silence is normal, and a leader that slowed down because its own links are slow would
-/// look dead to those whose are not.
+/// The heartbeat interval comes from the settings, not from measurements. Each follower learns the
+/// normal interval by itself, so a leader that slowed its heartbeats because of some slow links
+/// would appear dead to followers on fast links.
 pub fn timing(timeouts: &Timeouts, measured: &Measured) -> Timing {
     let Timeouts { election, heartbeat, request } = timeouts;
     let election = ticks(silence(measured).clamp(election.min, election.max));
@@ -107,7 +111,7 @@ pub fn timing(timeouts: &Timeouts, measured: &Measured) -> Timing {
     }
 }
 
-/// The silence after which a leader is given up, before it is kept within bounds.
+/// Returns the election timeout before it is clamped to the configured bounds.
 fn silence(measured: &Measured) -> Duration {
     let Measured { round_trip, gap, sync: _ } = measured;
     (round_trip.bound() * ROUND_TRIPS_PER_ELECTION).max(gap.bound() * GAPS_PER_ELECTION)
@@ -117,7 +121,7 @@ fn ticks(duration: Duration) -> u32 {
     u32::try_from(duration.as_millis() / TICK.as_millis()).unwrap_or(u32::MAX)
 }
 
-/// Ticks without progress after which this node's disk counts as hung.
+/// Returns the number of ticks without progress after which this node's disk counts as hung.
 pub fn hung(timeouts: &Timeouts, measured: &Measured) -> u32 {
     let wanted = silence(measured) + measured.sync.bound() * SYNCS_UNTIL_HUNG;
     ticks(wanted.clamp(timeouts.election.min, timeouts.election.max)).max(1)
@@ -154,7 +158,8 @@ mod tests {
         assert!((120..=160).contains(&timing(&timeouts(), &rare).election));
     }
 
-    /// Or a node with a slow disk would go on hearing a dead leader while the others elect.
+    /// If sync times lengthened the election timeout, a node with a slow disk would keep following
+    /// a dead leader while the other nodes hold an election.
     #[test]
     fn a_slow_disk_delays_no_election_and_counts_as_hung_later() {
         let slow = Measured { sync: steady(1_000), ..Measured::default() };

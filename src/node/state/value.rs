@@ -1,4 +1,5 @@
-//! What the protocol may know of an encoded command.
+//! Implements `Value` for encoded commands, so that the Paxos core can inspect them without knowing
+//! their format.
 
 use super::world::TICK;
 use crate::paxos::message::{RequestNumber, Value};

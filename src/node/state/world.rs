@@ -1,55 +1,60 @@
-//! What a node needs from the world: a clock, randomness, threads. The simulator brings its own.
+//! A node's access to clocks, randomness and threads. The simulator has its own implementation.
 
 use std::time::Duration;
 
 #[doc(hidden)]
 pub use crate::released::v0_4::peers::Peers;
 
-/// Real time between two ticks of the core. Timeouts are whole ticks, so this is their resolution;
-/// at 100 wake-ups a second an idle node costs well under one percent of a core.
+/// The interval between ticks, and so the resolution of all protocol timeouts. At 100 wake-ups per
+/// second, an idle node uses well under 1% of a CPU core.
 pub const TICK: Duration = Duration::from_millis(10);
 
-/// A large slot that another thread has applied, and that the driver cannot see yet.
+/// A slot that was expensive enough to be applied on another thread, and whose result has not been
+/// delivered to the driver yet.
 #[non_exhaustive]
 pub struct AppliedSlot {
-    /// What that took: see [`crate::store::cost`].
+    /// The units of work that applying the slot took. See [`crate::store::cost`].
     pub work: u64,
-    /// Shows it to the driver.
+    /// Delivers the result to the driver.
     pub deliver: Box<dyn FnOnce() + Send>,
 }
 
-/// Applies a large slot.
+/// A task that applies an expensive slot.
 pub type SlotTask = Box<dyn FnOnce() -> AppliedSlot + Send>;
 
-/// The only clock and the only randomness of a node.
+/// A node's only source of time and randomness.
 pub trait World {
-    /// Monotonic time since this node started.
+    /// Returns the monotonic time since this node started.
     fn now(&self) -> Duration;
-    /// Like [`World::now`], from a clock whose rate no time daemon adjusts: replicated time is
-    /// measured with it.
+    /// Like [`World::now`], but reads a clock whose rate is not adjusted by a time daemon. This
+    /// clock is used to advance replicated time.
     fn steady(&self) -> Duration {
         self.now()
     }
 
-    /// The time of day, since the Unix epoch: shown to people, and input to nothing. Where there is
-    /// none, the node's own time stands in.
+    /// Returns the wall-clock time since the Unix epoch, for display only. Defaults to the
+    /// monotonic time.
     fn wall(&self) -> Duration {
         self.now()
     }
-    /// 64 random bits, from the operating system in production: identities are made of them.
+    /// Returns 64 random bits. In production they come from the operating system, because unique
+    /// ids are made from them.
     fn random(&mut self) -> u64;
 
-    /// Does work that would hold the node's thread up on another one, where there are threads.
+    /// Runs work on another thread, so that it does not block the driver. The default
+    /// implementation runs it inline.
     fn offload(&self, work: Box<dyn FnOnce() + Send>) {
         work();
     }
 
-    /// The same for a large slot. A simulation lets the time of its work pass before it delivers.
+    /// Applies an expensive slot on another thread. The simulator delays the result in proportion
+    /// to the work.
     fn offload_slot(&self, apply: SlotTask) {
         self.offload(Box::new(move || (apply().deliver)()));
     }
 
-    /// The same for work that may last long, and must leave the processors to the node's threads.
+    /// Runs long work on another thread at low priority, so that it does not take CPU from the
+    /// node's main threads.
     fn offload_gently(&self, work: Box<dyn FnOnce() + Send>) {
         self.offload(work);
     }

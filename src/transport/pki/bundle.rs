@@ -1,17 +1,20 @@
-//! The trust bundle: which CAs a cluster trusts, and what it has revoked; signed by root.
+//! The trust bundle, which lists a cluster's trusted CAs and its revocations, and is signed by the
+//! root key.
 //!
-//! A bundle is a text of one fact per line, followed by an OpenSSH signature (SSHSIG), so that a
-//! person can read it and `ssh-keygen -Y verify` can check it. Every node holds one on its disk,
-//! because the first connection needs it before any quorum exists, and it also travels in the log;
-//! the highest epoch of the two is active. Nothing here decides which bundle is active, and nothing
-//! accepts one that is not signed: the only ways from bytes to a [`Bundle`] are [`Bundle::verify`]
-//! and its variants.
+//! A bundle is a text with one entry per line, followed by an OpenSSH signature (SSHSIG). People
+//! can read it, and `ssh-keygen -Y verify` can check it. Bundles are replicated through the log.
+//! Each node also keeps a copy on disk, because it must authenticate peers before a quorum exists.
+//! The copy with the higher *epoch* (version number) is active, but this module does not make that
+//! choice.
 //!
-//! A bundle names the root keys as well. While one root key takes another's place, both sign the
-//! bundle, so that nodes that trust either of them can follow.
+//! The only way to parse a [`Bundle`] is through [`Bundle::verify`] and its variants, so an
+//! unsigned bundle is never accepted.
 //!
-//! The cost of a text of our own: a parser, strict enough that a bundle of a later version is
-//! refused rather than half understood.
+//! A bundle also lists the root keys. During a root key rotation, both the old and the new key sign
+//! the bundle, so a node that trusts either key accepts it.
+//!
+//! The custom format needs its own parser. The parser is strict, so that a bundle in a later format
+//! is rejected instead of being partly understood.
 
 use super::ca_key::Signing;
 use crate::advice::Advise;
@@ -20,25 +23,25 @@ use russh::keys::PublicKey;
 use russh::keys::ssh_key::{HashAlg, LineEnding, SshSig};
 use std::fmt::{self, Write};
 
-/// What the signature covers besides the text: a root key that signs other things too cannot be
-/// tricked into signing a bundle.
+/// The SSHSIG namespace, which is signed together with the text. It prevents a signature that the
+/// root key made for another purpose from being used for a bundle.
 pub const NAMESPACE: &str = "trust-bundle@paxos";
 
 /// First line of a bundle; the number is the version of the format.
 const HEADER: &str = "paxos-trust-bundle 1";
 
-/// A bundle of a hundred thousand revocations is below this; a larger file is not one of ours.
+/// The size limit of a bundle. It is enough for a hundred thousand revocations.
 const BUNDLE_BYTES_MAX: usize = 16 << 20;
 
 const SIGNATURE_START: &str = "-----BEGIN SSH SIGNATURE-----";
 
-/// Two root keys sign while one replaces the other. Further signatures are ignored.
+/// The number of signatures that are checked. A bundle has two during a root key rotation.
 const SIGNATURES_MAX: usize = 2;
 
-/// What a CA may vouch for.
+/// The kind of object that a CA may sign.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum CaRole {
-    /// Signs trust bundles, and with them all that follows.
+    /// Signs trust bundles, and thereby authorizes the other CAs.
     Root,
     /// Signs host certificates of nodes.
     Host,
@@ -52,7 +55,7 @@ impl CaRole {
     /// All roles.
     pub const ALL: [CaRole; 4] = [CaRole::Root, CaRole::Host, CaRole::Peer, CaRole::Operator];
 
-    /// The role's name in files and messages.
+    /// Returns the role's name as used in files and messages.
     pub fn name(self) -> &'static str {
         match self {
             CaRole::Root => "root",
@@ -62,7 +65,7 @@ impl CaRole {
         }
     }
 
-    /// The role of that name.
+    /// Parses a role name.
     pub fn from_name(name: &str) -> Option<CaRole> {
         CaRole::ALL.into_iter().find(|role| role.name() == name)
     }
@@ -74,14 +77,15 @@ impl fmt::Display for CaRole {
     }
 }
 
-/// Where a CA stands in its rotation. Verifiers trust all three; only the current one signs.
+/// The stage of a CA in a key rotation. CAs in all three stages are trusted, but only the current
+/// CA signs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CaStage {
-    /// Signs.
+    /// The CA that signs new certificates.
     Current,
-    /// Will sign, once every verifier knows it.
+    /// The new CA, which becomes current once every verifier trusts it.
     Next,
-    /// Signed until recently.
+    /// The previous CA, whose certificates are still accepted.
     Retiring,
 }
 
@@ -106,18 +110,18 @@ impl fmt::Display for CaStage {
 /// One key that may sign certificates of one kind.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ca {
-    /// What it may vouch for.
+    /// The kind of object that the CA may sign.
     pub role: CaRole,
-    /// Its stage in a rotation.
+    /// The CA's stage in a key rotation.
     pub stage: CaStage,
-    /// The key itself.
+    /// The CA's public key.
     pub key: PublicKey,
 }
 
-/// Something that is no longer accepted.
+/// A revoked certificate or key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Revocation {
-    /// The certificate with this serial, of any CA of this role.
+    /// The certificate with this serial number, issued by any CA that has this role.
     Serial(CaRole, u64),
     /// Certificates with this key id.
     KeyId(String),
@@ -126,7 +130,7 @@ pub enum Revocation {
 }
 
 impl fmt::Display for Revocation {
-    /// Formats it as in a bundle.
+    /// Formats the revocation as it appears in a bundle.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Revocation::Serial(role, serial) => write!(f, "serial {role} {serial}"),
@@ -140,10 +144,10 @@ impl fmt::Display for Revocation {
 #[derive(Debug, Clone)]
 pub struct Signature(SshSig);
 
-/// What a cluster trusts. Its epoch only grows.
+/// A cluster's trusted CAs and revocations.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bundle {
-    /// Orders bundles: the higher epoch is newer.
+    /// The bundle's version number. A newer bundle always has a higher epoch.
     pub epoch: u64,
     /// The cluster's name, as in every principal.
     pub cluster: String,
@@ -155,24 +159,24 @@ pub struct Bundle {
     pub revocations: Vec<Revocation>,
 }
 
-/// Why a bundle is refused or cannot be made.
+/// Why a bundle was rejected or could not be signed.
 #[derive(Debug, thiserror::Error)]
 pub enum BundleError {
-    /// Not signed at all.
+    /// The bundle has no signature.
     #[error("the trust bundle has no signature; {}", self.hint())]
     Unsigned,
-    /// The signature does not fit the text, or is by another key.
+    /// The signature does not match the text, or was made by an untrusted key.
     #[error("the trust bundle is not signed by the root key {root}; {}", self.hint())]
     Forged {
-        /// Fingerprint of the root key that was expected, or of each of them.
+        /// The fingerprints of the expected root keys.
         root: String,
     },
-    /// The text is not in the format.
+    /// The text cannot be parsed.
     #[error("line {line} of the trust bundle is not understood: {reason}; {}", self.hint())]
     Malformed {
-        /// Counted from 1.
+        /// The line number, starting at 1.
         line: usize,
-        /// What is wrong with it.
+        /// What is wrong with the line.
         reason: String,
     },
     /// The signer failed.
@@ -209,7 +213,8 @@ pub enum Replay {
         /// The epoch of the active bundle.
         active: u64,
     },
-    /// Two bundles of one epoch: an old copy of the cluster's keys was used to sign.
+    /// A different bundle with the same epoch is active. One of the two was signed from an outdated
+    /// copy of the cluster's keys.
     #[error(
         "another bundle of epoch {epoch} is active here, so there are two sets of the cluster's \
          keys; find the newest, and make a bundle of a higher epoch with it"
@@ -233,21 +238,21 @@ fn malformed(line: usize, reason: impl Into<String>) -> BundleError {
     BundleError::Malformed { line, reason: reason.into() }
 }
 
-/// SHA-256 fingerprint as OpenSSH prints it.
+/// Returns the key's SHA-256 fingerprint as OpenSSH prints it.
 pub fn fingerprint(key: &PublicKey) -> String {
     key.fingerprint(HashAlg::Sha256).to_string()
 }
 
 impl Bundle {
-    /// The keys that may vouch in this role, the current one first.
+    /// Returns the keys of the CAs that have `role`, starting with the current CA.
     pub fn ca_keys(&self, role: CaRole) -> impl Iterator<Item = &PublicKey> {
         let of =
             move |stage| self.ca_keys.iter().filter(move |a| a.role == role && a.stage == stage);
         CaStage::ALL.into_iter().flat_map(of).map(|ca| &ca.key)
     }
 
-    /// The revocation that matches a certificate of this role by serial or key id. Check its keys
-    /// separately with [`Bundle::revokes_key`].
+    /// Returns the revocation that matches a certificate by role and serial number, or by key ID.
+    /// Check the certificate's keys separately with [`Bundle::revokes_key`].
     pub fn revokes_issue(&self, role: CaRole, serial: u64, key_id: &str) -> Option<&Revocation> {
         self.revocations.iter().find(|revocation| match revocation {
             Revocation::Serial(of, revoked) => *of == role && *revoked == serial,
@@ -256,16 +261,17 @@ impl Bundle {
         })
     }
 
-    /// The revocation of the key with this fingerprint.
+    /// Returns the revocation for the key with the fingerprint `print`, if there is one.
     pub fn revokes_key(&self, print: &str) -> Option<&Revocation> {
         let hit = |r: &&Revocation| matches!(r, Revocation::Fingerprint(p) if p == print);
         self.revocations.iter().find(hit)
     }
 
-    /// Checks that a node with this active bundle may switch to another.
+    /// Checks that `other` may replace this bundle as a node's active bundle.
     ///
     /// # Errors
-    /// When it may not.
+    /// Fails if `other` belongs to another cluster, is older, or has the same epoch but different
+    /// contents.
     pub fn may_become(&self, other: &Bundle) -> Result<(), Replay> {
         let (epoch, active) = (other.epoch, self.epoch);
         if other.cluster_id != self.cluster_id {
@@ -274,7 +280,8 @@ impl Bundle {
         if epoch < active {
             return Err(Replay::Older { epoch, active });
         }
-        // Comments of keys are not part of a bundle, but take part in the comparison of keys.
+        // Compare the texts, because `==` on keys includes their comments, which are not part of a
+        // bundle.
         if epoch > active || other.to_text() == self.to_text() {
             Ok(())
         } else {
@@ -302,19 +309,19 @@ impl Bundle {
         text
     }
 
-    /// The signed form, as it lies on disk and travels.
+    /// Signs the bundle, and returns the text that is stored on disk and sent to nodes.
     ///
     /// # Errors
-    /// When the key cannot sign, or the bundle could not be read back: a name with a line break in
-    /// it.
+    /// Fails if the key cannot sign, or if the text would not parse back to the same bundle, for
+    /// example because a name contains a line break.
     pub fn sign(&self, root: &impl Signing) -> Result<String, BundleError> {
         self.signed_by(&[self.signature(root)?])
     }
 
-    /// A root key's signature of this bundle.
+    /// Returns the signature of this bundle by the key `root`.
     ///
     /// # Errors
-    /// As [`Bundle::sign`].
+    /// See [`Bundle::sign`].
     pub fn signature(&self, root: &impl Signing) -> Result<Signature, BundleError> {
         let text = self.checked_text()?;
         let signature = SshSig::sign(root, NAMESPACE, HashAlg::Sha512, text.as_bytes());
@@ -323,10 +330,11 @@ impl Bundle {
         })
     }
 
-    /// The signed form with these signatures of it: one, and two while a root key is replaced.
+    /// Returns the bundle's text followed by `signatures`. There is normally one signature, and two
+    /// during a root key rotation.
     ///
     /// # Errors
-    /// As [`Bundle::sign`].
+    /// See [`Bundle::sign`].
     pub fn signed_by(&self, signatures: &[Signature]) -> Result<String, BundleError> {
         let mut signed = self.checked_text()?;
         for Signature(signature) in signatures {
@@ -338,10 +346,10 @@ impl Bundle {
         Ok(signed)
     }
 
-    /// The text, checked to parse back to the same bundle.
+    /// Returns the bundle's text after checking that it parses back to the same bundle.
     fn checked_text(&self) -> Result<String, BundleError> {
         let text = self.to_text();
-        // Comments of keys are not part of a bundle, but take part in the comparison of keys.
+        // Clear the key comments, because `==` compares them but the text does not contain them.
         let mut plain = self.clone();
         for ca in &mut plain.ca_keys {
             ca.key.set_comment("");
@@ -354,18 +362,18 @@ impl Bundle {
         Ok(text)
     }
 
-    /// Reads a signed bundle and accepts it only if `root` signed it.
+    /// Parses a signed bundle and accepts it only if `root` signed it.
     ///
     /// # Errors
-    /// When it is not signed, signed by another key, altered, or not in the format.
+    /// Fails if the bundle is unsigned, signed by another key, altered, or malformed.
     pub fn verify(signed: &str, root: &PublicKey) -> Result<Bundle, BundleError> {
         Bundle::verify_by_any(signed, &[root])
     }
 
-    /// As [`Bundle::verify`], if any of these root keys signed it.
+    /// Like [`Bundle::verify`], but accepts a signature by any of `roots`.
     ///
     /// # Errors
-    /// As [`Bundle::verify`].
+    /// See [`Bundle::verify`].
     pub fn verify_by_any(signed: &str, roots: &[&PublicKey]) -> Result<Bundle, BundleError> {
         if signed.len() > BUNDLE_BYTES_MAX {
             return Err(malformed(1, format!("longer than {BUNDLE_BYTES_MAX} bytes")));
@@ -384,12 +392,12 @@ impl Bundle {
         parse(text)
     }
 
-    /// As [`Bundle::verify`], with the root keys that the bundle itself names, or `pinned`. Only
-    /// for a bundle from a place that is protected from other writers: anyone can sign a bundle
-    /// that names their own key.
+    /// Like [`Bundle::verify`], but accepts a signature by `pinned` or by any root key listed in
+    /// the bundle itself. Use this only for a bundle from storage that others cannot write to,
+    /// because anyone can sign a bundle that lists their own key.
     ///
     /// # Errors
-    /// As [`Bundle::verify`].
+    /// See [`Bundle::verify`].
     pub fn verify_own(signed: &str, pinned: &PublicKey) -> Result<Bundle, BundleError> {
         let text = signed.find(SIGNATURE_START).map(|start| &signed[..start]);
         let claimed = text.filter(|text| text.len() <= BUNDLE_BYTES_MAX).map(parse);
@@ -399,15 +407,16 @@ impl Bundle {
         Bundle::verify_by_any(signed, &roots)
     }
 
-    /// The root keys that verify the next bundle: those that this bundle names, or `pinned` if it
-    /// names none.
+    /// Returns the root keys that may sign the next bundle. These are the root keys listed in this
+    /// bundle, or `pinned` if none are listed.
     pub fn roots<'a>(&'a self, pinned: &'a PublicKey) -> Vec<&'a PublicKey> {
         let named: Vec<_> = self.ca_keys(CaRole::Root).collect();
         if named.is_empty() { vec![pinned] } else { named }
     }
 }
 
-/// The signatures that parse. No check would accept the others.
+/// Parses the signatures in `text`. Malformed signatures are skipped, since they could never
+/// verify.
 fn signatures_in(text: &str) -> Vec<SshSig> {
     let starts = text.match_indices(SIGNATURE_START).map(|(start, _)| start);
     let mut starts: Vec<_> = starts.take(SIGNATURES_MAX).collect();

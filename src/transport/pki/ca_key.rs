@@ -1,13 +1,14 @@
-//! The key of a CA: in this process, or in an ssh-agent.
+//! Signs with a CA key that is held either in this process or in an ssh-agent.
 //!
-//! An agent is another program (draft-ietf-sshm-ssh-agent), so its signatures are verified before
-//! they are used. It may ask a person, or wait for a touch of a security key, so the timeout for a
-//! signature is long. Keys are matched by their bytes: the kinds and comments of the agent's other
-//! keys need not be understood.
+//! The agent is a separate process, so its signatures are verified before use. The signing timeout
+//! is long, because the agent may prompt the user or wait for a security key to be touched.
 //!
-//! The cost: two requests of the agent's protocol are implemented here, because the library stops
-//! at the first comment that is not UTF-8; each signature is a connection of its own, and blocks.
-//! Only the controller signs; nodes never do.
+//! This module implements two requests of the agent protocol (draft-ietf-sshm-ssh-agent) itself,
+//! because russh's agent client fails on a key comment that is not UTF-8. Keys are compared as
+//! bytes, so the types and comments of the agent's other keys do not have to be parsed.
+//!
+//! Each signature opens a new connection and blocks the thread. Only the controller signs, so nodes
+//! are not affected.
 
 use russh::keys::ssh_key::public::KeyData;
 use russh::keys::ssh_key::{Signature, SigningKey};
@@ -19,26 +20,26 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// How long an agent may take to list its keys: it asks no person.
+/// The timeout for listing the agent's keys, which needs no user interaction.
 const LIST_LIMIT: Duration = Duration::from_secs(5);
 
-/// How long it may take to sign: a person may have to find and touch a security key.
+/// The timeout for signing. The user may have to find and touch a security key.
 const SIGN_LIMIT: Duration = Duration::from_secs(60);
 
-/// The longest answer of OpenSSH's agent (`AGENT_MAX_LEN` of ssh-agent.c is 256 KiB).
+/// The maximum size of a response from OpenSSH's agent (`AGENT_MAX_LEN` in ssh-agent.c).
 const ANSWER_BYTES_MAX: u32 = 256 << 10;
 
-/// Numbers of the agent's protocol, section 3.1 and 6.1 of the draft.
+/// Message numbers of the agent protocol, from sections 3.1 and 6.1 of the draft.
 const FAILURE: u8 = 5;
 const REQUEST_IDENTITIES: u8 = 11;
 const IDENTITIES_ANSWER: u8 = 12;
 const SIGN_REQUEST: u8 = 13;
 const SIGN_RESPONSE: u8 = 14;
 
-/// What can sign for a CA.
+/// A key that can sign as a CA.
 pub trait Signing: SigningKey {
-    /// Why the last signature failed, which the library's error cannot carry; none if the library
-    /// itself failed.
+    /// Returns the agent's reason for the last failed signature, which the SSH library's error type
+    /// cannot carry. Returns `None` if the failure came from the library itself.
     fn refusal(&self) -> Option<String> {
         None
     }
@@ -76,7 +77,7 @@ impl Agent {
     /// Lists the keys of the agent at `socket`.
     ///
     /// # Errors
-    /// A message for people, when there is no agent or it does not answer.
+    /// Returns a message for the user if the agent is not running or does not respond.
     pub fn look(socket: &Path) -> Result<Agent, String> {
         let answer = ask(socket, &[REQUEST_IDENTITIES], LIST_LIMIT)?;
         let keys = match answer.split_first() {
@@ -87,7 +88,8 @@ impl Agent {
         Ok(Agent { socket: socket.to_owned(), keys })
     }
 
-    /// The key, if the agent holds it. An agent lists a key that has a certificate also without it.
+    /// Returns a handle to the key `wanted`, if the agent holds it. Certificates need no special
+    /// handling, because an agent also lists the plain key of each certificate.
     pub fn key(&self, wanted: &PublicKey) -> Option<AgentKey> {
         let bytes = wanted.to_bytes().ok()?;
         self.keys.contains(&bytes).then(|| AgentKey {
@@ -113,7 +115,7 @@ impl AgentKey {
             request.extend(length.to_be_bytes());
             request.extend(field);
         }
-        // No flags: they are for RSA.
+        // The flags are zero, because they only apply to RSA.
         request.extend(0_u32.to_be_bytes());
         let answer = ask(&self.socket, &request, SIGN_LIMIT)?;
         let signature = match answer.split_first() {
@@ -165,7 +167,7 @@ impl Signing for CaKey {
     }
 }
 
-/// One request and its answer, on a connection of its own.
+/// Sends one request on a new connection, and returns the response.
 fn ask(socket: &Path, request: &[u8], limit: Duration) -> Result<Vec<u8>, String> {
     let unreachable = |error: io::Error| failed(socket, &format!("cannot be reached: {error}"));
     let mut agent = UnixStream::connect(socket).map_err(unreachable)?;
@@ -194,7 +196,7 @@ fn exchange(agent: &mut UnixStream, request: &[u8], limit: Duration) -> io::Resu
     Ok(answer)
 }
 
-/// Reads within a deadline, however slowly the bytes arrive.
+/// Fills `bytes`, or fails at `deadline` even if data is still trickling in.
 fn read_until(agent: &mut UnixStream, mut bytes: &mut [u8], deadline: Instant) -> io::Result<()> {
     while !bytes.is_empty() {
         let left = deadline.saturating_duration_since(Instant::now());
@@ -204,7 +206,7 @@ fn read_until(agent: &mut UnixStream, mut bytes: &mut [u8], deadline: Instant) -
             Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
             _ if Instant::now() > deadline => return Err(io::ErrorKind::TimedOut.into()),
             Ok(read) => bytes = &mut bytes[read..],
-            // Interrupted by a signal that lets the current step finish.
+            // Retry after a signal, so that the controller can finish its current step.
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) => return Err(error),
         }
@@ -216,7 +218,8 @@ fn read_until(agent: &mut UnixStream, mut bytes: &mut [u8], deadline: Instant) -
 fn identities(mut list: &[u8]) -> Option<Vec<Vec<u8>>> {
     let (count, rest) = list.split_first_chunk()?;
     list = rest;
-    // Each key takes some bytes, so a false count runs out of input.
+    // The count needs no limit: each key consumes input, so an inflated count fails at the end of
+    // the list.
     let mut keys = Vec::new();
     for _ in 0..u32::from_be_bytes(*count) {
         keys.push(field(&mut list)?.to_vec());
@@ -244,7 +247,7 @@ mod tests {
     use super::*;
     use std::os::unix::net::UnixListener;
 
-    /// An agent that gives each of these answers once.
+    /// Starts a mock agent that sends these responses in order, and returns its socket path.
     fn agent(folder: &Path, answers: Vec<Vec<u8>>) -> PathBuf {
         let socket = folder.join("agent");
         let listener = UnixListener::bind(&socket).unwrap();

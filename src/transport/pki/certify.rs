@@ -1,12 +1,12 @@
-//! Making keys and signing certificates: what the controller does with the cluster's CAs.
+//! Generates keys and signs certificates. The controller uses this module with the cluster's CAs.
 //!
-//! Each function that signs can make one kind of certificate only, so that no caller's mistake
-//! turns the operator CA into one that makes nodes: a person's name cannot hold a colon, and the
-//! principals are put together here. Nothing here reads a clock or decides how long anything is
-//! valid.
+//! Each signing function issues exactly one kind of certificate and builds the principals itself,
+//! and a user name cannot contain a colon. A caller therefore cannot accidentally issue a user
+//! certificate that identifies a node. The caller supplies the validity period, and this module
+//! never reads the clock.
 //!
-//! Private keys go to disk as files that only their owner can read, through a temporary file and a
-//! rename, so that a key is written completely or not at all.
+//! Private key files are readable only by their owner. They are written atomically, through a
+//! temporary file and a rename.
 
 use super::bundle::{CaRole, fingerprint};
 use super::ca_key::Signing;
@@ -30,20 +30,20 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 pub use super::identity::{load_key_file, load_private_key};
 pub use russh::keys::{Algorithm, Certificate, PrivateKey, PublicKey};
 
-/// Certificates are valid a little earlier than they are made, for clocks that are behind.
+/// How far the start of a certificate's validity is backdated, to tolerate clocks that are behind.
 pub const BACKDATE: Duration = Duration::from_secs(5 * 60);
 
-/// When a certificate is valid.
+/// The validity period of a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Validity {
-    /// From this second on.
+    /// The start of the period (inclusive).
     pub after: SystemTime,
-    /// Until the second before this one.
+    /// The end of the period (exclusive).
     pub before: SystemTime,
 }
 
 impl Validity {
-    /// From a little before `now` until `lifetime` after it.
+    /// Returns the period from `now - BACKDATE` to `now + lifetime`.
     pub fn starting(now: SystemTime, lifetime: Duration) -> Validity {
         Validity { after: now - BACKDATE, before: now + lifetime }
     }
@@ -54,17 +54,17 @@ impl Validity {
 pub struct PersonGrant {
     /// The holder's name.
     pub name: String,
-    /// What they may do.
+    /// The holder's permissions.
     pub rights: Rights,
-    /// The allowed source addresses, as OpenSSH writes them; none for any.
+    /// The allowed source addresses in OpenSSH syntax. `None` allows any address.
     pub source_addresses: Option<String>,
-    /// The only command; none for any.
+    /// The only command that the holder may run. `None` allows any command.
     pub force_command: Option<String>,
 }
 
 impl PersonGrant {
-    /// The contents of a person's certificate; none if it is not of this cluster. Verifies nothing:
-    /// the caller must check the CA that signed it.
+    /// Extracts the contents of a person's certificate. Returns `None` if the certificate is not
+    /// for `cluster`. Nothing is verified, so the caller must check the CA that signed it.
     pub fn of(certificate: &Certificate, cluster: &str) -> Option<PersonGrant> {
         let (person, right) =
             (identity::person_principal("", cluster), identity::right_principal("", cluster));
@@ -82,29 +82,29 @@ impl PersonGrant {
     }
 }
 
-/// Why a key or certificate was not made.
+/// Why a key or certificate could not be created.
 #[derive(Debug, thiserror::Error)]
 pub enum IssueError {
-    /// The library refused.
+    /// The SSH library returned an error.
     #[error("cannot make {what}: {reason}; {}", self.hint())]
     Library {
-        /// What was to be made.
+        /// A description of the key or certificate.
         what: String,
         /// The library's error.
         reason: String,
     },
-    /// An agent did not sign.
+    /// The ssh-agent failed to sign.
     #[error("cannot sign {what}: {reason}; {}", self.hint())]
     Refused {
-        /// What was to be signed.
+        /// A description of the certificate.
         what: String,
-        /// What the agent said.
+        /// The agent's error.
         reason: String,
     },
-    /// A name that could be mistaken for something else.
+    /// The name is not a valid name for a person or application.
     #[error("{0:?} is no name for a person or application; {hint}", hint = self.hint())]
     Name(String),
-    /// A list of addresses that would admit no client.
+    /// The list of source addresses is invalid, so no client could use the certificate.
     #[error("the source addresses are not usable: {0}")]
     Source(String),
     /// A file could not be written.
@@ -135,10 +135,10 @@ impl Advise for IssueError {
     }
 }
 
-/// Generates an ed25519 key.
+/// Generates an Ed25519 key.
 ///
 /// # Errors
-/// When the library cannot, which would be a defect.
+/// Fails only if the SSH library fails, which would be a bug.
 pub fn new_key(comment: &str) -> Result<PrivateKey, IssueError> {
     let mut key = PrivateKey::random(&mut rand::rng(), Algorithm::Ed25519)
         .map_err(|error| library("a key", error))?;
@@ -146,11 +146,11 @@ pub fn new_key(comment: &str) -> Result<PrivateKey, IssueError> {
     Ok(key)
 }
 
-/// The key, encrypted with this passphrase. Each guess of the passphrase costs as much time as for
-/// the other key, because its owner may have chosen that cost (`ssh-keygen -a`).
+/// Encrypts `key` with `passphrase`. The number of KDF rounds is copied from the key `like`,
+/// because its owner may have chosen that number with `ssh-keygen -a`.
 ///
 /// # Errors
-/// When the library cannot, which would be a defect.
+/// Fails only if the SSH library fails, which would be a bug.
 pub fn with_passphrase(
     key: &PrivateKey,
     passphrase: &[u8],
@@ -166,13 +166,13 @@ pub fn with_passphrase(
     key.encrypt_with(Cipher::Aes256Ctr, kdf, check, passphrase).map_err(failed)
 }
 
-/// The public line of a key, as in a `.pub` file, with its line break.
+/// Formats a public key as in a `.pub` file, including the trailing newline.
 pub fn public_line(key: &PublicKey) -> String {
     let line = key.to_openssh().expect("a key that was parsed or made can be written");
     format!("{}\n", line.trim_end())
 }
 
-/// The line of a certificate, as in a `-cert.pub` file, with its line break.
+/// Formats a certificate as in a `-cert.pub` file, including the trailing newline.
 pub fn certificate_line(certificate: &Certificate) -> String {
     let line = certificate.to_openssh().expect("a certificate that was signed can be written");
     format!("{}\n", line.trim_end())
@@ -222,10 +222,10 @@ pub fn peer_certificate(
     certificate.sign(ca, subject, serial, validity)
 }
 
-/// Signs the certificate of a person or an application. It can never identify a node.
+/// Signs the certificate of a person or an application. The certificate can never identify a node.
 ///
 /// # Errors
-/// When the name could be mistaken, the addresses are not understood, or the CA cannot sign.
+/// Fails if the name or the source addresses are invalid, or if the CA cannot sign.
 pub fn person_certificate(
     ca: &impl Signing,
     subject: &PublicKey,
@@ -270,7 +270,8 @@ impl Unsigned {
         validity: Validity,
     ) -> Result<Certificate, IssueError> {
         let seconds = |time: SystemTime| {
-            // A clock before 1970 makes certificates that are expired, not ones that never expire.
+            // Clamp times before 1970 to zero, so that a wrong clock yields an expired certificate
+            // instead of one that never expires.
             time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
         };
         let what = format!("certificate {:?}", self.key_id);
@@ -304,25 +305,26 @@ fn library(what: &str, error: russh::keys::ssh_key::Error) -> IssueError {
     IssueError::Library { what: what.to_owned(), reason: error.to_string() }
 }
 
-/// How a CA's key file is commented: what it is, and of which cluster.
+/// Returns the comment for a CA's key file, which states the CA's role and cluster.
 pub fn ca_comment(role: CaRole, cluster: &str) -> String {
     format!("paxos {role} authority of {cluster}")
 }
 
-/// The fingerprint of a key as OpenSSH prints it.
+/// Returns the fingerprint of a key as OpenSSH prints it.
 pub fn print(key: &PublicKey) -> String {
     fingerprint(key)
 }
 
-/// Writes a private key so that only its owner can read it. An existing file is replaced whole.
+/// Writes a private key so that only its owner can read it. An existing file is replaced
+/// atomically.
 ///
 /// # Errors
-/// Names the file.
+/// Fails if the file cannot be written. The error includes the path.
 pub fn write_private_key(path: &Path, key: &PrivateKey) -> Result<(), IssueError> {
     write_file(path, private_text(key)?.as_bytes(), 0o600)
 }
 
-/// A private key in its file form; erased from memory when dropped.
+/// Encodes a private key in OpenSSH's file format. The text is zeroed when dropped.
 pub(super) fn private_text(key: &PrivateKey) -> Result<impl Deref<Target = String>, IssueError> {
     key.to_openssh(LineEnding::LF).map_err(|error| library("a key file", error))
 }
@@ -331,12 +333,12 @@ pub(super) fn private_text(key: &PrivateKey) -> Result<impl Deref<Target = Strin
 /// directory.
 ///
 /// # Errors
-/// Names the file.
+/// Fails if the file cannot be written. The error includes the path.
 pub fn write_file(path: &Path, bytes: &[u8], mode: u32) -> Result<(), IssueError> {
     let attempt = || -> io::Result<()> {
         let directory = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
         let name = path.file_name().ok_or(io::ErrorKind::InvalidInput)?.to_string_lossy();
-        // A name of its own, so that two writers never share a half-written file.
+        // Use a random name, so that two writers never share a temporary file.
         let temporary = directory.join(format!(".{name}.{:016x}", rand::rng().next_u64()));
         let written = OpenOptions::new()
             .write(true)
@@ -349,17 +351,17 @@ pub fn write_file(path: &Path, bytes: &[u8], mode: u32) -> Result<(), IssueError
             })
             .and_then(|()| fs::rename(&temporary, path));
         if written.is_err() {
-            // Best effort: the error that matters is the one before.
+            // The cleanup is best effort. The write error is the one to report.
             fs::remove_file(&temporary).ok();
         }
         written?;
-        // The rename is not there after a power cut unless the directory is flushed as well.
+        // Sync the directory, or the rename could be lost in a power failure.
         Ok(rustix::fs::fsync(File::open(directory)?)?)
     };
     attempt().map_err(|source| IssueError::Write { path: path.to_owned(), source })
 }
 
-/// Like [`write_file`], but a full disk is no error. Says whether the file was written.
+/// Like [`write_file`], but returns `Ok(false)` instead of an error if the disk is full.
 pub(crate) fn write_if_room(path: &Path, bytes: &[u8], mode: u32) -> io::Result<bool> {
     match write_file(path, bytes, mode) {
         Err(IssueError::Write { source, .. }) if crate::files::is_no_room(&source) => Ok(false),
@@ -367,8 +369,9 @@ pub(crate) fn write_if_room(path: &Path, bytes: &[u8], mode: u32) -> io::Result<
     }
 }
 
-/// Writes a small file that is better missing than outdated, such as a pid file. On a full disk the
-/// old one makes room for it; if that is not enough, there is none.
+/// Writes a small file, such as a pid file, that must not keep outdated contents. If the disk is
+/// full, deletes the old file and retries. If the disk is still full, returns `Ok` and leaves no
+/// file.
 pub(crate) fn write_note(path: &Path, text: &str) -> io::Result<()> {
     let write = || write_if_room(path, text.as_bytes(), 0o600);
     if !write()? && fs::remove_file(path).is_ok() {

@@ -1,7 +1,8 @@
-//! The individual checks of a certificate, each with its own refusal.
+//! The individual checks of a certificate.
 //!
-//! Every check tests one property and assumes nothing about the others. `identity` decides their
-//! order and makes sure that none is left out.
+//! Each check tests one property, independently of the others, and returns its own kind of
+//! `Refusal`. The `identity` module is responsible for running all of the checks in the right
+//! order.
 
 use super::refusal::Refusal;
 use super::source::AddressList;
@@ -14,12 +15,13 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 pub(super) const SOURCE_ADDRESS: &str = "source-address";
 pub(crate) const FORCE_COMMAND: &str = "force-command";
 
-/// The algorithms of a node's key: only one, so that there is one to audit.
+/// Accepts the key algorithm for nodes. Only Ed25519 is allowed, so that there is only one
+/// algorithm to audit.
 pub(super) const NODE_ALGORITHMS: fn(&Algorithm) -> bool =
     |algorithm| *algorithm == Algorithm::Ed25519;
 
-/// The algorithms of people's keys, including those of security keys and smart cards. No RSA, no
-/// DSA.
+/// Accepts the key algorithms for users, including those of security keys and smart cards. RSA and
+/// DSA are not allowed.
 pub(super) const PERSON_ALGORITHMS: fn(&Algorithm) -> bool = |algorithm| {
     matches!(
         algorithm,
@@ -41,8 +43,8 @@ pub(super) fn check_algorithm(
     Err(Refusal::Algorithm { what: what.to_owned(), algorithm: algorithm.to_string() })
 }
 
-/// Checks the subject's key with `accepted`, and the CA's signature with the algorithms for people,
-/// since a CA may live on a security key.
+/// Checks the algorithm of the certified key with `accepted`. The CA's signature may use any
+/// algorithm that is allowed for users, because the CA key may be on a security key.
 pub(super) fn check_algorithms(
     certificate: &Certificate,
     accepted: fn(&Algorithm) -> bool,
@@ -66,9 +68,9 @@ pub(super) fn check_signature<'a>(
         let (ca, cluster) = (print.to_string(), cluster.to_owned());
         return Err(Refusal::UnknownCa { key_id, ca, role, cluster });
     }
-    // At its own first second a certificate is within its dates, so this call checks only the
-    // signature; the dates have a check of their own, with a reason of their own. (A window of no
-    // length fails here. It is never valid anyway.)
+    // Validating at the start of the validity period makes this call check only the signature.
+    // `check_dates` checks the dates and reports a more specific error. A certificate with an empty
+    // validity period fails here, but it is never valid anyway.
     certificate
         .validate_at(certificate.valid_after(), [&print])
         .map_err(|_| Refusal::BadSignature(key_id))
@@ -86,10 +88,10 @@ pub(super) fn check_type(certificate: &Certificate, wanted: CertType) -> Result<
     })
 }
 
-/// `valid_after <= now < valid_before`, in whole seconds as certificates count them.
+/// Checks that `valid_after <= now < valid_before`, in whole seconds.
 pub(super) fn check_dates(certificate: &Certificate, now: SystemTime) -> Result<(), Refusal> {
     let key_id = certificate.key_id().to_owned();
-    // A clock before 1970 sees nothing as valid yet.
+    // Clamp a time before 1970 to zero, so that certificates count as not yet valid.
     let now = now.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
     if now < certificate.valid_after() {
         let wait = Duration::from_secs(certificate.valid_after() - now);
@@ -102,7 +104,7 @@ pub(super) fn check_dates(certificate: &Certificate, now: SystemTime) -> Result<
     Ok(())
 }
 
-/// Refuses every critical option that is not in `known`, and keeps those that are.
+/// Rejects any critical option that is not in `known`, and enforces the `source-address` option.
 pub(super) fn check_options(
     certificate: &Certificate,
     source: IpAddr,
@@ -114,7 +116,7 @@ pub(super) fn check_options(
             return Err(Refusal::CriticalOption { key_id: key_id(), option: option.clone() });
         }
         if option == SOURCE_ADDRESS {
-            // A list that is not understood allows nothing.
+            // A malformed list allows no address.
             let allowed = value.parse::<AddressList>().is_ok_and(|list| list.contains(source));
             if !allowed {
                 let (allowed, source_ip) = (value.clone(), source);

@@ -1,16 +1,19 @@
-//! A client that acts for a user of its own, as a sidecar does. It opens a channel for frames whose
-//! name holds the user and its rights, and the node grants what both those and the client's
-//! certificate allow. An older node does not know the name, and refuses the channel.
+//! Lets a client, such as a sidecar, act on behalf of one of its own users.
+//!
+//! The client opens an RPC subsystem whose name contains the user's name and permissions. The node
+//! grants the intersection of those permissions and the permissions in the client's certificate. An
+//! older node does not recognize the subsystem name, and rejects the request.
 
 use super::rights::Rights;
 use crate::wire::client_request::LoginName;
 
 const SUBSYSTEM: &str = "paxos-rpc-2-for ";
 
-/// The rights of one user, as text. Each request is judged against all of them.
+/// The size limit of a user's permissions in text form. Every request is checked against the whole
+/// list.
 const RIGHTS_BYTES_MAX: usize = 4096;
 
-/// A user, and the most that it may do.
+/// The user on whose behalf a client acts, and the upper bound on that user's permissions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Delegation {
     pub(crate) user: LoginName,
@@ -27,7 +30,8 @@ impl Delegation {
         Ok(Delegation { user, rights })
     }
 
-    /// The name is last, for it may have blanks.
+    /// Returns the subsystem name for this delegation. The user name comes last because it may
+    /// contain spaces.
     pub(crate) fn subsystem(&self) -> String {
         format!("{SUBSYSTEM}{} {}", self.rights, self.user.as_str())
     }

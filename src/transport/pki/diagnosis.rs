@@ -1,9 +1,9 @@
-//! Explains why a cluster would accept or refuse a key or certificate. A node writes the reason
-//! only to its own log.
+//! Explains why a cluster would accept or reject a key or certificate. A node does not send this
+//! reason to the client, and only logs it.
 //!
-//! This uses the same checks as a node, so the verdict is the same; the contents of the key or
-//! certificate are shown beside it. Only for users who hold the cluster's own keys: it reveals what
-//! a stranger must not learn.
+//! A diagnosis runs the same checks as a node, and also reports the contents of the key or
+//! certificate. It reveals details that must be hidden from unauthenticated clients, so it is only
+//! for operators who hold the cluster's keys.
 
 use super::bundle::{Ca, CaRole, fingerprint};
 use super::checks::SOURCE_ADDRESS;
@@ -14,7 +14,7 @@ use russh::keys::{Certificate, PrivateKey, PublicKey};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::SystemTime;
 
-/// The key or certificate to judge.
+/// The key or certificate to check.
 #[derive(Debug, Clone)]
 pub enum Presented {
     /// A plain key.
@@ -26,21 +26,22 @@ pub enum Presented {
 /// The contents of a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CertificateFacts {
-    /// Its key id.
+    /// The key ID.
     pub key_id: String,
-    /// Its serial.
+    /// The serial number.
     pub serial: u64,
-    /// Whether it is for a host; else for a user.
+    /// `true` for a host certificate, and `false` for a user certificate.
     pub host: bool,
-    /// Fingerprint of the key that signed it.
+    /// The fingerprint of the signing key.
     pub signer: String,
-    /// Which CA of the cluster that is, with its stage, such as `operator, current`.
+    /// The role and rotation stage of the signing CA, such as `operator, current`. `None` if the
+    /// cluster does not know the CA.
     pub ca: Option<String>,
-    /// The principals that it names.
+    /// The principals that the certificate lists.
     pub principals: Vec<String>,
-    /// The first second in which it is valid, as seconds since 1970.
+    /// The start of the validity period (inclusive), in Unix seconds.
     pub valid_after: u64,
-    /// The first second in which it is no longer valid.
+    /// The end of the validity period (exclusive), in Unix seconds.
     pub valid_before: u64,
     /// Its critical options.
     pub options: Vec<(String, String)>,
@@ -51,21 +52,22 @@ pub struct CertificateFacts {
 pub struct Diagnosis {
     /// Fingerprint of the key.
     pub key: String,
-    /// What the certificate says, if it is one.
+    /// The certificate's contents, or `None` for a plain key.
     pub certificate: Option<CertificateFacts>,
-    /// The line of the bundle that revokes it.
+    /// The entry in the trust bundle that revokes the key or certificate, if there is one.
     pub revoked_by: Option<String>,
     /// The source address that was assumed.
     pub source: IpAddr,
-    /// The identity that it would give, and its rights; or the reason why not.
+    /// The identity and permissions that a login would get, or the reason why it would be rejected.
     pub verdict: Result<String, Refusal>,
 }
 
 impl Presented {
-    /// Parses a key file: a private key, whose public half is meant, a public key or a certificate.
+    /// Parses a private key, a public key or a certificate. For a private key, the result is its
+    /// public key.
     ///
     /// # Errors
-    /// When it is none of them, in the parser's words.
+    /// Returns the parser's error message if the text is none of these.
     pub fn parse(text: &str) -> Result<Presented, String> {
         let text = text.trim();
         if text.contains("PRIVATE KEY-----") {
@@ -84,8 +86,8 @@ impl Presented {
     }
 }
 
-/// Says what a cluster with this `trust` would do with `presented` at `now`, coming from `source`;
-/// without one, from an address that the certificate itself allows.
+/// Reports whether a node with `trust` would accept `presented` from the address `source` at the
+/// time `now`. If `source` is `None`, an address that the certificate allows is assumed.
 pub fn diagnose(
     trust: &Trust,
     presented: &Presented,
@@ -158,8 +160,7 @@ fn signed_by<'a>(trust: &'a Trust, certificate: &Certificate) -> Option<&'a Ca> 
     ca_keys.find(|known| known.key.key_data() == certificate.signature_key())
 }
 
-/// The revocation that matches the certificate: by serial or key id, by its key, or by its CA's
-/// key.
+/// Returns the revocation that matches the certificate's serial number, key ID, key or CA key.
 fn revoked_by(trust: &Trust, certificate: &Certificate) -> Option<String> {
     let bundle = trust.bundle();
     let role = match (signed_by(trust, certificate), certificate.cert_type()) {
@@ -175,8 +176,8 @@ fn revoked_by(trust: &Trust, certificate: &Certificate) -> Option<String> {
     line.map(ToString::to_string)
 }
 
-/// The first address of the certificate's own list, so that a restriction does not hide other
-/// findings.
+/// Returns the first address in the certificate's `source-address` option, or localhost. Assuming
+/// this address keeps the restriction from hiding other problems.
 fn allowed_source(certificate: &Certificate) -> IpAddr {
     let list = certificate.critical_options().get(SOURCE_ADDRESS);
     let first = list.and_then(|list| list.split([',', '/']).next()?.parse().ok());

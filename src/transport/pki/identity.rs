@@ -1,18 +1,23 @@
-//! Identifies the other end of a connection, and decides whether to accept it: every check of a
-//! certificate or key, on both sides.
+//! Authenticates the remote end of a connection. Both clients and servers check certificates and
+//! keys here.
 //!
-//! russh verifies that the other side holds the private key, and of a client's certificate the
-//! signature and, off by one second, the dates. CA, type, principals, critical options, revocation
-//! and the algorithms are checked here and nowhere else; the signature and the dates are checked
-//! again, so that nothing rests on what a library may drop. Nothing here touches the network,
-//! waits, or asks a quorum: peers must be able to recognise each other before there is one.
+//! russh verifies that the remote end holds the private key. For a client certificate, it also
+//! checks the signature and the dates (with an error of one second). This module repeats those two
+//! checks in case the library ever drops them. It is the only place that checks the CA, certificate
+//! type, principals, critical options, revocations and algorithms. No check uses the network or
+//! waits, because peers must authenticate each other before a quorum exists.
 //!
-//! Names in certificates. A node's client certificate has one principal, `node:CLUSTER:ID`; a
-//! node's host certificate has `NODE.CLUSTER.paxos`; a person's has `person:CLUSTER:NAME` and one
-//! `right:CLUSTER:WORD` per right. The cluster is part of each, so that a CA shared by two clusters
-//! opens neither.
+//! Certificates have these principals:
 //!
-//! A [`Trust`] never changes: a reload of keys builds another and swaps it in whole, by way of
+//! * a node's client (peer) certificate: `node:CLUSTER:ID`;
+//! * a node's host certificate: `NODE.CLUSTER.paxos`;
+//! * a user's certificate: `person:CLUSTER:NAME`, and one `right:CLUSTER:WORD` per permission.
+//!
+//! Every principal contains the cluster name, so a certificate for one cluster is not valid in
+//! another, even if they share a CA.
+//!
+//! A [`Trust`] holds the *trust bundle* (the signed list of CAs and revocations) and the authorized
+//! keys. It is immutable. A reload builds a new value and installs it in
 //! [`LiveTrust`](super::live::LiveTrust), which then verifies the open connections again.
 
 use super::bundle::{self, Bundle, CaRole};
@@ -43,18 +48,18 @@ pub use super::refusal::Refusal;
 pub enum Principal {
     /// A node of the cluster.
     Node {
-        /// Its id, from its certificate.
+        /// The node ID in its certificate.
         id: NodeId,
     },
     /// A person or an application.
     Person {
-        /// Their name.
+        /// The user's name.
         name: String,
-        /// The serial of their certificate; none with a plain key.
+        /// The certificate's serial number, or `None` for a plain key.
         serial: Option<u64>,
-        /// What they may do.
+        /// The user's permissions.
         rights: Rights,
-        /// The only command they may run.
+        /// If set, the only command that the user may run.
         force_command: Option<String>,
     },
     /// A user who may open the node's own socket on this machine.
@@ -62,8 +67,9 @@ pub enum Principal {
 }
 
 impl Principal {
-    /// The principal's name in the log, to which its sessions are bound. The names that the
-    /// cluster issues hold no colon, and others begin with `ca:` or `unix:`, so none collide.
+    /// Returns the name that identifies the principal in the log and owns its sessions. Names
+    /// cannot collide: user names issued by the cluster contain no colon, and external users have
+    /// the prefix `ca:` or `unix:`.
     pub fn label(&self) -> String {
         match self {
             Principal::Node { id } => format!("node:{}", id.0),
@@ -73,13 +79,13 @@ impl Principal {
     }
 }
 
-/// What happens to a certificate of a current member that has expired but was not revoked.
+/// How to treat a current member whose certificate has expired but is not revoked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum PeerExpiry {
-    /// It is accepted, and reported: an outage would be the worse harm.
+    /// Accept the certificate with a warning, because an outage would do more harm.
     #[default]
     Warn,
-    /// It is refused.
+    /// Reject the certificate.
     Enforce,
 }
 
@@ -88,7 +94,7 @@ pub enum PeerExpiry {
 pub struct ListedKey {
     /// The holder's name.
     pub name: String,
-    /// What they may do.
+    /// The holder's permissions.
     pub rights: Rights,
     /// The key.
     pub key: PublicKey,
@@ -106,31 +112,31 @@ pub struct Trust {
     peer_expiry: PeerExpiry,
 }
 
-/// The name on a node's host certificate.
+/// Returns the principal of a node's host certificate.
 pub fn host_principal(node: &str, cluster: &str) -> String {
     format!("{node}.{cluster}.paxos")
 }
 
-/// The name on a node's client certificate.
+/// Returns the principal of a node's client certificate.
 pub fn node_principal(id: NodeId, cluster: &str) -> String {
     format!("node:{cluster}:{}", id.0)
 }
 
-/// The name on a person's certificate.
+/// Returns the principal that identifies a user.
 pub fn person_principal(name: &str, cluster: &str) -> String {
     format!("person:{cluster}:{name}")
 }
 
-/// One right on a person's certificate.
+/// Returns the principal that grants the permission `word` to a user.
 pub fn right_principal(word: &str, cluster: &str) -> String {
     format!("right:{cluster}:{word}")
 }
 
-/// Verifies a host certificate against the given CAs. [`Trust::accept_host`] also checks
-/// revocation.
+/// Verifies a host certificate against the given CAs. Use [`Trust::accept_host`] to check
+/// revocations as well.
 ///
 /// # Errors
-/// Says which check failed.
+/// Returns the first check that failed.
 pub fn accept_host(
     certificate: &Certificate,
     ca_keys: &[PublicKey],
@@ -144,7 +150,7 @@ pub fn accept_host(
     if let Some((option, _)) = certificate.critical_options().iter().next() {
         return Err(Refusal::CriticalOption { key_id, option: option.clone() });
     }
-    // No wildcards: the name that we dial is known to the letter.
+    // Wildcards are not supported, because the dialler knows the exact name.
     if !certificate.valid_principals().iter().any(|name| name == expected_principal) {
         let found = certificate.valid_principals().to_vec();
         return Err(Refusal::WrongPrincipal {
@@ -157,9 +163,10 @@ pub fn accept_host(
 }
 
 impl Trust {
-    /// Builds trust from its parts; the bundle must have come from [`Bundle::verify`].
+    /// Creates a `Trust` from a bundle and the authorized plain keys. The bundle must come from
+    /// [`Bundle::verify`].
     pub fn new(bundle: Bundle, people: Vec<ListedKey>) -> Trust {
-        // Of two entries with one key, the first counts.
+        // If a key is listed twice, the first entry wins.
         let mut by_key = BTreeMap::new();
         for listed in people {
             by_key.entry(listed.key.key_data().clone()).or_insert(listed);
@@ -175,16 +182,17 @@ impl Trust {
         }
     }
 
-    /// Reads a node's keys directory: [`ROOT`], [`BUNDLE`], [`PEOPLE`], [`MEMBERS`].
+    /// Loads [`ROOT`], [`BUNDLE`], [`PEOPLE`] and [`MEMBERS`] from a node's keys directory.
     ///
     /// # Errors
-    /// When a file is missing or not usable, or the bundle is not signed by root.
+    /// Fails if a required file is missing, a file is invalid, or the root key did not sign the
+    /// bundle.
     pub fn load(directory: &Path) -> Result<Trust, TrustError> {
         let (bundle, _) = load_bundle(&directory.join(BUNDLE), &[&load_root(directory)?])?;
         Trust::load_around(bundle, directory)
     }
 
-    /// As [`Trust::load`], with a bundle from elsewhere.
+    /// Like [`Trust::load`], but uses `bundle` instead of the bundle in the directory.
     pub(super) fn load_around(bundle: Bundle, directory: &Path) -> Result<Trust, TrustError> {
         let mut people = Vec::new();
         let path = directory.join(PEOPLE);
@@ -208,43 +216,43 @@ impl Trust {
         Ok(trust)
     }
 
-    /// The same trust with another set of current members, by id and name. To be called whenever
-    /// the configuration changes; without it every expired certificate is refused.
+    /// Sets the IDs and names of the current members. Call this whenever the membership changes,
+    /// because expired certificates are only accepted from known members.
     pub fn with_members(mut self, members: BTreeMap<NodeId, String>) -> Trust {
         self.members = members;
         self
     }
 
-    /// A node's name, if it is a current member.
+    /// Returns the node's name if `principal` is a current member.
     pub(crate) fn member(&self, principal: &Principal) -> Option<&str> {
         let Principal::Node { id } = principal else { return None };
         self.members.get(id).map(String::as_str)
     }
 
-    /// The same trust with another bundle.
+    /// Replaces the bundle.
     pub(super) fn with_bundle(mut self, bundle: Bundle) -> Trust {
         self.bundle = bundle;
         self
     }
 
-    /// The same trust with the members and the expiry rule of the trust that it replaces.
+    /// Copies the members and the expiry policy from `old`, which this value is about to replace.
     pub(super) fn in_place_of(self, old: &Trust) -> Trust {
         self.with_members(old.members.clone()).with_peer_expiry(old.peer_expiry)
     }
 
-    /// The same trust that also knows the keys of members by these peer certificates.
+    /// Sets the members' peer certificates, which are used to recognize their plain keys.
     pub fn with_member_certificates(mut self, certificates: Vec<Certificate>) -> Trust {
         self.member_certificates = certificates;
         self
     }
 
-    /// The same trust with another rule about expired members.
+    /// Sets the policy for members whose certificates have expired.
     pub fn with_peer_expiry(mut self, peer_expiry: PeerExpiry) -> Trust {
         self.peer_expiry = peer_expiry;
         self
     }
 
-    /// The same trust that also accepts certificates of these CAs.
+    /// Sets the external CAs whose user certificates are accepted.
     pub(crate) fn with_user_cas(self, user_cas: Vec<CaPrincipal>) -> Trust {
         Trust { user_cas, ..self }
     }
@@ -253,7 +261,8 @@ impl Trust {
         &self.accounts
     }
 
-    /// The name of the listed CA that has signed it, unless that is one of the cluster's own.
+    /// Returns the name of the external CA that signed `certificate`. Returns `None` if the signer
+    /// is unknown or is one of the cluster's own CAs.
     pub(crate) fn user_ca_of(&self, certificate: &Certificate) -> Option<&str> {
         let signer = certificate.signature_key();
         let is_own = self.bundle.ca_keys.iter().any(|ca| ca.key.key_data() == signer);
@@ -261,24 +270,23 @@ impl Trust {
         Some(&listed.ca)
     }
 
-    /// The bundle's epoch.
+    /// Returns the bundle's epoch (version number).
     pub fn epoch(&self) -> u64 {
         self.bundle.epoch
     }
 
-    /// The cluster's name.
+    /// Returns the cluster's name.
     pub fn cluster(&self) -> &str {
         &self.bundle.cluster
     }
 
-    /// The bundle behind this trust.
+    /// Returns the trust bundle.
     pub fn bundle(&self) -> &Bundle {
         &self.bundle
     }
 
-    /// How long ago the certificate of a current member expired, by all that is known here; none
-    /// while it is valid. Such a member may still be admitted; the caller then raises the alarm
-    /// with this.
+    /// Returns how long ago a member's certificate expired, according to this node's copy. Returns
+    /// `None` if it has not expired. Callers use this to warn when they admit such a member.
     pub fn overdue(&self, id: NodeId, now: SystemTime) -> Option<Duration> {
         let principal = node_principal(id, self.cluster());
         let ages = (self.member_certificates.iter())
@@ -287,14 +295,15 @@ impl Trust {
                 Err(Refusal::Expired { since, .. }) => Some(since),
                 _ => None,
             });
-        // Of several certificates the longest-lived counts; `None`, for valid, sorts first.
+        // If there are several certificates, use the last to expire. `None` (not expired) sorts
+        // first.
         ages.min().flatten()
     }
 
-    /// Verifies the certificate of a client or peer that connects from `source`, at `now`.
+    /// Verifies the certificate of a client or peer that connects from `source` at the time `now`.
     ///
     /// # Errors
-    /// Says which check failed.
+    /// Returns the first check that failed.
     pub fn accept_certificate(
         &self,
         certificate: &Certificate,
@@ -384,7 +393,8 @@ impl Trust {
         })
     }
 
-    /// A person of a listed CA, whose serials and key ids are not ours to revoke.
+    /// Verifies a user certificate from an external CA. Revocations by serial number or key ID do
+    /// not apply, because the cluster did not assign those values.
     fn accept_foreign(
         &self,
         ca: &str,
@@ -418,12 +428,12 @@ impl Trust {
         })
     }
 
-    /// Verifies a plain key: one of the inventory's people; or the key of a current member whose
-    /// certificate we hold, because russh rejects an expired certificate before any code of ours
-    /// sees it.
+    /// Verifies a plain key. The key must belong to a user in the inventory, or to a member whose
+    /// certificate this node has. Members fall back to their plain key because russh rejects an
+    /// expired certificate before this module sees it.
     ///
     /// # Errors
-    /// When the key is not listed, or is revoked.
+    /// Fails if the key is not listed, or is revoked.
     pub fn accept_key(
         &self,
         key: &PublicKey,
@@ -447,11 +457,10 @@ impl Trust {
         }
     }
 
-    /// Verifies the certificate of a node that we dial; it must be for exactly
-    /// `expected_principal`.
+    /// Verifies the host certificate of a dialled node, which must list `expected_principal`.
     ///
     /// # Errors
-    /// Says which check failed.
+    /// Returns the first check that failed.
     pub fn accept_host(
         &self,
         certificate: &Certificate,
@@ -470,7 +479,8 @@ impl Trust {
         }
     }
 
-    /// What every certificate of ours needs: a trusted signer, the right type, and no revocation.
+    /// Checks that a certificate issued by the cluster has a trusted signer and the expected type,
+    /// and is not revoked.
     fn check_issue(
         &self,
         certificate: &Certificate,
@@ -511,13 +521,13 @@ impl Trust {
     }
 }
 
-/// A number as we write it: no sign, no leading zero, so that one id has one principal.
+/// Parses a number without a sign or leading zeros, so that each ID has exactly one principal.
 fn decimal(text: &str) -> Option<u64> {
     text.parse::<u64>().ok().filter(|number| number.to_string() == text)
 }
 
-/// Letters, digits and `. _ @ + -`, at most 64 of them, starting with a letter or digit: safe in
-/// file names, principals and lines of text.
+/// Returns whether `name` is a valid user name: up to 64 letters, digits and `. _ @ + -`, starting
+/// with a letter or digit. Such names are safe in file names, principals and text files.
 pub fn is_person_name(name: &str) -> bool {
     let plain = |c: char| c.is_ascii_alphanumeric() || "._@+-".contains(c);
     name.len() <= 64
@@ -526,10 +536,10 @@ pub fn is_person_name(name: &str) -> bool {
 }
 
 impl ListedKey {
-    /// Reads one line `NAME RIGHTS KEY`; none for an empty line or a comment.
+    /// Parses a line of the form `NAME RIGHTS KEY`. Returns `None` for a blank line or a comment.
     ///
     /// # Errors
-    /// Says which of the three is wrong.
+    /// Returns a message that identifies the invalid field.
     pub fn parse(line: &str) -> Result<Option<ListedKey>, String> {
         let line = line.trim();
         if line.is_empty() || line.starts_with('#') {
@@ -547,20 +557,20 @@ impl ListedKey {
         Ok(Some(ListedKey { name: name.to_owned(), rights, key }))
     }
 
-    /// Checks that a node accepts keys of this algorithm. A key that fails should not be listed,
-    /// but does not make a node refuse the whole list.
+    /// Checks that nodes accept this key's algorithm. An unsupported key should not be listed,
+    /// although a node still loads a list that contains one.
     ///
     /// # Errors
-    /// Names the kind.
+    /// Fails if the algorithm is not supported.
     pub fn check_algorithm(&self) -> Result<(), Refusal> {
         check_person_key(&self.key)
     }
 }
 
-/// Checks that a node accepts people with keys of this algorithm, with or without a certificate.
+/// Checks that nodes accept this key's algorithm for users, with or without a certificate.
 ///
 /// # Errors
-/// Names the kind.
+/// Fails if the algorithm is not supported.
 pub fn check_person_key(key: &PublicKey) -> Result<(), Refusal> {
     check_algorithm("the key", &key.algorithm(), PERSON_ALGORITHMS)
 }

@@ -1,9 +1,10 @@
-//! The files of a node's keys directory: their names, and reading them.
+//! Defines the file names in a node's keys directory, and reads the files.
 //!
-//! A private key that others can read is refused, not repaired: another user may have read it
-//! already. The process's own group may read a file that is read-only, because Kubernetes mounts
-//! the files of a Secret like that for a pod that is not root. What the files say about other nodes
-//! is checked in `identity`, not here.
+//! A private key that other users can read is rejected. Its mode is not corrected automatically,
+//! because the key may already have leaked. As an exception, a read-only file may be readable by
+//! the process's own group, because that is how Kubernetes mounts a Secret in a non-root pod.
+//!
+//! The credentials of other nodes are verified in the `identity` module.
 
 use super::bundle::{Bundle, BundleError};
 use super::checks::check_dates;
@@ -20,17 +21,17 @@ use std::time::SystemTime;
 
 /// A node's private key, in its keys directory.
 pub const NODE_KEY: &str = "node_key";
-/// Identifies the node to the clients and peers that dial it.
+/// The host certificate, which identifies the node to the clients and peers that dial it.
 pub const HOST_CERTIFICATE: &str = "host-cert.pub";
-/// Identifies the node to the peers that it dials.
+/// The peer certificate, which identifies the node to the peers that it dials.
 pub const PEER_CERTIFICATE: &str = "peer-cert.pub";
-/// The signed trust bundle.
+/// The trust bundle, which is the signed list of CAs and revocations.
 pub const BUNDLE: &str = "bundle";
-/// The root's public key, which verifies the bundle.
+/// The root public key, which verifies the trust bundle.
 pub const ROOT: &str = "root.pub";
-/// Plain keys of people: `NAME RIGHTS KEY` on each line. May be missing.
+/// An optional file of authorized user keys, with `NAME RIGHTS KEY` on each line.
 pub const PEOPLE: &str = "people";
-/// Peer certificates of the members, one on each line. May be missing.
+/// An optional file with the members' peer certificates, one per line.
 pub const MEMBERS: &str = "members.pub";
 
 /// Key files are small; reading stops at this length.
@@ -94,7 +95,8 @@ impl TrustError {
     }
 }
 
-/// Why a private key file cannot be used. Callers word the message for a node or for a person.
+/// Why a private key file cannot be used. Nodes and clients each turn this into their own error
+/// message.
 pub(crate) enum PrivateKeyFault {
     Unreadable(io::Error),
     Exposed { mode: u32 },
@@ -109,28 +111,29 @@ pub struct NodeKeys {
     pub host_key: Arc<PrivateKey>,
     /// Identifies the node to the clients and peers that dial it.
     pub host_certificate: Certificate,
-    /// The private key that the peer certificate is for: the same key, except while the node's key
-    /// is replaced.
+    /// The private key that the peer certificate is for. It equals `host_key`, except during a key
+    /// rotation.
     pub peer_key: Arc<PrivateKey>,
     /// Identifies the node to the peers that it dials.
     pub peer_certificate: Certificate,
 }
 
 impl NodeKeys {
-    /// Reads a node's keys directory: [`HOST_CERTIFICATE`], [`PEER_CERTIFICATE`], and for each the
-    /// private key that it is for (see [`node_key`]).
+    /// Loads [`HOST_CERTIFICATE`], [`PEER_CERTIFICATE`] and their private keys (see [`node_key`])
+    /// from a node's keys directory.
     ///
     /// # Errors
-    /// When one is missing or not usable, others can read a private key, or a certificate is for
-    /// another key.
+    /// Fails if a file is missing or invalid, other users can read a private key, or a certificate
+    /// has no matching key.
     pub fn load(directory: &Path) -> Result<NodeKeys, TrustError> {
         NodeKeys::load_from(directory)
     }
 
-    /// As [`NodeKeys::load`], for a caller with more rights than the directory's owner.
+    /// Like [`NodeKeys::load`], but safe for a caller that is more privileged than the directory's
+    /// owner.
     ///
     /// # Errors
-    /// As [`NodeKeys::load`], and when an entry is a link or not a plain file.
+    /// Fails like [`NodeKeys::load`], and also if an entry is a symlink or not a regular file.
     pub fn load_confined(directory: &Confined) -> Result<NodeKeys, TrustError> {
         NodeKeys::load_from(directory)
     }
@@ -153,7 +156,7 @@ impl NodeKeys {
             || matches!(check_dates(&self.host_certificate, now), Err(Refusal::Expired { .. }))
     }
 
-    /// Whether the peer certificate has expired.
+    /// Returns whether the peer certificate has expired.
     pub fn peer_certificate_expired(&self, now: SystemTime) -> bool {
         matches!(check_dates(&self.peer_certificate, now), Err(Refusal::Expired { .. }))
     }
@@ -166,7 +169,7 @@ pub(super) fn load_root(directory: &Path) -> Result<PublicKey, TrustError> {
         .map_err(|error| TrustError::malformed(&path, error))
 }
 
-/// Reads a bundle that one of these root keys signed, and gives its signed text as well.
+/// Loads a bundle that one of `roots` signed. Returns the bundle and its signed text.
 pub(super) fn load_bundle(
     path: &Path,
     roots: &[&PublicKey],
@@ -177,8 +180,9 @@ pub(super) fn load_bundle(
     Ok((bundle, signed))
 }
 
-/// As [`load_bundle`], for a bundle that this node saved itself after accepting it. A root key that
-/// the bundle names may have signed it; that shows that it is intact.
+/// Like [`load_bundle`], but for a bundle that this node has already accepted and saved. A
+/// signature by a root key listed in the bundle itself is enough, because it only has to show that
+/// the file is intact.
 pub(super) fn load_own_bundle(
     path: &Path,
     root: &PublicKey,
@@ -189,12 +193,12 @@ pub(super) fn load_own_bundle(
     Ok((bundle, signed))
 }
 
-/// Where the files of a keys directory are read from.
+/// A directory from which key files can be read.
 pub(crate) trait KeyFolder {
-    /// A file's text and its permission bits.
+    /// Returns a file's text and its permission bits.
     fn text(&self, name: &str) -> io::Result<(String, u32)>;
 
-    /// Its path, for people.
+    /// Returns a file's path, for use in messages.
     fn path_of(&self, name: &str) -> PathBuf;
 }
 
@@ -238,19 +242,18 @@ pub(super) fn certificate_in(
     Certificate::from_openssh(text.trim()).map_err(|error| TrustError::malformed(&path, error))
 }
 
-/// Reads a private key that only its owner can read.
+/// Loads an unencrypted private key.
 ///
 /// # Errors
-/// When it is missing, encrypted, no key, or readable by others.
+/// Fails if the file is missing, encrypted, malformed, or readable by other users.
 pub fn load_private_key(path: &Path) -> Result<PrivateKey, TrustError> {
     read_private_key(path).map_err(|fault| fault.at(path))
 }
 
-/// Reads a private key that only its owner can read, and that may have a passphrase: its public
-/// half is readable without it.
+/// Loads a private key that may be encrypted. Its public key is available without the passphrase.
 ///
 /// # Errors
-/// When it is missing, no key, or readable by others.
+/// Fails if the file is missing, malformed, or readable by other users.
 pub fn load_key_file(path: &Path) -> Result<PrivateKey, TrustError> {
     let file = text_and_mode(path).map_err(PrivateKeyFault::Unreadable);
     file.and_then(any_private_key_of).map_err(|fault| fault.at(path))
@@ -279,7 +282,8 @@ pub(crate) fn read_private_key(path: &Path) -> Result<PrivateKey, PrivateKeyFaul
     private_key_of(text_and_mode(path).map_err(PrivateKeyFault::Unreadable)?)
 }
 
-/// The one place where a private key is taken from a file.
+/// Checks a private key file's mode and parses the key. All private keys are loaded through this
+/// function.
 fn any_private_key_of((text, mode): (String, u32)) -> Result<PrivateKey, PrivateKeyFault> {
     if mode & 0o077 != 0 {
         return Err(PrivateKeyFault::Exposed { mode });
@@ -299,8 +303,8 @@ fn text_and_mode(path: &Path) -> io::Result<(String, u32)> {
     Ok((text, counted_mode(found.permissions().mode() & 0o777, found.gid())))
 }
 
-/// The permission bits that count for a file of this group. Reading by the group does not count if
-/// it is this process's own group and the file is read-only.
+/// Returns the permission bits to check for a file owned by `group`. The group-read bit is ignored
+/// if the file is read-only and `group` is this process's group.
 fn counted_mode(mode: u32, group: u32) -> u32 {
     let is_own = group == rustix::process::getegid().as_raw();
     if is_own && mode & !0o440 == 0 { mode & 0o700 } else { mode }
@@ -310,7 +314,7 @@ pub(crate) fn read(path: &Path) -> Result<String, TrustError> {
     read_text(path).map_err(|source| TrustError::Read { path: path.to_owned(), source })
 }
 
-/// A file of keys, up to [`KEY_FILE_BYTES_MAX`].
+/// Reads at most [`KEY_FILE_BYTES_MAX`] bytes of a text file.
 fn read_text(path: &Path) -> io::Result<String> {
     let mut text = String::new();
     std::fs::File::open(path)?.take(KEY_FILE_BYTES_MAX).read_to_string(&mut text)?;

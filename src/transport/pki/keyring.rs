@@ -1,31 +1,38 @@
-//! A node's keys and trust while it runs: loaded at its start, and reloaded when new files are
-//! delivered or the cluster's log brings a newer bundle.
+//! Holds a running node's own keys and its *trust bundle*, the signed list of CAs and revocations.
+//! They are loaded at startup, and reloaded when the controller delivers new files to the keys
+//! directory or a newer bundle arrives in the replicated log.
 //!
-//! Two rules:
+//! There are two rules:
 //!
-//! * **All or nothing.** A reload takes all files in the keys directory, or keeps everything as it
-//!   was and says why. A file that is damaged, missing or not signed by root changes nothing. Only
-//!   certificates that are not valid yet are skipped individually, because a revocation must not
-//!   wait for them; see `last_valid`.
-//! * **A bundle never gets older.** Its epoch only grows while the process runs, and beyond: the
-//!   newest bundle that was ever active is kept, whole and signed, as [`KEPT`] in the data
-//!   directory. A bundle that was delivered while the node was down is compared with it. If the
-//!   delivered one is older, the kept one stays active.
+//! * **A reload is all or nothing.** If any file is damaged, missing or not signed by the root key,
+//!   the reload reports an error and changes nothing. The one exception is a certificate that is
+//!   not yet valid. It is skipped so that it cannot delay a revocation (see `last_valid`).
+//! * **The bundle is never rolled back.** Its *epoch* (version number) only increases, even across
+//!   restarts. The node saves the newest bundle it has activated as [`KEPT`] in the data directory.
+//!   At startup it uses this saved bundle if the bundle in the keys directory is older.
 //!
-//! A copy of the bundle is kept, and not only its epoch, so that an old bundle in the keys
-//! directory is no reason not to start: a node that knew no more than "at least epoch 7" could only
-//! refuse to run. The copy is on disk before the bundle is active. A crash in between leaves both,
-//! which are the same; a crash before leaves the newer one in the keys directory, where it is found
-//! again. A copy that is damaged or that this root key did not sign is ignored and reported. A disk
-//! without room keeps no copy, which is reported too, and revocations take effect all the same.
+//! # The saved bundle
 //!
-//! **Which root key is trusted.** A bundle from the log is verified with the root keys that the
-//! active one names: so a root key is replaced by bundles alone. The bundle in the keys directory
-//! is verified with the root key beside it, if that is the one that the process began with or one
-//! that the active bundle names; any other takes a restart. A root key that the newest bundle
-//! revokes is never trusted: it was replaced, and if it is back, it came from an old copy of the
-//! keys. The kept bundle is verified with the root keys that it names itself, because it is as well
-//! protected as the keys.
+//! The node saves the whole bundle so that it can still start when the keys directory is outdated.
+//! If it saved only the epoch, it would have to refuse to start.
+//!
+//! A bundle is saved before it is activated. After a crash between those steps, both directories
+//! have the new bundle. After an earlier crash, the node finds the new bundle in the keys directory
+//! again. A saved bundle that is damaged or has no valid signature is ignored with a warning. If
+//! the disk is too full to save a bundle, the node logs a warning and activates it anyway, so
+//! revocations still take effect.
+//!
+//! # Trusted root keys
+//!
+//! * A bundle from the log is verified with the root keys listed in the active bundle. The root key
+//!   can therefore be rotated just by publishing bundles.
+//! * The bundle in the keys directory is verified with the root key in that directory. That key
+//!   must have been there at startup, or be listed in the active bundle. Switching to any other
+//!   root key requires a restart.
+//! * The saved bundle is verified with the root keys that it lists itself, because the file is as
+//!   well protected as the keys.
+//! * A root key that the newest bundle revokes is never trusted. If such a key reappears, it came
+//!   from an outdated copy of the cluster's keys.
 
 use super::bundle::{Bundle, Replay, fingerprint};
 use super::certify::write_file;
@@ -48,7 +55,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{SystemTime, UNIX_EPOCH};
 use tracing::{error, info, warn};
 
-/// The newest bundle that was ever active, in the node's data directory.
+/// The file in the node's data directory that holds the newest bundle the node has activated.
 pub const KEPT: &str = "bundle.kept";
 
 /// Why the files in the keys directory were not loaded.
@@ -57,7 +64,7 @@ pub enum ReloadError {
     /// A file cannot be used.
     #[error(transparent)]
     Files(#[from] TrustError),
-    /// The bundle may not follow the active one.
+    /// The bundle may not replace the active bundle, for example because it is older.
     #[error("{path}: {source}")]
     Replay {
         /// The file.
@@ -74,7 +81,7 @@ pub enum ReloadError {
         /// The file.
         path: PathBuf,
     },
-    /// The root key in the directory is not a trusted one.
+    /// The root key in the directory is not trusted.
     #[error(
         "{path} holds another root key than this process began with; if that is meant, restart \
          the node, else deliver the cluster's own: `paxos-ctl deploy`"
@@ -85,33 +92,33 @@ pub enum ReloadError {
     },
 }
 
-/// One of the node's own certificates.
+/// The serial number and remaining lifetime of one of the node's own certificates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CertificateLife {
-    /// Its serial.
+    /// The certificate's serial number.
     pub serial: u64,
-    /// Seconds until it expires; negative afterwards.
+    /// Seconds until the certificate expires. Negative if it has expired.
     pub remaining_seconds: i64,
 }
 
-/// What a keyring holds, for status and metrics.
+/// A summary of a keyring, for status output and metrics.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Standing {
     /// The epoch of the active bundle.
     pub epoch: u64,
     /// The number of revocations in the bundle.
     pub revocations: u64,
-    /// Identifies the node to the clients and peers that dial it.
+    /// The host certificate, which identifies the node to the clients and peers that dial it.
     pub host: CertificateLife,
-    /// Identifies the node to the peers that it dials.
+    /// The peer certificate, which identifies the node to the peers that it dials.
     pub peer: CertificateLife,
-    /// Why the files in the keys directory are not active; none if they are.
+    /// Why the files in the keys directory are not in use, or `None` if they are.
     pub problem: Option<String>,
-    /// Epoch of the newest valid bundle in the log; none before there is one.
+    /// The epoch of the newest valid bundle in the log, or `None` if the log has none.
     pub in_log: Option<u64>,
 }
 
-/// A bundle as it travels.
+/// A bundle in the signed form in which it is stored and transmitted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SignedBundle {
     /// Its epoch.
@@ -120,7 +127,7 @@ pub struct SignedBundle {
     pub text: String,
 }
 
-/// Numbers for metrics, with name and help text.
+/// A list of metrics, each with its name, help text and value.
 pub type Numbers<T> = Vec<(&'static str, &'static str, T)>;
 
 /// The credentials of a running node.
@@ -128,29 +135,30 @@ pub type Numbers<T> = Vec<(&'static str, &'static str, T)>;
 pub struct Keyring {
     directory: PathBuf,
     kept: PathBuf,
-    /// The root key in the keys directory at the start.
+    /// The root key that was in the keys directory at startup.
     root: PublicKey,
     trust: Arc<LiveTrust>,
     signed: ArcSwap<SignedBundle>,
     keys: Arc<ArcSwap<NodeKeys>>,
     /// The error of the last reload.
     problem: ArcSwapOption<String>,
-    /// Held while the trust is replaced. Readers of the standing do not wait for it, because the
-    /// disk may be slow.
+    /// Serializes updates. Status queries do not take this lock, because it is held during disk
+    /// I/O.
     turn: Mutex<()>,
     reloads: AtomicU64,
     refused: AtomicU64,
     from_log: AtomicU64,
     seen: Arc<Seen>,
-    /// When each of the node's certificates ends.
+    /// The expiry time of each of the node's certificates.
     expiry: Labelled<Gauge>,
 }
 
 impl Keyring {
-    /// Reads a node's keys directory, and the bundle that was kept in its data directory.
+    /// Loads a node's keys directory, and the saved bundle in its data directory.
     ///
-    /// When a file is missing or not usable, others can read the private key, or neither bundle is
-    /// valid.
+    /// # Errors
+    /// Fails if a file is missing or invalid, other users can read the private key, or neither
+    /// bundle is valid.
     pub fn open(directory: &Path, data_dir: &Path) -> Result<Keyring, TrustError> {
         let keys = NodeKeys::load(directory)?;
         let root = load_root(directory)?;
@@ -187,27 +195,28 @@ impl Keyring {
         })
     }
 
-    /// The trust in force; replaced whole when it changes.
+    /// Returns the trusted CAs and keys, which are replaced atomically when they change.
     pub fn trust(&self) -> &Arc<LiveTrust> {
         &self.trust
     }
 
-    /// The node's own keys; replaced whole when they change.
+    /// Returns the node's own keys, which are replaced atomically when they change.
     pub fn keys(&self) -> &Arc<ArcSwap<NodeKeys>> {
         &self.keys
     }
 
-    /// Sets the members, by id and name.
+    /// Sets the IDs and names of the current members.
     pub fn set_members(&self, members: BTreeMap<NodeId, String>) {
         let _turn = self.turn();
         self.trust.replace(Trust::clone(&self.trust.load()).with_members(members));
     }
 
-    /// Reloads the keys directory, and has open connections verified again. Reads and writes files,
-    /// so do not call it on a thread that others wait for.
+    /// Reloads the keys directory, after which open connections are verified again. This does
+    /// blocking file I/O, so do not call it on a latency-sensitive thread.
     ///
     /// # Errors
-    /// When the files are refused; then everything stays as it was.
+    /// Fails without changing anything if the files are rejected. A certificate that is not yet
+    /// valid also causes an error, but the other files are then loaded.
     pub fn reload(&self) -> Result<(), ReloadError> {
         let _turn = self.turn();
         let outcome = self.take_up();
@@ -255,26 +264,27 @@ impl Keyring {
         keep(&self.kept, &signed);
         let before = self.keys.load_full();
         let (keys, early) = last_valid::choose(directory, keys, Some(&before), SystemTime::now());
-        // Keys come before the trust, because connections that the new trust cuts are redialled at
-        // once.
+        // Install the keys first, because connections that the new bundle closes are redialled
+        // immediately.
         show_expiry(&self.expiry, &keys);
         self.keys.store(Arc::new(keys));
         self.believe(trust, signed);
         early.map_or(Ok(()), |error| Err(error.into()))
     }
 
-    /// The verifier of the log's bundles for this keyring.
+    /// Creates the verifier for bundles that arrive in the log.
     pub fn succession(&self) -> Succession {
         Succession::new(Arc::clone(&self.trust), self.root.clone(), Arc::clone(&self.seen))
     }
 
-    /// Activates a bundle of the log, if it is newer than the active one. Everything else stays as
-    /// it is: the keys directory may hold half a delivery. Writes a file, as [`Keyring::reload`].
+    /// Activates a bundle from the log if it is newer than the active bundle. The keys directory is
+    /// not read, because a delivery may be in progress. Like [`Keyring::reload`], this does
+    /// blocking file I/O.
     pub fn take_published(&self, published: Published) {
         let _turn = self.turn();
         let Published { bundle, signed } = published;
         let active = self.trust.load();
-        // Files may have come meanwhile.
+        // Check again, because a reload may have activated a newer bundle in the meantime.
         if bundle.epoch <= active.epoch() || active.bundle().may_become(&bundle).is_err() {
             return;
         }
@@ -290,12 +300,12 @@ impl Keyring {
         self.trust.replace(trust);
     }
 
-    /// The active bundle.
+    /// Returns the active bundle.
     pub fn signed_bundle(&self) -> Arc<SignedBundle> {
         self.signed.load_full()
     }
 
-    /// The active bundle and certificates, and any problem with the files.
+    /// Returns a summary of the active bundle, the certificates, and any problem with the files.
     pub fn standing(&self, now: SystemTime) -> Standing {
         let (trust, keys) = (self.trust.load(), self.keys.load());
         Standing {
@@ -320,7 +330,7 @@ impl Keyring {
         );
     }
 
-    /// The keyring's counters.
+    /// Returns the keyring's counters.
     pub fn totals(&self) -> Numbers<u64> {
         let count = |number: &AtomicU64| number.load(Ordering::Relaxed);
         vec![
@@ -343,7 +353,7 @@ impl Keyring {
         ]
     }
 
-    /// The keyring's gauges.
+    /// Returns the keyring's gauges.
     pub fn levels(&self, now: SystemTime) -> Numbers<i64> {
         let Standing { epoch, revocations, host, peer, .. } = self.standing(now);
         let number = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
@@ -367,7 +377,8 @@ impl Keyring {
 /// A bundle and its signed text.
 type Signed = (Bundle, String);
 
-/// Chooses the active bundle of the two. If it is not the delivered one, also returns why.
+/// Chooses between the bundle in the keys directory (`delivered`) and the saved bundle (`kept`). If
+/// it chooses the saved bundle, it also returns the reason.
 fn newest(
     delivered: Result<Signed, TrustError>,
     kept: Option<Signed>,
@@ -393,7 +404,7 @@ fn newest(
     Ok((kept, Some(problem.to_string())))
 }
 
-/// The kept bundle, if there is a valid one.
+/// Loads the saved bundle. Returns `None` if it is missing or invalid.
 fn load_kept(path: &Path, root: &PublicKey) -> Option<Signed> {
     match load_own_bundle(path, root) {
         Ok(kept) => Some(kept),
@@ -417,7 +428,7 @@ fn keep(path: &Path, signed: &str) {
 fn show_expiry(expiry: &Labelled<Gauge>, keys: &NodeKeys) {
     for (name, certificate) in [("host", &keys.host_certificate), ("peer", &keys.peer_certificate)]
     {
-        // A certificate that never expires shows the highest number.
+        // A certificate that never expires is reported as `i64::MAX`.
         expiry.of(name).set(i64::try_from(certificate.valid_before()).unwrap_or(i64::MAX));
     }
 }

@@ -1,7 +1,8 @@
-//! Keeps a node on its last valid certificates when it gets some that are not valid yet.
+//! Makes a node keep its previous certificates if the new ones are not yet valid.
 //!
-//! A controller whose clock is ahead signs such certificates, and no client or peer would accept
-//! them. A copy of the last valid ones lies in the keys directory, so that they outlast a restart.
+//! This happens when the clock of the controller that signs them is ahead. No client or peer would
+//! accept such certificates. The last valid certificates are copied within the keys directory, so
+//! that they survive a restart.
 
 use super::certify::{certificate_line, write_file};
 use super::checks::check_dates;
@@ -13,11 +14,12 @@ use std::sync::Arc;
 use std::time::SystemTime;
 use tracing::debug;
 
-/// The copies of the host and the peer certificate.
+/// The file names for the copies of the host certificate and the peer certificate.
 const COPIES: [&str; 2] = ["host-cert.kept", "peer-cert.kept"];
 
-/// The keys to use, and why they are not those that were `delivered`. `active` are the keys of a
-/// running node.
+/// Returns the keys to use, which are normally the newly `delivered` keys. If their certificates
+/// are not yet valid and the previous certificates still are, returns the previous keys and an
+/// error that explains why. `active` holds the keys in use, or `None` at startup.
 pub(super) fn choose(
     directory: &Path,
     delivered: NodeKeys,
@@ -54,7 +56,7 @@ fn keep(directory: &Path, keys: &NodeKeys) {
     for (name, certificate) in COPIES.iter().zip([&keys.host_certificate, &keys.peer_certificate]) {
         let (path, line) = (directory.join(name), certificate_line(certificate));
         let is_kept = std::fs::read_to_string(&path).is_ok_and(|kept| kept == line);
-        // The directory may be a mounted Secret.
+        // A failure is tolerated, because the directory may be a read-only Kubernetes Secret.
         if !is_kept && let Err(error) = write_file(&path, line.as_bytes(), 0o644) {
             debug!(%error, "no copy of the certificate is kept");
         }

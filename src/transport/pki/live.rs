@@ -1,21 +1,24 @@
-//! The current trust, and what happens to open connections when it changes.
+//! Holds a node's current `Trust` (its trusted CAs, keys and revocations), and verifies open
+//! connections again when it changes.
 //!
-//! A key or certificate is verified when its holder logs in. The trust may change while the
-//! connection lives: then the task that keeps the connection verifies the other end again, by
-//! [`LiveTrust::until_disowned`], and cuts the connection if it is no longer trusted. Trust can
-//! only be replaced by [`LiveTrust::replace`], which wakes all these tasks, so no caller can forget
-//! to.
+//! A key or certificate is first verified at login. Each connection's task then waits in
+//! [`LiveTrust::until_disowned`], and closes the connection if the remote end stops being trusted.
+//! [`LiveTrust::replace`] is the only way to change the `Trust`, and it always wakes these tasks.
 //!
-//! The new check is whether the same login would succeed: by a known CA, not revoked, for the same
-//! principal with the same rights. Expiry of our certificates ends no connection: a login counts if
-//! it would succeed now, or would have at the moment when it was made. (So a member that came with
-//! an expired certificate stays when a new one, not valid at that moment yet, takes its place.)
+//! A connection stays open if the same login would succeed under the new `Trust`, with the same
+//! principal and permissions. The login may be valid at either of two times:
 //!
-//! A certificate of another CA ends its connection when it expires: that is how companies remove
-//! people.
+//! * The original login time. The expiry of a certificate issued by the cluster therefore never
+//!   closes a connection.
+//! * The current time. A member that logged in after its certificate had expired therefore stays
+//!   connected when the certificate is renewed, although the new certificate was not yet valid at
+//!   login.
 //!
-//! The cost: a copy of the proof per connection, and a verification or two per connection and
-//! change, which are rare.
+//! In contrast, a connection that uses a certificate from an external CA is closed when the
+//! certificate expires, because companies rely on expiry to remove access.
+//!
+//! Each connection keeps a copy of its key or certificate, and verifies it once or twice per
+//! change. Changes are rare.
 
 use super::identity::{Principal, Refusal, Trust, is_person_name};
 use arc_swap::ArcSwap;
@@ -26,7 +29,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::sync::watch;
 
-/// The trust in force on a node.
+/// A node's current `Trust`, which can be replaced at run time.
 pub struct LiveTrust {
     current: ArcSwap<Trust>,
     changes: watch::Sender<()>,
@@ -39,32 +42,32 @@ impl fmt::Debug for LiveTrust {
 }
 
 impl LiveTrust {
-    /// Begins with this trust.
+    /// Creates an instance with `trust` as its initial value.
     pub fn new(trust: Trust) -> LiveTrust {
         LiveTrust { current: ArcSwap::from_pointee(trust), changes: watch::Sender::new(()) }
     }
 
-    /// The current trust.
+    /// Returns the current `Trust`.
     pub fn load(&self) -> Arc<Trust> {
         self.current.load_full()
     }
 
-    /// Replaces the trust, and has every open connection verified again.
+    /// Replaces the `Trust`, and causes every open connection to be verified again.
     pub fn replace(&self, trust: Trust) {
         self.current.store(Arc::new(trust));
         self.changes.send_replace(());
     }
 
-    /// Call this before verifying a login, so that no later change is missed.
+    /// Subscribes to changes. Call this before verifying a login, so that no later change is
+    /// missed.
     pub(crate) fn changes(&self) -> Changes {
         Changes(self.changes.subscribe())
     }
 
-    /// Resolves, with the reason, when a change of the trust invalidates `login`. Otherwise never
-    /// resolves.
+    /// Waits until a change to the `Trust` invalidates `login`, and returns the reason.
     pub(crate) async fn until_disowned(&self, mut changes: Changes, login: &impl Login) -> String {
         loop {
-            // Fails only when the sender is gone, and `self` holds it.
+            // This cannot fail, because `self` holds the sender.
             if changes.0.changed().await.is_err() {
                 std::future::pending::<()>().await;
             }
@@ -80,10 +83,10 @@ pub(crate) struct Changes(watch::Receiver<()>);
 
 /// A remote end that was accepted earlier.
 pub(crate) trait Login {
-    /// When the login was accepted.
+    /// Returns when the login was accepted.
     fn at(&self) -> SystemTime;
 
-    /// Whether it would be accepted at `time`; the refusal, or another reason against it.
+    /// Checks whether `trust` would accept the same login at `time`. The error gives the reason.
     fn judge(&self, trust: &Trust, time: SystemTime) -> Result<(), String>;
 }
 
@@ -121,11 +124,13 @@ pub(crate) struct Visitor {
     pub(crate) principal: Principal,
 }
 
-/// The wall clock may be set, or the machine suspended; so a wait for a date looks this often.
+/// How often to check the wall clock while waiting for an expiry. A single sleep would be wrong if
+/// the clock were adjusted or the machine suspended.
 const LOOK_AT_CLOCK_EVERY: Duration = Duration::from_secs(10);
 
 impl Visitor {
-    /// Resolves, with the reason, when its certificate of another CA expires.
+    /// Waits until the client's certificate expires, and returns a message. Never returns unless
+    /// the certificate is from an external CA.
     pub(crate) async fn until_expired(&self) -> String {
         let end = match (&self.proof, &self.principal) {
             (Proof::Certificate(certificate), Principal::Person { name, .. })
@@ -157,7 +162,8 @@ impl Login for Visitor {
     }
 }
 
-/// A node that we dialled, by the host certificate that it showed.
+/// The host certificate of a dialled node, with the expected principal and the time of
+/// verification.
 #[derive(Debug, Clone)]
 pub(crate) struct DialledHost {
     pub(crate) certificate: Certificate,

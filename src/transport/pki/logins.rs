@@ -1,7 +1,9 @@
-//! Logins that people have already: accounts of the node's host, and certificates of other CAs.
+//! Grants permissions to identities that users already have: Unix accounts on the node's host, and
+//! certificates from external CAs.
 //!
-//! Each has a file of its own in the keys directory, which older programs do not read. What must
-//! never happen: another CA makes a member, or chooses its own rights.
+//! Each kind is configured in its own file in the keys directory, which older versions ignore. An
+//! external CA must never be able to certify a cluster member, or to choose the permissions that
+//! its certificates get.
 
 use super::checks::{PERSON_ALGORITHMS, check_algorithm};
 use super::rights::Rights;
@@ -11,19 +13,20 @@ use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-/// `user UID RIGHTS`, `group GID RIGHTS`, `all RIGHTS` or `all none` on each line. May be missing.
+/// The optional file for Unix accounts. Each line is `user UID RIGHTS`, `group GID RIGHTS`,
+/// `all RIGHTS` or `all none`.
 pub(crate) const ACCOUNTS: &str = "accounts";
 
-/// `NAME PRINCIPAL RIGHTS KEY` on each line. May be missing.
+/// The optional file for external CAs. Each line is `NAME PRINCIPAL RIGHTS KEY`.
 pub(crate) const USER_CAS: &str = "user_cas";
 
-/// For `all`: accounts without an entry may not even ask for the status.
+/// The keyword in `all none`, which denies even status queries to accounts without an entry.
 pub(crate) const NONE: &str = "none";
 
-/// How the principals of the cluster's own certificates begin.
+/// The prefixes of the principals in certificates that the cluster issues.
 const OWN_PRINCIPALS: [&str; 3] = ["node:", "person:", "right:"];
 
-/// Bytes of the hash that ends a name which is cut.
+/// The length of the hash that is appended to a truncated name.
 const HASH_BYTES: usize = 16;
 
 fn lines(text: &str) -> impl Iterator<Item = &str> {
@@ -34,17 +37,17 @@ fn rights_of(words: &str) -> Result<Rights, String> {
     words.parse().map_err(|error: super::rights::RightsError| error.to_string())
 }
 
-/// What an account of the host may do.
+/// The access level of a Unix account.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Allowance {
     Nothing,
-    /// Only ask how the cluster is.
+    /// The account may only query the cluster's status.
     Status,
     Rights(Rights),
 }
 
 impl Allowance {
-    /// Whether it allows all that the other does.
+    /// Returns whether `self` allows everything that `other` allows.
     pub(crate) fn covers(&self, other: &Allowance) -> bool {
         match (self, other) {
             (Allowance::Rights(own), Allowance::Rights(other)) => own.covers(other),
@@ -54,7 +57,8 @@ impl Allowance {
     }
 }
 
-/// The rights of accounts, by their numbers: a node looks up no names.
+/// The permissions of Unix accounts, keyed by UID and GID because a node does not resolve account
+/// names.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Accounts {
     users: BTreeMap<u32, Rights>,
@@ -83,7 +87,7 @@ impl Accounts {
         Ok(accounts)
     }
 
-    /// The entries for an account and for its groups add up.
+    /// Returns the union of the permissions granted to `user`, to its `groups` and to all accounts.
     pub(crate) fn allowance(&self, user: u32, groups: &[u32]) -> Allowance {
         let of_groups = groups.iter().filter_map(|group| self.groups.get(group));
         match Rights::sum(self.users.get(&user).into_iter().chain(of_groups).chain(&self.all)) {
@@ -94,7 +98,7 @@ impl Accounts {
     }
 }
 
-/// The rights of those whose certificate is of this CA, and names this principal.
+/// Grants permissions to the certificates from one external CA that list a given principal.
 #[derive(Debug, Clone)]
 pub(crate) struct CaPrincipal {
     pub(crate) ca: String,
@@ -117,29 +121,32 @@ impl CaPrincipal {
     }
 }
 
-/// Whether a principal has a meaning in the cluster's own certificates, and so none in others.
+/// Returns whether a principal is reserved for certificates that the cluster issues. Such
+/// principals are ignored in external certificates.
 pub(crate) fn is_own_principal(principal: &str) -> bool {
     OWN_PRINCIPALS.iter().any(|start| principal.starts_with(start))
 }
 
-/// Whether this is a user certificate of the kind that a company issues, and no cluster does.
+/// Returns whether this is a user certificate with a principal that no cluster would issue, which
+/// indicates an external CA.
 pub(crate) fn is_company_user(certificate: &Certificate) -> bool {
     let mut principals = certificate.valid_principals().iter();
     certificate.cert_type().is_user() && principals.any(|it| !is_own_principal(it))
 }
 
-/// Whether nodes can verify the signatures of this CA.
+/// Returns whether nodes can verify the signatures of this CA.
 pub(crate) fn is_verifiable(ca: &PublicKey) -> bool {
     check_algorithm("the CA", &ca.algorithm(), PERSON_ALGORITHMS).is_ok()
 }
 
-/// The user that an account is at a node.
+/// Returns the user name for the Unix account with UID `user` on `node`.
 pub(crate) fn account_user(user: u32, node: &str) -> String {
     within_limit(format!("unix:{user}@{node}"))
 }
 
-/// The user that a certificate of another CA names. Its key id may be any text, so all but letters
-/// and visible ASCII is written as in a URL; no two ids give one name.
+/// Returns the user name for a certificate from an external CA. The key ID can be any text, so `%`
+/// and all characters other than alphanumerics and visible ASCII are percent-encoded. Different key
+/// IDs always yield different names.
 pub(crate) fn certificate_user(ca: &str, key_id: &str) -> String {
     let mut name = format!("ca:{ca}/");
     for character in key_id.chars() {
@@ -154,7 +161,8 @@ pub(crate) fn certificate_user(ca: &str, key_id: &str) -> String {
     within_limit(name)
 }
 
-/// A name that is cut ends in `%%` and a hash, as no other does.
+/// Truncates a name that is too long, and appends `%%` and a hash. No untruncated name ends in that
+/// way, so names stay distinct.
 fn within_limit(name: String) -> String {
     if name.len() <= PRINCIPAL_BYTES_MAX {
         return name;

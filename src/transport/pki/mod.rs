@@ -1,14 +1,15 @@
-//! Keys, certificates and trust: how they are made, stored, checked and replaced.
+//! The public key infrastructure: creates, stores, verifies and rotates keys and certificates.
 //!
-//! * Making: `certify` makes keys and certificates, `ca_key` signs with a local key or an agent,
-//!   and `bundle` is the signed list of CAs and revocations.
-//! * Storing: `keyfiles` reads a node's keys directory, `node_key` replaces its key, and
-//!   `no_follow` accesses a directory that another account may write to.
-//! * Checking: `identity` accepts or refuses a login, with `checks`, `rights`, `source` and
-//!   `refusal`. `logins` has accounts and other CAs, and `delegation` the users of a sidecar.
-//!   `diagnosis` explains the verdict.
-//! * Replacing: `keyring` reloads files, `last_valid` skips certificates that are not valid yet,
-//!   `succession` verifies the log's bundles, and `live` verifies open connections again.
+//! * Creation: `certify` generates keys and certificates, and `ca_key` signs with a local key or an
+//!   ssh-agent. `bundle` defines the trust bundle, which is the signed list of CAs and revocations.
+//! * Storage: `keyfiles` reads a node's keys directory, and `node_key` rotates the node's key.
+//!   `no_follow` safely accesses a directory that another account can write to.
+//! * Verification: `identity` accepts or rejects a login, using `checks`, `rights`, `source` and
+//!   `refusal`. `logins` adds Unix accounts and external CAs. `delegation` lets a sidecar act for
+//!   its users. `diagnosis` explains why a key would be accepted or rejected.
+//! * Rotation: `keyring` reloads the files, and `last_valid` skips certificates that are not yet
+//!   valid. `succession` verifies the bundles in the replicated log, and `live` verifies open
+//!   connections again after a change.
 
 pub mod bundle;
 pub mod ca_key;

@@ -1,17 +1,19 @@
-//! Files in a directory into which another account may write.
+//! Safe file access in a directory that a less privileged account can write to.
 //!
-//! On a host the controller's agent is root, and a node's directory belongs to the node's account:
-//! an attacker who controls a node can put anything there while root works in it. A link would lead
-//! root to a file elsewhere, a pipe would keep it waiting, a file of another user would be given
-//! away. So the directory is opened once and held, and each entry is opened relative to it and by
-//! one name: links are not followed, only plain files are read, and only up to a size limit. Each
-//! write makes a new file, which gets its owner before its name.
+//! The controller's helper process on a host runs as root, but a node's directory belongs to the
+//! node's account. An attacker who controls the node can change the directory while root works in
+//! it. A symlink could redirect root to another file, a FIFO could block it, and root could be
+//! tricked into transferring ownership of another user's file.
 //!
-//! What must never happen: something outside of the directory is read, written or given away,
-//! whatever is done to the names in it meanwhile.
+//! The directory is therefore opened once, and each entry is opened relative to that descriptor
+//! with a single path component. Symlinks are not followed, and only regular files are read, up to
+//! a size limit. Each write creates a new file and sets its owner before renaming it into place.
 //!
-//! The directory's own name is only as safe as its parent directory: where the account may write
-//! there as well, it chooses which of its directories is worked in.
+//! Invariant: nothing outside the directory is read, written or given a new owner, regardless of
+//! concurrent changes to the directory's entries.
+//!
+//! The directory's own path is only as safe as its parent. If the account can also write to the
+//! parent, it can substitute another of its own directories.
 
 use rand::Rng as _;
 use rustix::fs::{self, AtFlags, FileType, Mode, OFlags};
@@ -22,46 +24,46 @@ use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// Files that are read whole are small; a larger file is not one of ours.
+/// The size limit for files that are read into memory. Legitimate files are much smaller.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
-/// How a file is opened: not over a link, and without waiting for the other end of a pipe.
+/// Flags that open a file without following a symlink or blocking on a FIFO.
 const PLAIN: OFlags =
     OFlags::NOFOLLOW.union(OFlags::NONBLOCK).union(OFlags::NOCTTY).union(OFlags::CLOEXEC);
 
 /// The numeric ids of an account.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Account {
-    /// Its user.
+    /// The user ID.
     pub user: u32,
-    /// Its group.
+    /// The group ID.
     pub group: u32,
 }
 
-/// A directory that is held open.
+/// An open directory to which file operations are confined.
 #[derive(Debug)]
 pub struct Confined {
     directory: OwnedFd,
     /// The path, for messages.
     path: PathBuf,
-    /// The account that new files and folders are given to, if it is not this program's own.
+    /// The owner for new files and directories. `None` means the account of this process.
     owner: Option<Account>,
 }
 
 impl Confined {
-    /// Opens a directory without following a link.
+    /// Opens a directory without following a symlink.
     ///
     /// # Errors
-    /// When it is missing, a link or not a directory.
+    /// Fails if `path` is missing, is a symlink, or is not a directory.
     pub fn open(path: &Path) -> io::Result<Confined> {
         Confined::at(fs::CWD, path, path.to_owned(), OFlags::NOFOLLOW)
     }
 
-    /// Opens a directory that may be reached by a link, because the user who runs this program made
-    /// it.
+    /// Opens a directory, following symlinks. Use this only for a path that the current user
+    /// created.
     ///
     /// # Errors
-    /// When it is missing or not a directory.
+    /// Fails if `path` is missing or is not a directory.
     pub fn open_own(path: &Path) -> io::Result<Confined> {
         Confined::at(fs::CWD, path, path.to_owned(), OFlags::empty())
     }
@@ -87,18 +89,19 @@ impl Confined {
         Confined { owner, ..self }
     }
 
-    /// The owner of new files, if not this program's account.
+    /// Returns the owner for new files, or `None` for the account of this process.
     pub fn owner(&self) -> Option<Account> {
         self.owner
     }
 
-    /// The path, for messages.
+    /// Returns the path, for use in messages.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// A path for system calls that leads to the held directory itself, even if it was renamed or
-    /// replaced. macOS has no such paths, and runs nodes only as the user who deploys them.
+    /// Returns a path that refers to the open directory even if it has been renamed or replaced.
+    /// macOS has no such paths, so the original path is returned. That is safe because nodes on
+    /// macOS only run as the user who deploys them.
     pub fn held_path(&self) -> PathBuf {
         if !cfg!(target_os = "linux") {
             return self.path.clone();
@@ -106,11 +109,10 @@ impl Confined {
         PathBuf::from(format!("/proc/self/fd/{}", self.directory.as_raw_fd()))
     }
 
-    /// Gives the directory itself to an account: the directory must be new, empty, or already that
-    /// account's.
+    /// Makes `account` the owner of the directory.
     ///
     /// # Errors
-    /// When it belongs to another user.
+    /// Fails if the directory belongs to another user and is not empty.
     pub fn take(&self, account: Account) -> io::Result<()> {
         if fs::fstat(&self.directory)?.st_uid == account.user {
             return Ok(());
@@ -122,10 +124,10 @@ impl Confined {
         give(&self.directory, account)
     }
 
-    /// All names in it.
+    /// Lists the names of the directory's entries.
     ///
     /// # Errors
-    /// When it cannot be read.
+    /// Fails if the directory cannot be read.
     pub fn names(&self) -> io::Result<Vec<PathBuf>> {
         let entries = std::fs::read_dir(self.held_path())?;
         entries.map(|entry| Ok(entry?.file_name().into())).collect()
@@ -134,17 +136,18 @@ impl Confined {
     /// Opens a subdirectory.
     ///
     /// # Errors
-    /// When it is missing, a link or not a directory.
+    /// Fails if the entry is missing, is a symlink, or is not a directory.
     pub fn folder(&self, name: &str) -> io::Result<Confined> {
         let opened =
             Confined::at(&self.directory, one(name)?, self.path.join(name), OFlags::NOFOLLOW);
         Ok(opened?.owned_by(self.owner))
     }
 
-    /// As [`Confined::folder`], but creates a missing directory, private to its owner.
+    /// Like [`Confined::folder`], but creates a missing directory with mode 0700.
     ///
     /// # Errors
-    /// When it is a link or not a directory, belongs to another user, or cannot be made.
+    /// Fails if the entry is a symlink, is not a directory, belongs to another user, or cannot be
+    /// created.
     pub fn make_folder(&self, name: &str) -> io::Result<Confined> {
         match fs::mkdirat(&self.directory, one(name)?, Mode::RWXU) {
             Ok(()) | Err(Errno::EXIST) => {}
@@ -157,10 +160,10 @@ impl Confined {
         Ok(folder)
     }
 
-    /// Whether there is something of this name; a link counts, wherever it leads.
+    /// Returns whether an entry called `name` exists. A dangling symlink counts as existing.
     ///
     /// # Errors
-    /// When the entry cannot be examined.
+    /// Fails if the entry cannot be examined.
     pub fn has(&self, name: &str) -> io::Result<bool> {
         match fs::statat(&self.directory, one(name)?, AtFlags::SYMLINK_NOFOLLOW) {
             Ok(_) => Ok(true),
@@ -169,23 +172,23 @@ impl Confined {
         }
     }
 
-    /// Opens a plain file to be read.
+    /// Opens a regular file for reading.
     ///
     /// # Errors
-    /// When it is missing, a link or something else.
+    /// Fails if the entry is missing or is not a regular file.
     pub fn file(&self, name: &str) -> io::Result<File> {
         self.plain(name, OFlags::RDONLY)
     }
 
-    /// The bytes of a small file, and its permission bits.
+    /// Returns the contents and the permission bits of a small file.
     ///
     /// # Errors
-    /// As [`Confined::file`], and when it is too large.
+    /// Fails like [`Confined::file`], and also if the file is too large.
     pub fn read(&self, name: &str) -> io::Result<(Vec<u8>, u32)> {
         let file = self.file(name)?;
         let mode = file.metadata()?.mode() & 0o7777;
         let mut bytes = Vec::new();
-        // It may grow while it is read.
+        // Limit the read itself, because the file may grow while it is being read.
         if file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > FILE_BYTES_MAX {
             let message =
                 format!("it has more than {FILE_BYTES_MAX} bytes, so paxos did not write it");
@@ -195,10 +198,10 @@ impl Confined {
         }
     }
 
-    /// As [`Confined::read`]; none where there is no such file.
+    /// Like [`Confined::read`], but returns `None` if the file does not exist.
     ///
     /// # Errors
-    /// As [`Confined::read`] otherwise.
+    /// Returns any other error of [`Confined::read`].
     pub fn read_optional(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
         match self.read(name) {
             Ok((bytes, _mode)) => Ok(Some(bytes)),
@@ -207,10 +210,10 @@ impl Confined {
         }
     }
 
-    /// Creates a new file. No entry may have its name, not even a link.
+    /// Creates a new file.
     ///
     /// # Errors
-    /// When the name exists, or the file cannot be created.
+    /// Fails if `name` already exists, even as a symlink, or if the file cannot be created.
     pub fn create(&self, name: &str, mode: u32) -> io::Result<File> {
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | PLAIN;
         let mode = Mode::from_raw_mode(mode as fs::RawMode);
@@ -218,12 +221,12 @@ impl Confined {
     }
 
     /// Writes a file atomically: writes and syncs a temporary file, sets its owner, renames it, and
-    /// syncs the directory. An existing link is replaced, not followed.
+    /// syncs the directory. An existing symlink is replaced, not followed.
     ///
     /// # Errors
-    /// When it cannot be written; then it is as it was.
+    /// Fails if the file cannot be written, in which case the old contents remain.
     pub fn write(&self, name: &str, bytes: &[u8], mode: u32) -> io::Result<()> {
-        // A name of its own, so that two writers never share a half-written file.
+        // Use a random name, so that two writers never share a temporary file.
         let temporary = format!(".{name}.{:016x}", rand::rng().next_u64());
         let mut file = self.create(&temporary, mode)?;
         let mut attempt = || -> io::Result<()> {
@@ -235,16 +238,16 @@ impl Confined {
             self.rename(&temporary, name)
         };
         attempt().inspect_err(|_| {
-            // Best effort: the error that matters is the one before.
+            // The cleanup is best effort. The write error is the one to report.
             let _left_behind = self.remove(&temporary);
         })
     }
 
-    /// Opens a plain file for appending, and creates it if it is missing.
+    /// Opens a regular file for appending, and creates it if it is missing.
     ///
     /// # Errors
-    /// When it is a link or something else, belongs to another user, or has another name as well:
-    /// its owner may have no rights to it.
+    /// Fails if the entry is not a regular file, belongs to another user, or has a second hard
+    /// link. A hard link could lead to a file that the account is not allowed to access.
     pub fn append(&self, name: &str) -> io::Result<File> {
         let flags = OFlags::WRONLY | OFlags::APPEND;
         let file = match self.plain(name, flags) {
@@ -263,11 +266,11 @@ impl Confined {
         }
     }
 
-    /// A path to a socket that is not a link. The path is valid while the value returned with it
-    /// lives.
+    /// Returns a path to the socket `name` without following a symlink. The path is valid as long
+    /// as the returned descriptor stays open.
     ///
     /// # Errors
-    /// When it is missing or something else.
+    /// Fails if the entry is missing or is not a socket.
     #[cfg(target_os = "linux")]
     pub fn socket(&self, name: &str) -> io::Result<(PathBuf, OwnedFd)> {
         let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
@@ -280,10 +283,10 @@ impl Confined {
         }
     }
 
-    /// A path to a socket that is not a link now.
+    /// Returns the path of the socket `name`, after checking that it is not currently a symlink.
     ///
     /// # Errors
-    /// When it is missing or something else.
+    /// Fails if the entry is missing or is not a socket.
     #[cfg(not(target_os = "linux"))]
     pub fn socket(&self, name: &str) -> io::Result<(PathBuf, OwnedFd)> {
         match kind(&fs::statat(&self.directory, one(name)?, AtFlags::SYMLINK_NOFOLLOW)?) {
@@ -325,7 +328,7 @@ impl Confined {
         let file = match opened {
             Ok(file) => File::from(file),
             Err(Errno::LOOP) => return Err(a_link()),
-            // A pipe without a reader, or a socket: neither can be opened.
+            // The entry is a socket or a FIFO without a reader, neither of which can be opened.
             Err(Errno::NXIO) => return Err(strange(FileType::Unknown)),
             Err(error) => return Err(error.into()),
         };
@@ -336,25 +339,25 @@ impl Confined {
     }
 }
 
-/// Reads a small plain file through its parent directory.
+/// Reads a small regular file, without following a symlink in the last path component.
 ///
 /// # Errors
-/// As [`Confined::read`].
+/// See [`Confined::read`].
 pub fn read(path: &Path) -> io::Result<Vec<u8>> {
     let (directory, name) = split(path)?;
     Confined::open_own(directory)?.read(name).map(|(bytes, _mode)| bytes)
 }
 
-/// A file's parent directory and its name.
+/// Splits a path into its parent directory and its file name.
 ///
 /// # Errors
-/// When it has none.
+/// Fails if either part is missing.
 pub fn split(path: &Path) -> io::Result<(&Path, &str)> {
     let parts = path.parent().zip(path.file_name().and_then(|name| name.to_str()));
     parts.ok_or_else(|| io::ErrorKind::InvalidInput.into())
 }
 
-/// Checks that this is a single name and not a path.
+/// Checks that `name` is a single path component.
 fn one(name: &str) -> io::Result<&Path> {
     if name.is_empty() || name.contains('/') || name == ".." || name == "." {
         Err(io::Error::new(io::ErrorKind::InvalidInput, format!("{name:?} is no name")))
@@ -393,7 +396,7 @@ mod tests {
     use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
     use std::os::unix::net::{UnixListener, UnixStream};
 
-    /// Another user's account, if the tests may change owners.
+    /// Returns another user's account if the tests run as root, and the current account otherwise.
     fn account(folder: &Path) -> Account {
         let own = std_fs::metadata(folder).unwrap();
         if rustix::process::geteuid().is_root() {

@@ -1,18 +1,17 @@
-//! A node's private key on its own host, and the one that takes its place.
+//! Creates and rotates a node's private key on the node's own host.
 //!
 //! ```text
 //! node_key      node_key.pub          the node's key
-//! node_key.new  node_key.new.pub      the next one, from the moment when it is made until it is
-//!                                     the only one
+//! node_key.new  node_key.new.pub      the next key, which exists only during a rotation
 //! ```
 //!
-//! The certificates decide which key is used: each is used with the key that it is for. So
-//! certificates may be replaced one after the other, and a node that is started between two of the
-//! files runs with the files that it finds. No rename decides anything: [`settle`] is done when
-//! both certificates are for the next key, and can be done again.
+//! Each of the node's two certificates is used with whichever key it matches. The certificates can
+//! therefore be replaced one at a time, and the node can start at any point during a rotation. Once
+//! both certificates match the next key, [`settle`] renames it. That step is idempotent and does
+//! not change which key is in use.
 //!
-//! What must never happen: a private key leaves the directory; a key is removed while a certificate
-//! beside it needs it.
+//! Invariants: a private key never leaves the directory, and is never removed while a certificate
+//! in the directory needs it.
 
 use super::certify::{IssueError, new_key, private_text, public_line};
 use super::keyfiles::{
@@ -23,13 +22,13 @@ use super::no_follow::Confined;
 use russh::keys::{Certificate, PrivateKey, PublicKey};
 use std::io;
 
-/// The next private key, while a node's key is replaced.
+/// The file that holds the next private key during a rotation.
 pub const NEXT_NODE_KEY: &str = "node_key.new";
 
-/// The private key that a certificate in this directory is for.
+/// Loads the private key that matches `certificate`, which was read from the file `name`.
 ///
 /// # Errors
-/// When it is neither of the node's keys, or the file cannot be used.
+/// Fails if neither the current key nor the next key matches, or if a key file is unusable.
 pub(super) fn private_for(
     directory: &(impl KeyFolder + ?Sized),
     certificate: &Certificate,
@@ -52,17 +51,16 @@ fn is_missing(error: &TrustError) -> bool {
     matches!(error, TrustError::Read { source, .. } if source.kind() == io::ErrorKind::NotFound)
 }
 
-/// The public line of the key that the node's host certificate is for, as far as the public halves
-/// say; of [`NODE_KEY`] where there is no certificate yet. None where there is no key.
+/// Returns the contents of the `.pub` file that matches the node's host certificate. If there is no
+/// certificate yet, returns the public key of [`NODE_KEY`]. Returns `None` if the node has no key.
 ///
 /// # Errors
-/// When a file cannot be read.
+/// Fails if a file cannot be read.
 pub fn line_in_use(directory: &Confined) -> io::Result<Option<String>> {
     let text = |name: &str| -> io::Result<Option<String>> {
         Ok(directory.read_optional(name)?.and_then(|bytes| String::from_utf8(bytes).ok()))
     };
-    // A public key without its private key does not count: the node could not prove that it owns
-    // it.
+    // Ignore a public key whose private key is missing, because the node could not use it.
     let line =
         |name: &str| if directory.has(name)? { text(&format!("{name}.pub")) } else { Ok(None) };
     let (line, next) = (line(NODE_KEY)?, line(NEXT_NODE_KEY)?);
@@ -76,11 +74,11 @@ pub fn line_in_use(directory: &Confined) -> io::Result<Option<String>> {
     Ok(next.filter(is_for).or(line))
 }
 
-/// Makes a node's key in its keys directory, unless there is one, and returns the public half of
-/// the one in use. Runs on the node's own host, which the key never leaves.
+/// Generates the node's key if it does not exist, and returns the public key that is in use. This
+/// runs on the node's own host, which the private key never leaves.
 ///
 /// # Errors
-/// When an existing key cannot be used, or a new one cannot be written.
+/// Fails if an existing key is unusable, or a new key cannot be written.
 pub fn ensure(directory: &Confined, comment: &str) -> Result<PublicKey, IssueError> {
     let key = ensure_at(directory, NODE_KEY, comment)?;
     let in_use = line_in_use(directory).ok().flatten();
@@ -88,13 +86,13 @@ pub fn ensure(directory: &Confined, comment: &str) -> Result<PublicKey, IssueErr
     Ok(in_use.unwrap_or(key))
 }
 
-/// Makes the node's next key, unless there is one, and returns its public half. The node keeps
-/// using the key that its certificates are for.
+/// Generates the node's next key if it does not exist, and returns its public key. The node keeps
+/// using the key that matches its certificates.
 ///
 /// # Errors
-/// As [`ensure`].
+/// See [`ensure`].
 pub fn ensure_next(directory: &Confined, comment: &str) -> Result<PublicKey, IssueError> {
-    // A key that is already in use is not the next key.
+    // If the existing next key is already in use, finish that earlier rotation first.
     let next = directory.read_optional(&format!("{NEXT_NODE_KEY}.pub"));
     let in_use = line_in_use(directory).ok().flatten();
     if in_use.is_some_and(|line| matches!(next, Ok(Some(next)) if next == line.as_bytes())) {
@@ -113,7 +111,8 @@ fn ensure_at(directory: &Confined, name: &str, comment: &str) -> Result<PublicKe
         }
         Err(error) => return Err(error.into()),
     };
-    // While it is replaced the public half of the next key may lie here already; see `settle`.
+    // An interrupted `settle` may already have written the next public key to `node_key.pub`. Do
+    // not overwrite it.
     let is_settling = name == NODE_KEY && is_next(directory, &format!("{NODE_KEY}.pub"));
     if !is_settling {
         let public = public_line(key.public_key());
@@ -127,17 +126,17 @@ fn write(directory: &Confined, name: &str, bytes: &[u8], mode: u32) -> Result<()
     directory.write(name, bytes, mode).map_err(|source| IssueError::Write { path, source })
 }
 
-/// Whether a public file holds the next key.
+/// Returns whether the file `public` contains the next public key.
 fn is_next(directory: &Confined, public: &str) -> bool {
     let read = |name: &str| directory.read_optional(name).ok().flatten();
     let next = read(&format!("{NEXT_NODE_KEY}.pub"));
     next.is_some() && next == read(public)
 }
 
-/// Makes the next key the only one, if there is one.
+/// Finishes a rotation by replacing the old key with the next key, if a next key exists.
 ///
 /// # Errors
-/// When a certificate is for the old key, or a file cannot be written.
+/// Fails if a certificate still matches the old key, or a file cannot be written.
 pub fn settle(directory: &Confined) -> Result<(), IssueError> {
     let path = directory.path_of(NODE_KEY);
     let failed = |source| IssueError::Write { path: path.clone(), source };
@@ -150,7 +149,8 @@ pub fn settle(directory: &Confined) -> Result<(), IssueError> {
                 return Err(TrustError::malformed(&directory.path_of(name), reason).into());
             }
         }
-        // The public half first: readers use the private key that the certificate is for.
+        // Write the public key first. This is safe because readers select the private key by the
+        // certificate.
         let public = public_line(key.public_key());
         write(directory, &format!("{NODE_KEY}.pub"), public.as_bytes(), 0o644)?;
         directory.rename(NEXT_NODE_KEY, NODE_KEY).map_err(failed)?;
@@ -196,7 +196,7 @@ mod tests {
             assert_eq!(line_in_use(confined).unwrap().unwrap(), line, "and changes nothing");
             key
         };
-        // The keys that the node's two certificates are used with.
+        // Returns the keys that a starting node would use for its two certificates.
         let starts = || {
             let NodeKeys { host_key, peer_key, .. } = NodeKeys::load(directory).unwrap();
             (host_key.public_key().clone(), peer_key.public_key().clone())
@@ -215,7 +215,7 @@ mod tests {
         certify(directory, &signer, &next, PEER_CERTIFICATE);
         let both = (next.clone(), next.clone());
         assert_eq!((in_use(), starts()), (next.clone(), both.clone()));
-        // Simulates an interruption between the files, at each of the two points.
+        // Simulate an interruption of `settle` after each of its first two steps.
         let public = |name: &str| directory.join(format!("{name}.pub"));
         fs::copy(public(NEXT_NODE_KEY), public(NODE_KEY)).unwrap();
         assert_eq!((in_use(), starts()), (next.clone(), both.clone()));
@@ -225,7 +225,7 @@ mod tests {
             settle(confined).unwrap();
             assert_eq!((in_use(), starts()), (next.clone(), both.clone()));
         }
-        // A third key, although the second was never settled.
+        // Rotate to a third key, and then start another rotation without calling `settle`.
         let third = ensure_next(confined, "n").unwrap();
         assert_ne!(third, next);
         certify(directory, &signer, &third, HOST_CERTIFICATE);

@@ -1,13 +1,13 @@
-//! Why a login is refused, as a closed list.
+//! The reasons for which a login can be refused.
 //!
-//! These texts are for our own log. The other side learns only that it was refused: a stranger must
-//! not be able to find out which part of a forgery to improve.
+//! The messages are only for the local log. The remote end learns only that it was refused, so that
+//! an attacker cannot find out which part of a forged certificate to improve.
 
 use super::rights::RightsError;
 use std::net::IpAddr;
 use std::time::Duration;
 
-/// Why a login is refused. For our own log; the other side is told nothing.
+/// Why a login was refused. The reason is logged, and never sent to the remote end.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// The signer is not a CA that we trust.
@@ -22,13 +22,13 @@ pub enum Refusal {
         ca: String,
         /// The role that the CA would need.
         role: &'static str,
-        /// Our cluster.
+        /// The name of this cluster.
         cluster: String,
     },
-    /// The signer's signature does not hold.
+    /// The CA's signature is invalid.
     #[error("certificate {0:?} has a bad signature; it was altered: issue it again")]
     BadSignature(String),
-    /// A host's certificate where a user's is wanted, or the other way round.
+    /// A host certificate was presented instead of a user certificate, or vice versa.
     #[error("certificate {key_id:?} is of type {found}, want {wanted}; use the other certificate")]
     WrongType {
         /// The certificate's key id.
@@ -38,24 +38,24 @@ pub enum Refusal {
         /// The required type.
         wanted: &'static str,
     },
-    /// It names no principal, or one that it may not name.
+    /// The certificate lacks the required principal, or has a principal that is not allowed.
     #[error(
         "certificate {key_id:?} names {found:?}, want {wanted}; issue it again for this cluster"
     )]
     WrongPrincipal {
         /// The certificate's key id.
         key_id: String,
-        /// The principals that it names.
+        /// The principals in the certificate.
         found: Vec<String>,
-        /// The principal that it should name.
+        /// A description of the required principals.
         wanted: String,
     },
-    /// Its rights are not understood.
+    /// The permissions in the certificate cannot be parsed.
     #[error("certificate {key_id:?} grants what is not understood: {source}")]
     WrongRights {
         /// The certificate's key id.
         key_id: String,
-        /// What is wrong with the rights.
+        /// The parse error.
         source: RightsError,
     },
     /// The certificate is not valid yet.
@@ -115,7 +115,7 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    /// Every kind.
+    /// All values that `kind` can return.
     pub(crate) const KINDS: [&str; 12] = [
         "algorithm",
         "bad_signature",
@@ -131,7 +131,7 @@ impl Refusal {
         "wrong_type",
     ];
 
-    /// The kind in one word, for counting.
+    /// Returns the metric label for this kind of refusal.
     pub fn kind(&self) -> &'static str {
         match self {
             Refusal::UnknownCa { .. } => "unknown_authority",

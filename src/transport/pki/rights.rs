@@ -1,35 +1,41 @@
-//! What a person or an application may do, as said by their certificate or by the inventory.
+//! The permissions (*rights*) that a certificate or the inventory grants to a person or an
+//! application.
 //!
-//! The words are `admin`, `write` and `read`, the latter two optionally with a prefix:
-//! `write:/app1/`. To write includes to read. A prefix ends at a path boundary: `write:/app1/` and
-//! `write:/app1` both cover `/app1/x`, and neither covers `/app10`. With `read-prefix:` and
-//! `write-prefix:` it ends anywhere. `compact` is the right to drop the history, and `backup` the
-//! right to copy all data. Nothing here grants anything to a node: nodes speak the protocol and
-//! have no rights in the store.
+//! * `admin` allows everything.
+//! * `read` and `write` apply to all keys. Write access includes read access.
+//! * `read:PREFIX` and `write:PREFIX` apply to the keys under a path. For example, `write:/app1/`
+//!   and `write:/app1` both cover `/app1/x`, but not `/app10`.
+//! * `read-prefix:PREFIX` and `write-prefix:PREFIX` apply to all keys that start with the prefix,
+//!   regardless of path boundaries.
+//! * `compact` allows discarding history.
+//! * `backup` allows copying all data.
+//!
+//! Nodes have none of these permissions. They only take part in the replication protocol.
 
 use crate::wire::client_request::{KeyRange, Scope};
 use std::fmt;
 use std::str::FromStr;
 
-/// What one word grants over the keys under a prefix. Ordered by strength.
+/// The level of access to keys, ordered from weakest to strongest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Access {
     Read,
     Write,
 }
 
-/// One parsed right.
+/// A parsed read or write permission.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Grant {
     access: Access,
-    /// `None` covers every key.
+    /// The key prefix. `None` covers every key.
     prefix: Option<String>,
-    /// Whether the prefix ends at a path boundary.
+    /// Whether the prefix only matches at a path boundary.
     is_path: bool,
 }
 
 impl Grant {
-    /// The keys of two grants are either apart, or those of one lie within those of the other.
+    /// Returns the intersection of two grants. Their key sets are always either disjoint or nested,
+    /// so the result is `None` or has the narrower prefix.
     fn common_with(&self, other: &Grant) -> Option<Grant> {
         let is_within = |inner: &Grant, outer: &Grant| match inner.prefix.as_deref() {
             None => outer.prefix.is_none(),
@@ -54,7 +60,7 @@ impl Grant {
     }
 }
 
-/// All rights of one client. Empty by default: no rights.
+/// The permissions of one client. The default value allows nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Rights {
     admin: bool,
@@ -63,35 +69,37 @@ pub struct Rights {
     grants: Vec<Grant>,
 }
 
-/// Why a list of rights is invalid.
+/// Why a list of permissions is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RightsError {
-    /// Not one of the known words.
+    /// The permission is not recognized.
     #[error(
         "{0:?} is no right; use admin, write, read, write:PREFIX, read:PREFIX, compact or backup"
     )]
     Unknown(String),
-    /// `write:` with nothing behind it, which could be meant as "nothing" or as "everything".
+    /// The prefix is empty, as in `write:`. This is rejected because it could mean no keys or all
+    /// keys.
     #[error("{0:?} has an empty prefix; write the word alone to cover every key")]
     EmptyPrefix(String),
-    /// A prefix that could not be listed unambiguously where rights are written in one line.
+    /// The permission contains a comma, whitespace or a control character, which would make a
+    /// one-line list ambiguous.
     #[error("{0:?} holds a comma, white space or a control character; choose another prefix")]
     Unprintable(String),
-    /// No word at all.
+    /// The list is empty.
     #[error("no right is given; use admin, write, read, write:PREFIX or read:PREFIX")]
     Nothing,
 }
 
 impl Rights {
-    /// All rights.
+    /// Returns the `admin` permission, which allows everything.
     pub fn all() -> Rights {
         Rights { admin: true, ..Rights::default() }
     }
 
-    /// Parses several words.
+    /// Parses a list of permissions.
     ///
     /// # Errors
-    /// When there is no word, or one of them is not a right.
+    /// Fails if the list is empty or an item is invalid.
     pub fn from_words<'a>(words: impl IntoIterator<Item = &'a str>) -> Result<Rights, RightsError> {
         let mut rights = Rights::default();
         let mut any = false;
@@ -135,7 +143,8 @@ impl Rights {
         Ok(())
     }
 
-    /// A warning for each prefix that looks like a pattern. It is valid, for keys may hold a `*`.
+    /// Returns a warning for each prefix that contains `*`, which is not a wildcard. Such a prefix
+    /// is still valid, because keys may contain `*`.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let warning = |word: &String| {
             let (verb, prefix) = word.split_once('*')?.0.split_once(':')?;
@@ -152,21 +161,21 @@ impl Rights {
         self.words().iter().filter_map(warning).collect()
     }
 
-    /// Adds those of another.
+    /// Adds the permissions of `other`.
     pub(crate) fn extend(&mut self, other: &Rights) {
         for word in other.words() {
             self.add(&word).expect("it was parsed before");
         }
     }
 
-    /// All of these together; none if there are none.
+    /// Returns the union of the given permissions, or `None` if the iterator is empty.
     pub(crate) fn sum<'a>(all: impl IntoIterator<Item = &'a Rights>) -> Option<Rights> {
         let mut sum: Option<Rights> = None;
         all.into_iter().for_each(|rights| sum.get_or_insert_default().extend(rights));
         sum
     }
 
-    /// Whether these allow all that the others do.
+    /// Returns whether `self` allows everything that `other` allows.
     pub(crate) fn covers(&self, other: &Rights) -> bool {
         let has_all = |access| {
             let ranges = other.ranges(access).unwrap_or_else(|| vec![KeyRange::prefix("")]);
@@ -180,7 +189,7 @@ impl Rights {
                 && has_all(Access::Write))
     }
 
-    /// What both these and the others allow.
+    /// Returns the intersection of `self` and `other`.
     pub(crate) fn common_with(&self, other: &Rights) -> Rights {
         match (self.admin, other.admin) {
             (true, _) => return other.clone(),
@@ -196,22 +205,24 @@ impl Rights {
         Rights { admin: false, compacts, backs_up, grants }
     }
 
-    /// Whether they may run the cluster: leader, members, keys; and read and write every key.
+    /// Returns whether the client is an administrator, who may manage leadership, membership and
+    /// credentials, and read and write every key.
     pub fn admin(&self) -> bool {
         self.admin
     }
 
-    /// Whether they may read this key.
+    /// Returns whether the client may read `key`.
     pub fn may_read(&self, key: &[u8]) -> bool {
         self.may_read_all(KeyRange::Key(key))
     }
 
-    /// Whether they may write this key.
+    /// Returns whether the client may write `key`.
     pub fn may_write(&self, key: &[u8]) -> bool {
         self.may_write_all(KeyRange::Key(key))
     }
 
-    /// Whether they may list everything under `prefix`, that is, read each key that can be there.
+    /// Returns whether the client may list `prefix`, which requires read access to every possible
+    /// key under it.
     pub fn may_list(&self, prefix: &[u8]) -> bool {
         self.may_read_all(KeyRange::Prefix(prefix))
     }
@@ -224,19 +235,20 @@ impl Rights {
         self.has_all(Access::Write, keys)
     }
 
-    /// A range may span grants that touch, such as those of the prefixes `a` and `b`.
+    /// Returns whether `access` is granted for all of `keys`. A range may span adjacent grants,
+    /// such as the grants for the prefixes `a` and `b`.
     fn has_all(&self, access: Access, keys: KeyRange<&[u8]>) -> bool {
         self.has(access, |grant| grant.covers(keys))
             || matches!(keys, KeyRange::Between(start, end) if start < end
                 && self.ranges(access).is_some_and(|all| Scope::of(&all).covers(start, Some(end))))
     }
 
-    /// The ranges of the keys that they may write; none if they may write all.
+    /// Returns the writable key ranges, or `None` if every key is writable.
     pub(crate) fn writable(&self) -> Option<Vec<KeyRange>> {
         self.ranges(Access::Write)
     }
 
-    /// The same for the keys that they may read.
+    /// Returns the readable key ranges, or `None` if every key is readable.
     pub(crate) fn readable(&self) -> Option<Vec<KeyRange>> {
         self.ranges(Access::Read)
     }
@@ -254,7 +266,7 @@ impl Rights {
         Some(ranges).filter(|_| !self.admin)
     }
 
-    /// The prefixes of its grants under which every key may be read.
+    /// Returns the granted prefixes under which every key is readable.
     pub(crate) fn listable_prefixes(&self) -> Vec<String> {
         let prefixes = self.grants.iter().filter_map(|grant| grant.prefix.clone());
         let listable = |prefix: String| {
@@ -283,7 +295,8 @@ impl Rights {
         self.admin || self.grants.iter().any(|grant| grant.access >= access && fits(grant))
     }
 
-    /// The words again, in the order in which they were given, `admin` first.
+    /// Returns the permissions as text. `admin`, `compact` and `backup` come first, followed by the
+    /// others in their original order.
     pub fn words(&self) -> Vec<String> {
         let mut words = Vec::new();
         if self.admin {
@@ -313,7 +326,7 @@ impl Rights {
 impl FromStr for Rights {
     type Err = RightsError;
 
-    /// Words separated by commas, as on a command line.
+    /// Parses a comma-separated list of permissions.
     fn from_str(text: &str) -> Result<Rights, RightsError> {
         Rights::from_words(text.split(',').map(str::trim).filter(|word| !word.is_empty()))
     }

@@ -1,13 +1,14 @@
-//! The `source-address` option of a certificate: from where it may be used.
+//! Parses a certificate's `source-address` option, which restricts the client addresses from which
+//! the certificate may be used.
 //!
-//! A comma-separated list of addresses and CIDR blocks, as OpenSSH writes it. Nothing else is
-//! understood: no names, no wildcards, no negation. A list that is not understood as a whole must
-//! allow nothing.
+//! As in OpenSSH, the value is a comma-separated list of addresses and CIDR blocks. Host names,
+//! wildcards and negation are not supported. If any item is invalid, the list must not allow any
+//! address.
 
 use std::net::IpAddr;
 use std::str::FromStr;
 
-/// Blocks of addresses.
+/// A list of CIDR blocks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AddressList(Vec<Block>);
 
@@ -18,7 +19,8 @@ struct Block {
 }
 
 impl AddressList {
-    /// Whether an address lies in one of the blocks. An IPv4-mapped IPv6 address counts as IPv4.
+    /// Returns whether `address` is in one of the blocks. An IPv4-mapped IPv6 address counts as
+    /// IPv4.
     pub fn contains(&self, address: IpAddr) -> bool {
         let address = address.to_canonical();
         self.0.iter().any(|block| block.contains(address))
@@ -27,7 +29,8 @@ impl AddressList {
 
 impl Block {
     fn contains(self, address: IpAddr) -> bool {
-        // A shift by the full width, for a prefix of no bits, leaves nothing to differ in.
+        // For a /0 block the shift overflows. The result is then taken as 0, so every address
+        // matches.
         match (self.network, address) {
             (IpAddr::V4(network), IpAddr::V4(address)) => {
                 let differ = network.to_bits() ^ address.to_bits();

@@ -1,16 +1,17 @@
-//! Verifies the trust bundles in the log, in log order.
+//! Verifies the trust bundles in the replicated log. A trust bundle is the signed list of CAs and
+//! revocations, and its *epoch* is its version number.
 //!
-//! Any client that may propose a command can put bytes into the log that claim to be a bundle of
-//! any epoch. So a bundle counts for nothing, neither its epoch nor its place, until a root key
-//! that the bundle before it names has signed it. Each is verified in turn, since a root key is
-//! replaced by a bundle that both root keys sign, and the next one may be signed by the new one
-//! alone.
+//! Any client that may propose commands can put a forged bundle with any epoch into the log. A
+//! bundle is therefore ignored unless it is signed by a root key listed in the previous valid
+//! bundle. Bundles must be verified in log order: during a root key rotation, one bundle is signed
+//! by both keys, and the next may be signed by the new key alone.
 //!
-//! This runs on the node's own thread, also while the log is read at the start. It reads no file
-//! and never waits; a signature costs some hundred microseconds. Valid bundles are passed to the
-//! [`Keyring`](super::keyring::Keyring), which does the rest elsewhere.
+//! Verification runs on the node's main thread, including during log replay at startup. It does no
+//! I/O and never waits, and each signature takes a few hundred microseconds. Valid bundles are
+//! passed to the [`Keyring`](super::keyring::Keyring), which saves and activates them on another
+//! thread.
 //!
-//! What must never happen: a bundle that was refused changes how the next one is verified.
+//! Invariant: a rejected bundle never affects the verification of later bundles.
 
 use super::bundle::Bundle;
 use super::live::LiveTrust;
@@ -19,7 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tracing::warn;
 
-/// A valid bundle of the log.
+/// A verified bundle from the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Published {
     pub(super) bundle: Bundle,
@@ -29,13 +30,13 @@ pub struct Published {
 /// Statistics of the bundles in the log.
 #[derive(Debug, Default)]
 pub(crate) struct Seen {
-    /// Epoch of the newest valid bundle in the log; 0 before there is one.
+    /// The epoch of the newest valid bundle in the log, or 0 if there is none.
     pub(super) in_log: AtomicU64,
-    /// Bundles that claimed to be newer and were refused.
+    /// The number of bundles that claimed to be newer and were rejected.
     pub(crate) refused: AtomicU64,
 }
 
-/// The newest verified trust bundle of the log.
+/// Verifies the log's bundles in order, and remembers the newest valid bundle.
 #[derive(Debug)]
 pub struct Succession {
     trust: Arc<LiveTrust>,
@@ -50,8 +51,8 @@ impl Succession {
         Succession { trust, pinned, newest: None, seen }
     }
 
-    /// Verifies the next bundle of the log, which claims to be of this epoch. Returns it if it is
-    /// newer than all before it and than the active one, and valid.
+    /// Verifies the next bundle in the log, which claims to have `epoch`. Returns the bundle if it
+    /// is valid, and newer than both the active bundle and all earlier valid bundles.
     pub fn judge(&mut self, epoch: u64, signed: &[u8]) -> Option<Published> {
         let active = self.trust.load();
         let newest = self.newest.as_ref().filter(|newest| newest.epoch > active.epoch());
@@ -69,7 +70,7 @@ impl Succession {
                 })
             }
             Err(error) => {
-                // Only the first is logged, because one client can send many.
+                // Log only the first rejection, because a client could send many invalid bundles.
                 if self.seen.refused.fetch_add(1, Ordering::Relaxed) == 0 {
                     warn!(epoch, error, "a trust bundle in the log was refused");
                 }

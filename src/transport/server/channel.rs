@@ -1,12 +1,16 @@
-//! One channel of an accepted connection, and how a client that sends too fast is held back.
+//! The state of one channel of an accepted connection, and backpressure on its input.
 //!
-//! russh's queue for a channel is not used (see [`super::connection`]), so russh grants new window
-//! as soon as data arrives. But it asks what the window should be, once per grant and for the whole
-//! connection, and the answer holds for the grant after. While any channel's input is clogged, the
-//! answer is [`TRICKLE_WINDOW`] bytes: the client may send two bytes, which arrive, which makes
-//! russh ask again. Slowing the socket's reads makes that a few hundred small packets a second, the
-//! other channels go on, and no more than two windows ever wait. Without it a `batch` fed by a
-//! large file would have to be cut off.
+//! The server does not use russh's per-channel queue (see [`super::connection`]), so russh extends
+//! the SSH window as soon as data arrives. However, each time it does so, russh asks the handler
+//! for the window size to use next time. That size applies to the whole connection.
+//!
+//! While any channel has too much unread input, the handler returns [`TRICKLE_WINDOW`]. The client
+//! can then send only two bytes, and their arrival makes russh ask again. Socket reads are also
+//! throttled, which limits this exchange to a few hundred small packets per second. The other
+//! channels keep working, and at most two windows of data are buffered.
+//!
+//! Without this backpressure, the server would have to abort a `batch` command whose input is a
+//! large file.
 
 use super::session::Life;
 use super::stdin::StdinFeed;
@@ -19,12 +23,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// Exit status of a session whose client ignored flow control; what `busy` means in the command
-/// grammar.
+/// The exit status of a session whose client ignored flow control. It is the exit status of the
+/// `busy` error.
 pub(super) const EXIT_OVERFLOW: u32 = 75;
 
-/// Window while input is clogged: the least for which russh still asks again (it grants when less
-/// than half is left).
+/// The window size during backpressure. russh extends a window when less than half of it remains,
+/// so this is the smallest size that is ever extended again.
 pub(super) const TRICKLE_WINDOW: u32 = 2;
 
 pub(super) struct GuestChannel {
@@ -32,22 +36,23 @@ pub(super) struct GuestChannel {
     pub terminal: Option<Terminal>,
     /// Whether the client has sent the variable `NO_COLOR`.
     pub no_color: bool,
-    /// Wakes the writer when the client grants window; see [`super::window_reserve`].
+    /// Wakes the writer when the client extends the window. See [`super::window_reserve`].
     pub granted: Option<Arc<Notify>>,
     pub purpose: Purpose,
 }
 
 pub(super) enum Purpose {
-    /// Opened, nothing asked for yet.
+    /// The channel is open, but the client has not requested a command or subsystem yet.
     Idle,
-    /// A request, and the session that answers it.
+    /// The channel runs a client's command or subsystem.
     Session { stdin: StdinFeed, life: Life, keyboard: Option<Keyboard> },
-    /// Frames of a peer.
+    /// The channel carries frames from another node.
     Link(Link),
 }
 
 impl GuestChannel {
-    /// Time to leave the client unread after each read; none unless it must be held back.
+    /// Returns how long to pause after each socket read. This is zero unless the channel needs
+    /// backpressure.
     pub(super) fn pause(&self) -> Duration {
         match &self.purpose {
             Purpose::Session { stdin, life, .. } if stdin.is_clogged() => {

@@ -1,14 +1,13 @@
-//! One accepted connection: identifies the client, and answers every request on each of its
-//! channels.
+//! Authenticates the client of one accepted connection, and handles the requests on its channels.
 //!
-//! russh calls the methods of [`Guest`] from the connection's only loop, so none of them waits for
-//! anything: while one does, nothing moves on any channel. Data is taken in the callback and goes
-//! into a bounded buffer. russh's queue for a channel is not used: it also holds each window
-//! adjustment, and stops the connection when it is full. A `batch` that reads no input while it
-//! sends long answers would fill it, and then wait for adjustments that are no longer read.
+//! russh calls the methods of [`Guest`] from the connection's event loop, so a method that waited
+//! would stall every channel. Incoming data is copied into a bounded buffer. russh's per-channel
+//! queue is not used, because it also holds window adjustments and stalls the connection when full.
+//! A `batch` command that stops reading while it sends long responses would fill that queue, and
+//! then deadlock waiting for a window adjustment.
 //!
-//! **Channels are remembered by russh** until the connection ends if the server closes them first,
-//! so their number is bounded over a connection's life.
+//! If the server closes a channel first, russh keeps the channel's state until the connection
+//! closes. The total number of channels over a connection's lifetime is therefore limited.
 
 use super::channel::{EXIT_OVERFLOW, GuestChannel, Purpose, TRICKLE_WINDOW};
 use super::context::GuestContext;
@@ -39,7 +38,7 @@ use std::time::{Duration, SystemTime};
 use tokio::sync::SetOnce;
 use tracing::{debug, warn};
 
-/// The other end of one connection.
+/// The russh handler for one accepted connection.
 pub(crate) struct Guest {
     context: Arc<GuestContext>,
     source: SocketAddr,
@@ -48,7 +47,7 @@ pub(crate) struct Guest {
     /// Set once, when the client has authenticated.
     known: Arc<SetOnce<Visitor>>,
     principal: Option<Principal>,
-    /// The client that is logging in, until `known` has it.
+    /// The accepted login, held here until authentication completes and it moves to `known`.
     visitor: Option<Visitor>,
     refusals: u32,
     channels: HashMap<ChannelId, GuestChannel>,
@@ -79,7 +78,7 @@ impl Guest {
         }
     }
 
-    /// Admits a client, or refuses it. All refusals look the same from outside.
+    /// Accepts or rejects a login according to `decision`. The client is never told the reason.
     fn decide(
         &mut self,
         user: &str,
@@ -106,8 +105,7 @@ impl Guest {
         }
     }
 
-    /// A member whose certificate has run out comes with its bare key. It is let in, and not in
-    /// silence.
+    /// Warns if the member `id`, which logged in with its plain key, has an expired certificate.
     fn warn_if_overdue(&self, trust: &Trust, id: NodeId, now: SystemTime) {
         if let Some(since) = trust.overdue(id, now) {
             self.context.counters.overdue_members.increment();
@@ -115,14 +113,14 @@ impl Guest {
         }
     }
 
-    /// Counts and logs a request that is not offered.
+    /// Counts and logs a rejected request.
     fn not_offered(&self, what: &str) {
         self.context.counters.refused_requests.increment();
         let principal = self.principal.as_ref();
         throttled!(info, source = %self.source, ?principal, "refused: {what}");
     }
 
-    /// Answers a request for a session, and hands it to the node's session handler.
+    /// Accepts an exec, shell or subsystem request, and passes it to the node's session handler.
     fn start_session(
         &mut self,
         id: ChannelId,
@@ -143,7 +141,7 @@ impl Guest {
             self.not_offered("a second request on one channel");
             return session.channel_failure(id);
         };
-        // Programs that talk in frames get them as they are, terminal or not.
+        // Subsystems carry binary frames, so they bypass the terminal even if there is one.
         let words = !matches!(request, ExecRequest::Subsystem(_));
         let terminal = channel.terminal.as_ref().filter(|_| words);
         let pty = terminal.map(|terminal| terminal.pty.clone());
@@ -192,7 +190,7 @@ impl Guest {
         session.channel_success(id)
     }
 
-    /// The longest pause that a channel asks for.
+    /// Returns the longest pause between socket reads that any channel needs for backpressure.
     fn pause(&self) -> Duration {
         self.channels.values().map(GuestChannel::pause).max().unwrap_or_default()
     }
@@ -205,7 +203,7 @@ impl Guest {
     ) -> Result<(), russh::Error> {
         let Some(channel) = self.channels.get_mut(&id) else { return Ok(()) };
         match &mut channel.purpose {
-            // There was no request yet: what the client sends is dropped.
+            // Discard data that arrives before a command or subsystem has been requested.
             Purpose::Idle => Ok(()),
             Purpose::Session { life, .. } if life.is_closed() => Ok(()),
             Purpose::Session { stdin, life, keyboard } => {
@@ -250,8 +248,7 @@ impl Drop for Guest {
         if self.principal.is_none() {
             self.context.counters.unauthenticated_ended.increment();
             let refusals = self.refusals;
-            // An expired certificate and a wrong signature are refused below us, where no reason is
-            // told.
+            // russh rejects expired certificates and bad signatures without reporting the reason.
             throttled!(
                 info,
                 source = %self.source,
@@ -315,7 +312,7 @@ impl Handler for Guest {
             if let Some(name) = self.context.trust.load().member(&visitor.principal) {
                 self.control.count(self.context.counters.labelled.traffic(name));
             }
-            // A connection authenticates once.
+            // This cannot fail, because a connection authenticates only once.
             let _known = self.known.set(visitor);
         }
         self.context.counters.authenticated.increment();
@@ -342,8 +339,7 @@ impl Handler for Guest {
         }
         self.channels_opened += 1;
         let id = channel.id();
-        // Without its reading half, russh queues nothing for the channel and cannot wait for a
-        // reader.
+        // Drop the read half, so that russh neither queues data nor waits for a reader.
         let (_unused, write) = channel.split();
         let (write, purpose) = (Some(write), Purpose::Idle);
         let channel =
@@ -497,7 +493,7 @@ impl Handler for Guest {
             channel.no_color = !value.is_empty();
             return session.channel_success(id);
         }
-        // Stock clients send their locale with each command: not worth a line in the log.
+        // Do not log this rejection, because OpenSSH clients send their locale with every command.
         self.context.counters.refused_requests.increment();
         session.channel_failure(id)
     }

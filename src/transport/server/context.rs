@@ -1,4 +1,4 @@
-//! What all accepted connections of a node share.
+//! The state shared by all accepted connections of a node.
 
 use super::{PeerEvents, Sessions};
 use crate::tenants::holdings::Holdings;
@@ -18,6 +18,7 @@ pub(crate) struct GuestContext {
     pub(crate) sessions: Arc<dyn Sessions>,
     pub(crate) counters: Arc<Counters>,
     pub(crate) holdings: Arc<Holdings>,
-    /// Those of the node's links; without them, offers are ignored.
+    /// The state for call-backs, in which a peer that cannot be dialled connects to this node on
+    /// request. If it is not set, a peer's offer to call back is ignored.
     pub(in crate::transport) call_backs: OnceLock<Arc<CallBacks>>,
 }

@@ -1,7 +1,8 @@
-//! Ends the sessions of a client that is no longer trusted.
+//! Closes the sessions of a client that is no longer trusted.
 //!
-//! Its connection is cut. That would leave the terminal of a live view on the alternate screen,
-//! without a reason, so such a session gets last words first. No session is served meanwhile.
+//! Simply aborting the connection would leave the terminal of a live view (`paxos top`) on the
+//! alternate screen, with no explanation. Such sessions are therefore sent a terminal reset and an
+//! error message first. No requests are served in the meantime.
 
 use super::session::Life;
 use super::stdin::RawMode;
@@ -13,7 +14,8 @@ use russh::server::Handle;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
-/// For the last words to be sent, and for the client to show them before it sees the cut.
+/// The time allowed for sending the error message, and for the client to display it, before the
+/// connection is aborted.
 const LAST_WORDS_TIME: Duration = Duration::from_millis(300);
 
 /// Resets the colours and returns to the normal screen.
@@ -41,7 +43,8 @@ impl Sessions {
         self.0.lock().expect("no holder of this lock panics")
     }
 
-    /// False if the client was dismissed: then the session must not start.
+    /// Registers a session. Returns `false` if the connection's sessions have already been closed,
+    /// in which case the new session must not start.
     pub(super) fn enter(&self, id: ChannelId, life: &Life, mode: RawMode, handle: Handle) -> bool {
         let mut state = self.lock();
         state.open.retain(|open| !open.life.is_closed());
@@ -50,7 +53,7 @@ impl Sessions {
         !state.is_dismissed
     }
 
-    /// Ends all. Answers the channels that had a live view.
+    /// Closes all sessions, and returns the channels that were showing a live view.
     pub(super) fn close(&self) -> Vec<ChannelId> {
         let mut state = self.lock();
         state.is_dismissed = true;
@@ -60,7 +63,8 @@ impl Sessions {
         views
     }
 
-    /// Ends all, and returns when the connection may be cut.
+    /// Closes all sessions and sends the reason `why` to live views. The caller may abort the
+    /// connection once this returns.
     pub(super) async fn dismiss(&self, why: &str) {
         let views = self.close();
         let Some(handle) = self.lock().handle.take().filter(|_| !views.is_empty()) else { return };

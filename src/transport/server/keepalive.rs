@@ -1,9 +1,9 @@
-//! Has the kernel notice a client that is gone.
+//! Configures TCP keepalives to detect dead clients.
 //!
-//! russh's own keepalives begin with the connection, and a stock client ends on any such message
-//! while it authenticates: a person who looks for a passphrase would be thrown out. The kernel's
-//! keepalives are no messages of SSH, and the kernel of a client that is only suspended answers
-//! them.
+//! russh's SSH keepalives are unsuitable, because they start before authentication, and OpenSSH
+//! exits if it receives one while authenticating. A user who is slow to enter a passphrase would be
+//! disconnected. TCP keepalives are invisible to SSH, and the client's kernel responds to them even
+//! while the client process is suspended.
 
 use crate::transport::settings::Settings;
 use rustix::net::sockopt;
@@ -11,15 +11,15 @@ use std::io;
 use std::os::fd::AsFd;
 use std::time::Duration;
 
-/// The least that kernels take for each time.
+/// The smallest keepalive interval that kernels accept.
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Linux refuses more probes than this. It does not count them when `TCP_USER_TIMEOUT` is set, so
-/// a longer silence is still allowed.
+/// The largest probe count that Linux accepts. Longer timeouts still work, because Linux ignores
+/// the count when `TCP_USER_TIMEOUT` is set.
 const PROBES_MAX: u32 = 127;
 
-/// Ends the connection with an error when the other machine answers nothing for
-/// [`Settings::client_silence_max`], or its program takes nothing of what waits for it for as long.
+/// Configures `socket` to fail after [`Settings::client_silence_max`] in which either the remote
+/// host does not respond or the client reads none of the pending data.
 pub(super) fn demand(socket: &impl AsFd, settings: &Settings) -> io::Result<()> {
     let every = settings.client_keepalive.max(SECOND);
     let silence = settings.client_silence_max.max(every * 2);
@@ -28,8 +28,8 @@ pub(super) fn demand(socket: &impl AsFd, settings: &Settings) -> io::Result<()> 
     sockopt::set_tcp_keepintvl(socket, every)?;
     sockopt::set_tcp_keepcnt(socket, u32::try_from(times).unwrap_or(u32::MAX).min(PROBES_MAX))?;
     sockopt::set_socket_keepalive(socket, true)?;
-    // While something is under way no keepalive is sent, and a kernel goes on for a quarter of an
-    // hour by itself. Only Linux lets this be shortened.
+    // The kernel sends no keepalives while data is unacknowledged, and by default it retransmits
+    // for about 15 minutes. Only Linux allows that time to be shortened.
     #[cfg(target_os = "linux")]
     {
         let silence = u32::try_from(silence.as_millis()).unwrap_or(u32::MAX);

@@ -1,12 +1,14 @@
-//! How many connections there may be, and for how long without authentication.
+//! Admission control for incoming connections.
 //!
-//! Strangers cost memory and a key exchange each, so they are bounded in number, per source and in
-//! time. When there are too many, the oldest of them goes, not the newest: a client that means it
-//! is through within milliseconds, while an attacker that fills the table sits in it. So a flood
-//! from one address costs only that address, and peers still get in.
+//! Each unauthenticated connection (a *stranger*) costs memory and a key exchange. Strangers are
+//! therefore limited in total, per source address, and in duration. At a limit, the oldest stranger
+//! is evicted, because a legitimate client authenticates within milliseconds while an attacker's
+//! connections linger. A flood from one address thus only affects that address, and peers can still
+//! connect.
 //!
-//! One user may have all connections until another wants one. So while a user has several at a
-//! full node, a few more clients may log in, and the user with most gives way to another.
+//! A single user may hold all connections as long as no other user needs one. If the node is full
+//! and some user has several connections, a few extra clients are allowed to authenticate. If such
+//! a client is a different user, a connection of the user who has the most is evicted.
 
 use crate::tenants::activity::Activity;
 use crate::tenants::loans::{Loan, Loans};
@@ -20,32 +22,35 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio_util::sync::CancellationToken;
 
-/// Bits of an IPv6 address that name one customer's network; the rest is theirs to vary.
+/// Selects the /64 prefix of an IPv6 address. One customer typically controls all addresses within
+/// that prefix.
 const IPV6_SOURCE_MASK: u128 = !0 << 64;
 
-/// File descriptors for everything but connections of clients: the log, the store, links to peers,
-/// the local socket, and clients that are told that there is no room.
+/// The file descriptors reserved for the log, the store, connections to peers, the local socket,
+/// and sending errors to rejected clients.
 const FILES_KEPT: u64 = 128;
 
-/// Logins beyond the limit on connections, which show whether another user wants one.
+/// The number of connections that may authenticate beyond the limit, so that the node can find out
+/// whether they belong to another user.
 const SPARE_LOGINS_MAX: usize = 16;
 
-/// How many connections the system lets this process have. Without this limit a client beyond it
-/// would wait in the kernel's queue and hear nothing.
+/// Returns how many connections the open-file limit allows. Without this cap, excess clients would
+/// wait in the kernel's accept queue and get no error.
 pub(super) fn connections_possible() -> usize {
     let connections = |files: u64| files.saturating_sub(FILES_KEPT).max(files / 2);
     let files = getrlimit(rustix::process::Resource::Nofile).current;
     files.map_or(usize::MAX, |files| usize::try_from(connections(files)).unwrap_or(usize::MAX))
 }
 
-/// Counts connections and cuts strangers.
+/// Enforces the connection limits, and evicts unauthenticated connections.
 #[derive(Debug)]
 pub(crate) struct Admission {
     settings: Arc<ArcSwap<Settings>>,
-    /// What the system lets this process have.
+    /// The number of connections that the open-file limit allows.
     possible: usize,
     state: Mutex<AdmissionState>,
-    /// Those of users. The limit is not theirs alone, so it is judged here.
+    /// The connections of each user. This pool has no limit of its own, because peers and strangers
+    /// count towards the same total.
     users: Arc<Loans>,
 }
 
@@ -53,7 +58,7 @@ pub(crate) struct Admission {
 struct AdmissionState {
     next: u64,
     connections: usize,
-    /// In order of arrival.
+    /// The unauthenticated connections, in order of arrival.
     strangers: BTreeMap<u64, Stranger>,
     per_source: HashMap<IpAddr, usize>,
 }
@@ -64,23 +69,23 @@ struct Stranger {
     cut: CancellationToken,
 }
 
-/// One connection's place. Dropping it gives the place back.
+/// Counts one connection against the limits until it is dropped.
 #[derive(Debug)]
 pub(crate) struct ConnectionPermit {
     admission: Arc<Admission>,
     number: u64,
     cut: CancellationToken,
-    /// It came when the node was full.
+    /// Whether the connection was admitted beyond the limit.
     is_spare: bool,
     loan: Option<Loan>,
 }
 
-/// What one more connection means.
+/// The admission decision for a new connection.
 #[derive(Debug)]
 pub(crate) enum Entry {
-    /// There are too many altogether.
+    /// The connection is rejected, because the node is at its connection limit.
     Full,
-    /// It may go on; `cut` strangers had to go for it.
+    /// The connection is admitted. `cut` is the number of strangers that were evicted for it.
     ConnectionPermit { place: ConnectionPermit, cut: usize },
 }
 
@@ -94,7 +99,7 @@ impl Admission {
         self.state.lock().expect("no holder of this lock panics")
     }
 
-    /// Connections altogether.
+    /// Returns the effective limit on the total number of connections.
     pub(crate) fn connections_max(&self) -> usize {
         self.settings.load().connections_max.min(self.possible)
     }
@@ -135,7 +140,7 @@ impl Admission {
         }
     }
 
-    /// Connections, and those among them that have not authenticated.
+    /// Returns the total number of connections and the number of unauthenticated connections.
     pub(crate) fn counts(&self) -> (usize, usize) {
         let state = self.lock();
         (state.connections, state.strangers.len())
@@ -165,8 +170,9 @@ impl AdmissionState {
 }
 
 impl ConnectionPermit {
-    /// The connection has authenticated, as this user or as a node: it is no stranger any more, and
-    /// cannot be cut as one. Fails with the reason if there is no place for it.
+    /// Records that the connection has authenticated as `user`, or as a node if `user` is `None`.
+    /// It can then no longer be evicted as a stranger. Fails if the node is full and no other
+    /// connection can be evicted.
     pub(crate) fn authenticated(
         &mut self,
         user: Option<&str>,
@@ -184,7 +190,7 @@ impl ConnectionPermit {
         Ok(())
     }
 
-    /// Resolves when the connection has to go to make room.
+    /// Returns a token that is cancelled if the connection is evicted before it authenticates.
     pub(crate) fn cut(&self) -> CancellationToken {
         self.cut.clone()
     }
@@ -198,7 +204,7 @@ impl Drop for ConnectionPermit {
     }
 }
 
-/// What a client of a full node is told.
+/// Returns the error message for a client that is rejected because the node is full.
 pub(super) fn no_room(limit: usize) -> String {
     format!(
         "this node has {limit} connections, as many as it allows; \
@@ -206,7 +212,7 @@ pub(super) fn no_room(limit: usize) -> String {
     )
 }
 
-/// What counts as one source: an IPv4 address, or a /64 network of IPv6.
+/// Returns the key for per-source limits: the IPv4 address, or the /64 prefix of an IPv6 address.
 pub(crate) fn source_of(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(v6) => IpAddr::V6(Ipv6Addr::from_bits(v6.to_bits() & IPV6_SOURCE_MASK)),

@@ -1,8 +1,11 @@
-//! The listening side: accepts connections and hands out what authenticated clients bring.
+//! The SSH server. It passes frames from peers and requests from clients to the node.
 //!
-//! The accept loop is ours because russh's knows no limits, and keeps one set of keys for life.
-//! This one waits a little after an error and goes on, admits by [`limits`], and takes the keys and
-//! the trust of the moment for each connection, so that replacing them needs no restart.
+//! It has its own accept loop, because russh's loop has no connection limits and cannot change
+//! keys. This loop backs off after errors, enforces [`limits`], and uses the current keys and CAs
+//! for each new connection, so key rotation needs no restart.
+//!
+//! A *link* is a connection between nodes for one *lane* (class of traffic). A *call-back* is a TCP
+//! connection that a node opens at the request of a peer that cannot dial it.
 //!
 //! [`limits`]: limits
 
@@ -58,105 +61,103 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
-/// What a node learns from its links. All calls come from the task of one connection and must not
-/// wait: what waits there stops that connection.
+/// Receives events from a node's links. The methods run on a connection's task and must not block.
 pub trait PeerEvents: Send + Sync + 'static {
-    /// A message came. `from` is the id in the sender's certificate; `body` is one frame's body, in
-    /// an allocation of its own.
+    /// Delivers a message. `from` is the ID in the sender's certificate. `body` is the body of one
+    /// frame, and does not share its allocation with other frames.
     fn frame(&self, from: NodeId, lane: Lane, body: Bytes);
 
-    /// So many bytes came on a lane for large messages, before the frames that they complete.
+    /// Reports bytes received on the bulk or snapshot lane, before their frames are delivered.
     fn bulk_arrived(&self, from: NodeId, lane: Lane, bytes: usize) {
         let _ = (from, lane, bytes);
     }
 
-    /// The peer opened its link to us, so it is alive; a good moment for [`Peers::nudge`].
+    /// Reports that the peer has opened a link to this node, and so is alive. See [`Peers::nudge`].
     ///
     /// [`Peers::nudge`]: super::peers::Peers::nudge
     fn greeted(&self, from: NodeId, lane: Lane) {
         let _ = (from, lane);
     }
 
-    /// The peer's link came from this address. Called before [`PeerEvents::greeted`].
+    /// Reports the source address of an incoming link. Called before [`PeerEvents::greeted`].
     fn came_from(&self, peer: NodeId, source: std::net::IpAddr) {
         let _ = (peer, source);
     }
 
-    /// The newest protocol that this node and `peer` both speak, as our own link to it showed.
+    /// Reports the protocol version that was negotiated on an outgoing link to `peer`.
     fn speaks(&self, peer: NodeId, protocol: u16) {
         let _ = (peer, protocol);
     }
 
-    /// A message of gossip came, be it a question or an answer.
+    /// Delivers a gossip request or response.
     fn gossip(&self, message: GossipArrival) {
         drop(message);
     }
 
-    /// Our own link to `peer` is there: authenticated both ways, and greeted.
+    /// Reports that the outgoing link to `peer` is mutually authenticated and ready to send.
     fn link_up(&self, peer: NodeId, lane: Lane);
 
-    /// Our own link to `peer` is gone, or could not be made. Said again when the reason changes:
-    /// for a loss first without and then, once a dial was refused, with `refused`.
+    /// Reports that the outgoing link to `peer` broke or could not be opened. It is called again if
+    /// the reason changes, for example with `refused` set once a redial has been refused.
     fn link_down(&self, peer: NodeId, lane: Lane, why: LinkDown);
 }
 
-/// What is known about a lost link.
+/// Why a link is down.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LinkDown {
-    /// The link was up, broke, and a dial right after was refused: no process listens there any
-    /// more. It almost proves that the process ended, but only almost: a firewall can refuse, too.
+    /// Whether the link broke and the immediate redial was refused. This strongly suggests that the
+    /// peer's process has exited, although a firewall can also refuse connections.
     pub refused: bool,
-    /// What happened, for people.
+    /// A human-readable error message.
     pub error: String,
 }
 
-/// Answers the requests of people and applications.
+/// Handles requests from people and applications.
 pub trait Sessions: Send + Sync + 'static {
-    /// Takes over a request. Must return at once (spawn a task): it is called from a connection's
-    /// loop.
+    /// Starts a session. This runs in the connection's event loop, so spawn a task and return.
     fn start(&self, session: ExecSession);
 }
 
-/// What a server needs.
+/// The options for creating a server.
 pub struct ServerOptions {
     /// This node's identity.
     pub local: LocalNode,
-    /// Limits and timeouts, until [`Server::settings`] holds others.
+    /// The initial limits and timeouts. They can be changed through [`Server::settings`].
     pub settings: Settings,
-    /// Which clients and peers may log in; replaced whole when it changes.
+    /// Determines which clients and peers may log in. It is replaced atomically on a change.
     pub trust: Arc<LiveTrust>,
-    /// This node's own keys; replaced whole when they change.
+    /// This node's own keys, which are replaced atomically on a change.
     pub keys: Arc<ArcSwap<NodeKeys>>,
-    /// Takes the frames of peers.
+    /// Receives frames from peers.
     pub peers: Arc<dyn PeerEvents>,
-    /// Takes the requests of people.
+    /// Handles requests from clients.
     pub sessions: Arc<dyn Sessions>,
-    /// Counts.
+    /// The transport's counters.
     pub counters: Arc<Counters>,
-    /// Watches the loops that accept.
+    /// Monitors the accept loops.
     pub watchdog: Watchdog,
 }
 
 /// Why a node cannot listen.
 #[derive(Debug, thiserror::Error)]
 pub enum BindError {
-    /// The text names no address.
+    /// The listen address cannot be resolved.
     #[error("cannot listen on {address}: {source}; {}", self.hint())]
     Resolve {
-        /// As given.
+        /// The address as it was configured.
         address: String,
-        /// What the resolver said.
+        /// The resolver's error.
         source: io::Error,
     },
-    /// The system does not let us listen there.
+    /// The socket cannot be bound to the address.
     #[error("cannot listen on {address}: {source}; {}", self.hint())]
     Bind {
         /// The address.
         address: SocketAddr,
-        /// What the system said.
+        /// The I/O error.
         source: io::Error,
     },
-    /// Nothing to listen on.
+    /// No listen address was given.
     #[error("no address to listen on was given; {}", self.hint())]
     None,
 }
@@ -178,26 +179,25 @@ impl Advise for BindError {
     }
 }
 
-/// Bytes of answers that may wait for the kernel, per connection. Stock clients read while they
-/// write, so this only smooths; our own clients bring the buffer that prevents the dead-lock (see
-/// `socket.rs`).
+/// The limit on output that a connection buffers while the kernel's send buffer is full. It only
+/// smooths bursts. Clients prevent write deadlocks: OpenSSH reads while it writes, and this crate's
+/// client has a large buffer (see `socket.rs`).
 const WRITE_BEHIND_BYTES: usize = 4 << 20;
 
-/// First and longest pause after an error of accept. The usual one is that file descriptors ran
-/// out, which passes when a connection ends.
+/// The initial and maximum backoff after `accept` fails. The usual cause is running out of file
+/// descriptors, which clears when a connection closes.
 const ACCEPT_PAUSE: (Duration, Duration) = (Duration::from_millis(5), Duration::from_secs(1));
 
-/// The longest time that admitting one connection may take, which waits for nothing. More than the
-/// longest pause after an error.
+/// The watchdog limit for one iteration of the accept loop. It exceeds the maximum backoff.
 const ACCEPT_TURN_MAX: Duration = Duration::from_secs(5);
 
-/// How long connections may take to say goodbye when the server stops.
+/// How long connections have to close cleanly when the server stops.
 const STOP_GRACE: Duration = Duration::from_millis(500);
 
-/// How many connections may wait until they are accepted; the kernel bounds it as well.
+/// The listen backlog. The kernel may impose a lower limit.
 const BACKLOG: u32 = 1024;
 
-/// A server that listens. [`run`](Server::run) makes it answer.
+/// A server whose sockets are bound. Call [`run`](Server::run) to accept connections.
 pub struct Server {
     listeners: Vec<TcpListener>,
     shared: Arc<Shared>,
@@ -209,16 +209,16 @@ struct Shared {
     keys: Arc<ArcSwap<NodeKeys>>,
     admission: Arc<Admission>,
     farewell: Farewell,
-    /// Without them, connections stay on the runtime that accepts them.
+    /// The threads that serve clients. If unset, connections stay on the accepting runtime.
     threads: OnceLock<Arc<ClientThreads>>,
 }
 
 impl Server {
-    /// Listens on every address that the texts (`host:port`) stand for.
+    /// Resolves each `host:port` in `listen`, and listens on all resulting addresses.
     pub async fn bind(listen: &[String], options: ServerOptions) -> Result<Server, BindError> {
         let mut addresses: Vec<SocketAddr> = Vec::new();
         for address in listen {
-            // At the start only; the resolver has limits of its own.
+            // No timeout is needed: this runs only at startup, and the resolver has its own.
             let resolved = crate::names::look_up_own(address)
                 .await
                 .map_err(|source| BindError::Resolve { address: address.clone(), source })?;
@@ -229,7 +229,7 @@ impl Server {
             let shared = has_all_of_ipv4(&addresses, address.port()) && address.is_ipv6();
             match listen_on(*address, shared) {
                 Ok(listener) => listeners.push(listener),
-                // All of IPv4 is listened on, and there is nothing else.
+                // The host has no IPv6, so the IPv4 wildcard listener covers all its addresses.
                 Err(error) if shared && knows_no_ipv6(&error) => {
                     info!(%address, "this host has no IPv6");
                 }
@@ -264,22 +264,22 @@ impl Server {
         Ok(Server { listeners, shared: Arc::new(shared), watchdog })
     }
 
-    /// The memory that the node holds for its clients.
+    /// Returns the tracker of the memory that the node uses for its clients.
     pub(crate) fn holdings(&self) -> Arc<Holdings> {
         Arc::clone(&self.shared.context.holdings)
     }
 
-    /// Where it listens; tells the port that port 0 became.
+    /// Returns the bound addresses, with the assigned port if port 0 was requested.
     pub fn addresses(&self) -> Vec<SocketAddr> {
         self.listeners.iter().filter_map(|listener| listener.local_addr().ok()).collect()
     }
 
-    /// The limits and timeouts of the connections that come. Others can take their place.
+    /// Returns the limits and timeouts. A new value stored here applies to later connections.
     pub fn settings(&self) -> &Arc<ArcSwap<Settings>> {
         &self.shared.context.settings
     }
 
-    /// Has these threads serve the connections.
+    /// Sets the threads that serve connections.
     pub(crate) fn serve_on(&self, threads: Arc<ClientThreads>) {
         let _set_already = self.shared.threads.set(threads);
     }
@@ -288,7 +288,7 @@ impl Server {
         let _set_already = self.shared.context.call_backs.set(call_backs);
     }
 
-    /// Accepts and serves until `stop`; then says goodbye to every connection and returns.
+    /// Serves connections until `stop` is cancelled, then disconnects all clients and returns.
     pub async fn run(self, stop: CancellationToken) {
         let mut loops = JoinSet::new();
         loops.spawn(serve_calls(self.shared.clone(), stop.clone()));
@@ -296,27 +296,26 @@ impl Server {
             let beat = self.watchdog.watch(watched(&listener));
             loops.spawn(accept(listener, self.shared.clone(), stop.clone(), beat));
         }
-        // Ends with `stop`, which each loop listens to, and with the connections, which end within
-        // STOP_GRACE then.
+        // After `stop`, each loop waits for its connections, which close within `STOP_GRACE`.
         while loops.join_next().await.is_some() {}
         let (connections, strangers) = self.shared.admission.counts();
         debug!(connections, strangers, "the ssh server stopped");
     }
 }
 
-/// Whether every address of IPv4 is among these, on that port.
+/// Returns whether `addresses` contains the IPv4 wildcard address with `port`.
 fn has_all_of_ipv4(addresses: &[SocketAddr], port: u16) -> bool {
     addresses.contains(&(Ipv4Addr::UNSPECIFIED, port).into())
 }
 
-/// All addresses of IPv6 are those of IPv4 as well, unless the socket leaves these to another:
-/// otherwise both could not have one port.
+/// Binds a listener. An IPv6 wildcard socket normally accepts IPv4 too. Setting `leaves_ipv4` turns
+/// that off, so that a separate IPv4 socket can use the same port.
 fn listen_on(address: SocketAddr, leaves_ipv4: bool) -> io::Result<TcpListener> {
     let socket = match address {
         SocketAddr::V4(_) => TcpSocket::new_v4()?,
         SocketAddr::V6(_) => TcpSocket::new_v6()?,
     };
-    // Connections of a process before may not be quite over.
+    // Connections of a previous process may still be in TIME_WAIT.
     socket.set_reuseaddr(true)?;
     if leaves_ipv4 {
         set_ipv6_v6only(&socket, true)?;
@@ -325,7 +324,7 @@ fn listen_on(address: SocketAddr, leaves_ipv4: bool) -> io::Result<TcpListener> 
     socket.listen(BACKLOG)
 }
 
-/// The error of a kernel without IPv6 when a program asks for an IPv6 socket.
+/// Returns whether `error` means that the kernel does not support IPv6.
 fn knows_no_ipv6(error: &io::Error) -> bool {
     error.raw_os_error() == Some(Errno::AFNOSUPPORT.raw_os_error())
 }
@@ -345,7 +344,7 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>, stop: CancellationTo
     let (first_pause, longest_pause) = ACCEPT_PAUSE;
     let mut pause = first_pause;
     loop {
-        // There may never be a connection.
+        // Tell the watchdog that this loop may wait indefinitely.
         beat.idle();
         tokio::select! {
             () = stop.cancelled() => break,
@@ -405,7 +404,7 @@ fn admit(
     }
 }
 
-/// Moves a connection to its thread, and waits until it has ended there.
+/// Moves a connection to the thread that will serve it, and waits until it closes.
 async fn serve_on<F: Future<Output = ()> + Send>(
     threads: Arc<ClientThreads>,
     stream: TcpStream,
@@ -424,14 +423,14 @@ async fn serve_on<F: Future<Output = ()> + Send>(
 
 fn prepare(stream: &TcpStream, settings: &Settings) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    // A system without these options has its own idea of when a connection is over.
+    // If these options are not supported, the system's default timeouts apply.
     if let Err(error) = keepalive::demand(stream, settings) {
         debug!(%error, "the system sends no keepalives of this kind");
     }
     Ok(())
 }
 
-/// Serves the connections that this node makes for peers that cannot dial it.
+/// Serves the call-backs that this node opens to peers that cannot dial it.
 async fn serve_calls(shared: Arc<Shared>, stop: CancellationToken) {
     let Some(call_backs) = shared.context.call_backs.get() else { return };
     let ((sender, mut calls), mut connections) = (mpsc::channel(BACKLOG as usize), JoinSet::new());
@@ -451,7 +450,8 @@ async fn serve_calls(shared: Arc<Shared>, stop: CancellationToken) {
     while connections.join_next().await.is_some() {}
 }
 
-/// Until its ticket is read, a call-back has the place of a stranger.
+/// Serves an accepted connection, or passes it to the waiting dial if it is a call-back. A
+/// call-back counts as an unauthenticated connection until its identifying ticket has been read.
 async fn serve_accepted(
     mut stream: TcpStream,
     source: SocketAddr,
@@ -480,7 +480,7 @@ async fn serve_accepted(
     serve(stream, source, place, None, shared, stop).await;
 }
 
-/// `call` is given if this node made the connection.
+/// Runs the SSH server on a connection. `call` is set if this node opened it as a call-back.
 async fn serve(
     stream: TcpStream,
     source: SocketAddr,
@@ -506,7 +506,7 @@ async fn serve(
     let connection = async {
         let session = tokio::select! {
             session = russh::server::run_stream(config, socket, guest) => session?,
-            // It has not even said that it speaks SSH.
+            // The client has not sent its SSH version yet, so no disconnect message is needed.
             () = stop.cancelled() => return Ok(()),
         };
         let handle = session.handle();
@@ -542,7 +542,7 @@ async fn serve(
     }
 }
 
-/// Ends a connection of a node that stops.
+/// Disconnects a client because the node is stopping.
 async fn say_goodbye(
     handle: &russh::server::Handle,
     mut session: Pin<&mut impl Future<Output = Result<(), russh::Error>>>,
@@ -557,7 +557,7 @@ async fn say_goodbye(
     match tokio::time::timeout(STOP_GRACE, goodbye).await {
         Ok(ended) => ended,
         Err(_) => {
-            // Ends now: its stream fails.
+            // Make the stream fail, so that the session finishes immediately.
             control.cut();
             session.await
         }
@@ -574,7 +574,7 @@ async fn stranger_must_go(
 ) -> &'static str {
     let grace = if call.is_some() { settings.dial_timeout } else { settings.login_grace };
     tokio::select! {
-        // No stranger any more.
+        // The client has authenticated.
         _visitor = visitor.wait() => drop(call),
         () = tokio::time::sleep(grace) => return TOO_SLOW,
         () = crowded_out.cancelled() => return "there were too many",
@@ -582,7 +582,7 @@ async fn stranger_must_go(
     std::future::pending().await
 }
 
-/// Resolves when a client that logged in is no longer trusted, with the reason.
+/// Waits until an authenticated client is no longer trusted, and returns the reason.
 async fn disowned(context: &GuestContext, visitor: &SetOnce<Visitor>, changes: Changes) -> String {
     let visitor = visitor.wait().await;
     let why = tokio::select! {

@@ -1,4 +1,4 @@
-//! Moves what a session says to its channel.
+//! Writes a session's output to its SSH channel.
 
 use super::session::{EXIT_UNFINISHED, Life, OutputEvent};
 use super::window_reserve::WindowReserve;
@@ -11,23 +11,26 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 use tracing::debug;
 
-/// Output gathered into one write.
+/// The target size for batching queued output into one write.
 const WRITE_BYTES: usize = 64 << 10;
 
-/// The exit status when the output is not read any more: that of a command that SIGPIPE ended.
+/// The exit status when the client has stopped reading. It matches that of a process killed by
+/// SIGPIPE.
 const EXIT_UNREAD: u32 = 141;
 
-/// SSH's number for standard error among the kinds of extended data.
+/// The SSH extended data type for standard error.
 const STDERR: u32 = 1;
 
-/// The way past [`write_output`], which leaves a [`WindowReserve`] untouched.
+/// Creates a `Shortcut`, which writes small messages directly instead of through [`write_output`].
+/// If `has_reserve` is set, it does not use the part of the window that a [`WindowReserve`] holds
+/// back.
 pub(super) fn shortcut_to(write: &Arc<ChannelWriteHalf<Msg>>, has_reserve: bool) -> Arc<Shortcut> {
     Arc::new(if has_reserve { Shortcut::within_window(write) } else { Shortcut::to(write) })
 }
 
-/// Moves a session's output to its channel. Beside the shortcut it is the only writer of that
-/// channel, and is never cancelled while the channel lives. `show` is what a terminal needs done to
-/// it.
+/// Writes a session's queued output to its channel. Apart from `shortcut`, this task is the
+/// channel's only writer, and it is never cancelled while the channel is open. `show` converts the
+/// output for a terminal, if there is one.
 pub(super) async fn write_output(
     write: Arc<ChannelWriteHalf<Msg>>,
     shortcut: Option<Arc<Shortcut>>,
@@ -68,19 +71,21 @@ pub(super) async fn write_output(
         write.exit_status(exit).await?;
         write.eof().await
     };
-    // A writer that waits for the window of a closed channel is not woken; `life` reports the end.
+    // russh does not wake a writer that is waiting for window space when the channel closes, so
+    // watch `life` as well.
     let written = tokio::select! {
         written = writing => written,
         () = life.closed() => return,
     };
-    // Before the client learns of the end: it may open its next channel at once.
+    // Mark the session as closed before notifying the client, which may open its next channel
+    // immediately.
     life.close();
     if let Err(error) = written.and(write.close().await) {
         debug!(%error, "a connection ended before its answer was sent");
     }
 }
 
-/// False if the client does not read its output any more.
+/// Writes `bytes` to the channel. Returns `false` if the client has stopped reading its output.
 async fn send(
     write: &ChannelWriteHalf<Msg>,
     mut reserve: Option<&mut WindowReserve>,
@@ -103,7 +108,8 @@ async fn send(
     Ok(true)
 }
 
-/// Adds what waits behind `first` and goes the same way. Also answers what was taken but does not.
+/// Appends queued output for the same stream (stdout or stderr) to `first`. Also returns the event
+/// that ended the batch, if one was taken from the queue.
 fn gather(
     first: Bytes,
     stderr: bool,

@@ -1,8 +1,8 @@
-//! Tells a client that there is no room for it, in a message that every SSH client shows.
+//! Rejects a client when the node is at its connection limit, with a message that every SSH client
+//! displays.
 //!
-//! The message is the protocol's own: SSH_MSG_DISCONNECT may be sent right after the version line,
-//! before any key is exchanged, so it costs the node neither a handshake nor a place among its
-//! connections.
+//! SSH allows `SSH_MSG_DISCONNECT` directly after the version string, before the key exchange. A
+//! rejection therefore needs no handshake and does not count towards the connection limit.
 
 use russh::Disconnect;
 use std::io;
@@ -12,21 +12,21 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 
-/// How long a client may take to read why it is not served.
+/// How long a client has to read the message.
 const READ_MAX: Duration = Duration::from_secs(2);
 
-/// Clients that are told at once. In a flood of more, the others are closed without a word: each
-/// holds a file descriptor until it has read the message.
+/// The limit on concurrent rejections, each of which holds a file descriptor until the client has
+/// read the message. Further connections are closed without a message.
 const AT_ONCE_MAX: usize = 64;
 
-/// The message's number in the protocol.
+/// The message number of `SSH_MSG_DISCONNECT`.
 const MSG_DISCONNECT: u8 = 1;
 
-/// While nothing is encrypted, a packet is a multiple of this long, with so much padding at least.
+/// The length of an unencrypted SSH packet must be a multiple of this block size.
 const BLOCK_BYTES: usize = 8;
 const PADDING_BYTES_MIN: usize = 4;
 
-/// Says goodbye to clients over the limit.
+/// Sends disconnect messages to clients that exceed the connection limit.
 #[derive(Debug, Clone)]
 pub(crate) struct Farewell(Arc<Semaphore>);
 
@@ -48,8 +48,8 @@ impl Farewell {
     }
 }
 
-/// Reads until the client hangs up: a socket that is closed with something unread in it takes the
-/// message back.
+/// Sends `message`, and then reads until the client disconnects. Closing a socket with unread data
+/// would reset the connection, and the client could lose the message.
 async fn tell(mut stream: TcpStream, message: &[u8]) -> io::Result<()> {
     stream.write_all(message).await?;
     stream.shutdown().await?;
@@ -58,7 +58,8 @@ async fn tell(mut stream: TcpStream, message: &[u8]) -> io::Result<()> {
     Ok(())
 }
 
-/// The packet: its length, that of the padding, the message, the padding.
+/// Encodes a disconnect packet, which consists of the packet length, the padding length, the
+/// message and the padding.
 fn disconnect(reason: &str) -> Vec<u8> {
     let text = |text: &str| [&(text.len() as u32).to_be_bytes(), text.as_bytes()].concat();
     let code = (Disconnect::TooManyConnections as u32).to_be_bytes();

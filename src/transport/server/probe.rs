@@ -1,14 +1,14 @@
-//! Asks the client of a connection for a sign of life.
+//! Checks that the client of a connection is still responsive.
 
-/// Finds out whether the client of a connection is still there.
+/// Sends liveness probes to the client of one connection.
 #[derive(Debug, Clone)]
 pub(super) struct Probe(pub(super) russh::server::Handle);
 
 impl Probe {
-    /// Resolves when the client has answered, or the connection has ended.
+    /// Sends a probe, and waits until the client responds or the connection closes.
     pub(super) async fn answered(&self) {
-        // russh's handle has no ping. A client must answer every global request, and refuses this
-        // one (RFC 4254, sections 4 and 7.1).
+        // russh's handle has no ping, so send a request to cancel a port forwarding instead. The
+        // client rejects it, but is required to respond (RFC 4254, sections 4 and 7.1).
         let _refused = self.0.cancel_forward_tcpip(String::new(), 0).await;
     }
 }

@@ -1,11 +1,13 @@
-//! What a client's request looks like to the code that answers it: its words, an input stream, an
+//! The interface between the transport and a request handler: a command, an input stream and an
 //! output stream.
 //!
-//! An [`ExecSession`] is one channel of a connection, or one conversation over a local socket; the
-//! code that answers it cannot tell them apart and needs no SSH. Nothing here waits for the network
-//! while it holds anything that others need: input is kept in a bounded buffer whose fullness is
-//! told to the sender, and output goes through a bounded queue to one writer task that is never
-//! cancelled (a write that is cancelled in the middle would cost window for ever).
+//! An [`ExecSession`] represents either an SSH channel or a connection to the local socket.
+//! Handlers treat both alike, and do not depend on SSH.
+//!
+//! No shared resource is held while waiting for the network. Input goes into a bounded buffer that
+//! applies backpressure to the client. Output goes through a bounded queue to a single writer task.
+//! That task is never cancelled, because cancelling a write partway would permanently leak part of
+//! the SSH window.
 
 use super::probe::Probe;
 use super::stdin::{STDIN_HIGH_WATER_BYTES, StdinFeed, stdin};
@@ -20,78 +22,79 @@ use tokio_util::sync::CancellationToken;
 
 pub use super::stdin::Stdin;
 
-/// Pieces of output that wait for the writer; each is at most [`OUTPUT_PIECE_BYTES`].
+/// The number of output chunks that can be queued. Each is at most [`OUTPUT_PIECE_BYTES`] long.
 const OUTPUT_PIECES_MAX: usize = 8;
 
-/// Longer output is cut into pieces of this size, which bounds what one session has waiting.
+/// Output is split into chunks of this size, which bounds the bytes queued per session.
 const OUTPUT_PIECE_BYTES: usize = 64 << 10;
 
-/// One request of a client, and the streams that go with it.
+/// A client's request, with its input and output streams.
 #[derive(Debug)]
 pub struct ExecSession {
-    /// The client, by its key or certificate; never by a user name.
+    /// The client, as identified by its key or certificate. The SSH user name is ignored.
     pub principal: Principal,
-    /// From where; all zero for a local socket.
+    /// The client's address. It is all zeros for the local socket.
     pub source: SocketAddr,
-    /// What is asked for.
+    /// The requested command, shell or subsystem.
     pub request: ExecRequest,
     /// The terminal, if the client asked for one (`ssh -t`).
     pub pty: Option<Pty>,
-    /// What the client sends.
+    /// The input from the client.
     pub stdin: Stdin,
-    /// What the client gets.
+    /// The output to the client.
     pub output: Output,
 }
 
-/// The three ways to ask for something on a channel.
+/// The SSH request that started a session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ExecRequest {
-    /// `ssh node WORDS`: the words as one string of bytes, quoting lost.
+    /// `ssh node COMMAND`. The client joins the arguments into one string, so their original
+    /// quoting is lost.
     Exec(Vec<u8>),
     /// `ssh node` without a command.
     Shell,
-    /// `ssh -s node NAME`, by its name.
+    /// `ssh -s node NAME`, which requests the subsystem `NAME`.
     Subsystem(String),
 }
 
 /// The client's terminal.
 #[derive(Debug, Clone)]
 pub struct Pty {
-    /// Its kind, as in `TERM`.
+    /// The terminal type, as in `TERM`.
     pub term: String,
-    /// Columns and rows; changes when the client's window does.
+    /// The size in columns and rows. It is updated when the client's window is resized.
     pub size: watch::Receiver<(u32, u32)>,
 }
 
-/// The client is not there any more: nothing that is sent would arrive.
+/// The error returned when the client has disconnected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the client closed its channel or its connection")]
 pub struct Gone;
 
-/// One thing for the client, in the order in which it was said.
+/// An item of output. Items are delivered in the order in which they were sent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OutputEvent {
     /// Bytes of standard output.
     Stdout(Bytes),
     /// Bytes of standard error.
     Stderr(Bytes),
-    /// The end, with the exit status. Nothing follows.
+    /// The exit status, which is always the last event.
     Exit(u32),
 }
 
-/// What the client gets. Clones share one order. When the last one is dropped without
-/// [`finish`](Output::finish), the client gets exit status [`EXIT_UNFINISHED`].
+/// Sends output to the client. All clones feed the same queue. If the last clone is dropped without
+/// a call to [`finish`](Output::finish), the client gets the exit status [`EXIT_UNFINISHED`].
 #[derive(Debug, Clone)]
 pub struct Output {
     queue: mpsc::Sender<OutputEvent>,
     life: Life,
     shortcut: Option<Arc<Shortcut>>,
-    /// The connection; none for a local socket.
+    /// Checks that the SSH client is responsive. `None` for the local socket.
     probe: Option<Probe>,
     pub(super) no_color: bool,
 }
 
-/// Exit status of a session that was dropped without one: the answerer failed.
+/// The exit status sent when a handler fails and drops its session without setting a status.
 pub const EXIT_UNFINISHED: u32 = 1;
 
 impl Output {
@@ -105,35 +108,36 @@ impl Output {
         self.send(bytes, OutputEvent::Stderr).await
     }
 
-    /// Ends the session: everything sent before, then the exit status, then the channel's end.
-    /// Does not wait until the client has it.
+    /// Finishes the session. The client receives any queued output and the exit status, and the
+    /// channel then closes. This method does not wait for delivery.
     pub async fn finish(self, exit: u32) {
         self.hold(1);
         let _gone = self.put(OutputEvent::Exit(exit)).await;
     }
 
-    /// Resolves when the client is gone, or asked by a signal (INT, TERM, HUP, QUIT) to stop. After
-    /// a signal, output still arrives.
+    /// Waits until the client disconnects or sends a stop signal (INT, TERM, HUP or QUIT). Output
+    /// can still be sent after a signal.
     pub async fn gone(&self) {
         self.life.unwanted.cancelled().await;
     }
 
-    /// Ends a session on a local socket, without the output that still waits.
+    /// Aborts a session on a local socket, discarding queued output.
     pub(crate) fn cut_off(&self) {
         self.life.close();
     }
 
-    /// Counts the memory that is kept for this client.
+    /// Returns the budget to which this client's memory is charged.
     pub(crate) fn holder(&self) -> &ConnectionBudget {
         &self.life.holder
     }
 
-    /// Whether nothing can be sent any more.
+    /// Returns whether the session has closed, so that no more output can be sent.
     pub(crate) fn is_closed(&self) -> bool {
         self.life.is_closed()
     }
 
-    /// Resolves when the client has answered a new question, and never if it is cut off.
+    /// Sends a liveness probe and waits for the client's response. Never returns if the session has
+    /// closed.
     pub(crate) async fn answered_probe(&self) {
         if let Some(probe) = &self.probe {
             probe.answered().await;
@@ -143,7 +147,7 @@ impl Output {
         }
     }
 
-    /// Whether the client has sent the variable `NO_COLOR`.
+    /// Returns whether the client has sent the environment variable `NO_COLOR`.
     pub(crate) fn wants_no_color(&self) -> bool {
         self.no_color
     }
@@ -156,24 +160,26 @@ impl Output {
         self.shortcut = shortcut;
     }
 
-    /// Whether [`Output::try_stdout`] can ever succeed.
+    /// Returns whether [`Output::try_stdout`] can ever succeed for this session.
     pub(crate) fn has_shortcut(&self) -> bool {
         self.shortcut.is_some()
     }
 
-    /// Sends to standard output without a wait, if nothing else is on its way; else false.
+    /// Writes to standard output directly, bypassing the queue. Returns `false` if that is not
+    /// possible, for example because earlier output is still queued.
     pub(crate) fn try_stdout(&self, bytes: Bytes) -> bool {
         self.shortcut.as_ref().is_some_and(|shortcut| shortcut.try_write(bytes))
     }
 
-    /// Keeps the shortcut closed until the writer has written so many bytes more.
+    /// Disables direct writes until the writer task has written `bytes` more bytes, to keep the
+    /// output in order.
     fn hold(&self, bytes: usize) {
         if let Some(shortcut) = &self.shortcut {
             shortcut.hold(bytes);
         }
     }
 
-    /// For what the client typed, to be shown among the output.
+    /// Returns a handle for echoing terminal input to the client.
     pub(crate) fn echo(&self) -> Echo {
         Echo(self.queue.downgrade())
     }
@@ -201,12 +207,13 @@ impl Output {
     }
 }
 
-/// Shows a client what it typed. Holds the session's output open no longer than the session does.
+/// Echoes terminal input to the client. It holds a weak reference, so it does not keep the
+/// session's output open.
 #[derive(Debug)]
 pub(crate) struct Echo(mpsc::WeakSender<OutputEvent>);
 
 impl Echo {
-    /// Never waits: while the client does not take its output, it does not see its keys either.
+    /// Queues `bytes` without waiting. They are dropped if the output queue is full.
     pub(crate) fn show(&self, bytes: Bytes) {
         if let Some(queue) = self.0.upgrade()
             && !bytes.is_empty()
@@ -216,14 +223,14 @@ impl Echo {
     }
 }
 
-/// Whether a session's client is still there.
+/// Tracks whether a session has been closed or interrupted.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Life {
-    /// Nothing can be sent any more.
+    /// Cancelled when no more output can be sent.
     closed: CancellationToken,
-    /// The client does not want the rest; also set once `closed` is.
+    /// Cancelled when the client sends a stop signal or the session closes.
     unwanted: CancellationToken,
-    /// Counts the memory of its connection.
+    /// The memory budget of the session's connection.
     pub(super) holder: ConnectionBudget,
 }
 
@@ -246,7 +253,7 @@ impl Life {
     }
 }
 
-/// The far ends of a session's streams, for the task that moves the bytes.
+/// The transport's ends of a session's input and output streams.
 #[derive(Debug)]
 pub(crate) struct FarEnds {
     pub(crate) stdin: StdinFeed,
@@ -271,7 +278,8 @@ impl ExecSession {
         (session, FarEnds { stdin: feed, output, life })
     }
 
-    /// A session that no SSH connection stands behind: for a local socket, and for tests.
+    /// Creates a *detached* session, which has no SSH connection. The local socket and tests use
+    /// such sessions.
     pub fn detached(
         principal: Principal,
         source: SocketAddr,
@@ -280,7 +288,7 @@ impl ExecSession {
         ExecSession::detached_for(principal, source, request, ConnectionBudget::default())
     }
 
-    /// The same, with memory that counts for a holder.
+    /// Creates a detached session whose memory is charged to `holder`.
     pub(crate) fn detached_for(
         principal: Principal,
         source: SocketAddr,
@@ -292,26 +300,26 @@ impl ExecSession {
     }
 }
 
-/// The client's side of a detached session. Dropping it means that the client is gone.
+/// The client's side of a detached session. Dropping it disconnects the client.
 #[derive(Debug)]
 pub struct Attachment {
     far: FarEnds,
 }
 
 impl Attachment {
-    /// Both directions at once: a caller that waits for only one of them can deadlock with a
-    /// session that waits for the other.
+    /// Returns the input and the output, so that they can be driven concurrently. A caller that
+    /// waits on only one of them can deadlock with a handler that waits on the other.
     pub fn streams(&mut self) -> (AttachedInput<'_>, AttachedOutput<'_>) {
         let FarEnds { stdin, output, life } = &mut self.far;
         (AttachedInput { far: (stdin, life) }, AttachedOutput { far: output })
     }
 
-    /// Gives input; waits while the reader is behind.
+    /// Sends input, and waits while the input buffer is full.
     pub async fn push(&self, piece: &[u8]) {
         AttachedInput { far: (&self.far.stdin, &self.far.life) }.push(piece).await;
     }
 
-    /// Ends the input.
+    /// Signals the end of input.
     pub fn end(&self) {
         self.far.stdin.end();
     }
@@ -321,7 +329,7 @@ impl Attachment {
         self.far.life.unwant();
     }
 
-    /// The next output; after [`OutputEvent::Exit`] there is none.
+    /// Returns the next output event. [`OutputEvent::Exit`] is the last one.
     pub async fn next(&mut self) -> Option<OutputEvent> {
         self.far.output.recv().await
     }
@@ -340,7 +348,7 @@ pub struct AttachedOutput<'a> {
 }
 
 impl AttachedInput<'_> {
-    /// As [`Attachment::push`].
+    /// Sends input. See [`Attachment::push`].
     pub async fn push(&self, piece: &[u8]) {
         let (stdin, _) = self.far;
         for part in piece.chunks(STDIN_HIGH_WATER_BYTES) {
@@ -350,29 +358,29 @@ impl AttachedInput<'_> {
         }
     }
 
-    /// Waits until the session has taken all of its input but so many bytes.
+    /// Waits until at most `bytes` bytes of input are unread.
     pub(crate) async fn taken_but(&self, bytes: usize) {
         self.far.0.taken_but(bytes).await;
     }
 
-    /// Resolves after [`Output::cut_off`].
+    /// Waits until [`Output::cut_off`] is called.
     pub(crate) async fn cut_off(&self) {
         self.far.1.closed().await;
     }
 
-    /// As [`Attachment::end`].
+    /// Signals the end of input. See [`Attachment::end`].
     pub fn end(&self) {
         self.far.0.end();
     }
 
-    /// As [`Attachment::interrupt`].
+    /// Asks the session to stop. See [`Attachment::interrupt`].
     pub fn interrupt(&self) {
         self.far.1.unwant();
     }
 }
 
 impl AttachedOutput<'_> {
-    /// As [`Attachment::next`].
+    /// Returns the next output event. See [`Attachment::next`].
     pub async fn next(&mut self) -> Option<OutputEvent> {
         self.far.recv().await
     }

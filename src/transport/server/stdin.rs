@@ -1,4 +1,4 @@
-//! The input of a session: a bounded buffer whose fullness is told to the sender.
+//! A session's standard input: a bounded buffer that applies backpressure to the client.
 
 use super::session::Life;
 use crate::tenants::holdings::{ConnectionBudget, Reservation};
@@ -9,21 +9,21 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// Input that waits for its reader before the sender is held back. A batch's reader takes far less
-/// per turn, so it is never short of input.
+/// Backpressure starts when more than this much input is unread. The `batch` command reads far less
+/// at a time, so it is never starved.
 pub(super) const STDIN_HIGH_WATER_BYTES: usize = 256 << 10;
 
-/// Input that waits for its reader at most. Holding back leaves room for all that the sender was
-/// allowed to send until then; only one that ignores its window gets here, and its channel is
-/// closed.
+/// The hard limit on unread input. It leaves space for all data that a client may still send after
+/// backpressure starts. Only a client that ignores its SSH window reaches this limit, and its
+/// channel is then closed.
 pub(super) const STDIN_BYTES_MAX: usize = 4 << 20;
 
-/// Memory of a piece of input beside its bytes.
+/// The memory overhead of one buffered chunk.
 const STDIN_PIECE_BYTES: usize = 64;
 
-/// How long the end of a client's input may be followed by the end of its channel and mean that the
-/// client was killed. When an `ssh` dies that shares the connection of another, the other one ends
-/// its input and closes its channel, in one packet; a client that is well waits for its answer.
+/// If a channel closes within this time after EOF, the client is assumed to have been killed. When
+/// a multiplexed `ssh` process dies, its control master sends EOF and the close in one packet. A
+/// healthy client waits for the response after it sends EOF.
 const CLOSE_BEHIND_END: Duration = Duration::from_millis(3);
 
 #[derive(Debug, Default)]
@@ -31,7 +31,7 @@ struct Inflow {
     pieces: VecDeque<Bytes>,
     bytes: usize,
     ended: bool,
-    /// The input is not read: what arrives is dropped.
+    /// Whether the reader has been dropped, in which case further input is discarded.
     unread: bool,
     /// See [`Stdin::set_raw`].
     is_raw: bool,
@@ -40,7 +40,7 @@ struct Inflow {
     held: Reservation,
 }
 
-/// Answers how many of the bytes it took.
+/// A function that consumes input and returns the number of bytes that it consumed.
 type Take = dyn FnMut(&[u8]) -> usize + Send;
 
 struct Sink(Box<Take>);
@@ -55,19 +55,19 @@ impl std::fmt::Debug for Sink {
 struct InflowShared {
     inflow: Mutex<Inflow>,
     arrived: Notify,
-    /// Told when the reader took something, or will take nothing more.
+    /// Notified when the reader consumes input or is dropped.
     taken: Notify,
-    /// Copy of `bytes`, to be looked at without the lock.
+    /// A copy of `Inflow::bytes` that can be read without the lock.
     waiting: AtomicUsize,
 }
 
 impl InflowShared {
     fn lock(&self) -> std::sync::MutexGuard<'_, Inflow> {
-        // A panic in a sink must end only its connection.
+        // Ignore poisoning, so that a panic in a sink affects only its own connection.
         self.inflow.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Follows each change of the waiting input.
+    /// Updates `waiting` and the memory accounting. Call this after every change to the buffer.
     fn count(&self, inflow: &mut Inflow) {
         self.waiting.store(inflow.bytes, Ordering::Relaxed);
         inflow.held.set(inflow.bytes + inflow.pieces.len() * STDIN_PIECE_BYTES);
@@ -79,13 +79,13 @@ impl InflowShared {
     }
 }
 
-/// What the client sends. Dropping it throws away what still comes.
+/// Reads the client's input. Once this is dropped, further input is discarded.
 #[derive(Debug)]
 pub struct Stdin(Arc<InflowShared>);
 
 impl Stdin {
-    /// The next bytes, or `None` at the end of input (or when the client is gone). Cancelling is
-    /// safe.
+    /// Returns the next chunk, or `None` at EOF or after the client disconnects. This method is
+    /// cancel safe.
     pub async fn next(&mut self) -> Option<Bytes> {
         loop {
             let arrived = self.0.arrived.notified();
@@ -110,19 +110,21 @@ impl Stdin {
         self.0.waiting.load(Ordering::Relaxed)
     }
 
-    /// From now on a terminal hands over each key as it is pressed, without an echo.
+    /// Switches the terminal to raw mode, in which each keystroke is delivered immediately and is
+    /// not echoed.
     pub(crate) fn set_raw(&self) {
         self.0.lock().is_raw = true;
     }
 
-    /// From now on `sink` gets the input where it arrives, in the connection's loop, so it must not
-    /// wait. It answers how many bytes it took. What it leaves is kept as ever, with all that
-    /// follows, until [`Stdin::resume`].
+    /// Passes future input directly to `sink`, which returns the number of bytes that it consumed.
+    /// `sink` runs in the connection's event loop and must not block. If it leaves any bytes, they
+    /// and all later input are buffered until [`Stdin::resume`] is called.
     pub(crate) fn divert(&self, sink: impl FnMut(&[u8]) -> usize + Send + 'static) {
         self.0.lock().sink = Some(Sink(Box::new(sink)));
     }
 
-    /// Offers the sink what it has left. Answers whether the input has ended and all is taken.
+    /// Passes buffered input to the sink. Returns `true` if the input has reached EOF and has been
+    /// fully consumed.
     pub(crate) fn resume(&self) -> bool {
         let inflow = &mut *self.0.lock();
         while let (Some(Sink(sink)), Some(piece)) = (&mut inflow.sink, inflow.pieces.front_mut()) {
@@ -139,7 +141,8 @@ impl Stdin {
         inflow.ended && inflow.pieces.is_empty()
     }
 
-    /// Resolves when the input ends, or the sink leaves some of it. Cancelling is safe.
+    /// Waits until EOF, or until input is buffered because the sink did not consume it. This method
+    /// is cancel safe.
     pub(crate) async fn changed(&self) {
         self.0.arrived.notified().await;
     }
@@ -157,7 +160,7 @@ impl Drop for Stdin {
     }
 }
 
-/// More input came than may wait: the sender ignores what it was allowed to send.
+/// The input buffer overflowed because the client ignored flow control.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct StdinOverflow;
 
@@ -194,12 +197,13 @@ impl StdinFeed {
         self.0.end();
     }
 
-    /// Ends the input, unless the client closes its channel right behind the end: then it was
-    /// killed, and what came is no whole input. See [`CLOSE_BEHIND_END`].
+    /// Signals EOF after a short delay, unless the channel closes first. An immediate close means
+    /// that the client was killed and its input is incomplete. See [`CLOSE_BEHIND_END`].
     pub(super) fn end_unless_closed(&self, life: Life) {
         let shared = Arc::clone(&self.0);
         tokio::spawn(async move {
-            // The input of a closed channel ends with this feed, after the reader was told.
+            // If the channel closes, dropping this feed signals EOF. By then the reader can see
+            // that the session is closed.
             if tokio::time::timeout(CLOSE_BEHIND_END, life.closed()).await.is_err() {
                 shared.end();
             }
@@ -214,19 +218,19 @@ impl StdinFeed {
         RawMode(Arc::clone(&self.0))
     }
 
-    /// Waits until the reader has taken all but so many bytes.
+    /// Waits until at most `bytes` bytes are unread.
     pub(super) async fn taken_but(&self, bytes: usize) {
         while self.0.waiting.load(Ordering::Relaxed) > bytes {
             self.0.taken.notified().await;
         }
     }
 
-    /// Whether the sender should be held back.
+    /// Returns whether enough input is unread to require backpressure.
     pub(super) fn is_clogged(&self) -> bool {
         self.0.waiting.load(Ordering::Relaxed) > STDIN_HIGH_WATER_BYTES
     }
 
-    /// Waits until it is not clogged any more.
+    /// Waits until backpressure is no longer required.
     pub(super) async fn unclogged(&self) {
         loop {
             let taken = self.0.taken.notified();
@@ -244,7 +248,7 @@ impl Drop for StdinFeed {
     }
 }
 
-/// Tells whether [`Stdin::set_raw`] was called.
+/// A handle that reports whether [`Stdin::set_raw`] has been called.
 pub(super) struct RawMode(Arc<InflowShared>);
 
 impl RawMode {

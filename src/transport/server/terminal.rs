@@ -1,20 +1,20 @@
-//! The terminal of `ssh -t`: what a kernel's line discipline does for a shell.
+//! Emulates the kernel's terminal line discipline for `ssh -t`. OpenSSH also requests a terminal
+//! for a plain `ssh NODE`.
 //!
-//! A client that got a terminal hands its keys over as they are pressed and shows what comes as it
-//! is. So this end must echo, turn the return key into an end of line, hand lines on when they are
-//! complete, see that ^D ends the input and ^C stops the command, and begin each line of output at
-//! the left. OpenSSH asks for a terminal with a plain `ssh NODE` as well.
+//! A client with a terminal sends each keystroke immediately, and displays output unchanged. The
+//! server must therefore echo input, convert Return to a newline, buffer input until a line is
+//! complete, treat ^D as EOF and ^C as an interrupt, and convert newlines in the output to CRLF.
 //!
-//! Of what `stty` can change only the echo is heeded; the keys are those that every system starts
-//! with.
+//! `ECHO` is the only terminal mode that is honoured. The control characters are fixed at their
+//! usual defaults.
 
 use super::session::{Echo, Life, Pty};
 use super::stdin::{StdinFeed, StdinOverflow};
 use bytes::{Bytes, BytesMut};
 use tokio::sync::watch;
 
-/// A line may be corrected until it is this long; what is longer is handed on in parts. Linux has
-/// the same measure, and throws the rest away.
+/// The maximum length of an editable line. Longer lines are delivered in parts. Linux has the same
+/// limit, but discards the excess.
 const LINE_BYTES_MAX: usize = 4096;
 
 const INTERRUPT: u8 = 0x03;
@@ -25,7 +25,7 @@ const ERASE_WORD: u8 = 0x17;
 const QUIT: u8 = 0x1c;
 const DELETE: u8 = 0x7f;
 
-/// A terminal that a channel was given, before anything runs in it.
+/// The pseudo-terminal that a client has requested for a channel.
 pub(crate) struct Terminal {
     pub(super) pty: Pty,
     resize: watch::Sender<(u32, u32)>,
@@ -43,20 +43,20 @@ impl Terminal {
         self.resize.send_replace((columns, rows));
     }
 
-    /// The keyboard of a session that runs in this terminal.
+    /// Creates the input handler for a session that runs in this terminal.
     pub(super) fn keyboard(&self, echo: Echo) -> Keyboard {
         Keyboard { editor: Editor { line: Vec::new(), echoes: self.echoes }, echo }
     }
 }
 
-/// Turns keys into a session's input.
+/// Converts keystrokes into a session's input.
 pub(crate) struct Keyboard {
     editor: Editor,
     echo: Echo,
 }
 
 impl Keyboard {
-    /// Takes what was typed; hands complete lines on.
+    /// Processes keystrokes, and passes complete lines to `stdin`.
     pub(crate) fn typed(
         &mut self,
         keys: &[u8],
@@ -77,16 +77,17 @@ impl Keyboard {
         Ok(())
     }
 
-    /// The client ended its input, in the middle of a line or not.
+    /// Handles EOF from the client, after delivering any incomplete line.
     pub(crate) fn end(&mut self, stdin: &StdinFeed) {
         let rest = std::mem::take(&mut self.editor.line);
-        // Without room the reader is far behind, and the channel about to be closed for it.
+        // An overflow can be ignored: the reader is so far behind that the channel is about to be
+        // closed.
         let _overflow = stdin.push(&rest);
         stdin.end();
     }
 }
 
-/// What came of some keys.
+/// The result of processing a sequence of keystrokes.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Typed {
     input: Vec<u8>,
@@ -94,14 +95,14 @@ struct Typed {
     control: Option<Control>,
 }
 
-/// Nothing that is typed behind it counts.
+/// A control key that ends or interrupts the input. The keystrokes after it are discarded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Control {
     End,
     Interrupt,
 }
 
-/// One line that can still be corrected.
+/// Edits the current input line.
 struct Editor {
     line: Vec<u8>,
     echoes: bool,
@@ -118,7 +119,7 @@ impl Editor {
                     self.show(b'\n', &mut typed.echo);
                     typed.control = Some(Control::Interrupt);
                 }
-                // In the middle of a line it hands on what is there.
+                // ^D means EOF on an empty line. Otherwise it delivers the partial line.
                 END_OF_INPUT if self.line.is_empty() => typed.control = Some(Control::End),
                 END_OF_INPUT => typed.input.append(&mut self.line),
                 BACKSPACE | DELETE => self.erase(&mut typed.echo),
@@ -157,7 +158,7 @@ impl Editor {
         }
     }
 
-    /// Takes the last character back, with all its bytes.
+    /// Erases the last character, which may span several UTF-8 bytes.
     fn erase(&mut self, echo: &mut Vec<u8>) {
         let within = |byte: u8| byte & 0xc0 == 0x80;
         let Some(mut last) = self.line.pop() else { return };
@@ -187,7 +188,7 @@ fn is_control(byte: u8) -> bool {
     byte.is_ascii_control()
 }
 
-/// Output as a terminal shows it: each line begins at the left.
+/// Converts LF to CRLF for display on a terminal.
 pub(super) fn to_screen(bytes: Bytes) -> Bytes {
     let lines = bytes.iter().filter(|byte| **byte == b'\n').count();
     if lines == 0 {

@@ -1,7 +1,11 @@
-//! Tells call-backs from other accepted connections, by their first bytes.
+//! Recognizes call-backs among accepted connections.
 //!
-//! Only while a dial waits for one. At other times SSH refuses the line, like any other that is no
-//! version line.
+//! A *call-back* is a TCP connection that a peer opens at this node's request, because the peer
+//! cannot be dialled. It starts with a line of text containing the *ticket* that identifies the
+//! request.
+//!
+//! The server only checks for a ticket while a dial is waiting for a call-back. At other times, the
+//! SSH handshake rejects the line as an invalid version string.
 
 use crate::transport::call_backs::CallBacks;
 use crate::wire::peer::call_back::{LINE_BYTES, LINE_START, Ticket};
@@ -9,21 +13,22 @@ use std::time::Duration;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 
-/// How long to wait for the first byte: time for one lost packet. Nodes and OpenSSH send at once; a
-/// client that waits for our version line is delayed by this much.
+/// How long to wait for the first byte, which allows for one lost packet. Nodes and OpenSSH send
+/// immediately. A client that waits for the server's version string first is delayed by this long.
 const FIRST_BYTE_WAIT: Duration = Duration::from_secs(1);
 
-/// What an accepted connection turned out to be.
+/// The result of checking an accepted connection for a ticket.
 pub(super) enum Opening {
-    /// No call-back. Nothing was read from it.
+    /// The connection is not a call-back. No bytes have been consumed.
     Ssh(TcpStream),
-    /// A dial has taken it.
+    /// The connection is a call-back, and was passed to the waiting dial.
     Redeemed,
-    /// Its line came late or had no open ticket, and it is closed.
+    /// The ticket was invalid or did not arrive in time, and the connection was closed.
     Refused,
 }
 
-/// Reads the line of a call-back, within `limit`, and nothing beyond it.
+/// Checks whether `stream` is a call-back. If so, reads exactly the ticket line, with `limit` as
+/// the timeout, and passes the stream to the waiting dial.
 pub(super) async fn open(
     mut stream: TcpStream,
     call_backs: &CallBacks,
@@ -36,7 +41,7 @@ pub(super) async fn open(
     }
     if let Ok(Ok(_)) = tokio::time::timeout(limit, stream.read_exact(&mut line)).await
         && let Some(ticket) = Ticket::from_line(&line)
-        // The dial may run on another thread.
+        // Detach the stream from this runtime, because the dial may run on another thread.
         && let Ok(stream) = stream.into_std()
         && call_backs.redeem(ticket, stream)
     {

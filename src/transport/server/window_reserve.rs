@@ -1,12 +1,14 @@
-//! Detects that the reader of an OpenSSH client's output is gone, as after `q` in a pager.
+//! Detects that the process reading an OpenSSH client's output has exited, for example when the
+//! user quits a pager.
 //!
-//! OpenSSH reports that only to servers that call themselves OpenSSH (`chan_send_eow2` in its
-//! `nchan.c`). It drops the output that it holds and never grants that part of the window again, so
-//! a server that has used the whole window waits for ever. But it returns the window of all later
-//! data at once (`channel_input_data` in `channels.c`).
+//! OpenSSH reports this only to servers that identify themselves as OpenSSH (`chan_send_eow2` in
+//! its `nchan.c`). It discards its buffered output without sending a window adjustment for it, so a
+//! server that has used the whole window would wait forever. For data that arrives later, however,
+//! it adjusts the window immediately (`channel_input_data` in `channels.c`).
 //!
-//! So the last half packet of the window is kept back, and sent byte by byte. A client whose reader
-//! only pauses keeps these bytes; one whose reader is gone returns each of them.
+//! The server therefore reserves the last half packet of the window, and uses it to send single
+//! bytes of output as *probes*. If the reader has only paused, the client buffers each probe and
+//! the window shrinks. If the reader has exited, the client restores the window after each probe.
 
 use russh::ChannelWriteHalf;
 use russh::server::Msg;
@@ -15,18 +17,21 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
-/// At this pace the reserve of 16 KiB lasts two hours. The session ends with it.
+/// The interval between probes. At this rate the 16 KiB reserve lasts about two hours, after which
+/// the session is closed.
 const PROBE_EVERY: Duration = Duration::from_millis(500);
 
-/// The window is compared after so many probes. If all of them were returned and nothing else, the
-/// reader is gone: one that continues frees at least a page of its pipe.
+/// The number of probes after which the window is compared with its earlier size. An unchanged
+/// window means that the reader has exited. A reader that had resumed would have enlarged the
+/// window by at least one pipe page.
 const PROBES_COMPARED: u32 = 6;
 
-/// Probes that may be under way: OpenSSH sends an adjustment only with its next packet.
+/// The tolerance of the window comparison, in probes. Adjustments can lag, because OpenSSH only
+/// sends them with its next packet.
 const PROBES_LATE: usize = 2;
 
-/// Whether the client with this version line is OpenSSH. Others may grant window only when they
-/// have none left.
+/// Returns whether the client is OpenSSH. Other clients get no reserve, because they might not
+/// extend the window until it is exhausted.
 pub(super) fn is_needed_for(version_line: &[u8]) -> bool {
     version_line.starts_with(b"SSH-2.0-OpenSSH")
 }
@@ -34,9 +39,9 @@ pub(super) fn is_needed_for(version_line: &[u8]) -> bool {
 /// The part of a channel's window that is kept back for a probe.
 pub(super) struct WindowReserve {
     granted: Arc<Notify>,
-    /// The client's largest packet; 0 before the first write.
+    /// The client's maximum packet size, or 0 before the first write.
     packet: usize,
-    /// The window before the first probe of this series, and the probes since.
+    /// The window size before the current series of probes, and the number of probes sent since.
     probed: Option<(usize, u32)>,
 }
 
@@ -45,16 +50,18 @@ impl WindowReserve {
         WindowReserve { granted, packet: 0, probed: None }
     }
 
-    /// Whether it compares the window, which no other writer may use meanwhile.
+    /// Returns whether a series of probes is in progress. No other writer may use the window during
+    /// that time.
     pub(super) fn is_probing(&self) -> bool {
         self.probed.is_some()
     }
 
-    /// Waits until some bytes may be sent, and returns how many; none if the reader is gone.
+    /// Waits until output may be sent, and returns the allowed number of bytes. Returns `None` if
+    /// the reader has exited or the reserve is used up.
     pub(super) async fn room(&mut self, write: &ChannelWriteHalf<Msg>) -> Option<usize> {
         let probe_at = Instant::now() + PROBE_EVERY;
         loop {
-            // russh shows the window only up to the size of a packet.
+            // russh reports the available window capped at the maximum packet size.
             let window = write.writable_packet_size().await;
             self.packet = self.packet.max(window);
             if window == self.packet {

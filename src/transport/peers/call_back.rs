@@ -1,6 +1,11 @@
-//! Both ends of a call-back: the dial that asks for one, and the link that answers tickets.
+//! Requests and makes call-backs, which reach a node that cannot be dialled.
 //!
-//! A node answers only at the address of its own link, so no peer can make it connect elsewhere.
+//! Such a node sends an *offer* on its own link to a peer. When the peer needs a connection, it
+//! sends a one-time *ticket* back over that link. The node then opens a TCP connection to the peer,
+//! sends the ticket, and acts as the SSH server.
+//!
+//! A node only calls back to the address that it dialled for the link, so a peer cannot make it
+//! connect anywhere else.
 
 use crate::paxos::ballot::NodeId;
 use crate::transport::call_backs::{Call, CallBacks, PER_PEER_MAX, Replies};
@@ -19,19 +24,21 @@ use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tracing::debug;
 
-/// How long the first way of a dial may take before the other is tried beside it.
+/// How long to wait for the preferred route (direct dial or call-back) before the other route is
+/// tried in parallel.
 const OTHER_WAY_AFTER: Duration = Duration::from_millis(250);
 
-/// How a peer may be reached.
+/// The routes that a dial may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Ways {
-    /// Only at its address, to learn whether that is right.
+    /// Only dial the peer's address. This is used to test whether the address is correct.
     Direct,
-    /// Also by a call-back, if it offers one.
+    /// Dial the peer's address, and also request a call-back if the peer offers them.
     Both,
 }
 
-/// Begins `second` when `first` fails or is slow. Gives the first success, or both errors.
+/// Runs `first`, and starts `second` if `first` fails or is slow. Returns the first success, or
+/// both errors.
 pub(super) async fn race<T, A, B>(
     first: impl Future<Output = Result<T, A>>,
     second: impl Future<Output = Result<T, B>>,
@@ -53,20 +60,20 @@ pub(super) async fn race<T, A, B>(
     }
 }
 
-/// Resolves when the peer's offer stands, or when none does.
+/// Waits until `peer` offers call-backs or, if `stands` is `false`, until it does not.
 pub(super) async fn until_offer(call_backs: &CallBacks, peer: NodeId, stands: bool) {
     let mut offers = call_backs.offers.subscribe();
     while call_backs.way_to(peer).is_some() != stands && offers.changed().await.is_ok() {}
 }
 
-/// Sends a ticket, and waits for the connection. The caller sets the time limit.
+/// Sends a ticket to `peer` and waits for its call-back. The caller must apply a timeout.
 pub(super) async fn request(call_backs: &CallBacks, peer: NodeId) -> io::Result<TcpStream> {
     until_offer(call_backs, peer, true).await;
     let open = call_backs.open_ticket(peer);
     let mut open = open.ok_or_else(|| io::Error::other("too many tickets are open"))?;
     let (mut offers, mut used) = (call_backs.offers.subscribe(), None::<Replies>);
     loop {
-        // The link that took the ticket may have been dead, so each new one gets it too.
+        // Resend the ticket on each new link, because the previous link may already have been dead.
         if let Some(way) = call_backs.way_to(peer)
             && used.as_ref().is_none_or(|used| !used.same_channel(&way))
         {
@@ -82,7 +89,7 @@ pub(super) async fn request(call_backs: &CallBacks, peer: NodeId) -> io::Result<
     }
 }
 
-/// Answers the tickets of one peer, over all links to it.
+/// Makes the call-backs that one peer requests. It is reused when the link to the peer reconnects.
 pub(super) struct Caller {
     call_backs: Arc<CallBacks>,
     unfinished: Arc<Semaphore>,
@@ -93,8 +100,9 @@ impl Caller {
         Caller { call_backs, unfinished: Arc::new(Semaphore::new(PER_PEER_MAX)) }
     }
 
-    /// Reads a link until it is over, and returns why. Only tickets follow a listener's greeting.
-    /// They are answered at `peer`, if that is given, each within `limit`.
+    /// Reads from an outgoing link until it closes, and returns the reason. After the hello frame,
+    /// the peer may send only tickets. If `peer` is set, each ticket triggers a call-back to that
+    /// address, with `limit` as the connect timeout.
     pub(super) async fn listen(
         &self,
         channel: &RawChannel,
@@ -123,7 +131,7 @@ impl Caller {
         };
         let call = async move {
             let mut stream = tokio::time::timeout(limit, TcpStream::connect(peer)).await??;
-            // It fits into the empty buffer of the socket.
+            // This write needs no timeout, because the ticket fits into the empty socket buffer.
             stream.write_all(ticket.line().as_bytes()).await?;
             let call = Call { stream, peer, runtime: Handle::current(), unfinished };
             let taken = call_backs.server.get().and_then(|server| server.try_send(call).ok());
@@ -137,7 +145,8 @@ impl Caller {
     }
 }
 
-/// The tickets that these bytes complete; none if they hold anything else.
+/// Feeds `bytes` to the decoder and returns all complete tickets. Returns `None` if the stream
+/// contains anything other than tickets.
 fn read_tickets(decoder: &mut FrameDecoder, mut bytes: &[u8]) -> Option<Vec<Ticket>> {
     let mut tickets = Vec::new();
     while let Some(frame) = decoder.next(&mut bytes).ok()? {

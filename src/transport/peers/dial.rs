@@ -1,6 +1,8 @@
-//! One dial of a peer: the connection, made from either end, the login and the greeting.
+//! Connects to a peer, logs in, and exchanges hello frames.
 //!
-//! Every connection between nodes begins in [`LinkContext::log_in`].
+//! Every connection between nodes starts in [`LinkContext::log_in`]. The TCP connection is either
+//! dialled directly or made by a *call-back*: a peer that cannot be dialled *offers* to open TCP
+//! connections to this node on request.
 
 use super::PeerAddress;
 use super::call_back::{Ways, race, request, until_offer};
@@ -29,7 +31,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 use tokio_util::sync::CancellationToken;
 
-/// What all links of a node share.
+/// The state shared by all outgoing links of a node.
 pub(crate) struct LinkContext {
     pub(crate) local: LocalNode,
     pub(crate) settings: Arc<ArcSwap<Settings>>,
@@ -44,22 +46,24 @@ pub(crate) struct LinkContext {
 pub(crate) struct OpenLink {
     pub(crate) connection: Connection,
     pub(crate) channel: RawChannel,
-    /// Changes of the trust since before the peer was verified.
+    /// Reports changes to the trusted CAs and revocations. The subscription starts before the peer
+    /// is verified, so no change is missed.
     pub(crate) changes: Changes,
-    /// Whether the peer's program knows call-backs.
+    /// Whether the peer's protocol version supports call-backs.
     pub(super) takes_offers: bool,
 }
 
 impl OpenLink {
-    /// Whether the peer made the connection. It then shows nothing about the peer's address.
+    /// Returns whether the peer opened the TCP connection. Such a link does not prove that the peer
+    /// is reachable at its address.
     pub(super) fn is_call_back(&self) -> bool {
         self.connection.address.is_none()
     }
 }
 
-/// Why there is no link.
+/// Why a link could not be opened.
 pub(crate) struct Failure {
-    /// The addresses that were tried, if all of them refused.
+    /// The addresses that were tried, if all of them refused the TCP connection. Otherwise empty.
     refused_at: Vec<SocketAddr>,
     pub(crate) text: String,
 }
@@ -80,8 +84,9 @@ impl Failure {
         }
     }
 
-    /// Whether the process at the end of a broken link is gone. Its name may by now stand for
-    /// another host, whose refusal says nothing.
+    /// Returns whether this failure shows that the peer's process has died. This requires a refused
+    /// connection at `of_link`, the address of the link that broke. A refusal at another address
+    /// proves nothing, because the peer's name may now resolve to a different host.
     pub(super) fn shows_death(&self, of_link: Option<SocketAddr>) -> bool {
         of_link.is_some_and(|address| self.refused_at.contains(&address))
     }
@@ -105,8 +110,9 @@ impl LinkContext {
             by_way_of: None,
         };
         let keys = self.keys.load_full();
-        // russh rejects an expired certificate before the other node's own checks see it. That node
-        // knows the bare key of a member, and decides whether to accept it.
+        // russh rejects an expired certificate before the remote node can check it, so offer the
+        // plain key instead. The remote node knows the keys of members, and decides whether to
+        // accept it.
         let identity = if keys.peer_certificate_expired(SystemTime::now()) {
             ClientIdentity::Key(keys.peer_key.clone())
         } else {
@@ -122,7 +128,9 @@ impl LinkContext {
         Ok((connection, endpoint))
     }
 
-    /// The first completed login wins: a private address may be a stranger's at this site.
+    /// Races a direct dial against a call-back. The first completed login wins. A TCP connection
+    /// alone is not enough, because the peer's private address may belong to an unrelated host on
+    /// this network.
     async fn by_either_way(
         &self,
         peer: NodeId,
@@ -138,7 +146,8 @@ impl LinkContext {
             let login = Box::pin(log_in_on(stream, endpoint, identity, settings));
             login.await.map_err(|error| error.to_string())
         };
-        // An offer may still come while the direct dial lasts.
+        // Do not give up on a call-back until the direct dial has failed, because an offer may
+        // still arrive.
         let unoffered = async {
             has_failed.cancelled().await;
             until_offer(call_backs, peer, false).await;
@@ -166,7 +175,8 @@ impl LinkContext {
         Ok(connection)
     }
 
-    /// The peers with an offer that this node has dialled and is linked to, with the addresses.
+    /// Returns the ID and address of each peer that has sent an offer and to which this node has a
+    /// directly dialled link.
     pub(super) fn dialled(&self) -> Vec<(NodeId, String)> {
         let offering: Vec<NodeId> = self.call_backs.offers.borrow().keys().copied().collect();
         let linked = self.routes.linked.borrow();
@@ -204,7 +214,8 @@ impl LinkContext {
         }
     }
 
-    /// Opens the subsystem and exchanges the first frames. Also returns the common protocol.
+    /// Opens the subsystem and exchanges hello frames. Returns the channel and the negotiated
+    /// protocol version.
     async fn greet(
         &self,
         connection: &Connection,
@@ -230,8 +241,7 @@ impl LinkContext {
                     }
                     let theirs = frame::decode_hello(&first.body).map_err(|e| e.to_string())?;
                     check_hello(&ours, &theirs, peer)?;
-                    // A connection for gossip is not a link: it lasts only for as long as it is
-                    // used.
+                    // Do not report the version for a gossip connection, which is only temporary.
                     if Lane::from_subsystem(subsystem).is_some()
                         && let Some(protocol) = ours.common_protocol(&theirs)
                     {
@@ -255,13 +265,13 @@ async fn dial(
     dialled.await.map_err(|error| Failure::of_dial(&error))
 }
 
-/// Resolves when the peer's host certificate is not accepted any more.
+/// Waits until the peer's host certificate is no longer trusted, and returns the reason.
 pub(crate) async fn disowned(
     context: &LinkContext,
     connection: &Connection,
     changes: Changes,
 ) -> String {
-    // A handshake without a verified host key does not succeed.
+    // The host is always set, because the handshake only succeeds with a verified host key.
     let Some(host) = connection.host() else { return std::future::pending().await };
     let why = context.trust.until_disowned(changes, host).await;
     context.counters.disowned.increment();

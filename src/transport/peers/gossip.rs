@@ -1,11 +1,11 @@
-//! Connections for gossip: opened when a node has a message for another, and closed when idle.
+//! Gossip connections, which are opened on demand and closed when idle.
 //!
-//! The node that dials begins each exchange. The answers come back on its connection, so a node
-//! that is asked by many dials none of them. Both directions carry a few small messages, which
-//! always fit into the kernel's buffers.
+//! The dialling node starts each exchange, and the responses return on the same connection. A node
+//! therefore never has to dial in order to respond. Both directions carry only a few small
+//! messages, which always fit into the kernel's buffers.
 //!
-//! Nothing here waits for the node or blocks it. A message that finds its queue full is dropped,
-//! and a peer that sends more than gossip needs is read more slowly from then on.
+//! This module never waits for the rest of the node and never blocks it. A message is dropped if
+//! its queue is full, and reads from a peer that exceeds the rate limit are throttled.
 
 use super::PeerAddress;
 use super::call_back::Ways;
@@ -31,34 +31,35 @@ use tracing::debug;
 /// The SSH subsystem for gossip.
 pub const GOSSIP_SUBSYSTEM: &str = "paxos-gossip";
 
-/// Connections that a node dials for gossip, at most: three for its partners, as many for former
-/// partners that are not closed yet, and some that do not answer.
+/// The limit on outgoing gossip connections. It allows for three current gossip partners, three
+/// former partners whose connections are still open, and some nodes that do not respond.
 const LINKS_MAX: usize = 8;
 
-/// A connection without a message for this long is closed. A partner is asked every few seconds.
+/// The idle timeout of a connection. A current gossip partner is contacted every few seconds.
 const IDLE_MAX: Duration = Duration::from_secs(30);
 
-/// How often an idle connection is probed. The next message also detects a broken one.
+/// The keepalive interval. A broken connection is also detected when the next message is sent.
 const KEEPALIVE: Duration = Duration::from_secs(30);
 
-/// Messages that wait for one connection. An exchange has one under way at a time.
+/// The length of a connection's send queue. An exchange has only one message in flight at a time.
 const QUEUE_MAX: usize = 4;
 
-/// Messages that one peer may send in a second. An exchange has two, and begins every few seconds.
+/// The rate limit per peer. Normally a peer sends two messages per exchange, and starts an exchange
+/// every few seconds.
 const MESSAGES_PER_SECOND_MAX: u32 = 16;
 
-/// Time between two reads from a peer that sends more. Its messages wait in its own buffers, and
-/// cost this node next to nothing.
+/// The pause between reads from a peer that exceeds the rate limit. The excess messages stay in the
+/// peer's buffers, so they cost this node almost nothing.
 const FLOOD_PAUSE: Duration = Duration::from_secs(1);
 
-/// A message of gossip, and the way back to the node that sent it.
+/// A received gossip message, with a queue for replying to its sender.
 #[derive(Debug)]
 pub struct GossipArrival {
-    /// The node, by its certificate.
+    /// The sender, as identified by its certificate.
     pub from: NodeId,
     /// The message, undecoded.
     pub body: Bytes,
-    /// The queue for replies. Drop a reply if it is full.
+    /// The queue for replies. If the queue is full, the reply should be dropped.
     pub replies: mpsc::Sender<Bytes>,
 }
 
@@ -84,14 +85,14 @@ impl Pace {
     }
 }
 
-/// An error if the incomplete frame is already too long.
+/// Returns an error message if the partly received frame exceeds the size limit for gossip.
 pub(super) fn objection(decoder: &FrameDecoder) -> Option<String> {
     let bytes = decoder.awaited();
     let text = format!("a message of gossip has {bytes} bytes; {GOSSIP_BYTES_MAX} are allowed");
     (bytes > GOSSIP_BYTES_MAX).then_some(text)
 }
 
-/// The listening end of a connection for gossip, once it is greeted.
+/// The listening end of a gossip connection, after the peer's hello frame has been accepted.
 pub(crate) struct GossipIntake {
     replies: mpsc::Sender<Bytes>,
     pace: Pace,
@@ -100,13 +101,13 @@ pub(crate) struct GossipIntake {
 }
 
 impl GossipIntake {
-    /// Sends the greeting, and then the replies.
+    /// Starts a task that sends the hello frame `greeting` and then the queued replies.
     pub(crate) fn start(write: ChannelWriteHalf<Msg>, greeting: Bytes) -> GossipIntake {
         let (replies, open) = start_replies(write, greeting, QUEUE_MAX);
         GossipIntake { replies, pace: Pace::new(), is_flooded: false, _open: open }
     }
 
-    /// Forwards a message, unless the peer exceeds its rate.
+    /// Passes a message to the node, or drops it if the peer exceeds the rate limit.
     pub(crate) fn take(&mut self, from: NodeId, body: Bytes, context: &GuestContext) {
         self.is_flooded = self.pace.is_too_fast();
         if self.is_flooded {
@@ -116,14 +117,14 @@ impl GossipIntake {
         }
     }
 
-    /// Time to leave this peer unread after each read.
+    /// Returns how long to pause after each read from this peer.
     pub(crate) fn pause(&self) -> Duration {
         if self.is_flooded { FLOOD_PAUSE } else { Duration::ZERO }
     }
 }
 
-/// Writes to the dialler of a channel: the greeting, and then each queued body, until the guard is
-/// dropped.
+/// Starts a task that writes `greeting` to an incoming channel, followed by each queued message.
+/// Returns the queue, and a guard that stops the task when dropped.
 pub(super) fn start_replies(
     write: ChannelWriteHalf<Msg>,
     greeting: Bytes,
@@ -134,14 +135,14 @@ pub(super) fn start_replies(
     let open = over.clone().drop_guard();
     let writing = async move {
         write.data_bytes(greeting).await?;
-        // Ends when the channel is closed, with `over`.
+        // When the channel closes, `over` cancels this loop.
         while let Some(body) = queue.recv().await {
             write.data_bytes(framed(&body)).await?;
         }
         Ok::<(), russh::Error>(())
     };
     tokio::spawn(async move {
-        // A writer that waits for the window of a closed channel is not woken.
+        // russh does not wake a writer that is waiting for window space when the channel closes.
         tokio::select! {
             _ended = writing => {}
             () = over.cancelled() => {}
@@ -168,8 +169,9 @@ impl GossipLinks {
         GossipLinks { context, runtime, queues: BTreeMap::new() }
     }
 
-    /// Sends a message, over a new connection if there is none. Replies arrive like all other
-    /// gossip. Never waits; a message for which there is no room is dropped.
+    /// Queues a message without waiting, and opens a connection if necessary. The message is
+    /// dropped if the queue is full or too many connections are open. Replies are delivered like
+    /// any other incoming gossip.
     pub fn send(&mut self, to: PeerAddress, body: Bytes) {
         self.queues.retain(|_, queue| !queue.is_closed());
         if !self.queues.contains_key(&to.id) {
@@ -192,7 +194,7 @@ impl GossipLinks {
     }
 }
 
-/// One connection's task.
+/// The task that runs one outgoing gossip connection.
 struct GossipLink {
     context: Arc<LinkContext>,
     to: PeerAddress,
@@ -210,7 +212,7 @@ impl GossipLink {
         let opened = context.open(&self.to, Ways::Both, GOSSIP_SUBSYSTEM, &settings).await;
         let OpenLink { connection, channel, changes, .. } = match opened {
             Ok(link) => link,
-            // Nothing depends on this connection; another partner is drawn.
+            // The failure is harmless, because gossip will pick another partner.
             Err(failure) => return debug!(peer, error = failure.text, "no connection for gossip"),
         };
         let why = tokio::select! {
@@ -257,7 +259,8 @@ impl GossipLink {
         }
     }
 
-    /// Forwards a peer's answers, or returns why the connection must end.
+    /// Decodes the peer's responses and passes them to the node. On an error, the connection must
+    /// be closed.
     fn take(
         &self,
         mut bytes: &[u8],

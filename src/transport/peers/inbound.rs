@@ -1,7 +1,8 @@
-//! The listening end of a link between nodes: greets, checks, and forwards frames.
+//! The listening end of a link (a connection between nodes). It checks the peer's hello frame,
+//! sends its own, and passes later frames to the node.
 //!
-//! Invalid input ends the link with a reason and has no other effect: the sender's next dial starts
-//! afresh, and the protocol tolerates the lost messages.
+//! Invalid input closes the link and has no other effect. The sender reconnects, and the protocol
+//! tolerates the lost messages.
 
 use super::gossip::{GOSSIP_SUBSYSTEM, GossipIntake, objection, start_replies};
 use crate::paxos::ballot::NodeId;
@@ -16,25 +17,27 @@ use russh::server::Msg;
 use std::time::Duration;
 use tokio_util::sync::DropGuard;
 
-/// Longest piece of a client's text that goes into our log.
+/// The maximum number of characters of client-supplied text in a log message.
 const LOGGED_CHARS_MAX: usize = 64;
 
-/// Shortens a client's text for a line of the log.
+/// Truncates and escapes client-supplied text for logging.
 pub(crate) fn shown(text: &str) -> String {
     text.chars().take(LOGGED_CHARS_MAX).flat_map(char::escape_default).collect()
 }
 
-/// One link, from the node `from`.
+/// An incoming link from the node `from`.
 pub(crate) struct Link {
     pub(crate) from: NodeId,
-    /// The link's lane; none for gossip.
+    /// The link's traffic class, or `None` for a gossip connection.
     lane: Option<Lane>,
     decoder: FrameDecoder,
     greeted: bool,
-    /// Held until the greeting is sent.
+    /// The channel's write half, which is kept here until this node sends its hello frame.
     write: Option<ChannelWriteHalf<Msg>>,
     gossip: Option<GossipIntake>,
-    /// On the consensus lane, with the guard of the task that writes tickets.
+    /// Records the peer's call-back offers, in which a peer that cannot be dialled offers to
+    /// connect to this node on request. The guard stops the task that sends those requests. Only
+    /// set on the consensus lane.
     offers: Option<(OfferIntake, DropGuard)>,
 }
 
@@ -48,17 +51,17 @@ impl Link {
         Link { from, lane, decoder, greeted: false, write, gossip, offers }
     }
 
-    /// Its SSH subsystem.
+    /// Returns the name of the link's SSH subsystem.
     pub(crate) fn subsystem(&self) -> &'static str {
         self.lane.map_or(GOSSIP_SUBSYSTEM, Lane::subsystem)
     }
 
-    /// Time to leave the peer unread after each read.
+    /// Returns how long to pause after each read, to throttle a peer that sends too much gossip.
     pub(crate) fn pause(&self) -> Duration {
         self.gossip.as_ref().map_or(Duration::ZERO, GossipIntake::pause)
     }
 
-    /// Consumes bytes of the stream, or returns why the link must end.
+    /// Processes received bytes. On an error, the link must be closed.
     pub(crate) fn take(&mut self, mut data: &[u8], context: &GuestContext) -> Result<(), String> {
         context.counters.bytes_received.add(data.len() as u64);
         if let Some(lane @ (Lane::Bulk | Lane::Snapshots)) = self.lane.filter(|_| self.greeted) {
@@ -71,7 +74,8 @@ impl Link {
                     if let Some((offers, _)) = &self.offers {
                         offers.take(offer);
                     }
-                    // A dial that failed for want of the offer can succeed now.
+                    // Trigger a redial: a dial that failed earlier can now succeed through a
+                    // call-back.
                     context.peers.greeted(self.from, Lane::Consensus);
                 }
                 FrameKind::Message if self.greeted => {
@@ -89,7 +93,7 @@ impl Link {
                 kind => return Err(format!("a {kind:?} frame has no place here")),
             }
         }
-        // A frame's memory grows as its bytes arrive.
+        // Reject an oversized gossip frame early, because its buffer grows as the bytes arrive.
         let is_too_long = if self.lane.is_none() { objection(&self.decoder) } else { None };
         is_too_long.map_or(Ok(()), Err)
     }
@@ -123,7 +127,7 @@ impl Link {
     }
 }
 
-/// The first frame that this node sends on a link.
+/// Returns the hello frame, which is the first frame that this node sends on a link.
 pub(super) fn our_hello(local: &LocalNode) -> Hello {
     Hello {
         protocol: frame::PROTOCOL_VERSIONS,
@@ -133,7 +137,8 @@ pub(super) fn our_hello(local: &LocalNode) -> Hello {
     }
 }
 
-/// Whether a peer, whose certificate says that it is `certified`, may go on after this greeting.
+/// Checks the node ID, cluster ID and protocol versions in a peer's hello frame. `certified` is the
+/// node ID in the peer's certificate.
 pub(super) fn check_hello(ours: &Hello, theirs: &Hello, certified: NodeId) -> Result<(), String> {
     if theirs.node != certified.0 {
         let claimed = NodeId(theirs.node);

@@ -1,8 +1,8 @@
-//! The addresses that each peer's name had when a link to it was last made, and those on which this
-//! node last listened, kept across restarts.
+//! An on-disk cache of resolved host names. It holds the IP addresses of each peer as of the last
+//! connection to it, and the addresses on which this node last listened.
 //!
-//! The name server may itself depend on this cluster, so a node must start without it.
-//! The certificate says which node answers, so an outdated address does no harm.
+//! The DNS server may itself depend on this cluster, so a node must be able to start without DNS.
+//! An outdated address is harmless, because the host certificate identifies the node that responds.
 
 use crate::names;
 use crate::paxos::ballot::NodeId;
@@ -14,8 +14,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tracing::warn;
 
-/// In the data directory, with `ID NAME ADDRESS…` on each line. Older programs ignore it there, and
-/// remove it with the node.
+/// The path of the cache file within the data directory. Each line has the form `ID NAME ADDRESS…`.
+/// In this location, older versions ignore the file, and still delete it when the node is removed.
 const FILE: &str = "store/last-addresses";
 
 type Known = BTreeMap<NodeId, BTreeMap<String, Vec<SocketAddr>>>;
@@ -27,14 +27,15 @@ struct State {
     is_writing: bool,
 }
 
-/// The file, and what it holds.
+/// The cache file and its contents.
 pub(super) struct LastAddresses {
     file: PathBuf,
     state: Mutex<State>,
 }
 
 impl LastAddresses {
-    /// Reads the file, and gives its addresses to later look-ups. It may be missing or damaged.
+    /// Loads the cache file, and registers its addresses as fallbacks for later name lookups. A
+    /// missing or damaged file is tolerated.
     pub(super) fn load(data_dir: &Path) -> Arc<LastAddresses> {
         let file = data_dir.join(FILE);
         let known = parse(&std::fs::read_to_string(&file).unwrap_or_default());
@@ -48,12 +49,13 @@ impl LastAddresses {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A node was found, or listens, at each `HOST:PORT`. Never waits for the disk.
+    /// Caches the resolved addresses of each `HOST:PORT` in `at`, where `node` was reached or is
+    /// listening. The file is written in the background.
     pub(super) fn found(self: &Arc<Self>, node: NodeId, at: &[&str]) {
         let answer = |address: &&str| {
             let (host, _) = parse_address(address).ok()?;
             let mut addresses = names::last_answer(&host);
-            // Name servers rotate their answers.
+            // Sort the addresses, because name servers rotate their order.
             addresses.sort_unstable();
             (!addresses.is_empty()).then_some((host, addresses))
         };
@@ -70,7 +72,7 @@ impl LastAddresses {
         }
     }
 
-    /// The peer is no longer a member. Its line goes with the next change.
+    /// Removes a peer that is no longer a member. The file is only updated at the next change.
     pub(super) fn forget(&self, peer: NodeId) {
         self.state().known.remove(&peer);
     }
@@ -101,7 +103,7 @@ fn text(known: &Known) -> String {
     text
 }
 
-/// Leaves out the lines that cannot be read.
+/// Parses the cache file, skipping malformed lines.
 fn parse(text: &str) -> Known {
     let entry = |line: &str| {
         let mut words = line.split_whitespace();

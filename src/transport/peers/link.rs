@@ -1,14 +1,18 @@
-//! One outgoing link: a connection to one peer for one lane, kept up.
+//! Maintains one outgoing link: the connection to one peer for one lane (class of traffic).
 //!
-//! While there is no link, messages are dropped: by the time the peer is back, old votes and
-//! heartbeats are outdated, and the core sends new ones. The lane of snapshots is the exception: it
-//! is dialled when there is something to send, and the pieces wait for the connection.
+//! Messages are dropped while the link is down. Old votes and heartbeats would be outdated by the
+//! time the peer returns, and the protocol sends new ones. The snapshot lane is an exception: it is
+//! dialled on demand, and its chunks stay queued during the dial.
 //!
-//! **Evidence of death.** When a process dies, its kernel closes its connections and refuses new
-//! ones. So a link that breaks is dialled again at once, and a refusal is reported: the cluster
-//! need not wait for a timeout to elect anew. Connections may be closed a little before the
-//! listening socket, so a dial that breaks is repeated a few times within [`PROBES`]. After a link
-//! by call-back no refusal is evidence: the peer was never reached at its address.
+//! **Detecting a dead peer.** When a process dies, the kernel closes its connections and refuses
+//! new ones. A broken link is therefore redialled immediately, and a refused connection is
+//! reported, so that the cluster can elect a new leader without waiting for a timeout. The kernel
+//! may close the listening socket slightly later than the connections, so a dial that fails in
+//! another way is retried on the schedule in [`PROBES`].
+//!
+//! A peer that cannot be dialled can *offer* to open the TCP connection itself, which is a
+//! *call-back*. If the broken link was a call-back, a refused connection proves nothing, because
+//! the peer was never reached at its own address.
 
 use super::PeerAddress;
 use super::call_back::{Caller, Ways};
@@ -28,8 +32,8 @@ use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
-/// Pauses before each of the dials that follow a broken link. Together shorter than any election
-/// timeout, long enough for a kernel to finish closing what a dead process had open.
+/// The pause before each redial after a link breaks. The total is shorter than any election
+/// timeout, but long enough for the kernel to close all sockets of a dead process.
 const PROBES: [Duration; 7] = [
     Duration::ZERO,
     Duration::from_millis(1),
@@ -40,22 +44,22 @@ const PROBES: [Duration; 7] = [
     Duration::from_millis(40),
 ];
 
-/// A link that held this long was a good one: the next failure starts again with the shortest
-/// pause.
+/// A link that stays up this long counts as stable, and resets the redial backoff.
 const STEADY: Duration = Duration::from_secs(5);
 
-/// Links in a row that may break before they were steady and still be replaced without a pause.
+/// Backoff applies once this many consecutive links have broken before becoming stable.
 const UNSTEADY_MAX: u32 = 3;
 
-/// The longest time that a link's task may spend on one step. More than a dial and a greeting may
-/// take together, and less than a write may, so that a peer that does not read is reported before
-/// it is given up.
+/// The watchdog limit for one step of a link's task. It is longer than the timeouts of a dial and
+/// the hello exchange combined. It is shorter than the write timeout, so that a peer that stops
+/// reading is reported before its link is closed.
 const LINK_TURN_MAX: Duration = Duration::from_secs(15);
 
-/// Between two offers on a link, so that many links that come up together cause few of them.
+/// The minimum interval between call-back offers on a link. It coalesces the updates when many
+/// links come up at once.
 const OFFER_PAUSE: Duration = Duration::from_millis(100);
 
-/// How a link's task is watched.
+/// Returns the watchdog settings for a link's task.
 pub(crate) fn watched(peer: &str, lane: Lane) -> Watched {
     let lane = match lane {
         Lane::Consensus => "consensus",
@@ -70,7 +74,7 @@ pub(crate) fn watched(peer: &str, lane: Lane) -> Watched {
     }
 }
 
-/// One link's task.
+/// The task that maintains one link.
 pub(crate) struct LinkTask {
     pub(crate) peer: NodeId,
     pub(crate) lane: Lane,
@@ -79,7 +83,7 @@ pub(crate) struct LinkTask {
     /// used.
     pub(crate) last: Option<(String, String)>,
     pub(super) outbox: Arc<Outbox>,
-    /// Another connection showed that the peer is alive: dial now.
+    /// Triggers an immediate redial when another connection shows that the peer is alive.
     pub(crate) nudge: Arc<Notify>,
     pub(crate) context: Arc<LinkContext>,
     pub(crate) stop: CancellationToken,
@@ -99,7 +103,7 @@ enum Woken {
 enum Dial {
     /// There is no link.
     First,
-    /// Its link just broke.
+    /// The link has just broken, and the dial tests whether the peer is still alive.
     Probe,
 }
 
@@ -126,8 +130,8 @@ impl LinkTask {
         }
     }
 
-    /// Dials when there is something to send. Queued pieces are dropped if the dial fails or the
-    /// link breaks; the peer asks for them again.
+    /// Dials whenever there is something to send. Queued snapshot chunks are dropped if the dial
+    /// fails or the link breaks, and the peer requests them again.
     async fn dial_on_demand(&mut self) {
         loop {
             self.outbox.set_up(true);
@@ -167,7 +171,8 @@ impl LinkTask {
                         let error = &failure.text;
                         warn!(peer = %name, ?lane, error, "no link to the peer");
                         last_text = failure.text.clone();
-                        // Not evidence of death: no link was up before.
+                        // No link was up before this dial, so the failure does not show that the
+                        // peer has died.
                         let down = LinkDown { refused: false, error: failure.text };
                         self.context.events.link_down(peer, lane, down);
                     }
@@ -180,8 +185,8 @@ impl LinkTask {
         }
     }
 
-    /// Uses links until a quick redial fails or they keep breaking. Returns how long the last one
-    /// held.
+    /// Sends on `link`, and reconnects immediately whenever it breaks. Stops when a reconnect fails
+    /// or the links keep breaking, and returns how long the last link stayed up.
     async fn use_link(&mut self, mut link: OpenLink) -> Duration {
         let mut unsteady = 0;
         loop {
@@ -219,7 +224,7 @@ impl LinkTask {
             why = disowned(&self.context, &connection, changes) => why,
             _changed = self.address.changed() => "the peer's address changed".to_string(),
         };
-        // The connection may be stuck, so it is cut without a clean shutdown.
+        // The connection may be stuck, so abort it without a clean shutdown.
         connection.cut();
         self.outbox.set_up(false);
         self.note_linked(false);
@@ -229,7 +234,8 @@ impl LinkTask {
         why
     }
 
-    /// Dials a peer whose link just broke, and reports what that shows.
+    /// Reports a broken link and redials the peer. Returns the new link on success. A refused
+    /// connection at `address` is reported as evidence that the peer has died.
     async fn probe(
         &mut self,
         why: String,
@@ -262,13 +268,12 @@ impl LinkTask {
         None
     }
 
-    /// The peer's name.
     fn name(&self) -> String {
         self.address.borrow().name.clone()
     }
 
-    /// Waits before the next dial: up to twice as long after each failure, at a random point of
-    /// that time, so that nodes that lost one another do not meet in step.
+    /// Waits before the next dial, using exponential backoff with jitter so that disconnected nodes
+    /// do not redial in lockstep.
     async fn pause(&mut self, failures: u32) -> Woken {
         self.beat.idle();
         let settings = self.context.settings.load_full();
@@ -279,13 +284,14 @@ impl LinkTask {
             () = self.nudge.notified() => Woken::Nudged,
             changed = self.address.changed() => match changed {
                 Ok(()) => Woken::Nudged,
-                // The sender of addresses is gone: the link is about to be stopped.
+                // The watch channel's sender was dropped, so this task is about to be stopped.
                 Err(_) => std::future::pending().await,
             },
         }
     }
 
-    /// Dials the peer's known addresses, and where it logged in from if those are slow or fail.
+    /// Dials the peer's known addresses. If they are slow or fail, also tries the IP address from
+    /// which the peer last logged in to this node.
     async fn open(&mut self, dial: Dial) -> Result<OpenLink, Failure> {
         let (context, lane) = (Arc::clone(&self.context), self.lane);
         let peer = self.address.borrow().clone();
@@ -314,7 +320,8 @@ impl LinkTask {
         Ok(link)
     }
 
-    /// Dials each address that the peer may have. Returns the failure at its configured address.
+    /// Dials each known address of the peer. If all fail, returns the error for its configured
+    /// address.
     async fn open_known(&mut self) -> Result<OpenLink, Failure> {
         let mut tried = self.likely_addresses();
         let own = self.address.borrow().address.clone();
@@ -338,8 +345,8 @@ impl LinkTask {
         Err(failure)
     }
 
-    /// Dials a peer whose link just broke. Returns the failure at the link's address: only a
-    /// refusal there is evidence of death.
+    /// Redials a peer whose link has just broken. On failure, returns the error for the address of
+    /// the broken link, because only a refusal there shows that the peer has died.
     async fn open_again(&mut self) -> Result<OpenLink, Failure> {
         let mut outcome = Err(Failure::other(String::new()));
         for address in self.likely_addresses() {
@@ -351,7 +358,8 @@ impl LinkTask {
         outcome
     }
 
-    /// The peer's configured address if it is new, then the address of the last link.
+    /// Returns the addresses to try first: the configured address if it has changed since the last
+    /// link, and then the address that the last link used.
     fn likely_addresses(&mut self) -> Vec<String> {
         let own = self.address.borrow_and_update().address.clone();
         match self.last.clone() {
@@ -379,8 +387,9 @@ impl LinkTask {
     }
 }
 
-/// Tells the peer of this node's offer while it dials out, and of each change. Resolves when the
-/// setting is turned off: the end of the link withdraws the offer.
+/// Sends this node's call-back offer to the peer once the `dials_out` setting is on, and again
+/// whenever the offer changes. Returns when the setting is turned off. The caller then closes the
+/// link, which withdraws the offer.
 async fn keep_offering(context: &LinkContext, outbox: &Outbox, calls_back: bool) -> String {
     let mut dials_out = context.call_backs.dials_out.subscribe();
     let _context_lives = dials_out.wait_for(|is_on| *is_on).await.is_ok();

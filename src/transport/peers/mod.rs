@@ -1,13 +1,16 @@
-//! The links to all peers, and how to send to one of them.
+//! Sends messages to peers, and manages the connections (*links*) that carry them.
 //!
-//! Each peer has one connection per [`Lane`], dialled by us, on which frames flow from us to it;
-//! its messages to us come over the connections that it dials. Sending never waits and never fails:
-//! a message that cannot be sent is dropped and counted, and the protocol above repeats it.
+//! This node dials one link to each peer for each [`Lane`], or class of traffic. Links are one-way:
+//! a peer sends its own messages over the links that it dials. Sending never waits and never fails.
+//! A message that cannot be sent is dropped and counted, and the protocol retransmits it.
 //!
-//! `link` keeps one outgoing connection up, `outbox` is its queue, `writer` empties that, and
-//! `routes` and `last_addresses` have the addresses to try. `inbound` is the receiving end of a
-//! link. `gossip` and `samples` have short-lived connections of their own. `dial` makes each
-//! connection, with `call_back` if the peer cannot be dialled.
+//! * `link` maintains one outgoing link. `outbox` is the link's queue, and `writer` drains the
+//!   queue.
+//! * `routes` and `last_addresses` provide the addresses to try.
+//! * `dial` opens each connection. If a peer cannot be dialled, `call_back` asks the peer to open
+//!   the TCP connection instead (a *call-back*).
+//! * `inbound` is the receiving end of a link.
+//! * `gossip` and `samples` use their own short-lived connections.
 
 mod call_back;
 mod dial;
@@ -46,26 +49,26 @@ use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::error;
 
-/// Where a peer is.
+/// A peer's identity and network address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerAddress {
-    /// Its id; its certificate must say the same.
+    /// The peer's ID, which must match its certificate.
     pub id: NodeId,
-    /// Its name; its host certificate must be for `NAME.CLUSTER.paxos`.
+    /// The peer's name. Its host certificate must be for `NAME.CLUSTER.paxos`.
     pub name: String,
-    /// `host:port`; resolved anew on each dial.
+    /// The address as `host:port`. It is resolved again on each dial.
     pub address: String,
 }
 
-/// What the links need.
+/// The options for starting the links.
 pub struct PeersOptions {
     /// This node's identity.
     pub local: LocalNode,
     /// Limits and timeouts.
     pub settings: Settings,
-    /// The trust in force; replaced whole when it changes.
+    /// The current trusted CAs and revocations, which are replaced atomically when they change.
     pub trust: Arc<LiveTrust>,
-    /// This node's own keys; replaced whole when they change.
+    /// This node's own keys, which are replaced atomically when they change.
     pub keys: Arc<ArcSwap<NodeKeys>>,
     /// The transport's counters.
     pub counters: Arc<Counters>,
@@ -73,12 +76,12 @@ pub struct PeersOptions {
     pub watchdog: Watchdog,
 }
 
-/// The links of one node. Dropping it takes them down.
+/// The outgoing links of one node. Dropping this value closes them.
 pub struct Peers {
     context: Arc<LinkContext>,
     watchdog: Watchdog,
     runtime: tokio::runtime::Handle,
-    /// What [`Peers::send`] reads, without a lock.
+    /// The send queues of each peer, which [`Peers::send`] looks up without locking `members`.
     outboxes: ArcSwap<BTreeMap<NodeId, [Arc<Outbox>; Lane::ALL.len()]>>,
     members: Mutex<BTreeMap<NodeId, Member>>,
 }
@@ -91,8 +94,8 @@ struct Member {
 }
 
 impl Peers {
-    /// No links yet; [`set_members`](Peers::set_members) makes them. Must be called within a
-    /// runtime, on which the links then live.
+    /// Creates an instance without links. Call [`set_members`](Peers::set_members) to add them.
+    /// This function must be called within the Tokio runtime that will run the links.
     pub fn start(options: PeersOptions, events: Arc<dyn PeerEvents>) -> Peers {
         let PeersOptions { local, settings, trust, keys, counters, watchdog } = options;
         let settings = Arc::new(ArcSwap::from_pointee(settings));
@@ -108,8 +111,8 @@ impl Peers {
         }
     }
 
-    /// Queues a message's body for a peer. Never waits; drops it when the peer is unknown, its link
-    /// is down or its queue is full.
+    /// Queues a message for a peer without waiting. The message is dropped if the peer is unknown,
+    /// the link is down or the queue is full.
     pub fn send(&self, to: NodeId, lane: Lane, body: Bytes) {
         if body.len() > BODY_BYTES_MAX {
             let bytes = body.len();
@@ -123,14 +126,15 @@ impl Peers {
         }
     }
 
-    /// The peers for which earlier messages still wait to be sent, on any lane.
+    /// Returns the peers that have unsent messages on any lane.
     pub fn backlogged(&self) -> BTreeSet<NodeId> {
         let outboxes = self.outboxes.load();
         let waits = outboxes.iter().filter(|(_, lanes)| lanes.iter().any(|lane| lane.is_busy()));
         waits.map(|(id, _)| *id).collect()
     }
 
-    /// What the peer has confirmed of the bulk lane to it; none if it is not a member.
+    /// Returns the acknowledgement status of the bulk lane to `peer`, or `None` if the peer is not
+    /// a member.
     pub(crate) fn bulk_lane(&self, peer: NodeId) -> Option<BulkLane> {
         let members = self.members.lock().expect("no holder of this lock panics");
         let Member { address, outboxes, .. } = members.get(&peer)?;
@@ -139,7 +143,7 @@ impl Peers {
         Some(BulkLane { socket_bytes, breaks, ..outboxes[Lane::Bulk as usize].receipts.lane() })
     }
 
-    /// Whether one of this node's own certificates has expired.
+    /// Returns whether one of this node's own certificates has expired.
     pub(crate) fn has_expired_certificate(&self) -> bool {
         self.context.keys.load().has_expired_certificate(std::time::SystemTime::now())
     }
@@ -179,18 +183,19 @@ impl Peers {
         self.outboxes.store(Arc::new(outboxes));
     }
 
-    /// Sets the fallback addresses for peers that do not answer: `hints`, and the addresses in the
-    /// keys directory.
+    /// Sets the fallback addresses for unreachable peers. They come from `hints` and from the
+    /// address file in `keys_dir`.
     pub(crate) fn set_hints(&self, hints: Vec<PeerAddress>, keys_dir: &Path) {
         self.context.routes.set_hints(hints, keys_dir.join(ADDRESSES));
     }
 
-    /// Keeps the addresses of peers in this data directory, and uses those that it holds.
+    /// Loads the cache of resolved peer addresses from `data_dir`, and keeps it up to date from now
+    /// on.
     pub(crate) fn keep_addresses_in(&self, data_dir: &Path) {
         self.context.routes.keep_addresses_in(data_dir);
     }
 
-    /// Keeps the addresses on which this node listens there too.
+    /// Adds this node's listen addresses to the on-disk cache of resolved addresses.
     pub(crate) fn keep_own_addresses(&self, listen: &[String]) {
         self.context.routes.set_listening(self.context.local.id, listen);
     }
@@ -200,24 +205,25 @@ impl Peers {
         server.set_call_backs(Arc::clone(&self.context.call_backs));
     }
 
-    /// Sets whether this node offers call-backs, because some peers cannot dial it.
+    /// Sets whether this node offers call-backs, which peers need if they cannot dial it.
     pub fn set_dials_out(&self, dials_out: bool) {
         let setting = &self.context.call_backs.dials_out;
         setting.send_if_modified(|now| std::mem::replace(now, dials_out) != dials_out);
     }
 
-    /// Whether a node, which may be this one, answers at an address. Never waits.
+    /// Returns whether a node, possibly this node, is reachable at the given address. Never waits.
     pub(crate) fn reach(&self, peer: &PeerAddress) -> Reach {
         routes::reach(&self.context, &self.runtime, peer)
     }
 
-    /// The nodes with a role that the controller last named, if this node dials out.
+    /// Returns the nodes with a Paxos role that the controller last listed in the address file.
+    /// Returns an empty list unless `dials_out` is set.
     pub(crate) async fn named_by_controller(&self) -> Vec<PeerAddress> {
         let dials_out = *self.context.call_backs.dials_out.borrow();
         if dials_out { self.context.routes.named().await } else { Vec::new() }
     }
 
-    /// Reports the consensus link to a peer once more, if it is up.
+    /// Repeats the `link_up` event for the consensus link to `peer`, if that link is up.
     pub(crate) fn report_link(&self, peer: NodeId) {
         let outboxes = self.outboxes.load();
         if outboxes.get(&peer).is_some_and(|lanes| lanes[Lane::Consensus as usize].is_up()) {
@@ -225,7 +231,8 @@ impl Peers {
         }
     }
 
-    /// If a node dials out, the other such nodes that it has dialled, and where.
+    /// Returns the IDs and addresses of the nodes with the `dials_out` setting that `node` has
+    /// dialled directly. Returns `None` unless `node` is known to have that setting itself.
     pub(crate) fn dialled_by(&self, node: NodeId) -> Option<Vec<(NodeId, String)>> {
         let call_backs = &self.context.call_backs;
         if node == self.context.local.id {
@@ -235,29 +242,30 @@ impl Peers {
         call_backs.offers.borrow().get(&node).map(|(offer, _)| offer.dialled.clone())
     }
 
-    /// The limits and timeouts of links that are dialled from now on. They can be replaced.
+    /// Returns the limits and timeouts. A new value stored here applies to links that are dialled
+    /// afterwards.
     pub fn settings(&self) -> &Arc<ArcSwap<Settings>> {
         &self.context.settings
     }
 
-    /// Connections for gossip, with the same identity, trust and settings.
+    /// Creates a pool of gossip connections, with the same credentials and settings as the links.
     pub fn gossip_links(&self) -> GossipLinks {
         GossipLinks::new(Arc::clone(&self.context), self.runtime.clone())
     }
 
-    /// The same for the figures of `paxos top`.
+    /// Creates a pool of connections that fetch statistics from peers for `paxos top`.
     pub(crate) fn sample_links(&self) -> samples::SampleLinks {
         samples::SampleLinks::new(Arc::clone(&self.context), self.runtime.clone())
     }
 
-    /// The peer's name; none if it is not a member.
+    /// Returns the peer's name, or `None` if it is not a member.
     pub fn name(&self, peer: NodeId) -> Option<String> {
         let members = self.members.lock().expect("no holder of this lock panics");
         members.get(&peer).map(|member| member.address.borrow().name.clone())
     }
 
-    /// Reports that this peer is alive, for example because it sent a message: a link that waits
-    /// before its next dial dials now. Costs nothing when the links are up.
+    /// Reports that `peer` is alive, for example because it sent a message. Links that are in
+    /// backoff redial immediately. Links that are up are not affected.
     pub fn nudge(&self, peer: NodeId) {
         let members = self.members.lock().expect("no holder of this lock panics");
         if let Some(member) = members.get(&peer) {
@@ -267,8 +275,8 @@ impl Peers {
         }
     }
 
-    /// Reports the address from which a peer has logged in. If its own address does not answer, its
-    /// links try that one.
+    /// Records the IP address from which a peer has logged in. The links fall back to `source` if
+    /// the peer is unreachable at its configured address.
     pub(crate) fn came_from(&self, peer: NodeId, source: IpAddr) {
         if self.outboxes.load().contains_key(&peer) {
             self.context.routes.set_source(peer, source);

@@ -1,5 +1,5 @@
-//! Messages that wait to be sent to one peer on one lane: a bounded queue between the node's thread
-//! and the link's task.
+//! The bounded send queue for one peer and one lane (class of traffic). The node's thread fills the
+//! queue, and the task that owns the connection drains it.
 
 use crate::paxos::lanes::BulkLane;
 use crate::transport::counters::Counters;
@@ -12,14 +12,14 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// Frames gathered into one write. Larger writes do not get faster, smaller ones cost a packet
-/// each.
+/// The target size of a batch of frames. Larger writes are no faster, and each smaller write costs
+/// a packet of its own.
 const WRITE_BYTES: usize = 64 << 10;
 
-/// Breaks are counted until a lane has had none for this long.
+/// The count of broken connections is reset after this long without a break.
 const BREAKS_COUNT: Duration = Duration::from_secs(15);
 
-/// The messages that wait for one lane to one peer.
+/// The send queue for one lane to one peer.
 #[derive(Debug)]
 pub(crate) struct Outbox {
     state: Mutex<OutboxState>,
@@ -27,15 +27,16 @@ pub(crate) struct Outbox {
     bytes_max: AtomicUsize,
     counters: Arc<Counters>,
     pub(super) receipts: Receipts,
-    /// How many, and when the last one was.
+    /// The number of recently broken connections, and the time of the last break.
     breaks: Mutex<Option<(u8, Instant)>>,
 }
 
-/// What the peer has confirmed, over all connections of a lane: see `writer`.
+/// Tracks the peer's acknowledgements (receipts) on a lane, across reconnects. See the `writer`
+/// module.
 #[derive(Debug, Default)]
 pub(super) struct Receipts {
     count: AtomicU64,
-    /// The lane is connected, and no receipt is missing.
+    /// Whether the lane is connected and every requested receipt has arrived.
     are_complete: AtomicBool,
 }
 
@@ -60,7 +61,7 @@ struct OutboxState {
     bodies: VecDeque<Bytes>,
     bytes: usize,
     up: bool,
-    /// The piece that was taken last is still being written.
+    /// Whether the last batch returned by `take` is still being written.
     writing: bool,
 }
 
@@ -72,14 +73,15 @@ impl Outbox {
         Outbox { state, ready: Notify::new(), bytes_max, counters, receipts, breaks }
     }
 
-    /// The connection broke, and the next dial succeeded at once.
+    /// Records that the connection broke and was immediately re-established.
     pub(super) fn note_break(&self) {
         let breaks = self.breaks().saturating_add(1);
         *self.breaks.lock().expect("no holder of this lock panics") =
             Some((breaks, Instant::now()));
     }
 
-    /// How often that happened of late.
+    /// Returns how many times the connection has recently broken and been immediately
+    /// re-established.
     pub(super) fn breaks(&self) -> u8 {
         let breaks = *self.breaks.lock().expect("no holder of this lock panics");
         breaks.filter(|(_, last)| last.elapsed() < BREAKS_COUNT).map_or(0, |(count, _)| count)
@@ -89,7 +91,7 @@ impl Outbox {
         self.state.lock().expect("no holder of this lock panics")
     }
 
-    /// Queues a body, or drops it when there is no link or no room. Never waits.
+    /// Queues a message without waiting. Drops it if the connection is down or the queue is full.
     pub(crate) fn push(&self, body: Bytes) {
         let mut state = self.lock();
         if !state.up {
@@ -98,7 +100,7 @@ impl Outbox {
             return;
         }
         let bytes = state.bytes + body.len() + frame::HEADER_BYTES;
-        // A frame always fits into an empty queue, whatever the bound.
+        // An empty queue accepts any frame, even one that exceeds the limit.
         if bytes > self.bytes_max.load(Ordering::Relaxed) && !state.bodies.is_empty() {
             drop(state);
             self.counters.frames_dropped_full.increment();
@@ -118,7 +120,8 @@ impl Outbox {
         let dropped = state.bodies.len();
         *state = OutboxState { up, ..OutboxState::default() };
         drop(state);
-        // A lane is sound again only when its next connection has delivered a probe.
+        // The lane only counts as healthy again once the peer has acknowledged a probe on the new
+        // connection.
         self.receipts.requested();
         self.counters.frames_dropped_down.add(dropped as u64);
     }
@@ -127,12 +130,11 @@ impl Outbox {
         self.lock().up
     }
 
-    /// Sets a new bound.
     pub(super) fn set_bytes_max(&self, bytes_max: usize) {
         self.bytes_max.store(bytes_max, Ordering::Relaxed);
     }
 
-    /// Whether anything waits to be sent, or is being written.
+    /// Returns whether any message is queued or being written.
     pub(super) fn is_busy(&self) -> bool {
         let state = self.lock();
         state.writing || !state.bodies.is_empty()
@@ -144,8 +146,8 @@ impl Outbox {
         }
     }
 
-    /// Up to about [`WRITE_BYTES`] of frames, ready to be written. The previous batch then counts
-    /// as written.
+    /// Removes up to about [`WRITE_BYTES`] of messages and returns them as encoded frames. Calling
+    /// this also marks the previous batch as written.
     pub(crate) fn take(&self) -> Option<Bytes> {
         let mut state = self.lock();
         state.writing = !state.bodies.is_empty();
@@ -164,7 +166,8 @@ impl Outbox {
         let bodies: Vec<Bytes> = state.bodies.drain(..frames).collect();
         state.bytes -= bytes;
         drop(state);
-        // Copied outside of the lock, which the sender's thread takes for each message.
+        // Copy after releasing the lock, because the sending thread needs the lock for every
+        // message.
         let mut out = BytesMut::with_capacity(bytes);
         for body in &bodies {
             frame::put_frame(&mut out, FrameKind::Message, body);

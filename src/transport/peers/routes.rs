@@ -1,9 +1,16 @@
-//! The addresses at which a peer may be found, and whether it is found at one.
+//! Tracks the candidate addresses of each peer, and tests whether a peer is reachable at an
+//! address.
 //!
-//! The log has one address for each member. If that is wrong, or the hosts moved, it can be
-//! corrected only by a quorum, which needs links. The certificate identifies the node that answers,
-//! so any address may be tried: the one of the last link, those in the settings, those that the
-//! controller wrote into [`ADDRESSES`], and the one from which the peer has just logged in.
+//! The replicated log has one address per member. If that address is wrong or the hosts have moved,
+//! correcting it requires a quorum, which in turn requires working connections. A node therefore
+//! also tries:
+//!
+//! * the address of the last connection;
+//! * the addresses in its settings;
+//! * the addresses that the controller wrote to [`ADDRESSES`];
+//! * the address from which the peer has just logged in.
+//!
+//! Any address is safe to try, because the host certificate identifies the node that responds.
 
 use super::PeerAddress;
 use super::call_back::Ways;
@@ -22,49 +29,53 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// A file in the keys directory with `ID HOST:PORT` for each node, and `name ID NAME` for those
-/// with a role. May be missing.
+/// The name of an optional file in the keys directory. It has a line `ID HOST:PORT` for each node,
+/// and a line `name ID NAME` for each node that has a Paxos role.
 pub(crate) const ADDRESSES: &str = "addresses";
 
-/// How long a trial login may take: less than a client waits by default, so that it gets the
-/// reason.
+/// The timeout for a trial login, which tests whether a node is reachable. It is shorter than the
+/// default client timeout, so that a waiting client learns why its request failed.
 const TRIAL_LIMIT: Duration = Duration::from_secs(3);
 
-/// How long a trial's result is cached. An operator may be starting the node there.
+/// How long the result of a trial login is cached. This is short because an operator may be
+/// starting the node at that address.
 const TRIAL_COUNTS: Duration = Duration::from_secs(1);
 
-/// How long a dial may go on before the peer's source address is tried beside it.
+/// How long to wait for a dial before the address of the peer's last login is tried in parallel.
 const SOURCE_AFTER: Duration = Duration::from_millis(250);
 
-/// Trials at a time. More than the acceptors of a cluster; further ones wait.
+/// The limit on concurrent trial logins. It exceeds the number of acceptors in a cluster. Further
+/// trials have to wait.
 const TRIALS_MAX: usize = 32;
 
-/// Whether a node answers at an address.
+/// Whether a node is reachable at an address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reach {
-    /// The node answers with its certificate.
+    /// The node responded and presented its certificate.
     Reached,
-    /// The node does not answer.
+    /// The node could not be reached.
     Unreached,
-    /// A trial login is in progress; ask again.
+    /// A trial login is in progress. Check again later.
     Trying,
 }
 
 type Trials = BTreeMap<(NodeId, String), Option<(Instant, bool)>>;
 
-/// The known addresses of a peer.
+/// The known addresses of all peers.
 #[derive(Default)]
 pub(crate) struct Routes {
-    /// The peers of the settings, and the path of [`ADDRESSES`].
+    /// The peer addresses from the settings, and the path of [`ADDRESSES`].
     hints: OnceLock<(Vec<PeerAddress>, PathBuf)>,
     last_addresses: OnceLock<Arc<LastAddresses>>,
-    /// The address of each consensus link that is up, unless it is a call-back.
+    /// The address of each consensus link that is up and was dialled directly.
     pub(super) linked: watch::Sender<BTreeMap<NodeId, String>>,
-    /// The peers whose last login was on a call-back.
+    /// The peers that were last reached by a call-back, in which the peer opens the TCP connection
+    /// at this node's request.
     called_back: Mutex<BTreeSet<NodeId>>,
-    /// When each trial ended, and whether it succeeded.
+    /// When each trial login finished and whether it succeeded, or `None` while it is running.
     trials: Mutex<Trials>,
-    /// From where each peer logged in last, for each lane that has not tried it yet.
+    /// The IP address from which each peer last logged in. Each lane (class of traffic) has its own
+    /// copy, which it clears after trying the address.
     sources: Mutex<BTreeMap<NodeId, [Option<IpAddr>; Lane::ALL.len()]>>,
 }
 
@@ -72,7 +83,7 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The lines that begin with an id, each as the id and the rest.
+/// Splits each line into a leading node ID and the remainder. Lines without an ID are skipped.
 fn numbered<'a>(lines: impl Iterator<Item = &'a str>) -> impl Iterator<Item = (NodeId, &'a str)> {
     lines
         .filter_map(|line| line.split_once(' '))
@@ -88,13 +99,13 @@ impl Routes {
         self.last_addresses.get_or_init(|| LastAddresses::load(data_dir));
     }
 
-    /// This node listens at each `HOST:PORT`.
+    /// Adds this node's listen addresses (`HOST:PORT`) to the on-disk address cache.
     pub(super) fn set_listening(&self, me: NodeId, listen: &[String]) {
         let listen: Vec<&str> = listen.iter().map(String::as_str).collect();
         self.last_addresses.get().inspect(|last| last.found(me, &listen));
     }
 
-    /// The peer is no longer a member.
+    /// Forgets a peer that is no longer a member.
     pub(super) fn forget(&self, peer: NodeId) {
         self.last_addresses.get().inspect(|last| last.forget(peer));
         self.set_called_back(peer, false);
@@ -113,7 +124,8 @@ impl Routes {
         }
     }
 
-    /// The peer's fallback addresses. The file is read each time, so it needs no reload.
+    /// Returns the peer's fallback addresses. The address file is read on every call, so changes
+    /// take effect without a reload.
     pub(super) async fn hints(&self, peer: NodeId) -> Vec<String> {
         let text = self.read_addresses().await;
         let written = numbered(text.lines()).filter(|(id, _)| *id == peer).map(|(_, at)| at);
@@ -122,7 +134,7 @@ impl Routes {
         written.take(1).chain(set).map(str::to_owned).collect()
     }
 
-    /// The nodes that [`ADDRESSES`] has with their names.
+    /// Returns the nodes for which [`ADDRESSES`] lists both a name and an address.
     pub(super) async fn named(&self) -> Vec<PeerAddress> {
         let text = self.read_addresses().await;
         let addresses: BTreeMap<NodeId, &str> = numbered(text.lines()).collect();
@@ -162,8 +174,9 @@ impl Routes {
     }
 }
 
-/// Dials a peer at its own port on the host from which it logged in, once for each login. Returns
-/// the link and its address. The peer's name may lead to its old host while DNS caches it.
+/// Dials the peer's configured port at the IP address from which it last logged in, at most once
+/// per login. Returns the link and its address. This finds a peer that has moved while DNS caches
+/// still return its old address.
 pub(super) async fn at_source(
     context: &LinkContext,
     peer: &PeerAddress,
@@ -178,14 +191,15 @@ pub(super) async fn at_source(
     }
     let there = PeerAddress { address, ..peer.clone() };
     let link = context.open(&there, ways, lane.subsystem(), &context.settings.load_full()).await;
-    // Not earlier, because this future may be dropped.
+    // Clear the address only after the attempt, because this future may be cancelled during the
+    // dial.
     if let Some(lanes) = locked(sources).get_mut(&peer.id) {
         lanes[lane as usize].take_if(|known| *known == source);
     }
     Some((link.ok()?, there.address))
 }
 
-/// Repeats [`at_source`] until it succeeds, beside a dial that takes long.
+/// Retries [`at_source`] until it succeeds. It runs in parallel with a slow dial.
 pub(super) async fn until_at_source(
     context: &LinkContext,
     peer: &PeerAddress,
@@ -199,7 +213,8 @@ pub(super) async fn until_at_source(
     }
 }
 
-/// Whether a node answers at this address. Begins a trial login where no link shows it.
+/// Returns whether a node is reachable at the given address. Starts a trial login unless an open
+/// link or a recent trial already provides the result.
 pub(crate) fn reach(context: &Arc<LinkContext>, runtime: &Handle, peer: &PeerAddress) -> Reach {
     if context.routes.linked.borrow().get(&peer.id) == Some(&peer.address) {
         return Reach::Reached;

@@ -1,7 +1,8 @@
-//! Connections over which a node asks its peers for their figures, while `paxos top` is open.
+//! Fetches statistics (*samples*) from peers while `paxos top` is running.
 //!
-//! They are apart from the links, so a slow or older peer delays nothing else. The peer answers the
-//! subsystem [`SAMPLE_SUBSYSTEM`] with one JSON object.
+//! The requests use dedicated connections, so a peer that is slow or runs an older version cannot
+//! delay other traffic. A request opens the subsystem [`SAMPLE_SUBSYSTEM`], and the peer responds
+//! with one JSON object.
 
 use super::PeerAddress;
 use super::call_back::Ways;
@@ -16,19 +17,20 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 
-/// A connection without a question for this long is closed.
+/// A connection is closed after this long without a request.
 const IDLE_MAX: Duration = Duration::from_secs(10);
 
-/// For a dial and an answer.
+/// The timeout for one request, including the dial.
 const ASK_LIMIT: Duration = Duration::from_secs(5);
 
-/// A program without the subsystem logs each refusal, so it is asked seldom.
+/// How long to wait before retrying a peer that rejected the subsystem. Versions without the
+/// subsystem log every rejection.
 const AFTER_REFUSAL: Duration = Duration::from_secs(30);
 
-/// An answer that came too late for its question serves the next ones for this long.
+/// How long a response that missed its deadline can still be used for later requests.
 const ANSWER_AGE_MAX: Duration = Duration::from_secs(2);
 
-/// A sample with the most members is far shorter.
+/// The size limit of a response. Even a sample from the largest possible cluster is much smaller.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 
 type Answer = Option<(Instant, Bytes)>;
@@ -45,7 +47,8 @@ impl SampleLinks {
         SampleLinks { context, runtime, links: BTreeMap::new() }
     }
 
-    /// Asks these peers at once, and waits for their answers up to `limit`.
+    /// Queries `peers` concurrently and waits up to `limit`. Returns the name and sample of each
+    /// peer that responded.
     pub(crate) async fn ask(
         &mut self,
         peers: &[PeerAddress],
@@ -74,7 +77,7 @@ impl SampleLinks {
     }
 }
 
-/// The task for one peer.
+/// Fetches a sample from one peer for each request on `asked`. Exits when idle.
 async fn serve(
     context: Arc<LinkContext>,
     mut asked: mpsc::Receiver<PeerAddress>,

@@ -1,13 +1,17 @@
-//! Writes the messages of an outbox to a link, and collects receipts for those of the bulk lane.
+//! Writes the messages in an outbox (send queue) to the connection with a peer, and collects
+//! acknowledgements. Each *lane*, or class of traffic, has its own connection and writer.
 //!
-//! It is the only writer of its channel. It sends all queued messages as one write: batches form by
-//! themselves while the previous write is under way, and nothing waits for a timer.
+//! The writer is the only task that writes to its channel. Messages that are queued during one
+//! write are batched into the next, so batching needs no timer.
 //!
-//! **Receipts.** A write ends when the kernel has the bytes, which says nothing of the peer. So on
-//! the bulk lane each SSH packet of data is followed by a global request. Every SSH server answers
-//! one, in order and if only with a refusal (RFC 4254, section 4), so the answer shows that the
-//! packet has arrived. A new or quiet connection sends a request of several full IP packets.
-//! Snapshots get receipts too: a keepalive would wait behind them for longer than it may.
+//! **Receipts.** A completed write only means that the kernel has the bytes. To confirm delivery on
+//! the bulk lane, the writer follows each SSH data packet with a global request. Every SSH server
+//! responds to global requests in order, even if it rejects them (RFC 4254, section 4). The
+//! response, called a *receipt*, therefore proves that the packet arrived. On a new or idle
+//! connection the writer sends a *probe*, which is a request padded to several full IP packets.
+//!
+//! The snapshot lane also uses receipts, because a keepalive queued behind snapshot data would time
+//! out.
 
 use super::outbox::Outbox;
 use crate::telemetry::watchdog::{Beat, Work};
@@ -22,31 +26,33 @@ use std::pin::pin;
 use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// A link for snapshots is closed after this long without a piece. That is twice what a receiver
-/// waits for one, so nothing that it still wants is under way.
+/// A snapshot connection is closed after being idle for this long. This is twice the receiver's
+/// timeout for a chunk, so the receiver is no longer waiting for any data in flight.
 const UNUSED_MAX: Duration = Duration::from_secs(128);
 
-/// Why such a link ended; it did not break.
+/// The reason reported when an idle snapshot connection is closed. It does not count as a failure.
 pub(super) const UNUSED: &str = "it is no longer needed";
 
-/// This much of a snapshot piece is written at a time, followed by [`SLICE_PAUSE`]. To encrypt a
-/// whole piece would keep a thread from votes and clients for a millisecond or two.
+/// A snapshot chunk is written in slices of this size, separated by [`SLICE_PAUSE`]. Encrypting a
+/// whole chunk at once would delay votes and client requests on the same thread by a millisecond or
+/// two.
 const SLICE_BYTES: usize = 128 << 10;
 
-/// The timer stretches this to two milliseconds at most, which leaves twice the rate that nodes
-/// send at.
+/// The pause between slices. Timer granularity extends it to at most two milliseconds, which still
+/// allows twice the rate at which nodes send snapshots.
 const SLICE_PAUSE: Duration = Duration::from_millis(1);
 
-/// A receipt is requested after so many bytes: three times a second at 100 KB/s. The channel's
-/// window bounds how many are awaited.
+/// A receipt is requested each time this many bytes have been written, or three times a second at
+/// 100 KB/s. The channel's window limits the number of outstanding receipts.
 const RECEIPT_AFTER_BYTES: usize = PACKET_BYTES as usize;
 
-/// A large write on a quiet lane begins with so little, which fits into one IP packet. The peer
-/// then knows at once that a message is coming, and does not ask another node for it.
+/// The size of the first slice of a large write on an idle lane. It fits into one IP packet, so the
+/// peer learns immediately that a message is coming and does not request the data from another
+/// node.
 const FIRST_BYTES: usize = 1024;
 
-/// A bulk lane without a request for a receipt is probed after this long. So a path that loses
-/// large packets is found before a value needs it.
+/// The bulk lane is probed if no receipt has been requested for this long. This detects a path that
+/// drops large packets before a large value has to be sent.
 const PROBE_EVERY: Duration = Duration::from_secs(5);
 
 /// The sending end of one connection.
@@ -55,9 +61,9 @@ pub(super) struct Writer<'a> {
     connection: &'a Connection,
     channel: &'a RawChannel,
     outbox: &'a Outbox,
-    /// Each ends with whether the peer answered.
+    /// The outstanding receipts. Each future returns whether the peer responded.
     awaited: FuturesUnordered<BoxFuture<'a, bool>>,
-    /// Written since the last request for a receipt.
+    /// The number of bytes written since the last request for a receipt.
     bytes: usize,
     next_probe: Instant,
 }
@@ -73,7 +79,7 @@ impl<'a> Writer<'a> {
         Writer { lane, connection, channel, outbox, awaited, bytes: 0, next_probe }
     }
 
-    /// Sends until a write fails, or takes longer than `limit`. Returns why.
+    /// Sends messages until a write fails or stalls for `limit`, and returns the reason.
     pub(super) async fn run(mut self, limit: Duration, beat: &Beat) -> String {
         loop {
             if self.lane == Lane::Bulk && self.next_probe <= Instant::now() {
@@ -92,8 +98,8 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Waits for something to send. There may never be anything; the link reports a closed
-    /// connection.
+    /// Waits, possibly forever, until there is something to send. The caller of `run` is
+    /// responsible for detecting a closed connection.
     async fn wait(&mut self) -> Result<(), String> {
         let busy = self.outbox.until_busy();
         match self.lane {
@@ -124,7 +130,8 @@ impl<'a> Writer<'a> {
             beat.busy(Work::Sending);
             let slice = bytes.split_to(first.take().unwrap_or(slice_bytes).min(bytes.len()));
             self.bytes = self.bytes.saturating_add(slice.len());
-            // A peer can answer keepalives and yet read nothing.
+            // The write needs a timeout, because a peer can respond to keepalives without reading
+            // any data.
             let writing = self.channel.write.data_bytes(slice);
             let written = match self.lane {
                 Lane::Bulk | Lane::Snapshots => self.while_confirmed(writing, limit, beat).await,
@@ -143,7 +150,7 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// A receipt that is still awaited tests the lane as well as a probe.
+    /// Sends a probe, unless an outstanding receipt is already testing the lane.
     fn probe(&mut self) {
         if self.awaited.is_empty() {
             self.request_receipt(&PROBE);
@@ -151,15 +158,17 @@ impl<'a> Writer<'a> {
         self.next_probe = Instant::now() + PROBE_EVERY;
     }
 
-    /// The request leaves when [`Writer::next_receipt_or`] first polls it, ahead of further data.
+    /// Requests a receipt. The request is sent when [`Writer::next_receipt_or`] first polls it,
+    /// before any further data.
     fn request_receipt(&mut self, padding: &'static [u8]) {
         self.outbox.receipts.requested();
         self.awaited.push(Box::pin(self.connection.receipt(padding)));
         (self.bytes, self.next_probe) = (0, Instant::now() + PROBE_EVERY);
     }
 
-    /// None if neither the write ends nor a receipt comes within the limit. On a thin line a write
-    /// waits for half of the channel's window, which may take longer.
+    /// Waits for `write` as long as receipts keep arriving. Returns `None` after `limit` without
+    /// progress. A plain timeout would not work on a low-bandwidth link, where a write may wait
+    /// longer than `limit` for half of the channel's window to drain.
     async fn while_confirmed<T>(
         &mut self,
         write: impl Future<Output = T>,

@@ -1,8 +1,17 @@
-//! What a node's server and its links share so that a connection can be made from the other end.
+//! The state that a node's SSH server and its outgoing links share to implement call-backs.
 //!
-//! The server takes offers and tickets' lines, and the links wait for them. In the other direction
-//! the links make a call-back, and the server serves it. Nothing here decides who a peer is: the
-//! SSH connection on a call-back does, as on any other.
+//! A *call-back* reaches a node that cannot be dialled, for example because it is behind a NAT:
+//!
+//! 1. The unreachable node sends an *offer* on its own link to a peer, announcing that it can call
+//!    back.
+//! 2. When the peer needs a connection, it sends a random one-time *ticket* back over that link.
+//! 3. The unreachable node opens a TCP connection to the peer, sends the ticket, and then acts as
+//!    the SSH server on that connection.
+//!
+//! On the requesting node, the server receives the offers and the connections, and passes them to
+//! the links through this module. On the unreachable node, a link opens the connection and passes
+//! it to the server. Tickets do not authenticate a peer. The SSH handshake does, as on any other
+//! connection.
 
 use crate::paxos::ballot::NodeId;
 use crate::wire::peer::call_back::{Offer, Ticket};
@@ -13,34 +22,35 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 
-/// Open tickets for one peer, and unfinished call-backs to one. Each lane, gossip and `paxos top`
-/// need one at a time.
+/// The per-peer limit on outstanding tickets, and on call-backs that are still waiting for a login.
+/// Each of the three links to a peer, gossip and `paxos top` need at most one at a time.
 pub(super) const PER_PEER_MAX: usize = 8;
 
-/// The way back along a peer's own link.
+/// Sends frames back to a peer over the link that the peer dialled.
 pub(super) type Replies = mpsc::Sender<Bytes>;
 
-/// A connection that this node made for a peer, which will log in on it.
+/// A TCP connection that this node opened as a call-back. The peer logs in over it as the SSH
+/// client.
 pub(super) struct Call {
     pub(super) stream: tokio::net::TcpStream,
     pub(super) peer: SocketAddr,
-    /// The runtime of the links, which polls the stream.
+    /// The runtime that polls `stream`, which is the runtime of the links.
     pub(super) runtime: Handle,
-    /// Held until the peer has logged in.
+    /// Counts this call-back against the per-peer limit until the peer has logged in.
     pub(super) unfinished: OwnedSemaphorePermit,
 }
 
 type Tickets = HashMap<Ticket, (NodeId, oneshot::Sender<TcpStream>)>;
 
-/// The call-backs of one node, in both directions.
+/// The state of the call-backs that a node requests and of those that it makes.
 #[derive(Default)]
 pub(super) struct CallBacks {
-    /// The newest offer of each peer, while its link lasts.
+    /// The latest offer from each peer. An offer is removed when the link that carried it closes.
     pub(super) offers: watch::Sender<BTreeMap<NodeId, (Offer, Replies)>>,
     tickets: Mutex<Tickets>,
-    /// Whether this node makes offers.
+    /// Whether this node offers call-backs (the `dials_out` setting).
     pub(super) dials_out: watch::Sender<bool>,
-    /// Takes the connections that this node makes.
+    /// Passes the connections that this node opens as call-backs to its SSH server.
     pub(super) server: OnceLock<mpsc::Sender<Call>>,
 }
 
@@ -49,13 +59,14 @@ impl CallBacks {
         self.tickets.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Where tickets for a peer go, if it calls back.
+    /// Returns the queue for sending tickets to `peer`, or `None` if the peer does not offer
+    /// call-backs.
     pub(super) fn way_to(&self, peer: NodeId) -> Option<Replies> {
         let offers = self.offers.borrow();
         offers.get(&peer).filter(|(offer, _)| offer.calls_back).map(|(_, way)| way.clone())
     }
 
-    /// A ticket for one dial; none if too many are open for this peer.
+    /// Creates a ticket for one dial. Returns `None` if `peer` has too many outstanding tickets.
     pub(super) fn open_ticket(&self, peer: NodeId) -> Option<OpenTicket<'_>> {
         let mut tickets = self.tickets();
         if tickets.values().filter(|(of, _)| *of == peer).count() >= PER_PEER_MAX {
@@ -66,19 +77,20 @@ impl CallBacks {
         Some(OpenTicket { call_backs: self, ticket, stream })
     }
 
-    /// Whether a dial waits for a call-back.
+    /// Returns whether any dial is waiting for a call-back.
     pub(super) fn is_awaited(&self) -> bool {
         !self.tickets().is_empty()
     }
 
-    /// Hands a connection to the dial with this ticket. False if no dial has it.
+    /// Passes `stream` to the dial that created `ticket`. Returns `false` if no such dial is
+    /// waiting.
     pub(super) fn redeem(&self, ticket: Ticket, stream: TcpStream) -> bool {
         let waiting = self.tickets().remove(&ticket);
         waiting.is_some_and(|(_, dial)| dial.send(stream).is_ok())
     }
 }
 
-/// A ticket that holds until it is used or dropped.
+/// An outstanding ticket. It is valid until it is redeemed or dropped.
 pub(super) struct OpenTicket<'a> {
     call_backs: &'a CallBacks,
     pub(super) ticket: Ticket,
@@ -91,7 +103,7 @@ impl Drop for OpenTicket<'_> {
     }
 }
 
-/// An incoming link on which a peer may make offers. Dropping it withdraws them.
+/// Records the offers that arrive on one incoming link. Dropping it removes that link's offer.
 pub(super) struct OfferIntake {
     pub(super) call_backs: Arc<CallBacks>,
     pub(super) peer: NodeId,
@@ -107,7 +119,8 @@ impl OfferIntake {
 
 impl Drop for OfferIntake {
     fn drop(&mut self) {
-        // A link that a NAT has forgotten ends long after the next one has begun.
+        // Remove the offer only if it came from this link. If a NAT drops its mapping, the old link
+        // may time out long after a new link has replaced it.
         self.call_backs.offers.send_if_modified(|offers| {
             let newest = offers.get(&self.peer);
             newest.is_some_and(|(_, way)| way.same_channel(&self.replies))

@@ -1,9 +1,11 @@
-//! Threads that share the connections of clients, on machines with processors to spare.
+//! A pool of threads that serve client connections on machines with spare CPUs.
 //!
-//! Each has a runtime of its own, so a connection never changes threads. Peers stay on the node's
-//! thread, beside the driver. Waking another thread costs as much as a small request, so requests
-//! and answers cross in batches: a thread wakes others only when its ready tasks have had their
-//! turn.
+//! Each thread has its own runtime, so a connection never moves between threads. Connections from
+//! peers stay on the node's main thread, which also runs the consensus driver.
+//!
+//! Waking another thread costs as much as serving a small request, so requests and responses cross
+//! threads in batches. A thread defers these wake-ups to the end of its *turn*, which is one pass
+//! over the tasks that are ready to run.
 
 use super::settings::PEER_VERSION_LINE;
 use std::cell::{OnceCell, RefCell};
@@ -17,18 +19,18 @@ use tokio::net::TcpStream;
 use tokio::runtime::{Builder, Handle};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// How long to wait for the other end's version line. Peers and OpenSSH send it at once; a client
-/// that waits for ours is delayed by this much.
+/// How long to wait for the remote SSH version string. Peers and OpenSSH send it immediately. A
+/// client that waits for the server's version string first is delayed by this long.
 const VERSION_LINE_WAIT: Duration = Duration::from_millis(50);
 
 thread_local! {
-    /// Set on client threads.
+    /// This thread's mailbox. It is only set on client threads.
     static MAILBOX: OnceCell<Arc<Mailbox>> = const { OnceCell::new() };
-    /// Set while [`end_turns`] runs on this thread.
+    /// This thread's deferred wake-ups. It is only set while [`end_turns`] runs on the thread.
     static TURN: RefCell<Option<Turn>> = const { RefCell::new(None) };
 }
 
-/// The threads that serve client connections. The threads end when this is dropped.
+/// The threads that serve client connections. They exit when this value is dropped.
 pub(crate) struct ClientThreads {
     node: Handle,
     runtimes: Vec<Handle>,
@@ -62,7 +64,9 @@ impl ClientThreads {
         &self.runtimes
     }
 
-    /// The runtime for a new connection. A client that claims to be a peer gains no rights by it.
+    /// Selects the runtime for a new connection by its SSH version string. Peers get the node's
+    /// runtime, and clients are assigned round-robin. A client gains no permissions by sending a
+    /// peer's version string.
     pub(super) async fn runtime_for(&self, stream: &TcpStream) -> &Handle {
         let mut line = [0; PEER_VERSION_LINE.len()];
         let _silent_or_gone = tokio::time::timeout(VERSION_LINE_WAIT, stream.peek(&mut line)).await;
@@ -73,14 +77,15 @@ impl ClientThreads {
     }
 }
 
-/// The tasks to wake at the end of this thread's turn, and the task that does it.
+/// The tasks to wake at the end of this thread's turn (`wakers`), and the task that wakes them
+/// (`ender`).
 struct Turn {
     wakers: Vec<Waker>,
     ender: Waker,
 }
 
-/// Has a task woken once the tasks that are ready on this thread have run. False on a thread
-/// without turns: the caller wakes it then.
+/// Schedules `waker` to be woken after the tasks that are ready on this thread have run. Returns
+/// `false` if this thread does not defer wake-ups, in which case the caller must wake it.
 pub(crate) fn wake_after_turn(waker: &Waker) -> bool {
     TURN.with_borrow_mut(|turn| {
         let Some(turn) = turn else { return false };
@@ -92,8 +97,8 @@ pub(crate) fn wake_after_turn(waker: &Waker) -> bool {
     })
 }
 
-/// A single-threaded runtime polls tasks in the order in which they were woken, so this one comes
-/// after all that were ready before.
+/// Performs the deferred wake-ups. A single-threaded runtime polls tasks in the order in which they
+/// were woken, so this task runs after all tasks that were already ready.
 async fn end_turns() {
     fn replace(next: Option<Turn>) {
         TURN.replace(next).into_iter().flat_map(|turn| turn.wakers).for_each(Waker::wake);
@@ -114,12 +119,13 @@ async fn end_turns() {
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// Answers on their way to one client thread. There is one at most for each request in flight.
+/// A queue of jobs that deliver responses on one client thread. It holds at most one job per
+/// request in flight.
 #[derive(Default)]
 pub(crate) struct Mailbox(Mutex<(Vec<Job>, Option<Waker>)>);
 
 impl Mailbox {
-    /// That of this thread, if it is a client thread.
+    /// Returns the current thread's mailbox, or `None` if this is not a client thread.
     pub(crate) fn own() -> Option<Arc<Mailbox>> {
         MAILBOX.with(|own| own.get().cloned())
     }
@@ -132,7 +138,7 @@ impl Mailbox {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Has the mailbox's thread run the job.
+    /// Queues `job` to run on the mailbox's thread.
     pub(crate) fn post(&self, job: Job) {
         let reader = {
             let (jobs, reader) = &mut *self.lock();

@@ -1,6 +1,7 @@
-//! What happened on the network, as numbers that only grow.
+//! Monotonic counters of network events.
 //!
-//! Plain atomics, read when metrics are published. Nothing decides by them.
+//! They are plain atomics that are read when metrics are published. One value also has another use:
+//! the number of bytes received from a peer is reported to the consensus protocol.
 
 use super::pki::refusal::Refusal;
 use crate::telemetry::labelled::Labelled;
@@ -9,12 +10,12 @@ use prometheus_client::metrics::counter::Counter as Handle;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// One number that only grows.
+/// A monotonic counter.
 #[derive(Debug, Default)]
 pub struct Counter(AtomicU64);
 
 impl Counter {
-    /// Now.
+    /// Returns the current value.
     pub fn value(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
@@ -34,13 +35,13 @@ macro_rules! counters {
         #[derive(Debug, Default)]
         pub struct Counters {
             $($(#[doc = $help])+ pub $name: Counter,)+
-            /// What a label tells apart.
+            /// The counters that have a Prometheus label.
             pub(super) labelled: LabelledCounters,
         }
 
         impl Counters {
-            /// Name, help text and value of each. A help text is a comment without the blank that
-            /// parts it from the slashes.
+            /// Returns the name, help text and value of each counter. The help text is the
+            /// counter's doc comment without its leading space.
             pub fn all(&self) -> Vec<(&'static str, &'static str, u64)> {
                 vec![$((stringify!($name), concat!($($help),+).trim_start(), self.$name.value()),)+]
             }
@@ -100,7 +101,7 @@ counters! {
 }
 
 impl Counters {
-    /// Puts all of them on the page.
+    /// Registers all counters with `metrics`.
     pub fn show_in(self: &Arc<Counters>, metrics: &Metrics) {
         let counted = Arc::clone(self);
         metrics.add_totals("ssh", move || counted.all());
@@ -110,20 +111,20 @@ impl Counters {
         metrics.register("peer_received_bytes", "bytes received from the member", received.clone());
     }
 
-    /// A key or certificate was refused.
+    /// Counts a rejected key or certificate.
     pub(super) fn refuse_login(&self, why: &Refusal) {
         self.refused_keys.increment();
         self.labelled.refused.of(why.kind()).inc();
     }
 
-    /// Shows the traffic with these peers from now on, and with no others.
+    /// Sets the peers for which traffic metrics are exported.
     pub fn show_peers<'p>(&self, names: impl Iterator<Item = &'p str> + Clone) {
         self.labelled.sent.show(names.clone());
         self.labelled.received.show(names);
     }
 }
 
-/// See [`Counters::labelled`].
+/// The counters that are labelled by reason or by peer. See [`Counters::labelled`].
 #[derive(Debug)]
 pub(super) struct LabelledCounters {
     refused: Labelled,
@@ -142,7 +143,7 @@ impl Default for LabelledCounters {
 }
 
 impl LabelledCounters {
-    /// Where to count the bytes of a connection with this peer.
+    /// Returns the byte counters for connections with `peer`.
     pub(super) fn traffic(&self, peer: &str) -> Traffic {
         Traffic { sent: self.sent.of(peer), received: self.received.of(peer) }
     }
@@ -152,8 +153,8 @@ impl LabelledCounters {
     }
 }
 
-/// Bytes on the wire between this node and one peer, on all connections. Cloning gives other
-/// handles to the same numbers.
+/// Counts the bytes on the wire between this node and one peer, over all connections. Clones share
+/// the same counters.
 #[derive(Debug, Clone)]
 pub(super) struct Traffic {
     pub(super) sent: Handle,

@@ -1,29 +1,35 @@
-//! SSH: the identity of the other end, and bytes to and from it. The only user of russh.
+//! The SSH transport, which authenticates the remote end and exchanges bytes with it. No other
+//! module uses russh.
 //!
-//! * [`server`] accepts connections, admits the clients that [`pki::identity`] accepts, and
-//!   delivers two things: frames of peers ([`server::PeerEvents`]) and requests of people
-//!   ([`server::Sessions`]).
-//! * [`peers`] keeps an outgoing connection for each peer and lane, and sends frames on it. It also
-//!   has the receiving end of links, and the connections for gossip.
-//! * [`client`] dials, for peers and for people's programs, and reads ssh_config files.
-//! * [`pki`] makes, stores, checks and reloads keys, certificates and trust bundles.
-//! * `call_backs` joins server and links where a node cannot be dialled.
-//! * `client_threads` spreads the connections of clients over processors.
-//! * [`settings`] holds every limit and timeout, [`counters`] the metrics, and `socket` the TCP
-//!   socket below SSH.
+//! A *link* is an SSH connection on which one node sends frames to another. A node has a separate
+//! link to each peer for each *lane*, or class of traffic.
+//!
+//! * [`server`] accepts connections and admits the clients that [`pki::identity`] accepts. It
+//!   delivers frames from peers to [`server::PeerEvents`], and requests from users to
+//!   [`server::Sessions`].
+//! * [`peers`] maintains the outgoing links and sends frames on them. It also contains the
+//!   receiving end of links, and the connections for gossip.
+//! * [`client`] dials nodes on behalf of other nodes and of client programs, and parses ssh_config
+//!   files.
+//! * [`pki`] creates, stores, verifies and reloads keys, certificates and trust bundles.
+//! * `call_backs` lets a node that cannot be dialled open the TCP connection itself.
+//! * `client_threads` spreads client connections over several CPUs.
+//! * [`settings`] holds the limits and timeouts, and [`counters`] holds the metrics.
+//! * `socket` wraps the TCP socket underneath SSH.
 //!
 //! Invariants:
 //!
-//! * Frames flow from the dialler to the listener only, so no link carries bulk both ways (russh
-//!   would deadlock); tickets and small answers to gossip are the exception. No callback from russh
-//!   ever waits, so no slow reader stops a connection.
-//! * A frame's sender is the id in the certificate of its connection. What a peer says about itself
-//!   is compared, never trusted.
-//! * Frames may be lost, repeated or reordered; the sender must tolerate that. Nothing here
-//!   retries.
-//! * Every queue is bounded in bytes. A peer that does not read fills its own queue and no other.
-//! * A stranger learns nothing: all refusals look alike from outside; reasons are in our log and
-//!   counters.
+//! * Frames flow only from the dialling node to the listening node, because russh would deadlock if
+//!   a link carried bulk data in both directions. The only exceptions are small: requests for a
+//!   call-back, and gossip responses.
+//! * russh callbacks never wait, so a slow reader cannot block a connection.
+//! * The sender of a frame is the node ID in the connection's certificate. An identity that a peer
+//!   claims in a message is checked against the certificate.
+//! * Frames may be lost, duplicated or reordered, and the sender must tolerate that. The transport
+//!   never retries.
+//! * Every queue is bounded in bytes. A peer that stops reading fills only its own queue.
+//! * All rejections look the same to an unauthenticated client. The reasons appear only in the
+//!   node's log and counters.
 
 mod call_backs;
 pub mod client;
@@ -42,14 +48,15 @@ pub use crate::released::transport::*;
 
 use crate::paxos::ballot::NodeId;
 
-/// Lets one kind of message overtake another: each lane is an SSH connection of its own.
+/// A class of traffic between nodes. Each lane has its own SSH connection, so urgent messages do
+/// not wait behind large ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Lane {
     /// Votes, heartbeats and proposals: small and urgent.
     Consensus,
-    /// Large values and catching up: large and not urgent.
+    /// Large values and catch-up traffic: large and not urgent.
     Bulk,
-    /// Pieces of snapshots. It is dialled only while there are some to send.
+    /// Snapshot chunks. This lane is only dialled when there are chunks to send.
     Snapshots,
 }
 
@@ -57,7 +64,7 @@ impl Lane {
     /// All lanes.
     pub const ALL: [Lane; 3] = [Lane::Consensus, Lane::Bulk, Lane::Snapshots];
 
-    /// The lane's SSH subsystem.
+    /// Returns the name of the lane's SSH subsystem.
     pub fn subsystem(self) -> &'static str {
         match self {
             Lane::Consensus => "paxos-consensus",
@@ -71,22 +78,22 @@ impl Lane {
     }
 }
 
-/// The subsystem on which clients speak frames instead of words.
+/// The subsystem on which clients send binary frames instead of text commands.
 pub const RPC_SUBSYSTEM: &str = "paxos-rpc";
 
-/// The same for programs that know cluster version 5.
+/// The subsystem for binary frames that is used by clients that support cluster version 5.
 pub(crate) const SECOND_RPC_SUBSYSTEM: &str = "paxos-rpc-2";
 
-/// The subsystem on which a node reports its figures to a peer, for `paxos top`.
+/// The subsystem on which a node reports its statistics to a peer, for `paxos top`.
 pub(crate) const SAMPLE_SUBSYSTEM: &str = "paxos-sample";
 
-/// This node's identity, as its links send it in their first frame.
+/// This node's identity, which it sends in the first frame of each link.
 #[derive(Debug, Clone)]
 pub struct LocalNode {
-    /// Its id; must be the one in its certificate.
+    /// The node's ID, which must match its certificate.
     pub id: NodeId,
     /// The cluster's name, as in certificates.
     pub cluster: String,
-    /// The cluster's identity as text; empty while it is not known yet.
+    /// The cluster ID as text, or an empty string if it is not yet known.
     pub cluster_id: String,
 }

@@ -1,8 +1,8 @@
-//! How connections are set up: every russh setting that matters, and why it has its value.
+//! The transport's limits and timeouts, and the russh configuration derived from them.
 //!
-//! Nothing is left to russh's defaults that decides about safety or life and death of a connection:
-//! its defaults accept passwords, offer SHA-1 and compression, leave Nagle's algorithm on, never
-//! notice a dead peer, and delay each stock client by a second.
+//! Every russh setting that affects security or connection liveness is set explicitly. russh's
+//! defaults accept passwords, offer SHA-1 and compression, leave Nagle's algorithm on, never detect
+//! a dead peer, and delay each OpenSSH login by a second.
 
 use super::pki::identity::NodeKeys;
 use russh::keys::ssh_key::{Algorithm, EcdsaCurve};
@@ -12,84 +12,87 @@ use russh::{
 use std::borrow::Cow;
 use std::time::Duration;
 
-/// Bytes that one channel's sender may have under way. Enough for 20 MB/s at 50 ms of round trip.
+/// The SSH window size of a channel. It allows 20 MB/s at a round-trip time of 50 ms.
 pub const WINDOW_BYTES: u32 = 1 << 20;
 
-/// The window that people's clients grant for what a node answers.
+/// The SSH window size that client programs grant for a node's responses.
 pub const CLIENT_WINDOW_BYTES: u32 = 2 << 20;
 
-/// Largest packet. Larger ones were slower on every machine measured: they leave the cache.
+/// The maximum SSH packet size. Larger packets do not fit in the CPU cache, and were slower on
+/// every machine measured.
 pub const PACKET_BYTES: u32 = 32 << 10;
 
-/// A dialler exchanges keys anew after this many bytes in one direction; the protocol's advice is
-/// 1 GiB, which the dialler must not exceed while its exchange begins.
+/// The client side re-keys after this many bytes in one direction. This leaves a margin below the 1
+/// GiB that SSH recommends, for data sent while the key exchange is starting.
 const REKEY_BYTES: usize = 1 << 29;
 
-/// ... or after this time.
+/// The client side re-keys at least this often.
 const REKEY_TIME: Duration = Duration::from_secs(3600);
 
-/// A listener leaves re-keying to the dialler, as sshd does.
+/// The server's re-key limit. It is high because the server normally leaves re-keying to the
+/// client, as sshd does. OpenSSH clients re-key after at most 64 GiB.
 ///
-/// OpenSSH's client begins after 64 GiB at the latest. This is for clients that never do: numbers
-/// of packets, which keep one key from being used twice in the same way, begin anew after 2^32, and
-/// the smallest packet has 28 bytes.
+/// For clients that never re-key, this limit ensures that the 32-bit packet sequence number cannot
+/// wrap under one key, even with the smallest packets of 28 bytes.
 const LISTENER_REKEY_BYTES: usize = 80 << 30;
 
-/// Only bytes count for a listener, as for sshd.
+/// Like sshd, the server has no time limit for re-keying.
 const LISTENER_REKEY_TIME: Duration = Duration::MAX;
 
-/// Messages in russh's queue for a command's output. Consecutive data is one message and is bounded
-/// by the window; the others are mostly window adjustments.
+/// The capacity of russh's message queue for a command's output. Consecutive data is merged into
+/// one message, whose size the window limits. Most other messages are window adjustments.
 const OUTPUT_MESSAGES_MAX: usize = 4096;
 
-/// Stock clients begin with an attempt without any key, to learn what is possible. sshd does not
-/// count it, and russh does.
+/// OpenSSH clients first try the `none` method to discover the supported methods. russh counts this
+/// as an authentication attempt, whereas sshd does not.
 const ATTEMPTS_WITHOUT_KEY: usize = 1;
 
-/// What can be tuned, with values that fit a small cluster on a good network.
+/// The tunable limits and timeouts. The defaults suit a small cluster on a good network.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// A connection must have authenticated within this time, as sshd's `LoginGraceTime`. A person
-    /// may have to look for a passphrase or a token.
+    /// The time limit for authentication, like sshd's `LoginGraceTime`. It allows for a user having
+    /// to find a passphrase or a security key.
     pub login_grace: Duration,
-    /// A dialler gives up on address, handshake and authentication after this time.
+    /// The timeout for a dial, including name resolution, the handshake and authentication.
     pub dial_timeout: Duration,
-    /// Connections that have not authenticated yet, at most. One more ends the oldest of them: an
-    /// honest client is through within milliseconds, so the oldest is the likeliest squatter.
+    /// The limit on unauthenticated connections. At the limit the oldest is evicted, because a
+    /// legitimate client authenticates within milliseconds.
     pub unauthenticated_max: usize,
-    /// The same, for one source address (for IPv6: one /64 network).
+    /// The limit on unauthenticated connections per IPv4 address or IPv6 /64 network.
     pub unauthenticated_per_source_max: usize,
-    /// Connections altogether; one more is told so and closed.
+    /// The limit on all connections. Further clients are disconnected with an error message.
     pub connections_max: usize,
-    /// Channels open at a time on one connection, as sshd's `MaxSessions`.
+    /// The limit on concurrent channels per connection, like sshd's `MaxSessions`.
     pub channels_max: usize,
-    /// Channels over the life of one connection. russh keeps about 3 KiB of each until the
-    /// connection ends; stock clients that are refused one open a new connection by themselves.
+    /// The limit on channels over the lifetime of a connection. russh keeps about 3 KiB per channel
+    /// until the connection closes. OpenSSH automatically opens a new connection if a channel is
+    /// refused.
     pub channels_lifetime_max: u64,
-    /// Failed keys before a connection is closed, as sshd's `MaxAuthTries`.
+    /// The limit on failed authentication attempts per connection, like sshd's `MaxAuthTries`.
     pub auth_attempts_max: usize,
-    /// Delay before a refusal. Slows guessing; an agent with several keys is still let in quickly.
+    /// The delay before a key is rejected. It slows down guessing, but is short enough for an agent
+    /// to try several keys quickly.
     pub refusal_delay: Duration,
-    /// Frames that may wait for one peer on one lane, in bytes. What comes when it is full is
+    /// The size in bytes of the send queue of each connection to a peer. Frames that do not fit are
     /// dropped.
     pub outbox_bytes_max: usize,
-    /// How long a peer may take nothing of a piece of frames before its link is cut and dialled
-    /// anew.
+    /// How long a write to a peer may make no progress before the connection is closed and
+    /// redialled.
     pub send_timeout: Duration,
-    /// How often a silent client is asked for a sign of life.
+    /// The keepalive interval on idle client connections.
     pub client_keepalive: Duration,
-    /// A client that shows none for this long counts as gone.
+    /// How long a client may be unresponsive before it is disconnected.
     pub client_silence_max: Duration,
-    /// How often a silent peer is asked for a sign of life.
+    /// The keepalive interval on idle connections to peers.
     pub peer_keepalive: Duration,
-    /// Unanswered asks before a connection counts as dead.
+    /// The number of unanswered keepalives after which a connection is considered dead.
     pub keepalive_max: usize,
-    /// A dialler exchanges keys anew after this many bytes; small only in tests.
+    /// The client side re-keys after this many bytes. Only tests lower it.
     pub rekey_bytes: usize,
-    /// First pause before a lost peer is dialled again, once quick attempts failed. Doubles, with
-    /// jitter.
+    /// The initial backoff for redialling a peer, after the immediate retries have failed. It
+    /// doubles after each failure, with jitter.
     pub redial_min: Duration,
-    /// Longest pause between two dials of a peer.
+    /// The maximum backoff for redialling a peer.
     pub redial_max: Duration,
 }
 
@@ -106,10 +109,10 @@ impl Default for Settings {
             auth_attempts_max: 6,
             refusal_delay: Duration::from_millis(250),
             outbox_bytes_max: 32 << 20,
-            // The largest frame passes in this time even at 5 Mbit/s.
+            // This is enough to send the largest frame at 5 Mbit/s.
             send_timeout: Duration::from_secs(30),
             client_keepalive: Duration::from_secs(15),
-            // A laptop may sleep for a moment, and a pager stand still.
+            // This tolerates a laptop that sleeps briefly, or a pager that stops reading.
             client_silence_max: Duration::from_secs(120),
             peer_keepalive: Duration::from_secs(2),
             keepalive_max: 3,
@@ -120,19 +123,19 @@ impl Default for Settings {
     }
 }
 
-/// The version line. Names the protocol, not the build: what a stranger learns helps only
-/// strangers.
+/// The SSH version string. It omits the software version, which would only help attackers.
 pub(super) const VERSION_LINE: &str = "SSH-2.0-paxos";
 
-/// That of a node that dials a peer, which so knows before the login on which thread to serve it.
+/// The version string that a node sends when it dials a peer. It lets the peer choose the thread
+/// for the connection before authentication.
 pub(super) const PEER_VERSION_LINE: &str = "SSH-2.0-paxos peer";
 
 fn ssh_id() -> SshId {
     SshId::Standard(Cow::Borrowed(VERSION_LINE))
 }
 
-/// A connection that we dialled is dead when nothing moves on it for this long, even if keepalives
-/// cannot tell: russh's client sends none before authentication, and nothing else bounds a blocked
+/// Returns the inactivity timeout for an outgoing connection. It covers two cases that keepalives
+/// miss: a stall before authentication, when russh's client sends no keepalives, and a blocked
 /// write.
 fn inactivity(keepalive: Duration, keepalive_max: usize) -> Duration {
     keepalive * u32::try_from(keepalive_max + 2).unwrap_or(u32::MAX)
@@ -142,7 +145,8 @@ fn ecdsa(curve: EcdsaCurve) -> Algorithm {
     Algorithm::Ecdsa { curve }
 }
 
-/// Keys that people may have: ed25519, ecdsa, and either on a FIDO token. No RSA, no DSA.
+/// Returns the key algorithms for users: Ed25519, ECDSA, and their FIDO variants. RSA and DSA are
+/// not allowed.
 fn people_keys() -> Vec<Algorithm> {
     vec![
         Algorithm::Ed25519,
@@ -154,9 +158,10 @@ fn people_keys() -> Vec<Algorithm> {
     ]
 }
 
-/// Key exchange against later quantum computers first, then what all clients have. The markers
-/// switch strict key exchange on (without it, messages can be cut from the start of a connection)
-/// and let clients learn which signatures are accepted.
+/// The key exchange algorithms: a post-quantum algorithm first, and then widely supported ones. The
+/// last four entries are extension markers. They let clients learn which signature algorithms are
+/// accepted, and enable strict key exchange, which stops an attacker from deleting messages at the
+/// start of a connection.
 const KEX: &[kex::Name] = &[
     kex::MLKEM768X25519_SHA256,
     kex::CURVE25519,
@@ -168,15 +173,16 @@ const KEX: &[kex::Name] = &[
     kex::EXTENSION_OPENSSH_STRICT_KEX_AS_SERVER,
 ];
 
-/// Only ciphers that authenticate. aes128-gcm first: three times as fast as chacha20 with the
-/// processor's help, and the dialler's order decides.
+/// The ciphers, all of which are AEAD ciphers. The client's order of preference decides.
+/// AES-128-GCM is first because, with hardware support, it is three times as fast as ChaCha20.
 const CIPHERS: &[cipher::Name] =
     &[cipher::AES_128_GCM, cipher::AES_256_GCM, cipher::CHACHA20_POLY1305];
 
-/// None of the ciphers needs one, but some clients insist on a common name.
+/// AEAD ciphers need no MAC, but some clients fail unless both sides have a MAC in common.
 const MACS: &[mac::Name] = &[mac::HMAC_SHA256_ETM, mac::HMAC_SHA512_ETM];
 
-/// Never: it was the way in for a bomb before authentication, and what we send hardly shrinks.
+/// Compression is disabled. It has enabled decompression bombs before authentication, and this
+/// traffic barely compresses.
 const COMPRESSION: &[compression::Name] = &[compression::NONE];
 
 fn preferred(key: Vec<Algorithm>, host_key_certificates: Vec<Algorithm>) -> Preferred {
@@ -191,13 +197,14 @@ fn preferred(key: Vec<Algorithm>, host_key_certificates: Vec<Algorithm>) -> Pref
 }
 
 impl Settings {
-    /// The russh configuration of one accepted connection, with the node's keys of this moment.
+    /// Returns the russh configuration for one accepted connection, with the node's current keys.
     pub(super) fn server(&self, keys: &NodeKeys) -> server::Config {
         let mut config = server::Config::default();
         config.server_id = ssh_id();
         config.methods = MethodSet::from(&[MethodKind::PublicKey][..]);
         config.auth_rejection_time = self.refusal_delay;
-        // Stock clients always ask with "none" first; delaying that would delay every command.
+        // OpenSSH always tries the `none` method first, so delaying that rejection would delay
+        // every command.
         config.auth_rejection_time_initial = Some(Duration::ZERO);
         config.keys = vec![(*keys.host_key).clone()];
         config.certificates = vec![keys.host_certificate.clone()];
@@ -207,31 +214,34 @@ impl Settings {
             rekey_time_limit: LISTENER_REKEY_TIME,
         };
         (config.window_size, config.maximum_packet_size) = (WINDOW_BYTES, PACKET_BYTES);
-        // These queues are not read: data is taken in callbacks, which never wait.
+        // russh's channel queues are unused, because the callbacks consume the data without
+        // waiting.
         config.channel_buffer_size = 1;
-        // `connection.rs` enforces `channels_max` and logs refusals. This also bounds channels
-        // whose session has ended and whose close is not sent yet.
+        // `connection.rs` enforces `channels_max` and logs refusals. russh's limit is higher,
+        // because it also counts channels whose session has finished but that are not yet closed.
         config.max_channels = config.max_channels.max(self.channels_max.saturating_mul(2));
-        // Shared by all writers of a connection; small, because what waits here has left its bound.
+        // All writers of a connection share this queue. It is small because data in it no longer
+        // counts towards the limit of the queue it came from.
         config.event_buffer_size = 16;
         config.preferred = preferred(people_keys(), Vec::new());
         config.max_auth_attempts = self.auth_attempts_max + ATTEMPTS_WITHOUT_KEY;
         // The kernel detects dead clients (`keepalive.rs`), and the login has its own deadline.
         (config.inactivity_timeout, config.keepalive_interval) = (None, None);
         config.keepalive_max = 0;
-        // Set on the socket by the accept loop; russh would only do it for its own.
+        // russh only applies this in its own accept loop, so the server also sets it on each
+        // socket.
         config.nodelay = true;
         config
     }
 
-    /// The russh configuration with which a node dials a peer.
+    /// Returns the russh configuration with which a node dials a peer.
     pub(super) fn peer(&self) -> client::Config {
         let mut config = self.dialler(self.peer_keepalive, vec![Algorithm::Ed25519], WINDOW_BYTES);
         config.client_id = SshId::Standard(Cow::Borrowed(PEER_VERSION_LINE));
         config
     }
 
-    /// The russh configuration with which people's programs dial a node.
+    /// Returns the russh configuration with which a client program dials a node.
     pub(super) fn client(&self) -> client::Config {
         self.dialler(self.client_keepalive, vec![Algorithm::Ed25519], CLIENT_WINDOW_BYTES)
     }
@@ -247,7 +257,7 @@ impl Settings {
         config.limits = russh::Limits::new(self.rekey_bytes, self.rekey_bytes, REKEY_TIME);
         (config.window_size, config.maximum_packet_size) = (window_size, PACKET_BYTES);
         config.channel_buffer_size = OUTPUT_MESSAGES_MAX;
-        // A host proves itself with a certificate and nothing else; a bare key is refused.
+        // A host must present a certificate. Plain host keys are rejected.
         config.preferred = preferred(host_keys.clone(), host_keys);
         config.inactivity_timeout = Some(inactivity(keepalive, self.keepalive_max));
         (config.keepalive_interval, config.keepalive_max) = (Some(keepalive), self.keepalive_max);

@@ -1,8 +1,9 @@
-//! Writes a small message into russh's queue from the caller's thread, past the task that is the
-//! channel's writer. This saves waking that task for each request and each answer.
+//! A fast path that writes a small message to russh's queue from the caller's thread, bypassing the
+//! channel's writer task. This avoids waking that task for every request and response.
 //!
-//! A write of russh must not be cancelled: it would lose window for ever. So one that cannot finish
-//! at once is left for the writer's task, and the shortcut is closed until it is done.
+//! Cancelling a russh write would permanently leak part of the SSH window. If a write cannot
+//! complete immediately, it is therefore handed to the writer task, and the shortcut is disabled
+//! until the write completes.
 
 use bytes::Bytes;
 use futures::FutureExt;
@@ -12,13 +13,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::coop::unconstrained;
 
-/// The longest message that takes the shortcut: it is encoded on a thread that has other work, and
-/// fits into one SSH packet.
+/// The size limit for messages that use the shortcut. It keeps encoding cheap for the calling
+/// thread, and ensures that the message fits into one SSH packet.
 pub(crate) const SHORTCUT_BYTES_MAX: usize = 16 << 10;
 
 type Writing = BoxFuture<'static, ()>;
 
-/// A direct way into the queue of one channel.
+/// Writes directly to one channel.
 pub(crate) struct Shortcut {
     write: Box<dyn Fn(Bytes) -> Writing + Send + Sync>,
     has_window: Box<dyn Fn() -> bool + Send + Sync>,
@@ -28,9 +29,9 @@ pub(crate) struct Shortcut {
 
 #[derive(Default)]
 struct State {
-    /// The shortcut is closed while this is above zero.
+    /// The shortcut is disabled while this count is above zero.
     holds: usize,
-    /// A write that could not finish at once.
+    /// An incomplete write that the writer task must finish.
     left: Option<Writing>,
 }
 
@@ -41,7 +42,8 @@ impl std::fmt::Debug for Shortcut {
 }
 
 impl Shortcut {
-    /// A failed write is ignored: whoever reads the channel learns that it is gone.
+    /// Creates a shortcut to a channel. Write errors are ignored, because the channel's reader
+    /// detects that it has closed.
     pub(super) fn to<M>(half: &Arc<ChannelWriteHalf<M>>) -> Shortcut
     where
         M: From<(ChannelId, ChannelMsg)> + Send + Sync + 'static,
@@ -53,7 +55,8 @@ impl Shortcut {
         })
     }
 
-    /// The same, but closed unless the longest message would leave as much of the window again.
+    /// Creates a shortcut that is only used while the available window is at least twice
+    /// `SHORTCUT_BYTES_MAX`, so that part of the window always remains.
     pub(super) fn within_window<M>(half: &Arc<ChannelWriteHalf<M>>) -> Shortcut
     where
         M: From<(ChannelId, ChannelMsg)> + Send + Sync + 'static,
@@ -79,7 +82,8 @@ impl Shortcut {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Never waits. False if the bytes must go the usual way.
+    /// Writes `bytes` without waiting. Returns `false` if the caller must queue them for the writer
+    /// task instead.
     pub(crate) fn try_write(&self, bytes: Bytes) -> bool {
         let mut state = self.lock();
         if state.holds > 0 || !(self.has_window)() {
@@ -93,7 +97,8 @@ impl Shortcut {
         true
     }
 
-    /// Closes the shortcut until as much is released: something goes the usual way.
+    /// Disables the shortcut until the same `amount` has been released. This keeps direct writes
+    /// from overtaking queued data.
     pub(crate) fn hold(&self, amount: usize) {
         self.lock().holds += amount;
     }
@@ -102,8 +107,8 @@ impl Shortcut {
         self.lock().holds -= amount;
     }
 
-    /// Finishes a write that was left. The writer's task calls this before each write of its own,
-    /// too.
+    /// Finishes the incomplete write, if there is one. The writer task must call this before each
+    /// of its own writes.
     pub(crate) async fn finish(&self) {
         let Some(writing) = self.lock().left.take() else { return };
         writing.await;
@@ -111,7 +116,8 @@ impl Shortcut {
     }
 }
 
-/// The next item for a writer's task. Finishes what the shortcut leaves meanwhile.
+/// Returns the next item in a writer task's queue. While waiting, it finishes any incomplete writes
+/// of the shortcut.
 pub(crate) async fn next_queued<T>(
     queue: &mut mpsc::Receiver<T>,
     shortcut: Option<&Shortcut>,

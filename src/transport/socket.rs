@@ -1,21 +1,22 @@
-//! The byte stream under an SSH connection: reads ahead, writes behind, and can be slowed down.
+//! Wraps the byte stream underneath an SSH connection, adding read buffering, write buffering and
+//! throttling.
 //!
-//! russh has two habits that this layer makes harmless, without a task or a lock of its own:
+//! The wrapper works around two behaviours of russh, without needing a task or a lock:
 //!
-//! * Its session loop does not read while it flushes. When both ends of one connection have more to
-//!   send than the kernel's buffers hold, both stop for ever. So a write that the kernel does not
-//!   take now goes into a bounded buffer here, and the loop goes on reading; what was buffered
-//!   leaves whenever the loop reads, flushes or writes again, and it always does one of these. Only
-//!   when that buffer is full, too, does a write wait. One end with a buffer as large as all
-//!   windows that its peer grants is enough.
-//! * It reads each packet with two system calls. Reading ahead makes it one for many packets.
+//! * russh's session loop does not read while it flushes. If both ends have more to send than the
+//!   kernel's buffers hold, they deadlock. The wrapper therefore buffers the data that the kernel
+//!   does not accept, so the loop can keep reading. Every later read, write or flush also drains
+//!   this buffer, and a write only waits when the buffer is full. To prevent the deadlock, it is
+//!   enough for one end to have a buffer as large as all the SSH windows that the other end grants.
+//! * russh makes two system calls to read each packet. With read-ahead, one call reads many
+//!   packets.
 //!
-//! The [`SocketControl`] slows reading down ([`BRAKE_PAUSE`]; `connection.rs` says why), and cuts
-//! the connection whatever russh is doing: its tasks cannot be aborted from outside, but they end
-//! when their stream fails.
+//! A [`SocketControl`] can throttle reads for backpressure (see [`BRAKE_PAUSE`] and
+//! `server/channel.rs`). It can also abort the connection by making the stream fail, which is the
+//! only way to stop russh's tasks from outside.
 //!
-//! The cost: a copy of the bytes that did not fit (none while the network keeps up). A connection
-//! borrows its thread's read buffer, and holds it only until russh has taken all of it.
+//! Outgoing data is only copied when the network cannot keep up. The read buffer is shared per
+//! thread, and a connection borrows it only until russh has consumed its contents.
 
 use super::counters::Traffic;
 use crate::tenants::holdings::{ConnectionBudget, Holdings, Reservation};
@@ -30,36 +31,38 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 use tokio_util::sync::{CancellationToken, DropGuard, WaitForCancellationFutureOwned};
 
-/// Bytes read ahead. Holds dozens of small packets; a larger packet's tail is read straight into
-/// place.
+/// The size of the read-ahead buffer, which holds dozens of small packets. Larger reads bypass the
+/// buffer.
 const READ_AHEAD_BYTES: usize = 16 << 10;
 
-/// How long a closing connection may take to send what is still buffered. A peer that stopped
-/// reading must not keep a dead connection's memory.
+/// How long a closing connection may take to send its buffered data. The limit frees the memory if
+/// the remote end has stopped reading.
 const CLOSE_DRAIN: Duration = Duration::from_secs(2);
 
-/// How long the other end may take to hang up after we did. russh waits for it without a limit.
+/// How long to wait for the remote end to close after this end has shut down. russh itself would
+/// wait forever.
 const HANG_UP: Duration = Duration::from_secs(2);
 
-/// Time between two reads of a client that is held back. Long enough that it costs little, short
-/// enough that other channels of its connection hardly notice.
+/// The pause between reads during backpressure. It is long enough to keep the CPU cost low, and
+/// short enough that the connection's other channels are barely affected.
 pub(super) const BRAKE_PAUSE: Duration = Duration::from_millis(2);
 
-/// The same while the node is short of memory: the client's window then waits in the kernel.
+/// The pause between reads during backpressure if the node is low on memory. The longer pause
+/// leaves the client's data in the kernel's buffers.
 pub(super) const TIGHT_BRAKE_PAUSE: Duration = Duration::from_millis(50);
 
-/// A buffer that once grew over this is given back when it is empty.
+/// A write buffer that has grown beyond this capacity is freed once it is empty.
 const KEPT_CAPACITY_BYTES: usize = 64 << 10;
 
 thread_local! {
-    /// The read buffer that no connection of this thread holds; empty if there is none.
+    /// This thread's spare read buffer. It is empty while a connection has borrowed it.
     static FREE_BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
-/// Reaches into a connection from outside of russh.
+/// A handle for throttling, aborting and metering a connection from outside russh.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct SocketControl {
-    /// Milliseconds between two reads.
+    /// The pause between reads, in milliseconds.
     brake: Arc<AtomicU32>,
     cut: CancellationToken,
     traffic: Arc<OnceLock<Traffic>>,
@@ -67,33 +70,33 @@ pub(crate) struct SocketControl {
 }
 
 impl SocketControl {
-    /// Has a pause follow each read; none lets reading run again.
+    /// Sets the pause after each read. Zero turns throttling off.
     pub(super) fn brake(&self, pause: Duration) {
         let millis = u32::try_from(pause.as_millis()).unwrap_or(u32::MAX);
         self.brake.store(millis, Ordering::Relaxed);
     }
 
-    /// Ends the connection at once, without a word.
+    /// Aborts the connection immediately, without an SSH disconnect message.
     pub(super) fn cut(&self) {
         self.cut.cancel();
     }
 
-    /// Ends it when this is cancelled.
+    /// Returns a token that aborts the connection when cancelled.
     pub(super) fn cutter(&self) -> CancellationToken {
         self.cut.clone()
     }
 
-    /// Ends it when the guard is dropped, unless that is disarmed before.
+    /// Returns a guard that aborts the connection when dropped, unless it is disarmed first.
     pub(super) fn cut_on_drop(&self) -> DropGuard {
         self.cut.clone().drop_guard()
     }
 
-    /// Counts what the connection sends and receives from now on.
+    /// Starts counting the connection's sent and received bytes in `traffic`.
     pub(super) fn count(&self, traffic: Traffic) {
         let _counted_already = self.traffic.set(traffic);
     }
 
-    /// Counts the connection's memory as this user's from now on.
+    /// Starts charging the connection's memory to `user`.
     pub(super) fn hold_for(&self, user: &str, holdings: &Arc<Holdings>) {
         self.holder.get_or_init(|| holdings.enter(user, self.cut.clone()));
     }
@@ -123,14 +126,14 @@ impl SocketControl {
 /// Wraps the stream that russh runs on.
 pub(super) struct Socket<S> {
     stream: S,
-    /// Empty unless bytes wait in it.
+    /// The borrowed read buffer. It is empty when there is no unread data.
     read_ahead: Vec<u8>,
     read_from: usize,
     read_to: usize,
     behind: Vec<u8>,
     behind_from: usize,
     behind_max: usize,
-    /// The memory of `behind`, while bytes wait in it.
+    /// Accounts for the memory of the write buffer `behind` while it holds data.
     held: Option<Reservation>,
     control: SocketControl,
     cut: Pin<Box<WaitForCancellationFutureOwned>>,
@@ -138,12 +141,13 @@ pub(super) struct Socket<S> {
     waiter: Option<Waker>,
     pause: Option<Pin<Box<Sleep>>>,
     closing: Option<Pin<Box<Sleep>>>,
-    /// Runs since nothing more is sent.
+    /// The timer for the remote end to close. It starts when this end shuts down.
     hung_up: Option<Pin<Box<Sleep>>>,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
-    /// `behind_max` bounds the bytes that wait for the kernel; 0 makes writes wait for it instead.
+    /// Wraps `stream`. `behind_max` is the size limit of the write buffer, and 0 disables that
+    /// buffer.
     pub(super) fn new(stream: S, behind_max: usize, control: SocketControl) -> Socket<S> {
         let cut = Box::pin(control.cut.clone().cancelled_owned());
         Socket {
@@ -168,7 +172,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         self.behind.len() - self.behind_from
     }
 
-    /// Ready once nothing is left behind. Pending leaves a waker with the stream.
+    /// Writes buffered data to the stream, and returns `Ready` once the buffer is empty. On
+    /// `Pending`, the stream has registered the waker.
     fn poll_drain(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         while self.behind_bytes() > 0 {
             let rest = &self.behind[self.behind_from..];
@@ -188,7 +193,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         Poll::Ready(Ok(()))
     }
 
-    /// Takes what fits behind; there must be room.
+    /// Copies as much of `bytes` as fits into the write buffer, which must not be full. Returns the
+    /// number of bytes copied.
     fn keep(&mut self, bytes: &[u8]) -> usize {
         if self.behind_from > 0 && self.behind.len() + bytes.len() > self.behind.capacity() {
             self.behind.drain(..self.behind_from);
@@ -200,7 +206,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         taken
     }
 
-    /// Does `work` unless the connection is cut. Waiting for the cut is dearer than looking at it.
+    /// Polls `work`, or fails if the connection has been aborted. It registers a waker for the
+    /// abort only when necessary, because that costs more than checking the flag.
     fn unless_cut<T>(
         &mut self,
         context: &mut Context<'_>,
@@ -219,7 +226,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()))
     }
 
-    /// Pending until the pause that the brake asks for is over.
+    /// Returns `Pending` until the current throttling pause has elapsed.
     fn poll_brake(&mut self, context: &mut Context<'_>) -> Poll<()> {
         if let Some(pause) = &mut self.pause {
             ready!(pause.as_mut().poll(context));
@@ -322,7 +329,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Socket<S> {
         self.unless_cut(context, |this, context| this.poll_output(context, bytes))
     }
 
-    /// Writing behind is the point: what waits for the kernel counts as flushed.
+    /// Treats buffered data as flushed, so that russh keeps reading while the network is congested.
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.poll_drain(context) {
             Poll::Ready(Ok(())) => Pin::new(&mut self.stream).poll_flush(context),
@@ -363,7 +370,7 @@ mod tests {
         let full = tokio::time::timeout(Duration::from_millis(20), socket.write_all(&[2; 1])).await;
         assert!(full.is_err(), "the bound did not hold");
 
-        // Reading, and nothing else, lets go of what waits behind.
+        // A pending read alone must be enough to drain the write buffer.
         let reading = tokio::spawn(async move {
             let mut byte = [0];
             let _ended = socket.read_exact(&mut byte).await;

@@ -1,7 +1,8 @@
 //! Authenticates with keys that an ssh-agent holds.
 //!
-//! As `ssh` does: a certificate is shown whether or not the agent has it, and the agent signs with
-//! the plain key. Only an agent that holds nothing but the certificate is asked by that.
+//! Like `ssh`, the client presents a certificate even if the agent has only the matching key.
+//! Signature requests identify the key by its plain public key, unless the agent lists only the
+//! certificate.
 
 use super::callbacks::Callbacks;
 use super::{DialError, USER, judge_outcome};
@@ -16,7 +17,7 @@ use std::path::Path;
 use std::time::SystemTime;
 use tokio::net::UnixStream;
 
-/// An agent, and what it holds.
+/// A connection to an ssh-agent, and the identities that the agent listed.
 struct Agent {
     client: AgentClient<UnixStream>,
     held: Vec<AgentIdentity>,
@@ -58,7 +59,8 @@ fn key_of(identity: &AgentIdentity) -> &KeyData {
     }
 }
 
-/// Tries `certificate`, then `key`; without either, all that the agent holds.
+/// Authenticates with `certificate`, and falls back to `key`. If `key` is `None`, every identity in
+/// the agent is tried.
 pub(crate) async fn authenticate(
     handle: &mut Handle<Callbacks>,
     socket: &Path,
@@ -74,7 +76,8 @@ pub(crate) async fn authenticate(
     let client = AgentClient::connect_uds(socket).await.map_err(|e| trouble(e.to_string()))?;
     let mut agent = Agent { client, held: Vec::new() };
     agent.held = agent.client.request_identities().await.map_err(|e| trouble(e.to_string()))?;
-    // No node accepts RSA, and each key that is offered uses up an attempt.
+    // Skip RSA keys: nodes do not accept them, and each offered key uses up an authentication
+    // attempt.
     let usable = || agent.held.iter().filter(|held| !key_of(held).algorithm().is_rsa());
     let wanted = usable().filter(|held| key.is_none_or(|key| key.key_data() == key_of(held)));
     let mut identities: Vec<_> = wanted.cloned().collect();

@@ -1,7 +1,8 @@
-//! russh's callbacks of a connection that we dialled: judge the host, and sort what arrives by
-//! channel.
+//! The russh handler for an outgoing connection. It verifies the host certificate and routes
+//! incoming data to the inbox of its channel.
 //!
-//! They are called from the connection's only loop, so none of them waits.
+//! russh calls the handler from the connection's single event loop, so the callbacks must never
+//! wait.
 
 use super::HostCheck;
 use super::channel::{ChannelEvent, Inbox};
@@ -18,22 +19,23 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, SystemTime};
 use tokio_util::sync::CancellationToken;
 
-/// How long russh's task may take to end after its connection did.
+/// How long to wait for russh's task to finish after its connection has closed.
 const LAST_WORDS: Duration = Duration::from_millis(200);
 
-/// What the callbacks and the connection share.
+/// The state shared between the callbacks and the `Connection`.
 #[derive(Default)]
 pub(crate) struct Shared {
     inboxes: Mutex<HashMap<ChannelId, Arc<Inbox>>>,
-    /// What the host was accepted for.
+    /// The host certificate that was accepted, with the principal and the time it was checked
+    /// against.
     pub(crate) host: OnceLock<DialledHost>,
     /// Why the host was refused.
     distrust: Mutex<Option<String>>,
-    /// What the host said when it ended the connection.
+    /// The text of the host's SSH disconnect message.
     last_words: OnceLock<String>,
-    /// Where to count each exchange of keys after the first.
+    /// The counters in which re-keys are recorded.
     pub(crate) counters: OnceLock<Arc<Counters>>,
-    /// Why the connection ended; set before `over`.
+    /// Why the connection closed. It is set before `over` is cancelled.
     end: Mutex<Option<String>>,
     pub(crate) over: CancellationToken,
 }
@@ -54,13 +56,13 @@ impl Shared {
         inbox
     }
 
-    /// Why the host was refused, if that is what happened.
+    /// Takes the reason why the host failed verification. Returns `None` if it did not fail.
     pub(super) fn distrust(&self) -> Option<String> {
         self.distrust.lock().expect("no holder of this lock panics").take()
     }
 
-    /// What the host said when it ended the connection, if it said anything. russh tells of the end
-    /// before it hands over what was said.
+    /// Returns the host's disconnect message, if it sent one. Waits briefly, because russh reports
+    /// the closed connection before it delivers the message.
     pub(super) async fn last_words(&self) -> Option<String> {
         let _silent = tokio::time::timeout(LAST_WORDS, self.over.cancelled()).await;
         self.last_words.get().cloned()
@@ -88,7 +90,7 @@ impl Shared {
     }
 }
 
-/// russh's callbacks of one connection that we dialled. None of them waits.
+/// The russh handler for one outgoing connection. Its callbacks never wait.
 pub(crate) struct Callbacks {
     pub(crate) shared: Arc<Shared>,
     pub(crate) expected: String,
@@ -118,7 +120,8 @@ impl Callbacks {
         };
         judged.map_err(|refusal| refusal.to_string())?;
         let (certificate, expected) = (certificate.clone(), self.expected.clone());
-        // At each re-key russh demands the same certificate.
+        // Recording the first certificate is enough: russh requires the same certificate at each
+        // re-key.
         let _known = self.shared.host.set(DialledHost { certificate, expected, at: now });
         Ok(())
     }
@@ -157,7 +160,7 @@ impl Handler for Callbacks {
         _names: &Names,
         _session: &mut Session,
     ) -> Result<(), russh::Error> {
-        // They are set after the login, and so after the first exchange.
+        // `counters` is only set after the login, so the initial key exchange is not counted.
         if let Some(counters) = self.shared.counters.get() {
             counters.rekeys.increment();
         }
@@ -242,7 +245,7 @@ impl Handler for Callbacks {
         Ok(())
     }
 
-    // What a node never opens towards a client.
+    // A node never opens a session channel to a client, so reject the request.
 
     async fn server_channel_open_session(
         &mut self,

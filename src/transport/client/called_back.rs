@@ -1,4 +1,5 @@
-//! A login on a connection that the peer has made.
+//! Logs in to a peer over a call-back. A call-back is a TCP connection that the peer opened to this
+//! node because the peer cannot be dialled. This node is still the SSH client.
 
 use super::proxy::Stream;
 use super::{ClientIdentity, Connection, DialError, Dialler, Endpoint, secure};
@@ -6,7 +7,8 @@ use crate::transport::settings::Settings;
 use crate::transport::socket::SocketControl;
 use tokio::net::TcpStream;
 
-/// Checks the host and logs in, as after a dial. The caller sets the time limit.
+/// Verifies the host and authenticates over `stream`, exactly as on a dialled connection. The
+/// caller must apply a timeout.
 pub(in crate::transport) async fn log_in_on(
     stream: TcpStream,
     endpoint: &Endpoint,
@@ -18,7 +20,7 @@ pub(in crate::transport) async fn log_in_on(
     let secured = secure(Dialler::Peer, stream, endpoint, (identity, &[]), settings, &control);
     let mut connection = secured.await?;
     unfinished.disarm();
-    // The peer does not listen where the connection came from.
+    // The connection's source address is not the address on which the peer listens.
     connection.address = None;
     Ok(connection)
 }

@@ -1,10 +1,12 @@
-//! A channel of a connection that we dialled: what comes is kept until it is read, what goes has
-//! one writer.
+//! The client side of an SSH channel.
 //!
-//! What arrives is put into an [`Inbox`] by russh's callbacks, which never wait. A command's window
-//! is granted only while its inbox has room, so a slow reader slows the node. What leaves goes
-//! through a short queue to a task that owns the channel's writing half: a write that is cancelled
-//! in the middle would cost window for ever, and callers do get cancelled.
+//! russh's callbacks, which never wait, buffer incoming data in an [`Inbox`]. The SSH window of a
+//! command is only extended while its inbox has free space, so a slow reader applies backpressure
+//! to the node.
+//!
+//! Outgoing data passes through a short queue to a task that owns the channel's write half. Callers
+//! do not write directly because they can be cancelled, and cancelling a write partway would
+//! permanently leak part of the window.
 
 use crate::transport::settings::CLIENT_WINDOW_BYTES;
 use crate::transport::shortcut::Shortcut;
@@ -16,21 +18,23 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::{Notify, mpsc};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// What a node's answer may have waiting for its reader. A command's output is held back below
-/// this, and any other channel is closed.
+/// The limit on unread data per channel. Flow control keeps a command's output below this limit.
+/// Any other channel is closed if it exceeds the limit.
 pub const INBOX_BYTES_MAX: usize = 64 << 20;
 
-/// Unread output from which a command gets no more window, if its caller may send all input before
-/// it reads. One window is still under way then, and one was just granted.
+/// The amount of unread output at which a command's window is no longer extended. It is large
+/// because the caller may send all of its input before it starts to read. It leaves space for two
+/// more windows: one in flight and one that was just granted.
 pub(super) const UNREAD_BYTES_MAX: usize = INBOX_BYTES_MAX - 2 * CLIENT_WINDOW_BYTES as usize;
 
-/// The same for a caller that reads while it sends.
+/// The amount of unread output at which the window is no longer extended, if the caller reads while
+/// it sends.
 pub(super) const STREAMED_BYTES_MAX: usize = 256 << 10;
 
-/// Pieces of input that wait for a channel's writer.
+/// The number of input chunks that can be queued for a channel's writer task.
 const SEND_QUEUE: usize = 16;
 
-/// What comes out of a channel, in order.
+/// An event received on a channel. Events are delivered in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ChannelEvent {
     /// Bytes of standard output.
@@ -39,11 +43,11 @@ pub enum ChannelEvent {
     Stderr(Bytes),
     /// The exit status.
     Exit(u32),
-    /// Nothing more comes, and why. Repeated at each later call.
+    /// The channel has closed for the given reason. Every later read returns this event again.
     Closed(String),
 }
 
-/// What arrived on one channel and was not read yet.
+/// The unread events of one channel.
 #[derive(Default)]
 pub(crate) struct Inbox {
     state: Mutex<InboxState>,
@@ -56,10 +60,11 @@ pub(crate) struct Inbox {
 struct InboxState {
     events: VecDeque<ChannelEvent>,
     bytes: usize,
-    /// The answer to the one request of this channel.
+    /// Whether the server accepted the channel's exec or subsystem request. `None` until it
+    /// responds.
     accepted: Option<bool>,
     closed: Option<String>,
-    /// Takes standard output in place of `events`.
+    /// If set, standard output is passed to this function instead of being queued in `events`.
     sink: Option<Sink>,
 }
 
@@ -70,7 +75,7 @@ impl Inbox {
         self.state.lock().expect("no holder of this lock panics")
     }
 
-    /// `false` when the reader is too far behind.
+    /// Delivers an event. If too much data is unread, closes the inbox and returns `false`.
     pub(crate) fn push(&self, event: ChannelEvent, bytes: usize) -> bool {
         let mut state = self.lock();
         if state.closed.is_some() {
@@ -123,8 +128,10 @@ impl Inbox {
         }
     }
 
-    /// Has russh grant window while fewer than `limit` bytes wait here. It does so for data that is
-    /// taken from its own queue; the callbacks have delivered that data already.
+    /// Lets russh extend the SSH window while fewer than `limit` bytes are unread.
+    ///
+    /// russh extends the window as data is taken from its own `queue`. That data can be discarded,
+    /// because the callbacks have already copied it to the inbox.
     async fn grant_window(&self, mut queue: ChannelReadHalf, limit: usize) {
         while queue.wait().await.is_some() {
             while self.lock().bytes >= limit {
@@ -133,7 +140,8 @@ impl Inbox {
         }
     }
 
-    /// Whether the request was accepted; an error once the channel is gone.
+    /// Waits for the response to the channel's exec or subsystem request, and returns whether the
+    /// request was accepted. Fails if the channel closes first.
     pub(crate) async fn answered(&self) -> Result<bool, String> {
         loop {
             let arrived = self.arrived.notified();
@@ -151,7 +159,7 @@ impl Inbox {
     }
 }
 
-/// A channel whose only writer is its owner.
+/// A channel without a writer task. Its owner writes to it directly.
 pub(crate) struct RawChannel {
     pub(crate) write: ChannelWriteHalf<Msg>,
     pub(super) inbox: Arc<Inbox>,
@@ -163,7 +171,7 @@ impl RawChannel {
     }
 }
 
-/// A channel without tasks and queues of its own, for many small requests.
+/// A channel for many small requests, which avoids the overhead of a writer task and a send queue.
 pub(crate) struct DirectChannel {
     write: Arc<ChannelWriteHalf<Msg>>,
     inbox: Arc<Inbox>,
@@ -174,20 +182,20 @@ impl DirectChannel {
         DirectChannel { write: Arc::new(write), inbox }
     }
 
-    /// For callers beside the one that sends.
+    /// Returns a handle through which other tasks can write to the channel directly.
     pub(crate) fn shortcut(&self) -> Shortcut {
         Shortcut::to(&self.write)
     }
 
-    /// Has the connection's task call `sink` with standard output; it must not wait. Everything
-    /// else comes from the receiver.
+    /// Registers `sink` to receive standard output, and returns a receiver for all other events.
+    /// `sink` runs on the connection's task and must not block.
     pub(crate) fn receive(&self, sink: impl FnMut(&Bytes) + Send + 'static) -> ChannelReceiver {
         self.inbox.lock().sink = Some(Box::new(sink));
         ChannelReceiver { inbox: Arc::clone(&self.inbox), _open: None }
     }
 
-    /// Sends input. A caller that cancels this must close the channel, and one whose receiver
-    /// reports the end must cancel it.
+    /// Sends input. If the caller cancels this future, it must close the channel. If the receiver
+    /// reports that the channel has closed, the caller must cancel this future.
     pub(crate) async fn send(&self, bytes: Bytes) -> Result<(), ChannelGone> {
         self.write.data_bytes(bytes).await.map_err(|_| ChannelGone)
     }
@@ -199,14 +207,14 @@ impl DirectChannel {
 
 /// A running command or subsystem. Dropping its receiver closes it.
 pub struct ExecChannel {
-    /// Towards the node.
+    /// Sends input to the node.
     pub sender: ChannelSender,
-    /// From the node.
+    /// Receives output from the node.
     pub receiver: ChannelReceiver,
 }
 
-/// The input of a running command. Clones share one order; when the last is dropped, the input
-/// ends.
+/// Sends input to a running command. All clones feed the same queue, and EOF is sent when the last
+/// clone is dropped.
 #[derive(Clone)]
 pub struct ChannelSender {
     queue: mpsc::Sender<Input>,
@@ -225,7 +233,8 @@ enum Input {
 }
 
 impl ExecChannel {
-    /// The node is held back from `unread_max` bytes of unread output on.
+    /// Starts the channel's tasks. Backpressure applies once `unread_max` bytes of output are
+    /// unread.
     pub(super) fn new(raw: RawChannel, read: ChannelReadHalf, unread_max: usize) -> ExecChannel {
         let RawChannel { write, inbox } = raw;
         let (queue, input) = mpsc::channel(SEND_QUEUE);
@@ -238,35 +247,35 @@ impl ExecChannel {
         ExecChannel { sender: ChannelSender { queue }, receiver }
     }
 
-    /// As [`ChannelSender::send`].
+    /// Sends input. See [`ChannelSender::send`].
     pub async fn send(&self, bytes: Bytes) -> Result<(), ChannelGone> {
         self.sender.send(bytes).await
     }
 
-    /// As [`ChannelSender::eof`].
+    /// Sends EOF. See [`ChannelSender::eof`].
     pub async fn eof(&self) -> Result<(), ChannelGone> {
         self.sender.eof().await
     }
 
-    /// As [`ChannelReceiver::next`].
+    /// Returns the next event. See [`ChannelReceiver::next`].
     pub async fn next(&mut self) -> ChannelEvent {
         self.receiver.next().await
     }
 }
 
-/// The channel or its connection is gone; the receiver tells why.
+/// The channel or its connection has closed. The channel's receiver reports the reason.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the channel is closed; nothing more can be sent on it")]
 pub struct ChannelGone;
 
 impl ChannelSender {
-    /// Sends input; waits while the node takes it too slowly. Cancelling loses this piece or
-    /// nothing.
+    /// Queues input, and waits if the queue is full. If the future is cancelled, `bytes` is sent
+    /// either completely or not at all.
     pub async fn send(&self, bytes: Bytes) -> Result<(), ChannelGone> {
         self.queue.send(Input::Data(bytes)).await.map_err(|_| ChannelGone)
     }
 
-    /// Ends the input.
+    /// Sends EOF.
     pub async fn eof(&self) -> Result<(), ChannelGone> {
         self.queue.send(Input::End).await.map_err(|_| ChannelGone)
     }
@@ -278,13 +287,14 @@ impl ChannelSender {
 }
 
 impl ChannelReceiver {
-    /// What comes next. Cancelling is safe.
+    /// Waits for the next event. This method is cancel safe.
     pub async fn next(&mut self) -> ChannelEvent {
         self.inbox.next().await
     }
 }
 
-/// The only writer of a channel. It is never cancelled while the channel lives.
+/// Writes queued input to the channel. This task is the channel's only writer, and it is never
+/// cancelled while the channel is open.
 async fn write_input(
     write: ChannelWriteHalf<Msg>,
     mut input: mpsc::Receiver<Input>,
@@ -292,7 +302,7 @@ async fn write_input(
     unread: CancellationToken,
 ) {
     let writing = async {
-        // Its owner may have nothing to say for as long as it likes.
+        // There is no timeout, because the channel's owner may stay idle indefinitely.
         while let Some(next) = input.recv().await {
             match next {
                 Input::Data(bytes) => write.data_bytes(bytes).await?,
@@ -303,8 +313,8 @@ async fn write_input(
         input.close();
         write.eof().await
     };
-    // A writer that waits for the window of a closed channel is not woken; the inbox reports the
-    // end.
+    // russh does not wake a writer that is waiting for window space when the channel closes, so
+    // watch the inbox for the close as well.
     tokio::select! {
         _ended = async { let _ended = writing.await; std::future::pending::<()>().await } => {}
         () = inbox.over.cancelled() => {}

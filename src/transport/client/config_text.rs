@@ -1,23 +1,22 @@
-//! The text of an ssh_config: how OpenSSH quotes, splits and expands it.
+//! Quotes, splits and expands the text of an ssh_config file as OpenSSH does.
 //!
-//! The code that writes such a file and the code that reads one use these functions, so what is
-//! written is what is read. The rules are OpenSSH's own (`argv_split` and `percent_expand` in its
-//! sources):
+//! Both the writer and the parser of these files use this module, so values round-trip. The rules
+//! come from `argv_split` and `percent_expand` in the OpenSSH sources:
 //!
-//! * Blanks separate arguments; quotes keep them together. A backslash escapes a quote, a backslash
-//!   and, outside of quotes, a blank. `#` at the start of an argument begins a comment.
-//! * `%` and a letter is a token, and `%%` is a percent sign. `${NAME}` is an environment variable,
-//!   and nothing escapes it.
-//! * The command of a `ProxyCommand` is the rest of its line. Its tokens are expanded, wherever
-//!   they stand and whatever quotes are around them, and then the user's shell runs it.
+//! * Whitespace separates arguments, except inside quotes. A backslash escapes a quote, a backslash
+//!   and, outside of quotes, a space. `#` at the start of an argument begins a comment.
+//! * `%` followed by a letter is a token, and `%%` is a percent sign. `${NAME}` is an environment
+//!   variable, and cannot be escaped.
+//! * A `ProxyCommand` extends to the end of its line. Its tokens are expanded, even inside quotes,
+//!   and the user's shell then runs the result.
 
 use crate::advice::Advise;
 use std::fmt;
 
-/// The name that stands for any node of the cluster in an ssh_config that `paxos-ctl` writes.
+/// The host alias that means "any node of the cluster" in an ssh_config written by `paxos-ctl`.
 pub const ANY_NODE: &str = "any";
 
-/// Text that an ssh_config cannot hold.
+/// The error for a value that cannot be represented in an ssh_config.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{what} {text:?} cannot be written into an ssh_config, because it contains {part}; {next}")]
 pub struct Unwritable {
@@ -25,7 +24,7 @@ pub struct Unwritable {
     what: &'static str,
     text: String,
     part: &'static str,
-    /// What to do.
+    /// A hint on how to fix the problem.
     next: &'static str,
 }
 
@@ -35,12 +34,12 @@ impl Advise for Unwritable {
     }
 }
 
-/// What a text in an ssh_config is, for messages: its name, and how to change it.
+/// Describes an ssh_config value for use in error messages.
 #[derive(Debug, Clone, Copy)]
 pub struct Subject {
-    /// Such as "the path".
+    /// What the value is, such as "the path".
     pub what: &'static str,
-    /// Such as "move the keys".
+    /// A hint on how to change the value, such as "move the keys".
     pub next: &'static str,
 }
 
@@ -49,10 +48,11 @@ impl Subject {
         Unwritable { what: self.what, text: text.to_owned(), part, next: self.next }
     }
 
-    /// A path, as one argument in quotes.
+    /// Formats a path as a single quoted argument.
     ///
     /// # Errors
-    /// When OpenSSH would read another path.
+    /// Fails if the path contains `${` or a control character, because OpenSSH would read a
+    /// different path.
     pub fn path(self, path: &str) -> Result<String, Unwritable> {
         if path.contains("${") {
             let part = "\"${\", which ssh replaces with an environment variable";
@@ -61,21 +61,21 @@ impl Subject {
         Ok(quoted(&self.without_tokens(path)?))
     }
 
-    /// A name or address, as one argument.
+    /// Formats a name or address as a single argument.
     ///
     /// # Errors
-    /// When no line can hold it.
+    /// Fails if the text contains a control character.
     pub fn word(self, text: &str) -> Result<String, Unwritable> {
         let plain = |c: char| c.is_ascii_alphanumeric() || "-._:%/@".contains(c);
         let text = self.without_tokens(text)?;
         Ok(if !text.is_empty() && text.chars().all(plain) { text } else { quoted(&text) })
     }
 
-    /// The command of a `ProxyCommand`. Its words are expanded by `ssh`, and then taken apart by a
-    /// shell.
+    /// Formats an argument list as the value of a `ProxyCommand`. `ssh` expands the tokens in the
+    /// value, and a shell then splits it into arguments.
     ///
     /// # Errors
-    /// When no line can hold one of the words.
+    /// Fails if an argument contains a control character.
     pub fn command(self, words: &[String]) -> Result<String, Unwritable> {
         let quoted = words.iter().map(|word| {
             self.check(word)?;
@@ -98,7 +98,7 @@ impl Subject {
     }
 }
 
-/// The same text where tokens are expanded.
+/// Escapes `%` so that token expansion yields the original text.
 pub fn escape_tokens(text: &str) -> String {
     text.replace('%', "%%")
 }
@@ -107,8 +107,8 @@ fn quoted(text: &str) -> String {
     format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
 }
 
-/// As a shell takes it. `ssh` looks at the quotes as well and refuses a line whose quotes do not
-/// match by its own rules, so a backslash never stands in single quotes.
+/// Quotes an argument for a shell. A backslash is never put inside single quotes: `ssh` would treat
+/// it as an escape, and rejects a line whose quotes are unbalanced under its own rules.
 fn shell_quoted(word: &str) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-._:%/@=+,".contains(c);
     if !word.is_empty() && word.chars().all(plain) {
@@ -124,7 +124,8 @@ fn shell_quoted(word: &str) -> String {
     format!("\"{}\"", word.chars().map(escaped).collect::<String>())
 }
 
-/// Keyword in lower case, and the rest of the line; none for blank lines and comments.
+/// Splits a line into its lower-cased keyword and the remainder. Returns `None` for blank lines and
+/// comments.
 pub fn split_line(line: &str) -> Option<(String, &str)> {
     let line = line.trim();
     if line.is_empty() || line.starts_with('#') {
@@ -148,10 +149,10 @@ impl fmt::Display for Unbalanced {
     }
 }
 
-/// The arguments of a line.
+/// Splits the text after a keyword into arguments.
 ///
 /// # Errors
-/// When a quote has no end.
+/// Fails if a quote is not closed.
 pub fn arguments(rest: &str) -> Result<Vec<String>, Unbalanced> {
     let mut arguments = Vec::new();
     let mut chars = rest.chars().peekable();
@@ -182,7 +183,8 @@ pub fn arguments(rest: &str) -> Result<Vec<String>, Unbalanced> {
     }
 }
 
-/// Fills in what `token` knows. What it does not know stays: `ssh` refuses the file for it.
+/// Replaces each `%` token with the value that `token` returns for its letter. Unknown tokens are
+/// left in place, although `ssh` itself would reject the file.
 pub fn expand_tokens(text: &str, token: impl Fn(char) -> Option<String>) -> String {
     let mut expanded = String::new();
     let mut chars = text.chars();
@@ -203,10 +205,10 @@ pub fn expand_tokens(text: &str, token: impl Fn(char) -> Option<String>) -> Stri
     expanded
 }
 
-/// Fills in environment variables written as `${NAME}`.
+/// Expands environment variables written as `${NAME}`.
 ///
 /// # Errors
-/// The name of one that has no value, or that has no end.
+/// Returns the variable's name if it is not set or lacks the closing brace.
 pub fn expand_variables(
     text: &str,
     variable: impl Fn(&str) -> Option<String>,
@@ -222,14 +224,14 @@ pub fn expand_variables(
     Ok(expanded)
 }
 
-/// Whether one of the patterns matches the name, and none that begins with `!` does.
+/// Returns whether `name` matches at least one pattern and no negated (`!`) pattern.
 pub(crate) fn is_chosen(patterns: &[impl AsRef<str>], name: &str) -> bool {
     let patterns = || patterns.iter().map(AsRef::<str>::as_ref);
     patterns().any(|pattern| matches_host(pattern, name))
         && !patterns().filter_map(|it| it.strip_prefix('!')).any(|it| matches_host(it, name))
 }
 
-/// `*` stands for any text, and `?` for one character.
+/// Matches `name` against a pattern in which `*` matches any text and `?` matches one character.
 fn matches_host(pattern: &str, name: &str) -> bool {
     let (mut pattern, mut name) = (pattern.as_bytes(), name.as_bytes());
     let mut after_star: Option<(&[u8], &[u8])> = None;
@@ -254,7 +256,7 @@ mod tests {
 
     const PATH: Subject = Subject { what: "the path", next: "move it" };
 
-    /// What OpenSSH would make of the text in a file.
+    /// Parses a line as OpenSSH would, and returns its only argument.
     fn read(text: &str) -> String {
         let (_, rest) = split_line(text).unwrap();
         let [argument] = &arguments(rest).unwrap()[..] else { panic!("{text}") };

@@ -1,4 +1,4 @@
-//! Finds a node's addresses and connects to one, before any SSH is spoken.
+//! Resolves a node's host name and opens the connection on which the SSH handshake will run.
 
 use super::proxy::{Stream, Through};
 use super::{DialError, Endpoint};
@@ -13,29 +13,31 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 
-/// When an address does not answer at once, the next one is tried beside it after this time.
+/// How long to wait for one address before the next address is tried in parallel.
 const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(250);
 
-/// The part of a dial's time that looking up the name may take.
+/// The fraction of the dial timeout that name resolution may use.
 const LOOK_UP_SHARE: f64 = 0.8;
 
-/// How long a dial waits for the address of a pod's Service. If there is none, the question goes on
-/// to name servers outside of Kubernetes, which may be slow.
+/// The timeout for resolving the name of a pod's Kubernetes Service. If the Service does not exist,
+/// the query is forwarded to name servers outside Kubernetes, which may be slow.
 const SERVICE_LOOK_UP_MAX: Duration = Duration::from_millis(500);
 
-/// Between attempts to connect to a pod. kube-proxy updates its rules once a second.
+/// The interval between attempts to connect to a pod. kube-proxy updates its rules once a second.
 const NEXT_ATTEMPT_AFTER: Duration = Duration::from_millis(400);
 
-/// A client also tries the next node if a host has not accepted its connection after this time. A
-/// kernel does that however busy the node is, so the host is far away or its packets are dropped.
+/// If the TCP connection is not established within this time, a client tries the next node in
+/// parallel. The kernel completes the TCP handshake even when the node is busy, so a delay means
+/// that the host is far away or that packets are being dropped.
 pub(crate) const SILENT_AFTER: Duration = Duration::from_millis(200);
 
 tokio::task_local! {
-    /// A dial within its scope notifies it after [`SILENT_AFTER`], and goes on.
+    /// Notified when a dial in this task has not connected within [`SILENT_AFTER`]. The dial itself
+    /// continues.
     pub(crate) static SILENCE: Arc<Notify>;
 }
 
-/// Connects to the endpoint, or starts its program.
+/// Opens a TCP connection to the endpoint, or starts its proxy command if it has one.
 pub(super) async fn reach(
     endpoint: &Endpoint,
     target: &str,
@@ -64,7 +66,7 @@ async fn connect(
     limit: Duration,
 ) -> Result<TcpStream, DialError> {
     match service_of_pod(host).filter(|_| is_in_pod()) {
-        // A pod's last address is of no use: the next pod of its name has another.
+        // Do not fall back to the last known address, because a recreated pod gets a new address.
         Some(service) => {
             let own = look_up(host, limit, names::look_up(host, port));
             connect_to_pod((&service, port), own, target).await
@@ -76,8 +78,8 @@ async fn connect(
     }
 }
 
-/// The name of the Service of one pod, for the name of a StatefulSet's pod: `paxos-0` for
-/// `paxos-0.paxos`, and `paxos-0.shop.svc` for `paxos-0.paxos.shop`.
+/// Derives the name of a per-pod Service from the host name of a StatefulSet pod. For example,
+/// `paxos-0.paxos` yields `paxos-0`, and `paxos-0.paxos.shop` yields `paxos-0.shop.svc`.
 fn service_of_pod(host: &str) -> Option<String> {
     let mut labels = host.splitn(3, '.');
     let (pod, set) = (labels.next()?, labels.next()?);
@@ -89,11 +91,13 @@ fn service_of_pod(host: &str) -> Option<String> {
     })
 }
 
-/// Connects to a pod by its Service, if it has one, or by its own name. A recreated pod has a new
-/// address, and DNS caches give the old one for up to 30 seconds; that of a Service never changes.
+/// Connects to a pod through its Service, and falls back to the pod's own address. The Service is
+/// preferred because its address never changes. A recreated pod has a new address, and DNS caches
+/// return the old address for up to 30 seconds.
 ///
-/// A connection stays with the pod to which its first packet was sent, even if that pod is gone. So
-/// new attempts are begun until one ends. The dial's deadline bounds their number.
+/// A connection attempt keeps being routed to the pod that its first packet was sent to, even if
+/// that pod no longer exists. This function therefore starts new attempts until one of them
+/// succeeds or fails. The dial timeout limits their number.
 async fn connect_to_pod(
     service: (&str, u16),
     own: impl Future<Output = Result<impl IntoIterator<Item = SocketAddr>, DialError>>,
@@ -117,10 +121,11 @@ async fn connect_to_pod(
     }
 }
 
-/// The addresses of a host. A name service that knows no answer may take much longer to say so
-/// than a dial may take in all, so less than that is left to it, and the error names the cause.
+/// Waits for the name lookup `answer`, for at most a fraction of the dial timeout `limit`. A
+/// resolver can take much longer than the dial timeout to report an unknown name. Giving up earlier
+/// lets the error identify name resolution as the cause.
 ///
-/// A look-up that is given up goes on, and serves the next dial.
+/// A lookup that times out continues in the background, and the next dial uses its result.
 async fn look_up<T>(
     host: &str,
     limit: Duration,
@@ -135,7 +140,8 @@ async fn look_up<T>(
     answer.map_err(|source| DialError::Resolve { host: host.to_owned(), source })
 }
 
-/// Tries every address, the next one beside the last when that does not answer quickly.
+/// Tries the addresses in order and returns the first connection. If an attempt is slow, the next
+/// attempt starts in parallel.
 async fn connect_any(
     mut waiting: VecDeque<SocketAddr>,
     target: &str,

@@ -1,9 +1,10 @@
-//! What a person's program dials with, read from the files that an ssh_config names: a private key,
-//! the certificate for it, and the host CAs of a known-hosts file.
+//! Loads a client's credentials from the files listed in its ssh_config: a private key, the key's
+//! certificate, and the host CAs in a known-hosts file.
 //!
-//! As strict as OpenSSH with `StrictHostKeyChecking yes`: a private key that others can read is
-//! refused, and only `@cert-authority` lines count. Bare host keys are not accepted here, so a
-//! known-hosts file without such a line for the host is an error and not an invitation to ask.
+//! The checks are as strict as OpenSSH with `StrictHostKeyChecking yes`. A private key that other
+//! users can read is rejected. Hosts are trusted only through `@cert-authority` lines, and never
+//! through plain host keys. If no such line matches the host, loading fails without prompting the
+//! user.
 
 use super::config_text::is_chosen;
 use super::{ClientIdentity, HostCheck};
@@ -16,50 +17,50 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// What a file must hold for this program to sign with it.
+/// The key types that the client can sign with, as shown in error messages.
 const SIGNING_KEY: &str = "Ed25519 or ECDSA key";
 
-/// Why there is nothing to dial with.
+/// Why a client's credentials could not be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum CredentialsError {
     /// A file cannot be read.
     #[error("cannot read the {what} {path}: {source}; {}", self.hint())]
     Read {
-        /// What it should hold.
+        /// The expected content, such as "certificate".
         what: &'static str,
-        /// Where.
+        /// The file's path.
         path: PathBuf,
-        /// Why not.
+        /// The I/O error.
         source: io::Error,
     },
-    /// A file holds something else.
+    /// A file does not have the expected content.
     #[error("{path} holds no {what} ({reason}); {}", self.hint())]
     Malformed {
-        /// What it should hold.
+        /// The expected content, such as "certificate".
         what: &'static str,
-        /// Where.
+        /// The file's path.
         path: PathBuf,
-        /// What the parser said.
+        /// The parser's error message.
         reason: String,
     },
-    /// Others can read the private key.
+    /// Other users can read the private key.
     #[error("the private key {path} has mode {mode:03o}, so others can read it; {}", self.hint())]
     Exposed {
-        /// Where.
+        /// The key file's path.
         path: PathBuf,
-        /// Its mode.
+        /// The key file's permission bits.
         mode: u32,
     },
-    /// The private key needs a passphrase, which is the agent's business.
+    /// The private key has a passphrase, so it can only be used through an ssh-agent.
     #[error("the private key {path} has a passphrase; {}", self.hint())]
     Encrypted {
-        /// Where.
+        /// The key file's path.
         path: PathBuf,
     },
     /// There is neither a key file nor an agent.
     #[error("there is no key to dial with: no IdentityFile in the ssh_config and no SSH_AUTH_SOCK")]
     NoKey,
-    /// No CA is known that could have signed the host's key.
+    /// The known-hosts files list no CA for the host.
     #[error(
         "{path} has no @cert-authority line for {host}, so the host cannot be checked; {}",
         self.hint()
@@ -94,12 +95,14 @@ impl Advise for CredentialsError {
     }
 }
 
-/// Reads the key and the certificate to dial with. A key with a passphrase, or without its file, is
-/// looked for in the agent whose socket is given; so is one of which `key` is the public half. As
-/// with `ssh`, the certificate beside the key counts where none is named.
+/// Loads the key and the certificate with which the client authenticates.
+///
+/// The ssh-agent at `agent` is used if the file `key` has a passphrase, is missing, or contains a
+/// public key. If `certificate` is `None`, the file `KEY-cert.pub` is used if it exists, as in
+/// `ssh`.
 ///
 /// # Errors
-/// [`CredentialsError`].
+/// Returns a [`CredentialsError`] if the key or the certificate is unusable.
 pub fn load_identity(
     key: Option<&Path>,
     certificate: Option<&Path>,
@@ -153,8 +156,9 @@ fn is_on_token(algorithm: &Algorithm) -> bool {
     matches!(algorithm, Algorithm::SkEd25519 | Algorithm::SkEcdsaSha2NistP256)
 }
 
-/// A key with each of the certificates that is for it, or else by itself. Without `key`, the same
-/// for whatever the agent holds.
+/// Returns one identity for each of the `certificates` that matches `key`. If none matches, returns
+/// a single identity loaded from `key` alone. If `key` is `None`, the identities use the agent's
+/// keys.
 pub(crate) fn load_identities(
     key: Option<&Path>,
     certificates: &[PathBuf],
@@ -180,7 +184,8 @@ fn is_pair(identity: &ClientIdentity) -> bool {
     }
 }
 
-/// The agent's key is told from its others by the public file beside the private one.
+/// Returns an identity that signs through the agent. The agent's key is selected by the `.pub` file
+/// next to `path`, or by the certificate if that file is unusable.
 fn with_agent(
     path: &Path,
     certificate: Option<Box<Certificate>>,
@@ -194,18 +199,19 @@ fn with_agent(
     Ok(ClientIdentity::Agent { socket: socket.to_owned(), key: Some(key), certificate })
 }
 
-/// Where OpenSSH looks for what belongs to a private key: `id.work` has `id.work.pub`.
+/// Appends `suffix` to the path of a private key, as OpenSSH does to find related files. For
+/// example, `id.work` becomes `id.work.pub`.
 pub(crate) fn with_suffix(private: &Path, suffix: &str) -> PathBuf {
     let mut path = private.as_os_str().to_owned();
     path.push(suffix);
     path.into()
 }
 
-/// Which CAs to trust for `host`, a host certificate's principal: those that the known-hosts files
-/// name for it. Of several files some may be missing.
+/// Loads the CAs that the known-hosts files list for `host`, which is the principal expected in the
+/// host certificate. If several files are given, missing files are skipped.
 ///
 /// # Errors
-/// [`CredentialsError`], also when there is none.
+/// Returns a [`CredentialsError`] if a file is unusable or no CA matches the host.
 pub fn load_host_check(files: &[PathBuf], host: &str) -> Result<HostCheck, CredentialsError> {
     let (mut believed, mut revoked) = (Vec::new(), Vec::new());
     for file in files {
@@ -221,13 +227,15 @@ pub fn load_host_check(files: &[PathBuf], host: &str) -> Result<HostCheck, Crede
     Ok(HostCheck::Authorities { believed, revoked })
 }
 
-/// Names a certificate in a refusal, with what its holder can see to be wrong with it.
+/// Describes a rejected certificate for an error message, and mentions if it has expired or is not
+/// yet valid.
 ///
-/// Call it after the answer: the node has judged the certificate between `asked` and now.
+/// Call this after the node has responded. `asked` is when the request was sent, so the node
+/// checked the certificate between `asked` and now.
 pub(super) fn describe(certificate: &Certificate, asked: SystemTime) -> String {
     let [asked, now] = [asked, SystemTime::now()]
         .map(|time| time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs());
-    // The end of the year 9999, the last that can be formatted.
+    // Clamp to the end of the year 9999, the latest time that can be formatted.
     let date = |seconds: u64| {
         let time = UNIX_EPOCH + Duration::from_secs(seconds.min(253_402_300_799));
         humantime::format_rfc3339_seconds(time)
@@ -245,7 +253,8 @@ pub(super) fn describe(certificate: &Certificate, asked: SystemTime) -> String {
 }
 
 impl ClientIdentity {
-    /// Whether a node may run a forced command in place of any that this identity asks for.
+    /// Returns whether this identity may have a certificate with the `force-command` option, which
+    /// makes the node run a fixed command instead of the requested one.
     pub(crate) fn may_force_command(&self) -> bool {
         match self {
             ClientIdentity::Certificate { certificate, .. }
@@ -352,7 +361,7 @@ mod tests {
         let path = key_file(directory.path(), 0o640);
         let error = load_identity(Some(&path), None, None).err().unwrap();
         assert!(matches!(error, CredentialsError::Exposed { mode: 0o640, .. }), "{error}");
-        // The last is how a Secret is mounted for a pod that is not root.
+        // Kubernetes mounts a Secret with mode 0440 in a pod that does not run as root.
         for mode in [0o600, 0o440] {
             let folder = tempfile::tempdir().unwrap();
             let path = key_file(folder.path(), mode);
@@ -380,15 +389,15 @@ mod tests {
         let path = key_file(directory.path(), 0o600);
         let public = directory.path().join("id.pub");
         let agent = Path::new("/agent.sock");
-        // The public half names a key in the agent.
+        // A public key file selects a key in the agent.
         let identity = load_identity(Some(&public), None, Some(agent));
         assert!(matches!(identity, Ok(ClientIdentity::Agent { key: Some(_), .. })));
-        // A dot in the name is no extension.
+        // A dot in the file name is not treated as the start of an extension.
         let work = directory.path().join("id.work");
         std::fs::rename(&public, directory.path().join("id.work.pub")).unwrap();
         let identity = load_identity(Some(&work), None, Some(agent));
         assert!(matches!(identity, Ok(ClientIdentity::Agent { key: Some(_), .. })));
-        // So is the certificate, without CertificateFile.
+        // Without `CertificateFile`, the certificate is found next to the key.
         let key = load_private_key(&path).unwrap();
         let valid = Validity::starting(SystemTime::now(), Duration::from_secs(60));
         let signed = peer_certificate(&key, key.public_key(), NodeId(1), "c", 1, valid).unwrap();

@@ -1,12 +1,13 @@
-//! The dialling side: for links to peers, and for people's programs.
+//! The SSH client, used both for links between nodes and by client programs.
 //!
-//! A dial resolves the name anew, tries every address, proves the host by its certificate (the
-//! exact name that is expected, a CA that is known; never a bare key, never trust on first use),
-//! and then authenticates itself. Everything together has one time limit.
+//! Each dial resolves the host name, tries every address, verifies the host certificate, and then
+//! authenticates. The certificate must have exactly the expected principal and be signed by a
+//! trusted CA. Plain host keys and trust on first use are not supported. One timeout covers the
+//! whole dial.
 //!
-//! What a connection receives is taken in russh's callbacks and kept in a bounded buffer per
-//! channel, so a channel without an active reader stops neither its connection nor the others on
-//! it. A command whose reader falls behind gets no more window, which holds the node back.
+//! russh's callbacks put incoming data into a bounded buffer per channel, so a channel that is not
+//! being read blocks neither the connection nor its other channels. If the reader of a command
+//! falls behind, the SSH window is no longer extended, which applies backpressure to the node.
 
 mod agent;
 mod callbacks;
@@ -44,50 +45,50 @@ pub use channel::{
 pub(crate) use connect::{SILENCE, SILENT_AFTER};
 pub(crate) use proxy::LastWords;
 
-/// Bytes that may wait for the kernel on a client's connection. At least all that the server's
-/// windows allow on 32 channels: with this much room a client always goes on reading, and the
-/// dead-lock of two ends that only write cannot form. Memory is taken only when it happens.
+/// The limit on outgoing bytes that a client buffers while the kernel's send buffer is full. It
+/// covers the server's windows on 32 channels, so the client never blocks on a write and keeps
+/// reading. This prevents a deadlock with both ends writing. The memory is allocated on demand.
 const CLIENT_WRITE_BEHIND_BYTES: usize = 40 << 20;
 
-/// The same on a link, which has one channel. russh reads no receipts while a write waits, and a
-/// thin line would look stalled.
+/// The write buffer limit for a link between nodes, which has one channel. Without the buffer a
+/// slow link would appear stalled, because russh reads no acknowledgements during a blocked write.
 const PEER_WRITE_BEHIND_BYTES: usize = 2 * WINDOW_BYTES as usize;
 
 /// How long a ProxyCommand may take to reach the node. `kubectl` may run a cloud's login program
 /// first, and `ssh` logs in at a bastion.
 const PROGRAM_START_MAX: Duration = Duration::from_secs(15);
 
-/// The user name in the protocol. No node looks at it: the key is the identity.
+/// The SSH user name. Nodes ignore it, because they identify a client by its key.
 pub(super) const USER: &str = "paxos";
 
-/// A global request that no host knows, and so every host refuses.
+/// An SSH global request that no server implements. The rejection serves as an acknowledgement.
 const RECEIPT_REQUEST: &str = "receipt@paxos.invalid";
 
-/// Padding that tests a path for large packets: more than two IP packets of Ethernet.
+/// Padding that tests whether the network delivers large packets. It exceeds two Ethernet frames.
 pub(crate) static PROBE: [u8; 4096] = [0; 4096];
 
 /// A node to dial.
 #[derive(Clone)]
 pub struct Endpoint {
-    /// Name or address.
+    /// The host name or IP address.
     pub host: String,
-    /// Port of its SSH server.
+    /// The port of the node's SSH server.
     pub port: u16,
-    /// The one name that its host certificate must carry.
+    /// The principal that the node's host certificate must have.
     pub host_principal: String,
-    /// The CAs that may have signed that certificate.
+    /// The CAs that are trusted to sign the host certificate.
     pub check: HostCheck,
-    /// A program whose standard input and output are the connection, as OpenSSH's ProxyCommand,
-    /// with `%h` and `%p` in its words; otherwise it is dialled.
+    /// A proxy command whose standard input and output carry the connection, like OpenSSH's
+    /// ProxyCommand. `%h` and `%p` are expanded. If `None`, the client connects over TCP.
     pub by_way_of: Option<Vec<String>>,
 }
 
 /// How a host key is verified.
 #[derive(Clone)]
 pub enum HostCheck {
-    /// The cluster's trust of the moment.
+    /// Verify against the CAs and revocations that the cluster currently uses.
     Trust(Arc<LiveTrust>),
-    /// As a known-hosts file says.
+    /// Verify against the entries of a known-hosts file.
     Authorities {
         /// Host CAs: the `@cert-authority` lines.
         believed: Vec<PublicKey>,
@@ -97,7 +98,7 @@ pub enum HostCheck {
 }
 
 impl HostCheck {
-    /// Believes these host CAs about every host.
+    /// Returns a check that trusts these CAs for every host.
     pub fn by(believed: Vec<PublicKey>) -> HostCheck {
         HostCheck::Authorities { believed, revoked: Vec::new() }
     }
@@ -108,9 +109,9 @@ impl HostCheck {
 pub enum ClientIdentity {
     /// A key, and the certificate for it.
     Certificate {
-        /// Signs.
+        /// The private key.
         key: Arc<PrivateKey>,
-        /// Says whose key it is.
+        /// The certificate that identifies the key's owner.
         certificate: Box<Certificate>,
     },
     /// A plain key that the inventory lists.
@@ -119,9 +120,9 @@ pub enum ClientIdentity {
     Agent {
         /// The agent's socket.
         socket: PathBuf,
-        /// Which of its keys; without one, each of them is tried.
+        /// The key to use. If `None`, every key in the agent is tried.
         key: Option<PublicKey>,
-        /// For that key.
+        /// The certificate to present with the key.
         certificate: Option<Box<Certificate>>,
     },
 }
@@ -129,18 +130,18 @@ pub enum ClientIdentity {
 /// Why a dial failed.
 #[derive(Debug, thiserror::Error)]
 pub enum DialError {
-    /// The text is no `host:port`.
+    /// The address is not of the form `host:port`.
     #[error("\"{0}\" is no address; give host:port, such as node1.example:7022 or [::1]:7022")]
     Address(String),
-    /// The name has no address, or the name service does not answer.
+    /// Name resolution failed or timed out.
     #[error("no address for {host}: {source}; check the name, and the name service")]
     Resolve {
-        /// The name.
+        /// The host name.
         host: String,
-        /// What the resolver said.
+        /// The resolver's error.
         source: io::Error,
     },
-    /// No address answers.
+    /// The TCP connection failed at every address.
     #[error(
         "cannot connect to {target}: {}; \
          check that the node runs and that the network lets this through",
@@ -149,61 +150,61 @@ pub enum DialError {
     Connect {
         /// The node that was dialled.
         target: String,
-        /// Each address and what happened.
+        /// Each address that was tried, with its error.
         attempts: Vec<(SocketAddr, io::Error)>,
     },
-    /// Too slow.
+    /// The dial timed out.
     #[error(
         "{target} did not finish {stage} within {limit:?}; it is overloaded, stopped, or cut off"
     )]
     Timeout {
         /// The node that was dialled.
         target: String,
-        /// What it did not finish.
+        /// The stage of the dial that timed out.
         stage: &'static str,
         /// The time limit.
         limit: Duration,
     },
-    /// The host did not prove that it is the one we mean.
+    /// The host's identity could not be verified.
     #[error("{target} is not trusted: {reason}; nothing was sent to it")]
     Host {
         /// The node that was dialled.
         target: String,
-        /// What is wrong with its proof.
+        /// Why verification failed.
         reason: String,
     },
-    /// The host ended the connection before it looked at any key.
+    /// The host disconnected before authentication began.
     #[error("{target} ended the connection: {reason}")]
     TurnedAway {
         /// The node that was dialled.
         target: String,
-        /// What it said.
+        /// The host's disconnect message.
         reason: String,
     },
-    /// The host does not let us in.
+    /// The host rejected the client's credentials.
     #[error("{target} refused {presented}; look for \"refused\" in `paxos-ctl logs`")]
     Denied {
         /// The node that was dialled.
         target: String,
-        /// The key or certificate.
+        /// A description of the rejected key or certificate.
         presented: String,
     },
-    /// The agent cannot help.
+    /// The ssh-agent failed, or does not hold a usable key.
     #[error("cannot use the ssh-agent at {socket}: {reason}; check SSH_AUTH_SOCK and `ssh-add -l`")]
     Agent {
-        /// Its socket.
+        /// The path of the agent's socket.
         socket: String,
-        /// What happened.
+        /// The error message.
         reason: String,
     },
-    /// The program that was to make the connection cannot be run.
+    /// The proxy command could not be started.
     #[error("cannot reach {target}: cannot run {program}: {source}; see that it is on the PATH")]
     Program {
         /// The node that was dialled.
         target: String,
-        /// What was to be run.
+        /// The command line.
         program: String,
-        /// Why not.
+        /// The I/O error.
         source: io::Error,
     },
     /// The connection broke before it was ready.
@@ -211,9 +212,9 @@ pub enum DialError {
     Broken {
         /// The node that was dialled.
         target: String,
-        /// When.
+        /// The stage of the dial that failed.
         stage: &'static str,
-        /// What happened.
+        /// The underlying error.
         source: russh::Error,
     },
 }
@@ -224,7 +225,7 @@ fn attempts_text(attempts: &[(SocketAddr, io::Error)]) -> String {
 }
 
 impl DialError {
-    /// Whether every address refused the connection: no process listens there.
+    /// Returns whether every address refused the connection, meaning that no process is listening.
     pub fn is_refused(&self) -> bool {
         let refused = |e: &io::Error| e.kind() == io::ErrorKind::ConnectionRefused;
         matches!(self, DialError::Connect { attempts, .. }
@@ -232,7 +233,7 @@ impl DialError {
     }
 }
 
-/// Why something on a connection failed.
+/// Why a channel could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum ChannelError {
     /// The connection or the channel is gone.
@@ -240,15 +241,15 @@ pub enum ChannelError {
     Gone {
         /// The node that was dialled.
         target: String,
-        /// What happened.
+        /// Why it closed.
         reason: String,
     },
-    /// The node answered no.
+    /// The node rejected the request.
     #[error("{target} does not offer {what}")]
     Refused {
         /// The node that was dialled.
         target: String,
-        /// What was asked for.
+        /// A description of the request.
         what: String,
     },
 }
@@ -267,7 +268,7 @@ pub fn parse_address(text: &str) -> Result<(String, u16), DialError> {
 }
 
 impl Endpoint {
-    /// The time that a dial may take beyond the usual, for the program that leads to the node.
+    /// Returns the extra time that a dial is allowed for starting its proxy command, if it has one.
     pub(crate) fn start_time(&self) -> Duration {
         if self.by_way_of.is_some() { PROGRAM_START_MAX } else { Duration::ZERO }
     }
@@ -285,11 +286,12 @@ pub struct Connection {
     shared: Arc<Shared>,
     target: String,
     control: SocketControl,
-    /// Where it leads; none through a program, or for a call-back.
+    /// The node's socket address. It is `None` with a proxy command, and if the peer opened the TCP
+    /// connection (a call-back).
     pub(super) address: Option<SocketAddr>,
 }
 
-/// Which of the two kinds of dialler this is.
+/// Whether a connection is dialled by a client program (`Person`) or by a node (`Peer`).
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Dialler {
     Person,
@@ -314,10 +316,10 @@ pub(super) async fn dial_as(
     dial_with(dialler, endpoint, (identity, &[]), settings, &mut LastWords::default()).await
 }
 
-/// The identity to offer first, and those to offer if it does not get in.
+/// The identity to try first, and the fallback identities.
 type Identities<'a> = (&'a ClientIdentity, &'a [ClientIdentity]);
 
-/// Leaves in `said` what the program that leads to the node complains about.
+/// Dials `endpoint`, trying the identities in order. `said` captures a proxy command's stderr.
 pub(crate) async fn dial_with(
     dialler: Dialler,
     endpoint: &Endpoint,
@@ -337,8 +339,8 @@ pub(crate) async fn dial_with(
     if let Stream::Through(through) = &mut stream {
         *said = std::mem::take(&mut through.said);
     }
-    // russh's task for the connection goes on by itself unless its stream fails, also when this
-    // future is dropped.
+    // russh's connection task keeps running until its stream fails, even if this future is dropped.
+    // The guard makes the stream fail.
     let unfinished = control.cut_on_drop();
     let secured = secure(dialler, stream, endpoint, identities, settings, &control);
     let outcome = tokio::time::timeout_at(deadline, secured).await;
@@ -406,7 +408,8 @@ async fn secure(
     Ok(Connection { handle, shared, target, control: control.clone(), address })
 }
 
-/// Why two identities did not get in. A refusal says more than an agent that lacks a key.
+/// Combines the errors of two identities. A rejection by the host takes precedence, because it is
+/// more informative than a key missing from the agent.
 fn both(first: DialError, second: DialError) -> DialError {
     match (first, second) {
         (DialError::Denied { target, presented }, DialError::Denied { presented: next, .. })
@@ -425,9 +428,10 @@ async fn offer(
     target: &str,
 ) -> Result<(), DialError> {
     match (authenticate(handle, identity, target).await, identity) {
-        // As `ssh` does: the key may be listed, whatever its certificate is worth here. And a
-        // certificate that ran out by the other side's clock, if not by ours, is refused by russh
-        // before the node can judge it; nodes accept the bare key of a member.
+        // Retry with the plain key, as `ssh` does, because the key may be authorized without its
+        // certificate. This also helps a node whose certificate has expired by the remote clock but
+        // not by its own. russh rejects that certificate before the remote node can check it, but
+        // nodes accept the plain key of a member.
         (Err(denied @ DialError::Denied { .. }), ClientIdentity::Certificate { key, .. }) => {
             let plain = ClientIdentity::Key(key.clone());
             let again = authenticate(handle, &plain, target).await;
@@ -466,7 +470,8 @@ async fn authenticate(
     judge_outcome(outcome, target, presented)
 }
 
-/// russh tells "no" and "the connection ended" apart only by the methods that remain.
+/// Converts russh's authentication result. russh reports a closed connection as a failure with no
+/// remaining methods, which is the only way to distinguish it from a rejection.
 pub(super) fn judge_outcome(
     outcome: AuthResult,
     target: &str,
@@ -484,14 +489,14 @@ pub(super) fn judge_outcome(
 }
 
 impl Connection {
-    /// Runs `command`, as `ssh node COMMAND` does. How long opening a channel may take is the
-    /// caller's to say; keepalives end a connection whose far end is dead.
+    /// Runs `command`, as `ssh node COMMAND` does. The caller must apply any timeout for opening
+    /// the channel. If the node is dead, keepalives eventually close the connection.
     pub async fn exec(&self, command: impl AsRef<[u8]>) -> Result<ExecChannel, ChannelError> {
         let (raw, read) = self.open_with_queue(Request::Exec(command.as_ref())).await?;
         Ok(ExecChannel::new(raw, read, UNREAD_BYTES_MAX))
     }
 
-    /// The same with a small buffer, for a caller that reads the output while it sends input.
+    /// Runs `command` with a small output buffer. The caller must keep reading while it sends.
     pub(crate) async fn stream(&self, command: &[u8]) -> Result<ExecChannel, ChannelError> {
         let (raw, read) = self.open_with_queue(Request::Exec(command)).await?;
         Ok(ExecChannel::new(raw, read, STREAMED_BYTES_MAX))
@@ -503,46 +508,48 @@ impl Connection {
         Ok(ExecChannel::new(raw, read, UNREAD_BYTES_MAX))
     }
 
-    /// The same, for a caller that has tasks of its own.
+    /// Opens a subsystem without spawning tasks for the channel. The caller's own tasks drive it.
     pub(crate) async fn direct_subsystem(&self, name: &str) -> Result<DirectChannel, ChannelError> {
         self.open(Request::Subsystem(name)).await.map(DirectChannel::new)
     }
 
-    /// Says goodbye. Without it, the connection ends when it and its channels are dropped.
+    /// Sends an SSH disconnect message. If this is not called, the connection closes once it and
+    /// all of its channels are dropped.
     pub async fn close(&self) {
         let _gone = self.handle.disconnect(Disconnect::ByApplication, "", "").await;
     }
 
-    /// Counts what this link to a peer sends, receives and exchanges from now on.
+    /// Starts recording this connection's traffic and re-keys in the metrics, as a link to `peer`.
     pub(super) fn count(&self, counters: &Arc<Counters>, peer: &str) {
         self.control.count(counters.labelled.traffic(peer));
         let _counted_already = self.shared.counters.set(Arc::clone(counters));
     }
 
-    /// Resolves when the host has received all that was sent before, and this padding. False if the
-    /// connection ends first.
+    /// Sends a request containing `padding` and waits for the response, which confirms that the
+    /// host has received all earlier data. Returns `false` if the connection closes first.
     pub(crate) async fn receipt(&self, padding: &[u8]) -> bool {
         let answer = self.handle.send_global_request(RECEIPT_REQUEST, padding, true).await;
         matches!(answer, Ok(_) | Err(russh::Error::RequestDenied))
     }
 
-    /// What the host proved itself with.
+    /// Returns the host certificate that was accepted during the handshake.
     pub(super) fn host(&self) -> Option<&DialledHost> {
         self.shared.host.get()
     }
 
-    /// Ends the connection at once, whatever it is doing.
+    /// Aborts the connection immediately.
     pub fn cut(&self) {
         self.control.cut();
     }
 
-    /// Resolves once the connection is over, with the reason.
+    /// Waits until the connection has closed, and returns the reason.
     pub async fn closed(&self) -> String {
         self.shared.over.cancelled().await;
         self.shared.reason()
     }
 
-    /// Without the channel's queue, russh grants window as soon as data arrives.
+    /// Opens a channel without backpressure. russh's receive queue is dropped, so russh extends the
+    /// window as soon as data arrives.
     pub(super) async fn open(&self, request: Request<'_>) -> Result<RawChannel, ChannelError> {
         self.open_with_queue(request).await.map(|(raw, _queue)| raw)
     }
@@ -575,7 +582,7 @@ impl Connection {
     }
 }
 
-/// What to ask for on a new channel.
+/// The request to send on a new channel.
 #[derive(Clone, Copy)]
 pub(super) enum Request<'a> {
     Exec(&'a [u8]),

@@ -1,7 +1,7 @@
-//! The bytes of a connection, whichever way they go: a socket of ours, or a program's standard
-//! input and output, as with OpenSSH's ProxyCommand.
+//! The byte stream underneath an SSH connection: either a TCP socket, or the standard input and
+//! output of a proxy command, like OpenSSH's ProxyCommand.
 //!
-//! A program is started without a shell, and ends with the connection.
+//! A proxy command is started without a shell, and is killed when the connection closes.
 
 use crate::wire::show::escape::one_line;
 use std::io;
@@ -14,28 +14,30 @@ use tokio::net::TcpStream;
 use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
 use tokio::sync::watch;
 
-/// One or the other.
+/// A TCP socket or the pipes of a proxy command.
 pub(crate) enum Stream {
     Dialled(TcpStream),
     Through(Box<Through>),
 }
 
-/// A program that is a connection.
+/// A running proxy command.
 pub(crate) struct Through {
-    /// Killed when it is dropped.
+    /// The process, which is killed when this handle is dropped.
     _child: Child,
     input: ChildStdin,
     output: ChildStdout,
     pub(super) said: LastWords,
 }
 
-/// How much of a program's standard error is kept: the end, where the reason follows any banner.
+/// How many bytes of the command's standard error are kept. The last bytes are kept, because the
+/// error message comes after any banner.
 const LAST_WORDS_BYTES_MAX: usize = 1024;
 
-/// How long its end is waited for. A process that the program has started may keep it open.
+/// How long to wait for EOF on standard error. A child process of the command may keep the pipe
+/// open.
 const LAST_WORDS_WAIT: Duration = Duration::from_millis(200);
 
-/// The end of what a program wrote to standard error; nothing if none was started.
+/// The tail of a proxy command's standard error. It is empty if no command was started.
 #[derive(Default)]
 pub(crate) struct LastWords(Option<watch::Receiver<Vec<u8>>>);
 
@@ -54,7 +56,7 @@ impl LastWords {
         LastWords(Some(words))
     }
 
-    /// On one line, escaped.
+    /// Returns the captured text as a single escaped line.
     pub(crate) async fn text(self) -> String {
         let Some(mut words) = self.0 else { return String::new() };
         let end = async { while words.changed().await.is_ok() {} };
@@ -65,8 +67,8 @@ impl LastWords {
 }
 
 impl Through {
-    /// Starts the program, with the host for `%h` and the port for `%p`. What it complains about is
-    /// kept and not shown: a link that is dialled again and again would fill a terminal.
+    /// Starts the proxy command, replacing `%h` with `host` and `%p` with `port`. Standard error is
+    /// captured, because repeated dials would otherwise flood the terminal.
     pub(crate) fn start(words: &[String], host: &str, port: u16) -> io::Result<Through> {
         let filled = |word: &String| fill(word, host, port);
         let mut words = words.iter().map(filled);
@@ -82,7 +84,7 @@ impl Through {
     }
 }
 
-/// `%h`, `%p` and `%%`, as OpenSSH has them.
+/// Expands `%h`, `%p` and `%%` as OpenSSH does.
 fn fill(word: &str, host: &str, port: u16) -> String {
     let mut filled = String::new();
     let mut chars = word.chars();

@@ -1,6 +1,7 @@
-//! Reads entries back from an open log: unwritten ones from memory, the rest from the segments.
+//! Reads entries from an open log. Entries that are still queued come from memory, and the others
+//! from the log's segment files.
 //!
-//! This waits for the disk. [`super::reader`] does it for peers, on a thread of its own.
+//! Reads block on the disk, so [`super::reader`] performs the reads for peers on a separate thread.
 
 use super::queue::Shared;
 use super::segment::{FRAME_HEADER_BYTES, claimed_frame_bytes, read_frame, segment_path};
@@ -15,13 +16,14 @@ use bytes::Bytes;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// How much one read takes from the disk, for the neighbours that are usually wanted next.
+/// The size of one disk read. It includes the following entries, which are usually needed next.
 const READ_BYTES: usize = 256 * 1024;
 
-/// How many slot locations one read looks up under the lock; a longer range takes several reads.
+/// The maximum number of slots that one read looks up while holding the lock. A longer range takes
+/// several reads.
 const READ_SLOTS_MAX: usize = 16 * 1024;
 
-/// A short read looks up fewer locations: one per this many bytes.
+/// The assumed entry size, used to look up fewer slots for a read with a small byte limit.
 const ENTRY_BYTES: usize = 64;
 
 /// Reads the entries of an open log.
@@ -31,18 +33,20 @@ pub(crate) struct Entries {
     storage: Arc<dyn Storage>,
 }
 
-/// Bytes of a segment, read in one go.
+/// A cached byte range of a segment.
 #[derive(Default)]
 struct Chunk {
     segment: u64,
     offset: u64,
     bytes: Bytes,
-    /// The segment. Kept for one read only: a deleted file takes room for as long as it is open.
+    /// The open segment file. It is closed after each `Entries::read`, because a deleted file uses
+    /// disk space as long as it is open.
     file: Option<Box<dyn Handle>>,
 }
 
 impl Chunk {
-    /// Where in the chunk the frame at `offset` of `segment` begins, if all of it is here.
+    /// Returns the position within the chunk of the frame at `offset` in `segment`, or `None`
+    /// unless the chunk contains the whole frame.
     fn find(&self, segment: u64, offset: u64) -> Option<usize> {
         if segment != self.segment {
             return None;
@@ -59,17 +63,17 @@ impl Entries {
         Entries { shared, directory, storage }
     }
 
-    /// Another handle to the same entries, for another thread.
+    /// Returns another handle to the same log, for use on another thread.
     pub(crate) fn again(&self) -> Entries {
         Entries::new(Arc::clone(&self.shared), &self.directory, Arc::clone(&self.storage))
     }
 
-    /// How many bytes this process has written to the log.
+    /// Returns the number of bytes that this process has written to the log.
     pub(super) fn written_bytes(&self) -> u64 {
         self.shared.metrics.written_bytes.get()
     }
 
-    /// As [`crate::disk::Log::read`].
+    /// Reads chosen entries. See [`crate::disk::Log::read`].
     pub(crate) fn read(
         &self,
         first: Slot,
@@ -92,7 +96,7 @@ impl Entries {
                         Err(_) if self.shared.is_dropped(slot) => break,
                         Err(error) => {
                             self.shared.found_damage(place.in_file().0, Some(slot), &error);
-                            // The entries before the failed one are good.
+                            // If any entries were read before the error, return them instead.
                             if entries.is_empty() {
                                 return Err(error);
                             }
@@ -144,7 +148,7 @@ impl Entries {
         }
     }
 
-    /// Up to `bytes_max` bytes of a segment from `offset` on, less at the segment's end.
+    /// Fills `chunk` with up to `bytes_max` bytes of `segment`, starting at `offset`.
     fn read_chunk(
         &self,
         chunk: &mut Chunk,

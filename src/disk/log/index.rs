@@ -1,15 +1,16 @@
-//! Where the value of each slot is.
+//! An in-memory index from each slot to the log record that holds its value.
 //!
-//! A slot may have several records, and which of them holds the chosen value is a matter of three
-//! rules, the same for every implementation of the log:
+//! A slot can have several records. All log implementations select among them by three rules:
 //!
-//! * an acceptance replaces an earlier acceptance of its slot, for its ballot is not lower;
-//! * a learned value is the chosen one, and an acceptance that comes later does not replace it: it
-//!   may be that of an old leader under a ballot below the one that chose;
-//! * what is within the chosen prefix stays as it is, for the same reason.
+//! * An `Accepted` record replaces an earlier `Accepted` record, because its ballot is at least as
+//!   high.
+//! * A `Learned` record holds the chosen value, and a later `Accepted` record does not replace it.
+//!   That record could come from an old leader, whose ballot is lower than the winning ballot.
+//! * For the same reason, slots in the *chosen prefix* never change. The chosen prefix is the
+//!   gap-free run of chosen slots at the start of the log.
 //!
-//! The cost is eight bytes of memory for each slot that no snapshot holds, which makes a read one
-//! seek.
+//! The index uses eight bytes for each slot that is not covered by a snapshot. In return, a read
+//! needs only one seek.
 
 use crate::paxos::ballot::Slot;
 use crate::paxos::message::Entry;
@@ -19,10 +20,10 @@ use bytes::Bytes;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// Maps slots to locations. The owner chooses the type of a location.
+/// Maps slots to locations of type `P`.
 #[derive(Debug, Clone)]
 pub(crate) struct SlotIndex<P> {
-    /// Slots below this one are dropped; snapshots hold them.
+    /// The lowest indexed slot. Lower slots are covered by a snapshot.
     first: Slot,
     /// Locations of the slots from `first` to the end of the chosen prefix.
     chosen: VecDeque<P>,
@@ -37,39 +38,41 @@ struct Open<P> {
 }
 
 impl<P: Clone> SlotIndex<P> {
-    /// The index of a log that continues from a snapshot up to `chosen`; slot 0 for a new log.
+    /// Creates the index for a log that follows a snapshot of the slots up to `chosen`. Pass slot 0
+    /// for a new log.
     pub(crate) fn after(chosen: Slot) -> SlotIndex<P> {
         SlotIndex { first: chosen.next(), chosen: VecDeque::new(), open: SlotMap::new() }
     }
 
-    /// The first slot whose location is kept once it is chosen.
+    /// Returns the lowest slot that has not been dropped.
     pub(crate) fn first(&self) -> Slot {
         self.first
     }
 
-    /// The end of the chosen prefix.
+    /// Returns the last slot of the chosen prefix.
     pub(crate) fn chosen(&self) -> Slot {
         Slot(self.first.previous().0 + self.chosen.len() as u64)
     }
 
-    /// Drops the slots below `first`, which are chosen and which snapshots hold.
+    /// Drops the slots below `first`, which must be chosen and covered by a snapshot.
     pub(super) fn drop_below(&mut self, first: Slot) {
         if first <= self.first {
             return;
         }
         let dropped = usize::try_from(first.0 - self.first.0).unwrap_or(usize::MAX);
         self.chosen.drain(..dropped.min(self.chosen.len()));
-        // Shrink to twice the remaining size, or one long history would cost memory for ever.
+        // Release excess capacity, so that a log that was once long does not use memory forever.
         self.chosen.shrink_to(2 * self.chosen.len());
         self.open.drop_below(first);
         self.first = first;
     }
 
-    /// Indexes a record. `place` gives the location of its value, if it carries one that counts.
+    /// Indexes a record. If the record sets its slot's value, `place` is called to get the
+    /// location.
     ///
     /// # Panics
-    /// When it calls a slot chosen whose value was never recorded. Replay returns an error for such
-    /// a log; appending such a record is a fault of the core.
+    /// Panics if the record marks a slot as chosen before any value was recorded for it. Replay
+    /// returns an error for such a log, so this indicates a bug in the protocol code.
     pub(crate) fn note(
         &mut self,
         record: &Record<Bytes>,
@@ -108,7 +111,8 @@ impl<P: Clone> SlotIndex<P> {
         }
     }
 
-    /// Where the chosen value of a slot within the chosen prefix is, unless it was dropped.
+    /// Returns the location of a slot's chosen value, or `None` if the slot has been dropped or is
+    /// beyond the chosen prefix.
     pub(super) fn get_chosen(&self, slot: Slot) -> Option<&P> {
         self.chosen.get(self.offset(slot)?)
     }
@@ -117,7 +121,8 @@ impl<P: Clone> SlotIndex<P> {
         usize::try_from(slot.0.checked_sub(self.first.0)?).ok()
     }
 
-    /// The location of a slot's newest value, chosen or not, to be replaced when the value moves.
+    /// Returns the location of a slot's current value, chosen or not, so that the caller can update
+    /// it.
     pub(crate) fn get_mut(&mut self, slot: Slot) -> Option<&mut P> {
         if slot > self.chosen() {
             return self.open.get_mut(slot).map(|open| &mut open.place);

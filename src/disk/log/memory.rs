@@ -1,7 +1,8 @@
-//! A log without a disk, for the simulator and for tests.
+//! An in-memory log for the simulator and for tests.
 //!
-//! [`MemoryDisk`] outlives a crash; [`MemoryLog`] is one run of a process over it. Nothing becomes
-//! durable by itself: the test says when and how much, and what a crash leaves behind.
+//! A [`MemoryDisk`] survives simulated crashes, and a [`MemoryLog`] represents one process that has
+//! opened it. Records never become durable automatically. The test decides when to sync, and how
+//! many unsynced records survive a crash.
 
 use super::index::SlotIndex;
 use crate::disk::{Log, LogError, command_bytes};
@@ -11,7 +12,7 @@ use crate::paxos::record::{LogPosition, Record, Recovered, ReplayError};
 use bytes::Bytes;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The records, durable or not. Clones are handles of one disk.
+/// A simulated disk with synced and unsynced records. Clones refer to the same disk.
 #[derive(Debug, Clone, Default)]
 pub struct MemoryDisk {
     state: Arc<Mutex<MemoryState>>,
@@ -22,7 +23,8 @@ struct MemoryState {
     records: Vec<Record<Bytes>>,
     durable: usize,
     full: bool,
-    /// How often the disk was opened; only the newest log may use it.
+    /// A generation number that increases on every open or crash. Only a log of the current
+    /// generation may append.
     life: u64,
 }
 
@@ -35,16 +37,16 @@ pub struct MemoryLog {
 }
 
 impl MemoryDisk {
-    /// An empty disk.
+    /// Creates an empty disk.
     pub fn new() -> MemoryDisk {
         MemoryDisk::default()
     }
 
-    /// Opens the log as a new process would. Records that were not durable are lost, as after
-    /// [`MemoryDisk::crash`] with nothing kept.
+    /// Opens the log as a new process would. All unsynced records are lost, as after
+    /// [`MemoryDisk::crash`] with `kept` set to 0.
     ///
     /// # Errors
-    /// When the records contradict each other.
+    /// Fails if the records contradict each other.
     pub fn open(&self) -> Result<(MemoryLog, Recovered<Bytes>), ReplayError> {
         self.crash(0);
         let mut state = self.state();
@@ -66,7 +68,7 @@ impl MemoryDisk {
         LogPosition(state.durable as u64)
     }
 
-    /// How many records a crash may lose.
+    /// Returns the number of records that a crash could lose.
     pub fn unsynced(&self) -> usize {
         let state = self.state();
         state.records.len() - state.durable
@@ -87,14 +89,15 @@ impl MemoryDisk {
     }
 
     fn state(&self) -> MutexGuard<'_, MemoryState> {
-        // No method leaves the state half changed, so a panic elsewhere does not spoil it.
+        // Poisoning can be ignored, because no method leaves the state partly updated.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Log for MemoryLog {
     /// # Panics
-    /// When the disk was crashed or opened anew since: the process that owns this log is dead.
+    /// Panics if the disk has crashed or been reopened since this log was opened, because the
+    /// simulated process is then dead.
     fn append(&mut self, records: Vec<Record<Bytes>>) {
         let mut state = self.disk.state();
         assert_eq!(state.life, self.life, "a dead process appends to its log");

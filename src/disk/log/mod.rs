@@ -1,23 +1,23 @@
-//! The log on disk: a directory of segment files that one process owns.
+//! The on-disk log: a directory of segment files that one process owns.
 //!
 //! ```text
-//! <directory>/LOCK                       held while open, names the process
-//! <directory>/00000000000000000001.log   segments; see `segment` for what is in them
-//! <directory>/spare                      the next segment, while it is prepared
+//! <directory>/LOCK                       locked while the log is open; contains the process ID
+//! <directory>/00000000000000000001.log   a segment; see `segment` for the format
+//! <directory>/spare                      the next segment, while it is being prepared
 //! ```
-//! [`DiskLog`] is the handle of the node's thread. It waits for the disk only in [`Log::read`],
-//! which is used at startup. The other parts are [`Writer`] and [`Reader`]: [`open`] gives each a
-//! thread of its own, and [`open_stepped`] leaves them to the caller. Appended records that are not
-//! yet written stay readable from memory.
 //!
-//! Segments whose entries are in snapshots are deleted; see `retention`.
+//! The node's thread uses a [`DiskLog`], which blocks on the disk only in [`Log::read`] at startup.
+//! A [`Writer`] and a [`Reader`] do all other I/O. [`open`] runs each on its own thread, whereas
+//! [`open_stepped`] lets the caller drive them. Records that are still queued for writing can be
+//! read from memory.
 //!
-//! * Files: `segment` is their layout, `segment_reader` reads one, `spare` prepares the next, and
-//!   `recovery` replays them all at startup.
+//! * Files: `segment` defines the format, `segment_reader` reads a segment, and `spare` prepares
+//!   the next segment. `recovery` replays the log at startup, and `retention` deletes segments that
+//!   a snapshot covers.
 //! * Writing: `queue` holds appended records, [`writer`] writes them, and `thread` runs the writer.
 //! * Reading: `index` locates a slot's value, `entries` reads it, and [`reader`] serves peers at
 //!   the rate that `reader_pace` sets.
-//! * [`memory`] is a log without a disk, for tests.
+//! * [`memory`] is an in-memory log for tests.
 
 mod entries;
 mod index;
@@ -61,16 +61,17 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use writer::Writer;
 
-/// A segment's length by default: a new one every 40,000 writes of 256 bytes. The log takes up to
-/// three segments more than it needs, and a start reads two of them.
+/// The default segment size, which holds about 40,000 writes of 256 bytes. The log uses up to three
+/// segments more than it needs, and two of those are read at startup.
 const SEGMENT_BYTES: u64 = 16 * 1024 * 1024;
 
-/// Offsets are kept in 32 bits, and a segment's tail is read whole when it is checked.
+/// The maximum segment size. Offsets must fit in 32 bits, and recovery reads the whole tail of a
+/// segment into memory.
 const SEGMENT_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 
-/// Once this much waits to be written, the node should accept no more proposals. It is two seconds'
-/// worth for a slow disk (30 MB/s), which is beyond any election timeout: another leader answers
-/// requests that wait longer.
+/// The size of the write queue above which the node should reject proposals. A slow disk (30 MB/s)
+/// needs two seconds for this much. That exceeds any election timeout, so a new leader would serve
+/// requests that had to wait longer.
 const QUEUE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 const LOCK_NAME: &str = "LOCK";
@@ -78,17 +79,18 @@ const LOCK_NAME: &str = "LOCK";
 /// Only the node's user may enter the directory.
 const DIRECTORY_MODE: u32 = 0o700;
 
-/// Group and others may not write.
+/// The group and other write bits, which must not be set on the directory.
 const EXPOSED_MODE: u32 = 0o022;
 
-/// What the kubelet makes of the directory for a pod's `fsGroup`. Only that pod sees the volume.
+/// The mode that the kubelet sets when a pod has an `fsGroup`. It is accepted because only that pod
+/// can access the volume.
 const SHARED_IN_POD_MODE: u32 = 0o2770;
 
 /// The settings of a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogSettings {
-    /// The length of new segments, in bytes: a multiple of 32, from 8 KiB to 1 GiB. It bounds the
-    /// size of a record; what the store allows needs 4 MiB.
+    /// The size of new segments in bytes. It must be a multiple of 32, from 8 KiB to 1 GiB. A
+    /// record must fit in a segment, and the largest record that the store allows needs 4 MiB.
     pub segment_bytes: u64,
 }
 
@@ -98,8 +100,8 @@ impl Default for LogSettings {
     }
 }
 
-/// Where a value is, in eight bytes: the position of its record while that waits to be written,
-/// then the segment and the offset of its frame.
+/// The location of a value, packed into eight bytes. For a queued record this is its log position.
+/// For a written record it is the segment number and the offset within the segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct FrameLocation(u64);
 
@@ -116,7 +118,7 @@ impl FrameLocation {
         FrameLocation(segment << 32 | offset)
     }
 
-    /// The segment number and offset of a record that was written.
+    /// Returns the segment number and offset. The record must have been written.
     pub(super) fn in_file(self) -> (u64, u64) {
         (self.0 >> 32, self.0 & u64::from(u32::MAX))
     }
@@ -127,32 +129,33 @@ impl FrameLocation {
     }
 }
 
-/// The log of one node. Dropping it writes what waits, then ends.
+/// The log of one node. Dropping it writes the queued records and stops the log's threads.
 pub struct DiskLog {
     shared: Arc<Shared>,
     /// The position of the next record.
     end: LogPosition,
-    /// For reads that may wait for the disk.
+    /// Performs blocking reads.
     entries: Entries,
-    /// For reads that must not wait for the disk.
+    /// Queues asynchronous reads for the reader.
     requests: Arc<Requests>,
-    /// Each reader gets a copy.
+    /// The scrubber, which checks segments for corruption. Each reader gets its own copy.
     scrub: LogScrub,
-    /// None if the caller steps the writer.
+    /// The writer's thread, or `None` if the caller drives the writer.
     writer: Option<JoinHandle<()>>,
-    /// None if the caller steps the reader.
+    /// The reader's thread, or `None` if the caller drives the reader.
     reader: Option<ReaderThread>,
-    /// Held, never read.
+    /// Keeps the directory locked until the log is dropped.
     _lock: Option<FileLock>,
 }
 
-/// Opens the log in `directory`, which is created if missing, and replays it. Writes are counted in
-/// `metrics`; `beat` is the writer's (see [`super::watched`]); `on_event` is called from the log's
-/// thread and must not wait.
+/// Opens the log in `directory`, which is created if it is missing, and replays it.
+///
+/// `beat` is the writer's watchdog heartbeat (see [`super::watched`]). `on_event` is called from
+/// the log's threads and must not block.
 ///
 /// # Errors
-/// When the directory is in use, another node's, open to other users, damaged, or cannot be read or
-/// written.
+/// Fails if the directory is in use, belongs to another node, is writable by other users, is
+/// damaged, or cannot be read or written.
 pub fn open(
     directory: &Path,
     owner: LogOwner,
@@ -163,13 +166,13 @@ pub fn open(
     open_with(directory, owner, LogSettings::default(), Arc::new(Kernel), metrics, beat, on_event)
 }
 
-/// As [`open`], with the caller's settings and file system.
+/// Like [`open`], but with the given settings and file system.
 ///
 /// # Errors
-/// As [`open`].
+/// See [`open`].
 ///
 /// # Panics
-/// When the settings are out of range.
+/// Panics if the settings are out of range.
 pub fn open_with(
     directory: &Path,
     owner: LogOwner,
@@ -203,15 +206,15 @@ pub fn open_with(
     Ok((log, recovered))
 }
 
-/// As [`open_with`], but nothing is written unless the caller lets the writer take its steps, and
-/// nothing is read for peers unless the reader does (see [`DiskLog::reader`]). The directory must
-/// exist, and only the caller may use it: it is neither created nor locked.
+/// Like [`open_with`], but starts no threads. The caller must call `step` on the returned writer,
+/// and on a [`DiskLog::reader`] to serve peers. The directory is neither created nor locked, so it
+/// must exist and must not be used by another process.
 ///
 /// # Errors
-/// When the directory is another node's, damaged, or cannot be read or written.
+/// Fails if the directory belongs to another node, is damaged, or cannot be read or written.
 ///
 /// # Panics
-/// When the settings are out of range.
+/// Panics if the settings are out of range.
 pub fn open_stepped(
     directory: &Path,
     owner: LogOwner,
@@ -275,10 +278,10 @@ pub(super) fn prepare_directory(directory: &Path) -> Result<(), LogError> {
     Ok(())
 }
 
-/// Reads a log that no process uses. Changes nothing, not even a tail that a crash tore.
+/// Replays a closed log without modifying it. Even a torn write at its end is not repaired.
 ///
 /// # Errors
-/// When a process uses the log, and as [`open`].
+/// Fails if a process has the log open, and otherwise like [`open`].
 pub fn survey(directory: &Path, owner: &LogOwner) -> Result<Recovered<Bytes>, LogError> {
     if is_in_use(directory) {
         return Err(LogError::InUse { path: directory.to_owned(), holder: None });
@@ -286,7 +289,7 @@ pub fn survey(directory: &Path, owner: &LogOwner) -> Result<Recovered<Bytes>, Lo
     scan(directory, owner, &mut |_| {})
 }
 
-/// Reads a log, also one that is in use, and changes nothing.
+/// Replays a log without modifying it, and calls `visit` for each record. The log may be in use.
 pub(crate) fn scan(
     directory: &Path,
     owner: &LogOwner,
@@ -296,7 +299,8 @@ pub(crate) fn scan(
     Ok(replayed.recovered)
 }
 
-/// Whether a log was begun in this directory. A directory that cannot be examined counts as a log.
+/// Returns whether `directory` contains a log. Also returns `true` if the directory exists but
+/// cannot be read.
 pub fn exists(directory: &Path) -> bool {
     match std::fs::read_dir(directory) {
         Ok(entries) => entries.flatten().any(|entry| is_segment(&entry.file_name())),
@@ -304,8 +308,8 @@ pub fn exists(directory: &Path) -> bool {
     }
 }
 
-/// Whether a process has the log in this directory open. A killed process may hold it briefly after
-/// it has disappeared, until the kernel finishes its last write.
+/// Returns whether a process has the log in `directory` open. A killed process may keep the lock
+/// briefly, until the kernel finishes its last write.
 pub fn is_in_use(directory: &Path) -> bool {
     let lock = File::open(directory.join(LOCK_NAME)).and_then(FileLock::try_new);
     lock.is_ok_and(|free| free.is_none())
@@ -321,7 +325,7 @@ fn lock(directory: &Path) -> Result<FileLock, LogError> {
     options.read(true).write(true).create(true).truncate(false).mode(0o600);
     let file = options.open(&path).map_err(failed("open"))?;
     let Some(lock) = FileLock::try_new(file).map_err(failed("lock"))? else {
-        // Only for the message, which is also correct without the process id.
+        // Ignore read errors, because the process ID is only used in the error message.
         let holder = std::fs::read_to_string(&path).unwrap_or_default();
         let holder = Some(holder.trim().to_owned()).filter(|holder| !holder.is_empty());
         return Err(LogError::InUse { path: directory.to_owned(), holder });
@@ -390,12 +394,12 @@ pub(super) enum Found {
 }
 
 impl DiskLog {
-    /// How many records were ever appended.
+    /// Returns the total number of records that have ever been appended.
     pub fn end(&self) -> LogPosition {
         self.end
     }
 
-    /// A reader for peers, for a caller that steps it.
+    /// Creates a reader that serves the requests of peers. The caller must drive it with `step`.
     pub fn reader(&self) -> Reader {
         Reader::new(self.entries.again(), Arc::clone(&self.requests), self.scrub.again())
     }
@@ -406,7 +410,7 @@ impl Drop for DiskLog {
         self.requests.stop();
         self.shared.stop();
         if let Some(writer) = self.writer.take() {
-            // A panic of the writer has ended the process already.
+            // This cannot fail, because a panic in the writer aborts the process.
             let _ = writer.join();
         }
         if let Some(reader) = self.reader.take() {
@@ -418,7 +422,7 @@ impl Drop for DiskLog {
 /// The state that the node's thread and the writer share.
 pub(super) struct Books {
     pub index: SlotIndex<FrameLocation>,
-    /// Values of records that wait to be written, in the order in which they will be.
+    /// The values of the queued records, in log order.
     pub waiting: std::collections::VecDeque<(LogPosition, Arc<Entry<Bytes>>)>,
 }
 
@@ -432,12 +436,12 @@ impl Books {
         });
     }
 
-    /// Notes that the record of `slot` at `position` is in a file now.
+    /// Records that the record for `slot` at `position` has been written to `place`.
     pub(super) fn settle(&mut self, slot: Slot, position: LogPosition, place: FrameLocation) {
         if self.waiting.pop_front_if(|(first, _)| *first == position).is_none() {
             return;
         }
-        // A later record of the slot may have taken its place meanwhile.
+        // Leave the index unchanged if a later record for the slot has superseded this record.
         if let Some(current) = self.index.get_mut(slot)
             && *current == FrameLocation::waiting(position)
         {
@@ -445,7 +449,8 @@ impl Books {
         }
     }
 
-    /// Where the chosen values of `first..=last` are, up to `count_max` of them, without gaps.
+    /// Locates the chosen values of `first..=last`. Stops after `count_max` values or at the first
+    /// slot that is not available.
     pub(super) fn look_up(&self, first: Slot, last: Slot, count_max: usize) -> Vec<Found> {
         let mut found = Vec::new();
         let mut slot = first;

@@ -1,5 +1,5 @@
-//! The queue of appended records that wait to be written, shared by the node's thread and the
-//! writer.
+//! The state shared by the node's thread and the log's writer. It contains the queue of records to
+//! write, and the status of disk space and of damaged segment files.
 
 use super::index::SlotIndex;
 use super::{Books, Found, FrameLocation};
@@ -15,28 +15,28 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
-/// Bytes that a record adds to the queue's size beyond its command.
+/// The size that is counted for each queued record in addition to its command.
 const RECORD_OVERHEAD_BYTES: usize = 128;
 
-/// This much is written immediately, even if no message waits for it. Within [`LAZY_SYNC`] a node
-/// that catches up learns entries that take over a hundred megabytes of memory.
+/// The queue is flushed at this size even if no sync was requested. Otherwise a node that is
+/// catching up could queue more than a hundred megabytes within [`LAZY_SYNC`].
 const LAZY_BYTES_MAX: usize = 2 << 20;
 
-/// What the node's thread and the writer share. No lock is held during a system call.
+/// The state shared by the node's thread and the writer. No lock is held during a system call.
 pub(crate) struct Shared {
     state: Mutex<QueueState>,
-    /// Signalled when records wait or the log must stop.
+    /// Signalled when a sync is requested or the log is closing.
     wake: Condvar,
-    /// Whether the disk had no room when the next segment was to be made.
+    /// Whether the disk was full when the log last tried to create a segment.
     lacks_room: AtomicBool,
-    /// The cause of that is a lack of inodes.
+    /// Whether the disk was full because it had no free inodes.
     lacks_inodes: AtomicBool,
     /// See [`crate::disk::Log::expect_truncation`].
     expects_truncation: AtomicBool,
     /// See [`crate::disk::Log::allow_sparse_segments`].
     allows_sparse: AtomicBool,
     pub metrics: LogMetrics,
-    /// The writer's watchdog beat.
+    /// The writer's watchdog heartbeat.
     pub beat: Beat,
 }
 
@@ -44,20 +44,21 @@ struct QueueState {
     queue: VecDeque<Record<Bytes>>,
     /// Size of the records that are appended and not yet durable.
     waiting_bytes: usize,
-    /// A sync was requested for what is in the queue.
+    /// Whether a sync has been requested for the queued records.
     wanted: bool,
-    /// The writer waits for work. Waking it costs a system call even when it is not waiting.
+    /// Whether the writer is waiting on `wake`. This avoids needless notifications, each of which
+    /// costs a system call.
     is_asleep: bool,
     stopping: bool,
     books: Books,
     extent: Extent,
     /// The newest segment that is damaged and still needed.
     damage: Option<(u64, LogDamage)>,
-    /// The writer has not looked at the damage yet.
+    /// Whether `damage` has changed since the writer last checked it.
     is_damage_new: bool,
 }
 
-/// What the writer remembers of a record once it is in a block.
+/// The metadata that the writer keeps for an encoded record until the record is durable.
 pub(crate) struct Written {
     pub position: LogPosition,
     pub slot: Option<Slot>,
@@ -139,7 +140,7 @@ impl Shared {
         self.state().waiting_bytes
     }
 
-    /// Whether there is room for the next segment, as far as is known.
+    /// Returns `false` if the disk is known to have no space for the next segment.
     pub(crate) fn has_room(&self) -> bool {
         !self.lacks_room.load(Ordering::Relaxed)
     }
@@ -148,12 +149,12 @@ impl Shared {
         !self.has_room() && self.lacks_inodes.load(Ordering::Relaxed)
     }
 
-    /// There was no room in this directory: records why.
+    /// After a disk-full error in `directory`, records whether the cause is a lack of inodes.
     pub(super) fn find_cause(&self, directory: &std::path::Path) {
         self.lacks_inodes.store(crate::disk::files::lacks_inodes(directory), Ordering::Relaxed);
     }
 
-    /// Records whether there is room for the next segment.
+    /// Records whether there is disk space for the next segment.
     pub(super) fn found_room(&self, has_room: bool) {
         self.lacks_room.store(!has_room, Ordering::Relaxed);
     }
@@ -178,14 +179,14 @@ impl Shared {
         self.state().extent
     }
 
-    /// The log consists of these segments now. Damage to earlier ones no longer matters.
+    /// Sets the range of segments that the log still needs, and forgets damage in older segments.
     pub(super) fn set_extent(&self, extent: Extent) {
         let mut state = self.state();
         state.extent = extent;
         state.damage.take_if(|(segment, _)| *segment < extent.first_segment);
     }
 
-    /// Records that a segment cannot be read back, perhaps at the entry of this slot.
+    /// Records that `segment` is unreadable. `slot` is the slot whose read failed, if known.
     pub(crate) fn found_damage(&self, segment: u64, slot: Option<Slot>, error: &LogError) {
         let mut state = self.state();
         if segment < state.extent.first_segment {
@@ -202,7 +203,7 @@ impl Shared {
         drop(state);
         self.metrics.unreadable.inc();
         if is_new {
-            // The hint in this error applies only to a starting node.
+            // Omit the error's hint, which only applies at startup.
             let error = match error {
                 LogError::Corrupt { path, offset, why } => {
                     format!("{} is damaged at byte {offset}: {why}", path.display())
@@ -222,14 +223,15 @@ impl Shared {
         self.state().damage.map(|(_, damage)| damage)
     }
 
-    /// The damaged segment, as long as no later one is known that the log could begin with.
+    /// Acknowledges new damage. Returns the damaged segment, unless `damage_ends_at` has already
+    /// determined when it can be deleted.
     pub(super) fn take_damaged_segment(&self) -> Option<u64> {
         let mut state = self.state();
         state.is_damage_new = false;
         state.damage.filter(|(_, damage)| damage.last.is_none()).map(|(segment, _)| segment)
     }
 
-    /// The damaged segment may go once a snapshot includes this slot.
+    /// Records that the damaged `segment` can be deleted once a snapshot covers the slot `last`.
     pub(super) fn damage_ends_at(&self, segment: u64, last: Slot) {
         if let Some((_, damage)) = self.state().damage.as_mut().filter(|(at, _)| *at == segment) {
             damage.last = Some(last);
@@ -240,23 +242,23 @@ impl Shared {
         self.state().books.look_up(first, last, count_max)
     }
 
-    /// Whether the slot's value is needed no more, because snapshots hold it.
+    /// Returns whether `slot` has been truncated from the log because a snapshot covers it.
     pub(super) fn is_dropped(&self, slot: Slot) -> bool {
         slot < self.state().books.index.first()
     }
 
-    /// Asks the writer to end once nothing waits.
+    /// Asks the writer to exit once the queue is empty.
     pub(crate) fn stop(&self) {
         self.state().stopping = true;
         self.wake.notify_one();
     }
 
-    /// Whether the log is to end.
+    /// Returns whether the log is closing.
     pub(super) fn is_stopping(&self) -> bool {
         self.state().stopping
     }
 
-    /// Whether a sync was requested for what is in the queue, or damage was found.
+    /// Returns whether the writer has urgent work: a requested sync or newly found damage.
     pub(crate) fn is_wanted(&self) -> bool {
         let state = self.state();
         (state.wanted && !state.queue.is_empty()) || state.is_damage_new
@@ -269,8 +271,9 @@ impl Shared {
         std::mem::take(&mut state.queue)
     }
 
-    /// Returns true once a sync was requested, or records have waited for [`LAZY_SYNC`]; false when
-    /// nothing waits and the log is to end.
+    /// Blocks until there is work, and returns `true`. Queued records count as work after a sync
+    /// request or after [`LAZY_SYNC`]. Returns `false` if the queue is empty and the log is
+    /// closing.
     pub(super) fn wait_for_work(&self) -> bool {
         loop {
             self.beat.busy(Work::Waiting);
@@ -290,7 +293,7 @@ impl Shared {
         }
     }
 
-    /// Waits before a retry. Returns whether the log must stop instead.
+    /// Sleeps for `retry` after a disk-full error. Returns `true` if the log is closing.
     pub(super) fn wait_for_room(&self, retry: Duration) -> bool {
         self.beat.busy(Work::NoRoom);
         let going_on = |state: &mut QueueState| !state.stopping;
@@ -312,7 +315,7 @@ impl Shared {
     }
 }
 
-/// The slot for which the record holds a value.
+/// Returns the slot for which `record` holds a value, if any.
 pub(super) fn slot_of(record: &Record<Bytes>) -> Option<Slot> {
     match record {
         Record::Accepted(vote) => Some(vote.slot),

@@ -1,14 +1,15 @@
-//! Reads the log for peers that lag, so that the node's thread never waits for the disk: a leader
-//! whose disk hangs must go on ticking, or it could not even transfer leadership.
+//! Reads the log for lagging peers in the background. The node's thread must never block on the
+//! disk, because a leader with a hung disk still has to be able to transfer leadership.
 //!
-//! The node's thread queues a peer's request and continues. The entries come back as
-//! [`LogEvent::ReadBack`], piece by piece. A full queue drops new requests, as the network might
-//! have: the peer asks again, or asks another node.
+//! The node's thread queues a peer's request, and later receives the entries in chunks (*pieces*)
+//! as [`LogEvent::ReadBack`] events. If the queue is full, the request is dropped. The peer treats
+//! this like a lost message, and retries here or at another node.
 //!
-//! While no peer waits, the reader checks the segments; see `scrub`.
+//! When there are no requests, the reader scrubs the log's segment files for corruption (see
+//! `scrub`).
 //!
-//! As with [`super::writer`], the caller of [`Reader::step`] decides when the next step happens: a
-//! thread in production, the simulator in a simulation.
+//! Like [`super::writer`], the reader is driven by its caller. A thread drives it in production,
+//! and the simulator calls [`Reader::step`].
 
 use super::entries::Entries;
 use super::reader_pace::{ReaderPace, SMALL_PIECE_BYTES, SMALL_PIECE_EVERY};
@@ -27,21 +28,21 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// Bytes of commands in one piece: a fraction of a frame.
+/// The total size of the commands in one chunk. It is well below the size limit of a network frame.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// Peers whose requests may wait. A cluster has a handful of nodes that lag at once; each has one
-/// request here, of which a healthy disk reads a hundred in a second.
+/// The queue's capacity, with at most one request per peer. Only a few nodes lag at a time, and a
+/// healthy disk serves about a hundred requests per second.
 const PEERS_WAITING_MAX: usize = 64;
 
 /// How long closing the log waits for a read in progress. Abandoning it loses nothing, and a hung
 /// disk must not delay the exit.
 const END_MAX: Duration = Duration::from_secs(1);
 
-/// How often an idle reader tests whether the segments are due for a check.
+/// How often an idle reader checks whether a scrub is due.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
-/// Requests of peers, in the order in which the peers first asked.
+/// The queue of read requests from peers.
 #[derive(Default)]
 pub(crate) struct Requests {
     state: Mutex<ReaderState>,
@@ -88,7 +89,7 @@ impl Requests {
         !waited.expect("see state()").0.stopping
     }
 
-    /// Sleeps this long, unless the reader must stop.
+    /// Sleeps for `pause`, or until the reader is asked to stop.
     fn rest(&self, pause: Duration) {
         drop(self.wake.wait_timeout_while(self.state(), pause, |state| !state.stopping));
     }
@@ -98,7 +99,7 @@ impl Requests {
 pub struct Reader {
     entries: Entries,
     requests: Arc<Requests>,
-    /// What is left of the request that is being served, and how many bytes it may still get.
+    /// The remainder of the current request, and its remaining byte budget.
     left: Option<(LogRead, usize)>,
     scrub: LogScrub,
 }
@@ -108,21 +109,21 @@ impl Reader {
         Reader { entries, requests, left: None, scrub }
     }
 
-    /// Checks the next piece of the segments, if it is time for that; damage is reported in
-    /// [`Log::damage`](crate::disk::Log::damage). Returns whether a pass is under way. `now` is
-    /// read from a clock that never goes back.
-    #[inline(never)] // benches/instructions.rs leaves it out by its name.
+    /// Scrubs the next part of the log if a scrub is due, and returns whether the pass is still in
+    /// progress. Corruption is reported through [`Log::damage`](crate::disk::Log::damage). `now`
+    /// must come from a monotonic clock.
+    #[inline(never)] // benches/instructions.rs excludes this function by name.
     pub fn scrub(&mut self, now: Duration) -> bool {
         self.scrub.step(now)
     }
 
-    /// Whether a peer waits for the next step.
+    /// Returns whether a request is queued or in progress.
     pub fn is_wanted(&self) -> bool {
         self.left.is_some() || !self.requests.state().waiting.is_empty()
     }
 
-    /// Reads the next piece, from the disk most likely. A request for unreadable entries gets no
-    /// answer: the log reports its damage, and the peer asks another node.
+    /// Reads the next chunk, which usually blocks on the disk. A request for unreadable entries
+    /// gets no response: the log reports the damage, and the peer retries at another node.
     pub fn step(&mut self) -> Option<ReadBack> {
         self.read(PIECE_BYTES)
     }
@@ -131,11 +132,11 @@ impl Reader {
         let whole = |read: LogRead| (read, read.pieces as usize * PIECE_BYTES);
         let (read, allowed) = self.left.take().or_else(|| self.requests.take().map(whole))?;
         let LogRead { to, first, chosen, .. } = read;
-        // The pace may change within an answer.
+        // The chunk size can change during a response, so cap it at the remaining budget.
         let piece_bytes = piece_bytes.min(allowed);
         let entries = self.entries.read(first, chosen, piece_bytes).ok()?;
         let next = Slot(first.0 + entries.len() as u64);
-        // One value may be larger than a small piece.
+        // Charge the actual size if a single value exceeds the chunk size.
         let allowed = allowed.saturating_sub(piece_bytes.max(bytes_of(&entries).min(PIECE_BYTES)));
         let more = allowed > 0 && next <= chosen;
         if more {
@@ -144,15 +145,16 @@ impl Reader {
         Some(ReadBack { to, first, entries, chosen, more })
     }
 
-    /// Whether one peer alone waits, and for several pieces. Nodes without a role, and a node that
-    /// reads its own log, ask for one at a time.
+    /// Returns whether throttling is allowed, which requires a single pending request for several
+    /// chunks. This excludes nodes without a Paxos role and a node reading its own log, because
+    /// they request one chunk at a time.
     fn may_be_slow(&self) -> bool {
         let state = self.requests.state();
         let mut all = self.left.iter().map(|(read, _)| read).chain(&state.waiting);
         all.next().is_some_and(|read| read.pieces > 1) && all.next().is_none()
     }
 
-    /// Takes steps until the log ends.
+    /// Serves requests and scrubs until the log is closed.
     fn run(&mut self, beat: &Beat, on_event: impl Fn(LogEvent)) {
         let (clock, mut pace) = (Instant::now(), ReaderPace::default());
         let mut is_scrubbing = false;
@@ -182,10 +184,10 @@ fn bytes_of(entries: &[Arc<Entry<Bytes>>]) -> usize {
     entries.iter().map(|entry| command_bytes(entry)).sum()
 }
 
-/// The thread that takes a reader's steps.
+/// The thread that runs a `Reader`.
 pub(crate) struct ReaderThread {
     thread: JoinHandle<()>,
-    /// Closed when the thread is done.
+    /// Disconnects when the thread exits.
     ended: Receiver<()>,
 }
 
@@ -205,13 +207,14 @@ impl ReaderThread {
         Ok(ReaderThread { thread, ended })
     }
 
-    /// Waits for the thread, which was asked to stop, unless the disk hangs.
+    /// Joins the thread, which must have been asked to stop. Gives up after `END_MAX` if the disk
+    /// hangs.
     pub(crate) fn end(self) {
         if self.ended.recv_timeout(END_MAX) == Err(RecvTimeoutError::Timeout) {
             tracing::warn!("the log ends while a read for a peer hangs; check the disk");
             return;
         }
-        // A panic of the reader has ended the process already.
+        // This cannot fail, because a panic in the reader aborts the process.
         let _ = self.thread.join();
     }
 }

@@ -1,24 +1,27 @@
-//! How fast a node reads its log for a peer that is far behind.
+//! Throttles log reads for a peer that is catching up.
 //!
-//! At full speed that takes the processors and the disks of both nodes, and clients wait. So the
-//! peer gets small pieces with pauses, as long as it still catches up.
+//! Catching up at full speed would saturate the CPUs and disks of both nodes, and delay clients.
+//! The peer is therefore sent small chunks with pauses in between, provided that it can still catch
+//! up at that rate.
 
 use std::time::Duration;
 
-/// Bytes of commands in a small piece: a node applies them in less than a millisecond.
+/// The total size of the commands in a throttled chunk. A node applies them in less than a
+/// millisecond.
 pub(super) const SMALL_PIECE_BYTES: usize = 128 << 10;
 
-/// The interval between small pieces: 16 MiB a second.
+/// The interval between throttled chunks, which results in about 16 MiB/s.
 pub(super) const SMALL_PIECE_EVERY: Duration = Duration::from_millis(8);
 
-/// The growth of the log, in bytes a second, at which peers are throttled. Below it there are no
-/// clients to protect. Above it, a quarter of the throttled rate, the peer would lag for too long.
+/// Throttling applies while the log's growth rate, in bytes per second, is within this range. At a
+/// lower rate there are no clients to protect. At a higher rate, which is over a quarter of the
+/// throttled read rate, the peer would take too long to catch up.
 const SPARED_GROWTH: std::ops::Range<f64> = 1024.0..(4 << 20) as f64;
 
 /// The shortest interval over which the log's growth is measured.
 const MEASURED_OVER: Duration = Duration::from_millis(250);
 
-/// A measurement over a longer interval is stale.
+/// A measurement that spans more than this interval is ignored as stale.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(10);
 
 /// Tracks the growth of the log.
@@ -30,7 +33,8 @@ pub(crate) struct ReaderPace {
 }
 
 impl ReaderPace {
-    /// Whether the next piece is a small one, given the bytes written to the log so far.
+    /// Returns whether to throttle the next chunk. `written` is the total number of bytes written
+    /// to the log.
     pub(super) fn is_slow(&mut self, written: u64, now: Duration) -> bool {
         let (since, before) = self.looked;
         let elapsed = now.saturating_sub(since);

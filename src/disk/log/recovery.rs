@@ -1,12 +1,13 @@
 //! Replays the log at startup.
 //!
-//! One pass from the first record to the last: each is checked, decoded and replayed, and memory
-//! holds one block at a time.
+//! A single pass verifies, decodes and replays each record, holding one block of records in memory
+//! at a time.
 //!
-//! The first segments may be gone, or leftovers of a deletion (see [`super::retention`]). So
-//! reading begins with the oldest segment that is the first of all or has a checkpoint, and begins
-//! again after each gap and each damaged segment. If the replayed records show that a skipped
-//! segment was needed, the log is damaged, and nothing is changed.
+//! Old segment files may have been deleted, and a crash during deletion can leave some of them
+//! behind (see [`super::retention`]). Replay can start at segment 1 or at any segment with a
+//! *checkpoint*, which summarizes the earlier segments. It starts at the oldest such segment, and
+//! restarts after each missing or damaged segment. If the replayed records show that a skipped
+//! segment was still needed, recovery fails without modifying the log.
 
 use super::FrameLocation;
 use super::index::SlotIndex;
@@ -24,23 +25,23 @@ use bytes::Bytes;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Gets each record that is read.
+/// A callback that is invoked for each record.
 pub(crate) type Visit<'a> = &'a mut dyn FnMut(&Record<Bytes>);
 
 /// The result of replaying a directory.
 pub(crate) struct Replayed {
     pub recovered: Recovered<Bytes>,
     pub index: SlotIndex<FrameLocation>,
-    /// The files of the directory.
+    /// The segment files in the directory.
     pub retention: Retention,
-    /// The last segment, to be continued; none in a fresh directory.
+    /// The last segment, ready for appending. `None` if the log is new.
     pub last: Option<Segment>,
 }
 
-/// Replays the log in the directory, and prepares it for appending.
+/// Replays the log in `directory`, and prepares it for appending.
 ///
 /// # Errors
-/// See [`LogError`]; nothing was changed.
+/// See [`LogError`]. A damaged log is left unmodified.
 pub(super) fn replay(
     directory: &Path,
     owner: &LogOwner,
@@ -58,8 +59,8 @@ pub(super) fn replay(
     Ok(replayed)
 }
 
-/// Replays the log without changing anything. Returns its last segment, if any, for the caller to
-/// finish.
+/// Replays the log without modifying it. Also returns the reader of the last segment, on which the
+/// caller must call `finish` before appending.
 ///
 /// # Errors
 /// See [`LogError`].
@@ -72,7 +73,7 @@ pub(crate) fn read(
     let numbers = segment_numbers(directory, storage)?;
     let Some(oldest) = numbers.first() else { return Ok((Replayed::new(), None)) };
     let mut read: Option<(Replayed, SegmentReader)> = None;
-    // Why the earlier segments could not be replayed together with those that were.
+    // The error to report if a skipped segment turns out to be needed.
     let mut damage = missing(directory, oldest.saturating_sub(1));
     let mut next = *oldest;
     for &number in &numbers {
@@ -102,8 +103,8 @@ pub(crate) fn read(
     Ok((replayed, Some(last)))
 }
 
-/// Replays the next segment. If no earlier one was read, skips a segment with which a log cannot
-/// begin.
+/// Replays one segment on top of the state `before`. Returns `None` if there is no earlier state
+/// and replay cannot start at this segment.
 fn go_on(
     directory: &Path,
     before: Option<Replayed>,
@@ -141,7 +142,8 @@ fn contradiction(directory: &Path, error: ReplayError) -> LogError {
     LogError::Contradiction { path: directory.to_owned(), error }
 }
 
-/// Whether the error means a damaged segment, which is harmless if the segment is obsolete.
+/// Returns whether `error` indicates a damaged segment, which is harmless if the segment is
+/// obsolete.
 fn is_damage(error: &LogError) -> bool {
     matches!(
         error,
@@ -149,7 +151,7 @@ fn is_damage(error: &LogError) -> bool {
     )
 }
 
-/// An obsolete segment. Its length is only for the metrics.
+/// Describes an obsolete segment that was not deleted. Its length is only used for metrics.
 fn leftover(directory: &Path, number: u64, storage: &dyn Storage) -> SegmentFile {
     let length = storage.open(&segment_path(directory, number)).and_then(|file| file.length());
     SegmentFile { number, bytes: length.unwrap_or(0), highest_before: None }
@@ -161,7 +163,7 @@ impl Replayed {
         Replayed { recovered, index, retention: Retention::default(), last: None }
     }
 
-    /// The state of a log that begins with this segment.
+    /// Returns the initial state for a replay that starts at a segment with this checkpoint.
     fn after(checkpoint: Checkpoint, header: &SegmentHeader) -> Replayed {
         Replayed {
             index: SlotIndex::after(checkpoint.chosen),
@@ -189,7 +191,7 @@ impl Replayed {
             let replayed = self.recovered.replay(record.clone());
             replayed.map_err(|error| contradiction(directory, error))?;
             if let Some(missing) = self.recovered.missing {
-                // The slot's value was in a deleted segment: a snapshot holds it.
+                // The slot's value was in a deleted segment, so a snapshot must cover it.
                 self.index.drop_below(missing.next());
             }
             self.index.note(&record, |_| FrameLocation::on_disk(reader.header.number, offset));
@@ -208,7 +210,7 @@ fn detach(entry: &mut Arc<Entry<Bytes>>) {
     }
 }
 
-/// The segments' numbers in order. Other files are ignored.
+/// Returns the segment numbers in ascending order. Other files are ignored.
 fn segment_numbers(directory: &Path, storage: &dyn Storage) -> Result<Vec<u64>, LogError> {
     let failed = |source| LogError::Io { action: "list", path: directory.to_owned(), source };
     let names = storage.list(directory).map_err(failed)?;

@@ -1,31 +1,32 @@
-//! Which segments of the log are still needed, and the deletion of the others.
+//! Determines which segment files of the log are still needed, and deletes the others.
 //!
-//! Once a snapshot holds everything up to a slot, the log records a truncation point, and no value
-//! below it is needed any more. The rest of the old segments' state (the genesis, the promise, the
-//! members) is repeated in a checkpoint at the start of a later segment. All segments before that
-//! one may then go.
+//! Once a snapshot covers a prefix of the log, the log records a *truncation point*. Values for
+//! lower slots are no longer needed. The other state in old segments (the cluster's initial
+//! configuration, the promised ballot and the members) is repeated in a *checkpoint* at the start
+//! of a later segment. The segments before that checkpoint can then be deleted.
 //!
-//! # Why a crash or a power cut at any moment does no harm
+//! # Crash safety
 //!
-//! 1. *A truncation point comes after its snapshot.* The node appends [`Record::TruncationPoint`]
-//!    or [`Record::Installed`] only once the snapshot is durable.
-//! 2. *A name comes after its contents.* A segment gets its name once its header and its checkpoint
-//!    are durable, and is written to once its name is. So an existing segment has a whole
-//!    checkpoint, and the log goes on from it.
-//! 3. *A checkpoint leaves out nothing but values.* Whether a configuration governs is known once
-//!    its slot is chosen. While the log holds one for an open slot, a new segment begins without a
-//!    checkpoint, and the segments before it wait for the next.
-//! 4. *A deletion comes after its reasons.* Segments go if a later one begins with a checkpoint, no
-//!    value in them is for a slot at or above the truncation point, and the record of that
-//!    truncation point is durable. Truncation points only rise, so an obsolete segment stays
-//!    obsolete. An open slot is never below one: no vote that counts is ever deleted.
-//! 5. *Deleted segments may come back.* No deletion is synced, so after a power cut any of these
-//!    segments may be there again, with gaps between them or damaged. Each checkpoint comes with
-//!    the highest slot that has a value in any earlier segment. So recovery knows by the same rule
-//!    whether a missing segment was needed: then the log is damaged, else it is whole.
+//! 1. *The snapshot is durable before the truncation point.* The node appends
+//!    [`Record::TruncationPoint`] or [`Record::Installed`] only once the snapshot is durable.
+//! 2. *A segment is complete before it is visible.* It is renamed into place after its header and
+//!    checkpoint are durable, and records are appended after the rename is durable. A checkpoint is
+//!    therefore never torn.
+//! 3. *A checkpoint contains everything except values.* A membership change only takes effect if
+//!    its slot is chosen. While the log has an undecided membership change, new segments get no
+//!    checkpoint, so deletion has to wait for a later segment.
+//! 4. *Deletion depends only on durable state.* A segment is deleted if a later segment has a
+//!    checkpoint, all values before that checkpoint are below the truncation point, and the
+//!    truncation point is durable. Truncation points only increase, so an obsolete segment stays
+//!    obsolete. Undecided slots are never below a truncation point, so their votes are never
+//!    deleted.
+//! 5. *Deleted segments may reappear.* Deletions are not synced, so after a power failure any
+//!    deleted segment may exist again, possibly damaged. Each checkpoint is stored with the highest
+//!    slot that has a value in an earlier segment. Recovery can therefore apply rule 4 to decide
+//!    whether a missing segment was obsolete or the log is damaged.
 //!
-//! Deleting needs neither the writer nor a sync, so no message waits for it. Nor could a failed
-//! sync of the directory go unnoticed: only the writer syncs it, with each new segment.
+//! Deletion involves neither the writer nor a sync, so it delays no messages. Only the writer syncs
+//! the directory, once per new segment, so a failed directory sync cannot go unnoticed.
 
 use super::queue::slot_of;
 use super::segment::{SegmentHeader, segment_path};
@@ -63,25 +64,25 @@ pub(crate) struct Retention {
     held: VecDeque<SegmentFile>,
     /// The state that results from the records so far.
     summary: Summary,
-    /// The highest slot of which the log ever held a value.
+    /// The highest slot for which the log has ever held a value.
     highest: Slot,
     /// The last truncation point whose record is durable.
     truncation_point: Slot,
 }
 
 impl Retention {
-    /// The state of a log that is read from a segment with this checkpoint on.
+    /// Creates the state for a replay that starts at a segment with this checkpoint.
     pub(crate) fn after(checkpoint: Checkpoint, highest_before: Slot) -> Retention {
         let summary = Summary::after(checkpoint);
         Retention { summary, highest: highest_before, ..Retention::default() }
     }
 
-    /// Adds the segment in which the log continues.
+    /// Adds a segment at the end of the log.
     pub(crate) fn add(&mut self, header: &SegmentHeader) {
         self.held.push_back(header.into());
     }
 
-    /// Adds leftover files that are older than the log's segments.
+    /// Adds obsolete files that an earlier process did not delete.
     pub(super) fn add_leftovers(&mut self, leftovers: Vec<SegmentFile>) {
         leftovers.into_iter().rev().for_each(|held| self.held.push_front(held));
     }
@@ -98,27 +99,28 @@ impl Retention {
         self.truncation_point = checkpoint.map_or(Slot(0), |known| known.truncation_point);
     }
 
-    /// The checkpoint for the next segment, and the highest slot that has a value before it; none
-    /// if the checkpoint would leave something out, or no truncation was made or is expected.
+    /// Returns the checkpoint for the next segment, and the highest slot that has a value so far.
+    /// Returns `None` if the checkpoint would be incomplete, or if the log has never been truncated
+    /// and no truncation is expected.
     pub(crate) fn checkpoint(&self, expects_truncation: bool) -> Option<(&Checkpoint, Slot)> {
         let checkpoint = self.summary.checkpoint()?;
         let may_end = expects_truncation || checkpoint.truncation_point > Slot(1);
         (may_end && self.summary.is_complete()).then_some((checkpoint, self.highest))
     }
 
-    /// The slot that a snapshot must include for this segment to go; none if no later segment
-    /// begins with a checkpoint.
+    /// Returns the slot that a snapshot must cover before `segment` can be deleted, or `None` if no
+    /// later segment has a checkpoint.
     pub(super) fn last_needed_for(&self, segment: u64) -> Option<Slot> {
         self.held.iter().filter(|held| held.number > segment).find_map(|held| held.highest_before)
     }
 
-    /// The oldest segment that is needed.
+    /// Returns the number of the oldest segment that is still needed.
     pub(super) fn first_needed(&self) -> u64 {
         let first = self.held.iter().rfind(|held| self.may_begin(held)).or(self.held.front());
         first.map_or(0, |held| held.number)
     }
 
-    /// Whether the log could begin with this segment.
+    /// Returns whether `held` has a checkpoint and all earlier segments are obsolete.
     fn may_begin(&self, held: &SegmentFile) -> bool {
         let needed_from = if planted!(SegmentDeletedEarly) {
             Slot(self.truncation_point.0.saturating_mul(2))
@@ -128,24 +130,25 @@ impl Retention {
         held.highest_before.is_some_and(|highest| highest < needed_from)
     }
 
-    /// The first segment, if no earlier one is needed.
+    /// Returns the number of the first segment, or `None` if a missing earlier segment is still
+    /// needed.
     pub(super) fn whole_from(&self) -> Option<u64> {
         let first = self.held.front()?;
         (first.number == 1 || self.may_begin(first)).then_some(first.number)
     }
 
-    /// Takes out the obsolete segments.
+    /// Removes the obsolete segments from the list and returns them.
     fn take_obsolete(&mut self) -> VecDeque<SegmentFile> {
         let first_needed = self.held.iter().rposition(|held| self.may_begin(held)).unwrap_or(0);
         self.held.drain(..first_needed).collect()
     }
 
-    /// How many files there are, and their length together.
+    /// Returns the number of files and their total size.
     pub(crate) fn size(&self) -> (usize, u64) {
         (self.held.len(), self.held.iter().map(|held| held.bytes).sum())
     }
 
-    /// A task that deletes the obsolete segments, if there are any.
+    /// Returns a task that deletes the obsolete segments, if there are any.
     pub(super) fn removal(
         &mut self,
         directory: &Path,
@@ -162,10 +165,10 @@ impl Retention {
     }
 }
 
-/// Deletes obsolete segments. Any that it misses or cannot delete are deleted after the next start.
+/// Deletes obsolete segments. Segments that it leaves behind are deleted after the next restart.
 pub struct Removal {
     directory: PathBuf,
-    /// Oldest first.
+    /// The segments to delete, oldest first.
     obsolete: VecDeque<SegmentFile>,
     storage: Arc<dyn Storage>,
     metrics: LogMetrics,

@@ -1,30 +1,40 @@
-//! Layout of the log's files.
+//! The format of the log's segment files.
 //!
 //! ```text
 //! segment   header (4 KiB) | block | block | … | pattern to the end
 //! block     header (32 B) | frame | frame | … | zeros | trailer (8 B)     a multiple of 32 bytes
 //! frame     length u32 | crc32c u32 | record, beginning with its version
 //! ```
-//! In a segment of **version 2** the first block holds one frame with a checkpoint: the state from
-//! all earlier segments, except values. It is not a record and has no position in the log. Such
-//! segments are written once the log is truncated, so an older program can read the log as long as
-//! the cluster may go back to that program.
 //!
-//! All integers are little-endian. A block is what one write and one sync made durable, and the
-//! next block is written only afterwards, so a crash can tear the last block only.
+//! All integers are little-endian. Each block is written and synced before the next block is
+//! written, so a crash can tear only the last block.
 //!
-//! **Torn or damaged?** A torn block was never reported as durable and is dropped; a damaged one
-//! was, and dropping it would break a promise. To tell them apart, a new segment is filled with a
-//! *pattern*: each aligned word is a function of its offset and of the segment's random seed. A
-//! block that was torn still shows the pattern where the write did not arrive; a bit that flipped
-//! does not restore it. The trailer is the complement of the pattern, so that even a tear within
-//! the last bytes shows. A record's value could imitate the pattern only by knowing the seed.
+//! # Distinguishing torn writes from corruption
 //!
-//! The cost: a new segment is written twice, once with the pattern. That also keeps its size and
-//! extents stable, which spares every sync a journal commit of the file system. For large
-//! values there are [sparse](super::sparse) segments: **version 3**, or **4** with a checkpoint.
+//! A torn block was never reported as durable, so recovery can drop it. A corrupted block was
+//! reported as durable, so dropping it could break a Paxos promise.
 //!
-//! No input makes this module panic; lengths are used only after their checksum held.
+//! To distinguish the two, a new segment is filled with a *pattern*, in which each aligned 8-byte
+//! word is a function of its offset and the segment's random seed. The unwritten parts of a torn
+//! block still contain the pattern, whereas corruption does not recreate it. The trailer is the
+//! bitwise complement of the pattern, so even a tear within the last few bytes is detected. A
+//! client cannot imitate the pattern in a value without knowing the seed.
+//!
+//! As a result, each segment is written twice. In return, the file's size and extents never change,
+//! so a sync needs no file system journal commit.
+//!
+//! # Versions
+//!
+//! * **Version 1** is the format above.
+//! * In **version 2**, the first block has a single frame with a *checkpoint*, which contains all
+//!   state from earlier segments except values. A checkpoint is not a record and has no log
+//!   position. This version is only used once log truncation is enabled, so an older release can
+//!   read the log for as long as a downgrade is possible.
+//! * **Version 3** is a [sparse](super::sparse) segment, which avoids the double write for large
+//!   values.
+//! * **Version 4** is a sparse segment with a checkpoint.
+//!
+//! Decoding never panics, whatever the input. Lengths are validated before they are used.
 
 use crate::disk::LogOwner;
 use crate::paxos::ballot::{NodeId, Slot};
@@ -35,10 +45,10 @@ use bytes::Bytes;
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
-/// Room for a segment's header: one page, never written again once blocks follow it.
+/// The size of a segment's header. It fills a page, which is never rewritten once blocks follow it.
 pub(super) const HEADER_BYTES: usize = 4096;
 
-/// The layout versions described above: the first, what each feature adds to it, and the last.
+/// The base format version. Each of the two features below adds its value to this number.
 const PLAIN_VERSION: u32 = 1;
 const WITH_CHECKPOINT: u32 = 1;
 const SPARSE: u32 = 2;
@@ -51,11 +61,11 @@ const SEGMENT_SUFFIX: &str = ".log";
 /// The longest cluster name that a header holds.
 pub(super) const NAME_BYTES_MAX: usize = 255;
 
-/// The largest block, so that one sync stays within some ten milliseconds. It holds the largest
-/// record (two values of 1 MiB) several times.
+/// The maximum block size, which keeps one sync within tens of milliseconds. It is several times
+/// the size of the largest record (two values of 1 MiB).
 pub(crate) const BLOCK_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// Blocks begin at multiples of this and so have their header within one sector, whatever its size.
+/// The alignment of blocks. It ensures that a block header never spans two disk sectors.
 pub(super) const BLOCK_ALIGNMENT: usize = 32;
 
 pub(crate) const BLOCK_HEADER_BYTES: usize = 32;
@@ -73,7 +83,7 @@ pub(crate) fn segment_path(directory: &Path, number: u64) -> PathBuf {
     directory.join(format!("{number:020}{SEGMENT_SUFFIX}"))
 }
 
-/// The number of the segment with this file name, if it names a segment.
+/// Parses the segment number from a file name. Returns `None` for other files.
 pub(super) fn segment_number(name: &OsStr) -> Option<u64> {
     name.to_str()?.strip_suffix(SEGMENT_SUFFIX)?.parse().ok()
 }
@@ -85,9 +95,9 @@ pub(super) fn is_segment(name: &OsStr) -> bool {
 /// The first page of a segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SegmentHeader {
-    /// Counts the segments of a log from 1.
+    /// The segment's number, starting at 1.
     pub number: u64,
-    /// The position of its first record.
+    /// The log position of the segment's first record.
     pub first: LogPosition,
     /// The seed of the segment's pattern.
     pub seed: u64,
@@ -95,8 +105,8 @@ pub(crate) struct SegmentHeader {
     pub bytes: u64,
     /// The node and cluster that own the log.
     pub owner: LogOwner,
-    /// For a segment that begins with a checkpoint: the highest slot of which any earlier segment
-    /// holds a value. Once snapshots hold that slot, the earlier segments are obsolete.
+    /// The highest slot that has a value in any earlier segment, or `None` if this segment has no
+    /// checkpoint. Once a snapshot covers that slot, the earlier segments are obsolete.
     pub highest_before: Option<Slot>,
     /// See [`super::sparse`].
     pub is_sparse: bool,
@@ -163,7 +173,7 @@ impl SegmentHeader {
     }
 }
 
-/// Writes `pattern` words over `buffer`, which lies at `offset` in the segment.
+/// Fills `buffer` with the pattern for the segment bytes starting at `offset`.
 pub(super) fn fill_with_pattern(seed: u64, offset: u64, buffer: &mut [u8]) {
     assert!(offset.is_multiple_of(WORD_BYTES as u64) && buffer.len().is_multiple_of(WORD_BYTES));
     let mut at = offset;
@@ -173,7 +183,8 @@ pub(super) fn fill_with_pattern(seed: u64, offset: u64, buffer: &mut [u8]) {
     }
 }
 
-/// The pattern's word at an aligned offset: one round of SplitMix64, so that no two look alike.
+/// Returns the pattern word for an aligned offset. One round of SplitMix64 makes all words
+/// distinct.
 fn pattern(seed: u64, offset: u64) -> [u8; WORD_BYTES] {
     let mut word = seed.wrapping_add(offset.wrapping_mul(0x9e37_79b9_7f4a_7c15));
     word = (word ^ (word >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -181,19 +192,19 @@ fn pattern(seed: u64, offset: u64) -> [u8; WORD_BYTES] {
     (word ^ (word >> 31)).to_le_bytes()
 }
 
-/// Whether an aligned range shows nothing but the pattern.
+/// Returns whether `range`, which starts at the aligned `offset`, contains only the pattern.
 pub(super) fn is_pattern(seed: u64, offset: u64, range: &[u8]) -> bool {
     written_bytes(seed, offset, range) == 0
 }
 
-/// The length of the shortest prefix of `range` after which there is only pattern. `range` begins
-/// at the aligned `offset`.
+/// Returns the length of `range` without any trailing pattern. `range` starts at the aligned
+/// `offset`.
 pub(super) fn written_bytes(seed: u64, offset: u64, range: &[u8]) -> usize {
     let words = range.chunks(WORD_BYTES).enumerate();
     for (index, word) in words.rev() {
         let at = index * WORD_BYTES;
         let expected = pattern(seed, offset + at as u64);
-        // Nearly all words are as expected, and one comparison is cheaper than eight.
+        // Fast path: nearly all words match, so compare the whole word before its individual bytes.
         if <[u8; WORD_BYTES]>::try_from(word).is_ok_and(|word| word == expected) {
             continue;
         }
@@ -212,7 +223,7 @@ pub(crate) struct BlockBuilder {
 }
 
 impl BlockBuilder {
-    /// Discards the previous block.
+    /// Starts a new block, discarding the previous block.
     pub(crate) fn start(&mut self) {
         self.bytes.clear();
         self.bytes.resize(BLOCK_HEADER_BYTES, 0);
@@ -242,17 +253,17 @@ impl BlockBuilder {
         Some(frame_at)
     }
 
-    /// How long the finished block will be.
+    /// Returns the length that the block will have after `finish`.
     pub(super) fn finished_bytes(&self) -> usize {
         finished_bytes(self.bytes.len())
     }
 
-    /// The block so far; all of it once it is finished.
+    /// Returns the encoded bytes, which are only complete after `finish`.
     pub(crate) fn bytes(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// Completes the block for its place in a segment.
+    /// Adds the header, padding and trailer for a block that will be written at `offset`.
     pub(crate) fn finish(&mut self, seed: u64, offset: u64, first: LogPosition) -> &[u8] {
         let frames_bytes = self.bytes.len() - BLOCK_HEADER_BYTES;
         let block_bytes = self.finished_bytes();
@@ -269,8 +280,8 @@ impl BlockBuilder {
     }
 }
 
-/// The first block of a segment that begins with a checkpoint; none if it were longer than
-/// `bytes_max`. The segment's records begin with the position `first`.
+/// Encodes a checkpoint as the first block of a segment. `first` is the log position of the
+/// segment's first record. Returns `None` if the block would exceed `bytes_max`.
 pub(super) fn checkpoint_block(
     checkpoint: &Checkpoint,
     seed: u64,
@@ -295,7 +306,7 @@ fn trailer(seed: u64, offset: u64, block_bytes: usize) -> [u8; TRAILER_BYTES] {
 /// The first bytes of a block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct BlockHeader {
-    /// From the header's first byte to the trailer's last.
+    /// The block's total length, including the header and the trailer.
     pub block_bytes: u32,
     /// Bytes of frames in the block.
     pub frames_bytes: u32,
@@ -318,8 +329,9 @@ impl BlockHeader {
         bytes
     }
 
-    /// The header at `offset`, if its checksum holds there. A block of another segment or from
-    /// another place does not pass.
+    /// Decodes a header that was read at `offset`, or returns `None` if its checksum does not
+    /// match. The checksum covers `seed` and `offset`, so a block from another segment or offset is
+    /// rejected.
     pub(crate) fn decode(
         bytes: &[u8; BLOCK_HEADER_BYTES],
         seed: u64,
@@ -346,16 +358,16 @@ impl BlockHeader {
 /// One record's bytes within a block.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Frame {
-    /// Where its frame begins, from the start of the block.
+    /// The frame's offset within the block.
     pub at: usize,
     /// The encoded record.
     pub record: Bytes,
 }
 
-/// Splits a whole block into its records, checking every byte of it.
+/// Splits a block into its records, checking every byte of the block.
 ///
 /// # Errors
-/// The offset in the block, and what is wrong there.
+/// Returns the offset of the problem within the block, and a description.
 pub(super) fn frames(
     block: &Bytes,
     header: BlockHeader,
@@ -367,7 +379,7 @@ pub(super) fn frames(
     if block.len() != header.block_bytes as usize || frames_end > padding_end {
         return Err((0, "the block's lengths do not agree"));
     }
-    // A frame has at least its header, so this is bounded by the block's length.
+    // Cap the allocation: a block cannot contain more frames than bytes.
     let mut frames = Vec::with_capacity((header.records as usize).min(block.len()));
     let content = block.slice(..frames_end);
     let mut at = BLOCK_HEADER_BYTES;
@@ -389,10 +401,10 @@ pub(super) fn frames(
     Ok(frames)
 }
 
-/// The record whose frame begins at `at`.
+/// Returns the encoded record whose frame begins at `at`.
 ///
 /// # Errors
-/// When it does not fit in `bytes` or its checksum does not hold.
+/// Fails if the frame extends beyond `bytes` or its checksum does not match.
 pub(super) fn read_frame(bytes: &Bytes, at: usize) -> Result<Bytes, &'static str> {
     let start = at + FRAME_HEADER_BYTES;
     if start > bytes.len() {
@@ -409,7 +421,7 @@ pub(super) fn read_frame(bytes: &Bytes, at: usize) -> Result<Bytes, &'static str
     Ok(record)
 }
 
-/// The size of the frame at `at`, according to its own header.
+/// Returns the size of the frame at `at`, according to its unverified header.
 pub(super) fn claimed_frame_bytes(bytes: &[u8], at: usize) -> Option<usize> {
     let length = bytes.get(at..at + 4)?;
     let length = u32::from_le_bytes([length[0], length[1], length[2], length[3]]);
@@ -419,7 +431,7 @@ pub(super) fn claimed_frame_bytes(bytes: &[u8], at: usize) -> Option<usize> {
 /// The state of the end of the last segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Tail {
-    /// Nothing was written here.
+    /// Nothing was written after the last valid block.
     Clean,
     /// A crash or power cut interrupted a block; this many bytes must be reset to the pattern.
     Torn(usize),
@@ -427,8 +439,8 @@ pub(crate) enum Tail {
     Damaged(&'static str),
 }
 
-/// Classifies the bytes after the last good block: `tail` begins at `offset` and goes on to the
-/// segment's end, and does not begin with a good block.
+/// Classifies the bytes after the last valid block. `tail` extends from `offset` to the end of the
+/// segment.
 pub(super) fn judge(seed: u64, offset: u64, tail: &[u8]) -> Tail {
     let written = written_bytes(seed, offset, tail);
     if written == 0 {
@@ -444,7 +456,7 @@ pub(super) fn judge(seed: u64, offset: u64, tail: &[u8]) -> Tail {
             _ if has_block(seed, offset, &tail[..written]) => {
                 Tail::Damaged("a block is missing before later ones")
             }
-            // The sector with the header did not arrive, while others of the same block did.
+            // The sector with the header was not persisted, but later sectors of the block were.
             _ if is_pattern(seed, offset, header) && written <= BLOCK_BYTES_MAX => {
                 Tail::Torn(written)
             }
@@ -460,13 +472,14 @@ pub(super) fn judge(seed: u64, offset: u64, tail: &[u8]) -> Tail {
     }
 }
 
-/// Whether some block begins in `range`. Its header was written for that very place, so no value
-/// imitates it.
+/// Returns whether `range` contains a valid block header. A stored value cannot imitate a header,
+/// because the checksum depends on the seed and the offset.
 pub(super) fn has_block(seed: u64, offset: u64, range: &[u8]) -> bool {
     let starts = range.chunks_exact(BLOCK_ALIGNMENT).enumerate();
     let mut headers = starts.filter_map(|(index, start)| {
         let header = start.first_chunk::<BLOCK_HEADER_BYTES>()?;
-        // Among millions of places, a checksum of 32 bits alone may hold by chance.
+        // Check the lengths too, because among millions of offsets a 32-bit checksum may match by
+        // chance.
         let content_bytes = BLOCK_HEADER_BYTES + read_u32(header, 4) as usize;
         (read_u32(header, 0) as usize == finished_bytes(content_bytes)).then_some(())?;
         BlockHeader::decode(header, seed, offset + (index * BLOCK_ALIGNMENT) as u64)
@@ -474,8 +487,8 @@ pub(super) fn has_block(seed: u64, offset: u64, range: &[u8]) -> bool {
     headers.next().is_some()
 }
 
-/// Whether part of a block never arrived: a whole word of pattern, or pattern after a part of the
-/// trailer.
+/// Returns whether part of a block was never persisted. That is the case if any whole word still
+/// contains the pattern, or if the trailer changes to the pattern partway through.
 fn shows_pattern(seed: u64, offset: u64, block: &[u8]) -> bool {
     let mut words = block.chunks_exact(WORD_BYTES).enumerate();
     let whole_word =

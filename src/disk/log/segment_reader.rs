@@ -1,8 +1,12 @@
-//! Reads one segment of the log, from its beginning to its end.
+//! Reads one segment file of the log sequentially.
 //!
-//! Only the last block of the last segment may be torn; it is dropped, and its bytes are reset to
-//! the pattern before anything is written there. Any other damage is an error, and nothing is
-//! changed then.
+//! A segment consists of *blocks* of records, followed by a pseudo-random fill *pattern* (see
+//! `segment`). In a sparse segment, the pattern only extends to an offset called the *horizon*, and
+//! some blocks are committed by a *mark* in front of them (see `sparse`).
+//!
+//! Only the last block of the last segment can be torn by a crash. That block is dropped, and is
+//! overwritten with the pattern before new blocks are appended. Any other damage is an error, and
+//! the file is left unmodified.
 
 use super::segment::{
     BLOCK_HEADER_BYTES, BlockHeader, FORMAT_VERSION, Frame, HEADER_BYTES, HeaderError,
@@ -21,7 +25,7 @@ use std::path::{Path, PathBuf};
 /// How much is read ahead: enough for a disk's full speed, small compared with the store.
 const READ_AHEAD_BYTES: usize = 1024 * 1024;
 
-/// A good block.
+/// A block that has passed verification.
 pub(crate) struct Block {
     pub offset: u64,
     pub frames: Vec<Frame>,
@@ -32,9 +36,9 @@ pub(crate) struct Segment {
     pub file: Box<dyn Handle>,
     pub path: PathBuf,
     pub header: SegmentHeader,
-    /// Where the next block goes.
+    /// The offset for the next block.
     pub offset: u64,
-    /// Up to where the pattern follows it.
+    /// The offset at which the fill pattern ends.
     pub horizon: u64,
 }
 
@@ -62,13 +66,14 @@ pub(crate) struct SegmentReader {
     pub header: SegmentHeader,
     /// Where the next block begins.
     offset: u64,
-    /// Up to where the pattern followed it.
+    /// The offset at which the fill pattern ended before the next block was written.
     horizon: u64,
     /// The position of the next record.
     position: LogPosition,
     /// How many bytes at `offset` must be reset to the pattern.
     torn_bytes: usize,
-    /// The last write of the last good block, and where it is.
+    /// The offset and bytes of the last valid block, or of its mark if it has one. `finish` writes
+    /// them again.
     last_block: Option<(u64, Bytes)>,
 }
 
@@ -125,14 +130,14 @@ impl SegmentReader {
         })
     }
 
-    /// The checkpoint with which the segment begins, if it has one. To be called once, before its
-    /// records are read.
+    /// Reads the checkpoint (the summary of earlier segments), if the segment has one. Call this
+    /// once, before reading any records.
     pub(crate) fn checkpoint(&mut self) -> Result<Option<Checkpoint>, LogError> {
         if self.header.highest_before.is_none() {
             return Ok(None);
         }
         let offset = self.offset;
-        // It was durable before the segment had its name, so no crash can have torn it.
+        // The checkpoint cannot be torn, because it was synced before the file was renamed.
         let block = self.next_block(false)?;
         let Some([Frame { record: checkpoint, .. }]) = block.as_ref().map(|b| &b.frames[..]) else {
             let why = "the segment does not begin with its checkpoint".to_owned();
@@ -147,7 +152,7 @@ impl SegmentReader {
         Ok(Some(checkpoint))
     }
 
-    /// The next good block, or none at the end.
+    /// Returns the next valid block, or `None` at the end of the segment.
     pub(crate) fn next_block(&mut self, is_last_segment: bool) -> Result<Option<Block>, LogError> {
         let room = self.header.bytes - self.offset;
         if room < BLOCK_HEADER_BYTES as u64 {
@@ -166,7 +171,7 @@ impl SegmentReader {
         let mark = Bytes::copy_from_slice(&sparse::mark(seed, offset));
         self.offset += MARK_BYTES as u64;
         self.fill(&mut start)?;
-        // It was durable before its mark was written.
+        // The block cannot be torn, because it was synced before its mark was written.
         let block = self.block(start, false)?;
         let block_bytes = self.offset - offset - MARK_BYTES as u64;
         self.horizon = sparse::horizon_after(&self.header, block_bytes, self.offset);
@@ -179,14 +184,15 @@ impl SegmentReader {
         if start == mark || !sparse::is_part_of(mark, start) {
             return Ok(start == mark);
         }
-        // The first bytes of a torn header may look the same, but no block follows those.
+        // A torn block header can look like a partly written mark, but only a mark is followed by a
+        // valid header.
         let (mut next, next_at) = ([0; BLOCK_HEADER_BYTES], self.offset + MARK_BYTES as u64);
         let failed = |source| LogError::Io { action: "read", path: self.path.clone(), source };
         self.input.get_ref().file.read(&mut next, next_at).map_err(failed)?;
         Ok(BlockHeader::decode(&next, self.header.seed, next_at).is_some())
     }
 
-    /// Reads the rest of the block that begins with these bytes.
+    /// Reads and verifies the block whose header bytes are `start`.
     fn block(
         &mut self,
         start: [u8; BLOCK_HEADER_BYTES],
@@ -217,12 +223,12 @@ impl SegmentReader {
         }
     }
 
-    /// Where the next block begins.
+    /// Returns the offset of the next block.
     pub(crate) fn offset(&self) -> u64 {
         self.offset
     }
 
-    /// The error for blocks that end here although more were written.
+    /// Returns the error for a segment that ends here although more blocks were written to it.
     pub(crate) fn cut_short(&self) -> LogError {
         let why = "a block that was written is missing".to_owned();
         LogError::Corrupt { path: self.path.clone(), offset: self.offset, why }
@@ -234,7 +240,7 @@ impl SegmentReader {
         self.input.read_exact(buffer).map_err(failed)
     }
 
-    /// Handles an offset at which no good block begins: the end of the log, or damage.
+    /// Handles an offset that has no valid block, which is either the end of the log or corruption.
     fn end(&mut self, may_be_torn: bool, why: &str) -> Result<Option<Block>, LogError> {
         let damaged = |why: &str| LogError::Corrupt {
             path: self.path.clone(),
@@ -290,8 +296,8 @@ impl SegmentReader {
             );
             let mut blank = vec![0; self.torn_bytes.next_multiple_of(BLOCK_HEADER_BYTES)];
             fill_with_pattern(self.header.seed, self.offset, &mut blank);
-            // Reset the block's header last, so that a power cut at any point of this leaves a tail
-            // that is still recognised as torn.
+            // Reset the block's header last, so that the tail is still recognised as torn if the
+            // power fails during this repair.
             let (start, rest) = blank.split_at(BLOCK_HEADER_BYTES);
             let rest_at = self.offset + BLOCK_HEADER_BYTES as u64;
             file.write(rest, rest_at).map_err(failed("repair"))?;

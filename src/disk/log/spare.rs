@@ -1,4 +1,9 @@
-//! New segments: created under a temporary name, filled with the pattern, and renamed when needed.
+//! Creates new segment files for the log.
+//!
+//! A *spare* segment is created under a temporary name, and filled with the pseudo-random pattern
+//! that recovery uses to detect torn writes (see `segment`). When the log needs it, the spare gets
+//! a header and is renamed. It may also get a *checkpoint*, which summarizes the earlier segments
+//! so that they can be deleted.
 
 use super::LogSettings;
 use super::segment::{SegmentHeader, checkpoint_block, fill_with_pattern, segment_path};
@@ -12,33 +17,34 @@ use crate::paxos::record::LogPosition;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// The name of a segment that is being prepared. A leftover has no value.
+/// The file name of the spare segment. A file left by an earlier process is overwritten.
 const SPARE_NAME: &str = "spare";
 
-/// A new segment is filled in pieces of this size, each synced, so that the log's own sync never
-/// waits behind all of it.
+/// A new segment is filled and synced in chunks of this size, so that a sync of the log never waits
+/// for a whole segment.
 const FILL_BYTES: usize = 1024 * 1024;
 
-/// Each piece is written in writes of this size. Linux may cache a file in units as large as its
-/// first writes, and ext4 walks all blocks of a unit at each later write and sync.
+/// The size of each write within a chunk. Linux may size a file's page cache units (folios) by the
+/// first writes. Large units are slow, because ext4 walks all blocks of a unit on each later write
+/// and sync.
 const WRITE_BYTES: usize = 64 * 1024;
 
-/// A checkpoint takes at most one part in this many of a segment, so that the largest record fits
-/// beside it. In the smallest segment that can be set (8 MiB) that is room for thousands of
+/// A checkpoint may use at most `1 / CHECKPOINT_PART` of a segment, so that the largest record
+/// still fits. Even in the smallest configurable segment (8 MiB), this is enough for thousands of
 /// members.
 const CHECKPOINT_PART: u64 = 4;
 
 /// The initial contents of a new segment.
 pub(crate) struct Beginning<'a> {
     pub number: u64,
-    /// The position of its first record.
+    /// The log position of the segment's first record.
     pub first: LogPosition,
     pub owner: &'a LogOwner,
     /// The checkpoint, and the highest slot that has a value in any earlier segment.
     pub checkpoint: Option<(&'a Checkpoint, Slot)>,
 }
 
-/// The first segment of a fresh directory.
+/// Creates the first segment of a new log.
 pub(crate) fn first_segment(
     directory: &Path,
     owner: &LogOwner,
@@ -55,13 +61,13 @@ pub(crate) fn first_segment(
         })
 }
 
-/// A segment without a header and a name yet.
+/// A preallocated segment file that has no header or final name yet.
 pub struct Spare {
     file: Box<dyn Handle>,
     path: PathBuf,
     seed: u64,
     bytes: u64,
-    /// Otherwise it is full of pattern.
+    /// Whether the file was only allocated, without being filled with the pattern.
     is_sparse: bool,
 }
 
@@ -85,7 +91,8 @@ impl Spare {
         let file = storage.create(path)?;
         file.allocate(bytes)?;
         let seed = storage.seed();
-        // Where the file system reserves nothing, only writing shows whether there is room.
+        // If the file system cannot preallocate, fill the file anyway, because only writing can
+        // detect a full disk.
         if is_sparse && file.length()? == bytes {
             return Ok(Spare { file, path: path.to_owned(), seed, bytes, is_sparse });
         }
@@ -104,9 +111,9 @@ impl Spare {
         Ok(Spare { file, path: path.to_owned(), seed, bytes, is_sparse: false })
     }
 
-    /// Writes the header and the checkpoint, then renames the file: a file with a segment's name
-    /// always has both whole. A checkpoint that is too large is left out; then the segments before
-    /// this one stay.
+    /// Writes the header and the checkpoint, and then renames the file, so that both are complete
+    /// in every segment. An oversized checkpoint is omitted, in which case the earlier segments
+    /// cannot be deleted yet.
     pub(crate) fn take_into_use(
         self,
         directory: &Path,

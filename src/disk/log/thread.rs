@@ -1,8 +1,8 @@
-//! The thread that writes the log. It runs the writer's steps, times them, and sleeps when idle.
+//! The thread that writes the log. It runs and times the writer's steps, and sleeps when idle.
 //!
-//! When there is no room, the node is notified, and the same step is tried again until there is
-//! room or the node stops. A write or sync that fails otherwise ends the process, at once and for
-//! good. So does a panic here, because a node whose pledges never leave would look alive.
+//! If the disk is full, the thread notifies the node, and retries until there is space or the node
+//! stops. Any other write or sync error aborts the process. A panic does too, because the node
+//! would otherwise appear alive without ever sending another promise or vote.
 
 use super::queue::Shared;
 use super::writer::{Failure, Spare, Step, Writer};
@@ -15,15 +15,16 @@ use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// How long to wait before trying again when there is no room. An operator who freed some sees
-/// writes resume at once; two tries a second cost nothing.
+/// The retry interval while the disk is full. Retries are cheap, and writes resume promptly once an
+/// operator frees space.
 const NO_ROOM_RETRY: Duration = Duration::from_millis(500);
 
-/// The retry interval for the next segment. Each attempt briefly takes all remaining room.
+/// The retry interval for preparing the next segment file on a full disk. It is long because each
+/// attempt briefly uses all remaining space.
 const SPARE_RETRY: Duration = Duration::from_secs(5);
 
-/// The pause between two deletions. A disk that frees 100 GB of old segments does so in two
-/// minutes, and a sync waits for one of them at most.
+/// The pause between deleting two segments. It ensures that a sync waits for at most one deletion,
+/// and still frees up to 20 segments per second.
 const DELETE_EVERY: Duration = Duration::from_millis(50);
 
 /// Writes until the log is dropped.
@@ -39,7 +40,8 @@ pub(crate) fn run(shared: &Arc<Shared>, mut writer: Writer, mut on_event: impl F
             Step::Durable(_) if spare.is_none() => spare = prepare(shared, &writer),
             Step::SegmentFull => {
                 shared.beat.busy(Work::NewSegment);
-                // A failure most likely meant a full disk, which will either show again or be over.
+                // Ignore a failed preparation, which most likely means a full disk. The writer then
+                // creates the segment itself, and reports the error if it persists.
                 if let Some(spare) = spare.take().and_then(Preparation::end) {
                     writer.provide(spare);
                 }
@@ -56,29 +58,29 @@ pub(crate) fn run(shared: &Arc<Shared>, mut writer: Writer, mut on_event: impl F
             deleting = delete(shared, &mut writer);
         }
     }
-    // These threads must not change the directory after the lock is released; their results do not
-    // matter.
+    // Join the helper threads, because they must not change the directory after its lock is
+    // released.
     let _ = spare.map(Preparation::end);
     let _ = deleting.map(JoinHandle::join);
 }
 
-/// The next segment while it is being prepared.
+/// A background thread that prepares the next segment.
 struct Preparation {
     thread: JoinHandle<Option<Spare>>,
-    /// Dropped when the segment is needed now, or never.
+    /// Dropping this sender tells the thread to stop retrying.
     waits: SyncSender<()>,
 }
 
 impl Preparation {
-    /// The segment, if there was room for it.
+    /// Waits for the thread, and returns the segment if it could be created.
     fn end(self) -> Option<Spare> {
         drop(self.waits);
         self.thread.join().ok().flatten()
     }
 }
 
-/// Prepares the next segment when it is due. It retries by itself while the disk is full, because
-/// the node then accepts no data, so no write may come to trigger a retry.
+/// Starts preparing the next segment if it is due. The thread retries on a timer while the disk is
+/// full, because the node then rejects new data and no write would trigger a retry.
 fn prepare(shared: &Arc<Shared>, writer: &Writer) -> Option<Preparation> {
     let make = writer.preparation()?;
     let (shared, directory) = (Arc::clone(shared), writer.directory().to_owned());
@@ -93,7 +95,7 @@ fn prepare(shared: &Arc<Shared>, writer: &Writer) -> Option<Preparation> {
             }
         }
     };
-    // Without a thread, the segment is made when it is needed.
+    // If the thread cannot be started, the writer creates the segment when it needs it.
     let thread = std::thread::Builder::new().name("log-spare".into()).spawn(work).ok()?;
     Some(Preparation { thread, waits })
 }
@@ -118,15 +120,15 @@ fn delete(shared: &Arc<Shared>, writer: &mut Writer) -> Option<JoinHandle<()>> {
             }
         }
     };
-    // Without a thread, they are deleted after the next start.
+    // If the thread cannot be started, the segments are deleted after the next restart.
     std::thread::Builder::new().name("log-delete".into()).spawn(delete).ok()
 }
 
-/// Aborts the process: the disk's contents are unknown, and a retry would only guess.
+/// Aborts the process after an I/O error. The state on disk is unknown, so a retry would be unsafe.
 fn die(failure: &Failure) -> ! {
     let Failure { action, path, error } = failure;
     let (next, path) = (crate::disk::files::advice(error, path, "check the disk"), path.display());
-    // On standard error as well: the tracing output may be elsewhere or already gone.
+    // Also print to standard error, because the tracing output may be redirected or already closed.
     eprintln!(
         "fatal: could not {action} {path}: {error}; this process ends, for the log may have lost \
          what was written; {next}, then start the node again"
@@ -135,7 +137,8 @@ fn die(failure: &Failure) -> ! {
     std::process::abort();
 }
 
-/// Ends the process if its thread panics. Held by each thread that shares the log's state.
+/// A guard that aborts the process if its thread panics. Every thread that shares the log's state
+/// holds one.
 pub(crate) struct AbortOnPanic;
 
 impl Drop for AbortOnPanic {

@@ -1,23 +1,24 @@
-//! The log's writer, as a sequence of steps.
+//! The log's writer, implemented as a state machine.
 //!
-//! It takes all queued records, writes them as one block, syncs, reports, and begins again: records
-//! appended meanwhile share the next sync. A batch that does not fit in one block or in what is
-//! left of the segment is written as several, each synced before the next begins, for only then can
-//! a crash tear the last one only.
+//! The writer uses group commit. It writes all queued records to the current segment file as one
+//! *block*, syncs the file, and reports the result. A batch that exceeds the block size or the rest
+//! of the segment is split into several blocks. Each block is synced before the next is written, so
+//! a crash can tear only the last block. In a sparse segment, a block may also need a commit *mark*
+//! and a second sync (see `sparse`).
 //!
-//! Nothing here waits, looks at a clock or starts a thread: the caller of [`Writer::step`] decides
-//! when the next step happens. In production that is the log's thread, in a simulation the
-//! simulator, which may crash the node between any two steps and within each.
+//! The writer never sleeps, reads a clock or starts a thread. It is driven through
+//! [`Writer::step`], by the log's thread in production and by the simulator in tests. The simulator
+//! can crash the node between or during steps. Preparing the next segment ([`Writer::preparation`])
+//! and deleting old segments ([`Writer::removal`]) are separate tasks, which can run concurrently
+//! on any thread.
 //!
-//! Preparing the next segment ([`Writer::preparation`]) and deleting old ones ([`Writer::removal`])
-//! are not steps: they run on any thread while the writer continues.
+//! A segment can only be deleted if a later segment starts with a *checkpoint*, a summary of the
+//! earlier state. If a damaged segment has no such successor, the writer starts a new segment
+//! early, so that the damaged segment can be deleted after the next snapshot.
 //!
-//! When a segment is found damaged and no later one begins with a checkpoint, the writer begins a
-//! new segment early. The damaged one can then go with the next snapshot.
-//!
-//! Two things can go wrong. No room: the same step is to be tried again. Anything else is a
-//! [`Failure`], and the writer must not be used after it: what the disk then holds is unknown, and
-//! a voter that is not sure of its memory must not vote.
+//! If the disk is full, the caller must retry the step. Any other error is a [`Failure`], after
+//! which the writer must not be used. The state on disk is then unknown, and an acceptor that may
+//! have lost its votes must not vote again.
 
 use super::LogSettings;
 use super::queue::{Shared, Written};
@@ -40,9 +41,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The next segment is prepared once one part in this many of the current one is used. If the disk
-/// has no room for it then, the node takes no more data, and the rest of the segment (8 MiB by
-/// default) is for some fifty thousand deletions. They make the next snapshot smaller.
+/// The next segment is prepared once `1 / PREPARED_AT_PART` of the current segment is used. If the
+/// disk is full at that point, the node rejects new data. The rest of the segment (8 MiB by
+/// default) can still hold about fifty thousand deletions, which make the next snapshot smaller.
 const PREPARED_AT_PART: u64 = 2;
 
 /// The result of one step.
@@ -54,16 +55,16 @@ pub enum Step {
     Written,
     /// Every record before this position will survive a crash.
     Durable(LogPosition),
-    /// The next block does not fit in the segment; the next step begins a new one, from the spare
-    /// if there is one by then (see [`Writer::provide`]).
+    /// The next block does not fit in the segment. The next step starts a new segment, using the
+    /// prepared file if one has been passed to [`Writer::provide`].
     SegmentFull,
-    /// The log goes on in a new segment.
+    /// The writer has switched to a new segment.
     Rotated,
-    /// There is no room. The next step tries the same again.
+    /// The disk is full. The next step retries the same operation.
     NoRoom,
 }
 
-/// A write or a sync that failed, after which the log must not go on.
+/// A failed write or sync, after which the log must not be used.
 #[derive(Debug)]
 pub struct Failure {
     /// The operation that failed, as a verb.
@@ -79,26 +80,27 @@ pub struct Writer {
     shared: Arc<Shared>,
     directory: PathBuf,
     segment: Segment,
-    /// All segments, this one included.
+    /// Tracks all segments, including the current segment.
     retention: Retention,
     /// The position of the next record to be written.
     position: LogPosition,
     settings: LogSettings,
     storage: Arc<dyn Storage>,
     block: BlockBuilder,
-    /// Taken from the queue, not yet in a block.
+    /// Records that have been taken from the queue but are not yet in a block.
     batch: VecDeque<Record<Bytes>>,
     /// The records in the block, kept until it is durable.
     written: Vec<Written>,
-    /// For a block that needs a mark: the horizon after it.
+    /// If the current block needs a mark, the offset up to which the fill pattern is extended after
+    /// it.
     next_horizon: Option<u64>,
-    /// How long the first of its two syncs took.
+    /// The duration of the first of a marked block's two syncs.
     first_sync: Duration,
     state: WriterState,
     spare: Option<Spare>,
-    /// Whether the node was told that there is no room.
+    /// Whether the node has been notified that the disk is full.
     full: bool,
-    /// The damaged segment for which a new one was begun last.
+    /// The last damaged segment that caused an early switch to a new segment.
     left_damaged: Option<u64>,
 }
 
@@ -107,17 +109,17 @@ pub struct Writer {
 enum WriterState {
     /// Fill a block.
     Between,
-    /// Write the block that is filled.
+    /// Write the filled block.
     Filled,
-    /// Sync a block that needs a mark, and write that.
+    /// Sync the block, and then write its mark.
     Unmarked,
-    /// Write the mark, for which there was no room.
+    /// Retry writing the mark after a disk-full error.
     Marking,
-    /// Sync the block or the mark that is written.
+    /// Sync the block or mark that was just written.
     Unsynced,
     /// Begin a new segment.
     SegmentFull,
-    /// Begin a new segment if there is room, because one is damaged.
+    /// Start a new segment early because of a damaged segment, if there is disk space.
     SegmentDamaged,
 }
 
@@ -159,8 +161,8 @@ impl Writer {
         self.shared.set_extent(Extent { first_segment, last_segment, end: self.segment.offset });
     }
 
-    /// Tells the node which snapshot a damaged segment waits for. Returns whether that needs a new
-    /// segment first.
+    /// If a segment is damaged, publishes the slot that a snapshot must cover before the segment
+    /// can be deleted. Returns `true` if a new segment with a checkpoint must be started first.
     fn must_leave_segment(&mut self) -> bool {
         let Some(damaged) = self.shared.take_damaged_segment() else { return false };
         if let Some(last) = self.retention.last_needed_for(damaged) {
@@ -171,7 +173,8 @@ impl Writer {
             && self.left_damaged.replace(damaged) != Some(damaged)
     }
 
-    /// Begins a new segment early. Without room the log goes on in the current one.
+    /// Starts a new segment early. If the disk is full, the writer continues in the current
+    /// segment.
     fn leave_segment(&mut self) -> Result<Step, Failure> {
         self.shared.beat.busy(Work::NewSegment);
         self.spare = self.take_spare().ok();
@@ -183,26 +186,27 @@ impl Writer {
         self.rotate()
     }
 
-    /// Whether the next segment should be sparse, by the records in this one.
+    /// Returns whether the next segment should be sparse, based on the average record size in the
+    /// current segment.
     fn wants_sparse(&self) -> bool {
         let Segment { header, offset, .. } = &self.segment;
         let (records, bytes) = (self.position.0 - header.first.0, offset - HEADER_BYTES as u64);
         self.shared.allows_sparse_segments() && sparse::is_worthwhile(records, bytes, header.bytes)
     }
 
-    /// The segment that is prepared, or else a new one.
+    /// Returns the prepared segment file, or creates one.
     fn take_spare(&mut self) -> io::Result<Spare> {
         let (bytes, is_sparse) = (self.settings.segment_bytes, self.wants_sparse());
         let make = || Spare::make(&self.directory, bytes, is_sparse, &*self.storage);
         self.spare.take().map_or_else(make, Ok)
     }
 
-    /// Whether all records taken from the queue are durable, so that the next step would take more.
+    /// Returns whether all records taken from the queue are durable.
     pub fn is_at_rest(&self) -> bool {
         self.state == WriterState::Between && self.batch.is_empty()
     }
 
-    /// Whether a sync was requested for records that were not taken yet.
+    /// Returns whether a sync has been requested for queued records, or new damage needs handling.
     pub fn is_wanted(&self) -> bool {
         self.shared.is_wanted()
     }
@@ -273,8 +277,8 @@ impl Writer {
         }
     }
 
-    /// A task that prepares the next segment, if one is due. It may run on any thread at any time,
-    /// and may be retried while the disk is full.
+    /// Returns a task that prepares the next segment, if that is due. The task can run on any
+    /// thread, and can be retried while the disk is full.
     pub fn preparation(&self) -> Option<impl Fn() -> io::Result<Spare> + Send + 'static> {
         let is_early = self.segment.offset <= self.segment.header.bytes / PREPARED_AT_PART;
         if self.spare.is_some() || is_early {
@@ -294,24 +298,24 @@ impl Writer {
         &self.directory
     }
 
-    /// Whether the disk had room when the next segment was to be made.
+    /// Returns whether the disk had enough space at the last attempt to create a segment.
     pub fn has_room(&self) -> bool {
         self.shared.has_room()
     }
 
-    /// Hands over the next segment. Without one, the writer makes it when it is needed.
+    /// Supplies a prepared segment file. Otherwise the writer creates the file when it needs it.
     pub fn provide(&mut self, spare: Spare) {
         self.spare = Some(spare);
     }
 
-    /// A task that deletes obsolete segments, if there are any. It may run on any thread at any
-    /// time. Each segment is handed out once.
+    /// Returns a task that deletes the obsolete segments, if there are any. The task can run on any
+    /// thread at any time. No segment is included in more than one task.
     pub fn removal(&mut self) -> Option<Removal> {
         self.retention.removal(&self.directory, &self.storage, &self.shared.metrics)
     }
 
-    /// Moves as many records into a block as fit in what is left of the segment; none if not even
-    /// one does.
+    /// Moves as many records into a block as fit in the rest of the segment. The block stays empty
+    /// if the first record does not fit.
     fn fill_block(&mut self) {
         let Segment { header, offset, horizon, .. } = &self.segment;
         let for_mark = if header.is_sparse { MARK_BYTES as u64 } else { 0 };
@@ -337,7 +341,7 @@ impl Writer {
         }
     }
 
-    /// Where the block that is filled begins.
+    /// Returns the offset of the current block, leaving space for its mark if it needs one.
     fn block_offset(&self) -> u64 {
         self.segment.offset + self.next_horizon.map_or(0, |_| MARK_BYTES as u64)
     }
@@ -404,7 +408,7 @@ impl Writer {
         Ok(Step::Durable(self.position))
     }
 
-    /// Continues in a new segment.
+    /// Switches to a new segment.
     fn rotate(&mut self) -> Result<Step, Failure> {
         self.shared.beat.busy(Work::NewSegment);
         let spare = self.take_spare();

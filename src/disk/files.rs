@@ -1,11 +1,11 @@
-//! The log's file system operations as a trait, so that tests can inject failures and a simulator
+//! Abstracts the log's file system operations, so that tests can inject failures and the simulator
 //! can drop unsynced data.
 //!
-//! All file access of the log goes through here, in order: the log never writes to one file from
-//! two threads. Making the directory and locking it are not included: they happen once, before
-//! there is a log.
+//! The log accesses its files only through these traits, and never writes to one file from two
+//! threads. Creating and locking the directory are not covered, because they happen once, before
+//! the log is opened.
 //!
-//! The cost is one indirect call beside each system call.
+//! The abstraction costs one indirect call per system call.
 
 use super::large_files;
 pub(super) use crate::files::is_no_room;
@@ -21,9 +21,9 @@ use std::path::Path;
 /// Only the node's user may read the log.
 const FILE_MODE: u32 = 0o600;
 
-/// A file system: directories of files.
+/// A file system.
 pub trait Storage: Send + Sync + 'static {
-    /// The names of all entries in the directory, in any order.
+    /// Returns the names of all entries in the directory, in any order.
     ///
     /// # Errors
     /// Any I/O error.
@@ -61,29 +61,31 @@ pub trait Storage: Send + Sync + 'static {
     /// Any I/O error.
     fn remove(&self, path: &Path) -> io::Result<()>;
 
-    /// Returns once the names in the directory would survive a power cut.
+    /// Makes the directory's entries durable.
     ///
     /// # Errors
-    /// Any I/O error; as with [`Handle::sync`], the state on disk is then unknown.
+    /// Any I/O error. As with [`Handle::sync`], the state on disk is then unknown.
     fn sync_directory(&self, directory: &Path) -> io::Result<()>;
 
-    /// A random number from which a segment's pattern is made. Clients cannot know it, so no client
-    /// can write a value that contains the pattern.
+    /// Returns a random seed for the pattern that fills a new log segment, which is used to detect
+    /// torn writes. The seed must be unpredictable, so that a client cannot write a value that
+    /// imitates the pattern.
     fn seed(&self) -> u64;
 }
 
 /// An open file.
 pub trait Handle: Send + Sync {
-    /// How long the file is, in bytes.
+    /// Returns the file's length in bytes.
     ///
     /// # Errors
     /// Any I/O error.
     fn length(&self) -> io::Result<u64>;
 
-    /// Reserves room for the first `bytes` of the file, and makes it that long.
+    /// Preallocates the first `bytes` bytes of the file, extending it if necessary.
     ///
     /// # Errors
-    /// [`io::ErrorKind::StorageFull`] or [`io::ErrorKind::QuotaExceeded`] when there is none.
+    /// Returns [`io::ErrorKind::StorageFull`] or [`io::ErrorKind::QuotaExceeded`] if there is not
+    /// enough space.
     fn allocate(&self, bytes: u64) -> io::Result<()>;
 
     /// Fills the buffer from `offset` on.
@@ -98,10 +100,10 @@ pub trait Handle: Send + Sync {
     /// Any I/O error; how much was written is then unknown.
     fn write(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
 
-    /// Returns once all that was written to the file would survive a power cut.
+    /// Makes all data written to the file durable.
     ///
     /// # Errors
-    /// Any I/O error; the data may be lost even if a later call succeeds.
+    /// Any I/O error. The data may then be lost even if a later call succeeds.
     fn sync(&self) -> io::Result<()>;
 
     /// Makes the next reads come from the disk instead of the page cache, where possible.
@@ -158,8 +160,8 @@ impl Handle for File {
         let cannot = |errno| matches!(errno, Some(Errno::OPNOTSUPP | Errno::NOSYS));
         large_files::make_room_for(bytes);
         match with_all_room(|| Ok(rustix::io::retry_on_intr(reserve)?)) {
-            // Some file systems cannot preallocate; the log writes every byte of a new segment
-            // anyway, and then learns whether there was room.
+            // Some file systems cannot preallocate. The log then writes every byte of a new
+            // segment, which also detects a full disk.
             Err(error) if cannot(Errno::from_io_error(&error)) => Ok(()),
             other => other,
         }
@@ -183,7 +185,8 @@ impl Handle for File {
     }
 }
 
-/// Retries once if the disk was full while removed files still took room.
+/// Runs `action`. If the disk is full while deleted files are still being freed in the background,
+/// frees them immediately and retries once.
 fn with_all_room(action: impl Fn() -> io::Result<()>) -> io::Result<()> {
     match action() {
         Err(error) if is_no_room(&error) && large_files::free_all() => action(),
@@ -191,7 +194,8 @@ fn with_all_room(action: impl Fn() -> io::Result<()>) -> io::Result<()> {
     }
 }
 
-/// What to do about an error at this path. `usual` is the advice if the cause may be the disk.
+/// Returns a hint for an I/O error at `path`. Exhausted file descriptors and inodes have specific
+/// hints, and all other errors get `usual`.
 pub(crate) fn advice(error: &io::Error, path: &Path, usual: &'static str) -> &'static str {
     advice_by(error, || lacks_inodes(path), usual)
 }
@@ -214,7 +218,8 @@ fn advice_by(
     }
 }
 
-/// The file itself may not exist. A file system without a fixed number of inodes reports none.
+/// Returns whether the file system of `path` has run out of inodes. `path` need not exist. The
+/// result is `false` on file systems that allocate inodes dynamically.
 pub(super) fn lacks_inodes(path: &Path) -> bool {
     let found = path.ancestors().find_map(|place| rustix::fs::statvfs(place).ok());
     found.is_some_and(|system| system.f_files > 0 && system.f_favail == 0)

@@ -1,10 +1,12 @@
-//! Removes large files without holding up the disk.
+//! Deletes large files without stalling other disk I/O.
 //!
-//! The kernel frees the pages and blocks of a removed file all at once. For a snapshot of some
-//! hundred megabytes, syncs of the log wait tens of milliseconds for that. So such a file is
-//! unlinked first, and then truncated piece by piece. The rest is freed at once when the next large
-//! file needs room, so that it does not add to the node's disk usage. Another process that still
-//! reads a removed file finds it cut short.
+//! The kernel frees all pages and blocks of a deleted file at once. For a snapshot of several
+//! hundred megabytes, this delays syncs of the log by tens of milliseconds. A large file is
+//! therefore unlinked while it is open, and then truncated in small steps.
+//!
+//! Any remainder is freed immediately before the next large file is allocated, so that peak disk
+//! usage does not increase. Another process that is still reading a deleted file will see it
+//! truncated.
 
 use std::fs::File;
 use std::io;
@@ -13,59 +15,60 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-/// A smaller file is freed at once. No segment of the log is this large by default.
+/// Files below this size are deleted normally. By default, this includes all log segments.
 const LARGE_FILE_BYTES: u64 = 128 << 20;
 
-/// This much is freed at a time, followed by [`PAUSE`]: 50 MiB a second at most.
+/// The number of bytes freed per step. With [`PAUSE`] between steps, the rate is at most 50 MiB/s.
 const PIECE_BYTES: u64 = 512 << 10;
 
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// The files that are being emptied, each by its thread. There are few: no large file is made
-/// without [`make_room_for`].
+/// The files that background threads are truncating. The list stays short, because
+/// [`make_room_for`] empties it before each large file is allocated.
 static SHRINKING: Mutex<Vec<Weak<File>>> = Mutex::new(Vec::new());
 
 fn shrinking() -> MutexGuard<'static, Vec<Weak<File>>> {
     SHRINKING.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Frees what is left of removed files, if the file that is about to be made is large.
+/// Prepares for allocating a file of `bytes` bytes. If that file is large, finishes all pending
+/// deletions.
 pub(super) fn make_room_for(bytes: u64) {
     if bytes >= LARGE_FILE_BYTES {
         free_all();
     }
 }
 
-/// Frees the rest of all removed files. Returns whether there were any.
+/// Finishes all pending deletions immediately. Returns whether there were any.
 pub(super) fn free_all() -> bool {
     let files = std::mem::take(&mut *shrinking());
     files.iter().filter_map(Weak::upgrade).filter(|file| file.set_len(0).is_ok()).count() > 0
 }
 
-/// Removes a file; the room of a large one comes free over the next seconds.
+/// Deletes a file. The space of a large file is freed gradually in the background.
 pub(super) fn remove(path: &Path) -> io::Result<()> {
     let is_large = path.symlink_metadata().is_ok_and(|found| found.len() >= LARGE_FILE_BYTES);
     let file = is_large.then(|| File::options().write(true).open(path).ok()).flatten();
     std::fs::remove_file(path)?;
     let (Some(file), Some(directory)) = (file, path.parent()) else { return Ok(()) };
-    // A power cut must not bring the name back with half of the contents.
+    // Make the unlink durable first, or a power failure could restore a truncated file.
     let is_durable = File::open(directory).and_then(|directory| directory.sync_all()).is_ok();
     if is_durable && file.metadata().is_ok_and(|found| found.nlink() == 0) {
         let file = Arc::new(file);
         shrinking().push(Arc::downgrade(&file));
-        // Without a thread it is freed here.
+        // If the thread cannot be started, the file is closed and freed immediately.
         let thread = std::thread::Builder::new().name("free-disk".into());
         let _thread = thread.spawn(move || shrink(&file));
     }
     Ok(())
 }
 
-/// Empties a file. After an error, closing it frees the rest.
+/// Truncates a file to zero in steps. After an error, closing the file frees the remainder.
 #[expect(clippy::disallowed_methods, reason = "a pause in which the disk is left to the log")]
 fn shrink(file: &File) -> io::Result<()> {
     while let left @ 1.. = file.metadata()?.len() {
         file.set_len(left.saturating_sub(PIECE_BYTES))?;
-        // Else the file system would free many pieces together, with its next commit.
+        // Without a sync, the file system would combine many steps in its next journal commit.
         file.sync_data()?;
         std::thread::sleep(PAUSE);
     }
@@ -89,7 +92,8 @@ mod tests {
         assert_eq!(file.metadata().unwrap().len(), LARGE_FILE_BYTES, "it has another name");
         remove(&second).unwrap();
         make_room_for(LARGE_FILE_BYTES);
-        // The thread may have extended the file again, but without blocks.
+        // Check the blocks, because a racing background thread may have extended the file again
+        // with a hole.
         assert!(file.metadata().unwrap().blocks() * 512 < PIECE_BYTES);
         assert_eq!(remove(&second).unwrap_err().kind(), io::ErrorKind::NotFound);
     }

@@ -1,20 +1,24 @@
 //! Durable state: the acceptor's log, and snapshots of the store.
 //!
-//! The log is asynchronous. [`Log::append`] hands records over and returns; a thread of the log
-//! writes them in order, makes them durable, and reports that with [`LogEvent::Durable`]. All
-//! records appended during one write share the next, so the higher the load, the fewer syncs each
-//! record costs. The core keeps its pledges until their records are durable; nothing here knows
-//! what a pledge is.
+//! The log is asynchronous. [`Log::append`] queues records and returns. A background thread writes
+//! them in order, syncs them, and sends [`LogEvent::Durable`]. Records appended during one write
+//! share the next sync (group commit). The protocol layer is responsible for holding back promises
+//! and votes until their records are durable.
 //!
-//! What the log must never do: report as durable what a power cut could lose, lose a record that it
-//! reported as durable, or go on after a sync failed (the kernel may then have forgotten the dirty
-//! pages, and a second sync would report success for data that is not there). It deletes old
-//! records once snapshots cover them: see `log::retention` for the order in which that is safe.
+//! The log must never:
 //!
-//! * `log` and `snapshots` own their files; `engine` holds the store in memory.
-//! * `files` is the file system as a trait, and `large_files` removes large files gradually.
-//! * `overwrite` turns off copy-on-write for the log.
-//! * `scrub` checks files at rest, and `read_ahead` speeds up the start.
+//! * report a record as durable if a power failure could lose it;
+//! * lose a record that it has reported as durable;
+//! * continue after a failed sync. The kernel may have discarded the dirty pages, so a second sync
+//!   could succeed although the data is lost.
+//!
+//! The log is stored in files called *segments*. Old segments are deleted once a snapshot covers
+//! them, and `log::retention` explains why that is safe.
+//!
+//! * `log` and `snapshots` manage their files, and `engine` holds the store in memory.
+//! * `files` abstracts the file system, and `large_files` deletes large files gradually.
+//! * `overwrite` turns off the file system's copy-on-write for the log.
+//! * `scrub` checks stored files for corruption, and `read_ahead` speeds up startup.
 
 pub mod engine;
 pub mod files;
@@ -43,18 +47,18 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long records may stay unwritten if no message waits for them. Losing them costs a restarted
-/// node some questions to its peers.
+/// How long records may stay queued if no sync is requested. If a crash loses them, the node
+/// fetches the information from its peers again.
 pub const LAZY_SYNC: Duration = Duration::from_secs(1);
 
-/// The longest time that the log's writer may take for one step. No healthy disk takes this long
-/// for a sync, and the writer wakes at least once per [`LAZY_SYNC`] when idle.
+/// The watchdog limit for one step of the log's writer. A sync on a healthy disk is faster, and an
+/// idle writer wakes at least once per [`LAZY_SYNC`].
 const WRITER_TURN_MAX: Duration = Duration::from_secs(2);
 
 /// The name of the log's writer in the watchdog.
 pub const LOG_WRITER_LOOP: &str = "log-writer";
 
-/// How the log's writer is watched.
+/// Returns the watchdog settings for the log's writer.
 pub fn watched() -> Watched {
     Watched {
         name: LOG_WRITER_LOOP.to_owned(),
@@ -64,11 +68,11 @@ pub fn watched() -> Watched {
     }
 }
 
-/// The longest time that the log's reader may take for one piece: a mebibyte, which a slow disk
-/// reads in a tenth of a second.
+/// The watchdog limit for one step of the log's reader. A step reads 1 MiB, which takes a tenth of
+/// a second on a slow disk.
 const READER_TURN_MAX: Duration = Duration::from_secs(2);
 
-/// How the log's reader is watched.
+/// Returns the watchdog settings for the log's reader.
 pub fn watched_reader() -> Watched {
     Watched {
         name: "log-reader".to_owned(),
@@ -78,38 +82,38 @@ pub fn watched_reader() -> Watched {
     }
 }
 
-/// The log as the node's driver sees it.
+/// The interface through which a node uses its log.
 pub trait Log: Send {
-    /// Queues records and returns at once. They are written in order; durability is reported later.
-    /// Nothing is refused here, because the core already counts on them: see [`Log::is_full`].
+    /// Queues records to be written in order, and returns immediately. It never rejects records,
+    /// because the protocol has already acted on them. Use [`Log::is_full`] for backpressure.
     fn append(&mut self, records: Vec<Record<Bytes>>);
 
-    /// Makes everything appended so far durable soon, because a message waits for it. Other records
-    /// (news of what is chosen) may wait for the next sync, or for [`LAZY_SYNC`], and cost no sync
-    /// of their own.
+    /// Requests a prompt sync of all appended records, because an outgoing message depends on them.
+    /// Records that only mark values as chosen need no such request. They are written with the next
+    /// sync or after [`LAZY_SYNC`].
     fn sync(&mut self);
 
-    /// Whether so much waits to be written that the node should take no more proposals.
+    /// Returns whether the write queue is so long that the node should reject proposals.
     fn is_full(&self) -> bool;
 
-    /// Whether there is room for the next file of the log. What is left of the current one is for
-    /// deletions: without room, the node should take no more data.
+    /// Returns whether there is disk space for the next segment. If not, the node should reject new
+    /// data, and keep the rest of the current segment for commands that delete keys.
     fn has_room(&self) -> bool {
         true
     }
 
-    /// Whether it has no room because the file system has no free inodes.
+    /// Returns whether the disk is full because the file system has no free inodes.
     fn lacks_inodes(&self) -> bool {
         false
     }
 
-    /// Chosen entries of `first..=last`, without gaps: as many as fit in `bytes_max`, but at least
-    /// one. Waits for the disk, unless the entries were not yet written, so it is for a starting
-    /// node; a running node uses [`Log::read_for_peer`].
+    /// Reads consecutive chosen entries from `first..=last`. Returns as many as fit in `bytes_max`,
+    /// but at least one. This may block on the disk, so it is only for startup. A running node uses
+    /// [`Log::read_for_peer`].
     ///
     /// # Errors
-    /// When the log holds no chosen value of `first`, as for each slot below the truncation point,
-    /// or its record cannot be read back as it was written.
+    /// Fails if the log has no chosen value for `first`, for example because that slot has been
+    /// truncated, or if its record is unreadable.
     fn read(
         &mut self,
         first: Slot,
@@ -117,35 +121,37 @@ pub trait Log: Send {
         bytes_max: usize,
     ) -> Result<Vec<Arc<Entry<Bytes>>>, LogError>;
 
-    /// Queues a read for a lagging peer, and returns at once. They come back as
-    /// [`LogEvent::ReadBack`], or not at all, as if the network had lost them: the peer asks again,
-    /// or asks another node. A log without a reader never answers.
+    /// Queues a read for a lagging peer, and returns immediately. The entries are delivered as
+    /// [`LogEvent::ReadBack`]. The request may be dropped, in which case the peer retries here or
+    /// at another node. The default implementation drops every request.
     fn read_for_peer(&mut self, _read: LogRead) {}
 
-    /// Notes that the cluster version allows log truncation. New segments begin with a checkpoint
-    /// from now on, so that older ones can be deleted without room for another segment.
+    /// Informs the log that the cluster version allows truncation. From now on, each new segment
+    /// starts with a checkpoint that summarizes the earlier segments. Those segments can then be
+    /// deleted even if the disk is too full to create another segment.
     fn expect_truncation(&mut self) {}
 
-    /// Notes that the cluster version allows segments in which large values are written only once.
+    /// Informs the log that the cluster version allows sparse segments, a format that reduces write
+    /// amplification for large values.
     fn allow_sparse_segments(&mut self) {}
 
-    /// Damage in a segment that the log still needs.
+    /// Returns any known damage in a segment that the log still needs.
     fn damage(&self) -> Option<LogDamage> {
         None
     }
 }
 
-/// A segment of the log cannot be read back. It is deleted once a snapshot holds its entries.
+/// Describes an unreadable segment. The segment is deleted once a snapshot covers its entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogDamage {
-    /// The highest slot that a peer asked for and could not get; 0 if there is none.
+    /// The highest slot that could not be read for a peer, or 0 if there is none.
     pub(crate) unreadable: Slot,
-    /// The slot that a snapshot must include for the segment to go; none until a later segment
-    /// begins with a checkpoint.
+    /// The slot that a snapshot must cover before the segment can be deleted. It is `None` until a
+    /// later segment starts with a checkpoint.
     pub(crate) last: Option<Slot>,
 }
 
-/// The owner of a log. A directory that was created for one owner is refused to any other.
+/// The node and cluster that own a log. Opening the log with a different owner fails.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogOwner {
     /// The cluster's name.
@@ -163,9 +169,9 @@ pub struct ReadBack {
     pub first: Slot,
     /// One entry per slot from `first` on.
     pub entries: Vec<Arc<Entry<Bytes>>>,
-    /// The end of the chosen prefix when the peer asked.
+    /// The slot up to which all slots were chosen at the time of the request.
     pub chosen: Slot,
-    /// Another piece follows without being asked for.
+    /// Whether more entries will follow for the same request.
     pub more: bool,
 }
 
@@ -176,15 +182,15 @@ pub enum LogEvent {
     Durable {
         /// How many records are durable.
         position: LogPosition,
-        /// How long the sync took, for the disk's health.
+        /// How long the sync took, which is used to monitor the disk's health.
         took: Duration,
     },
-    /// There is no room. The log keeps what it was given and tries again; nothing becomes durable
-    /// meanwhile.
+    /// The disk is full. The log keeps the queued records and retries, and nothing becomes durable
+    /// in the meantime.
     Full,
-    /// There is room again.
+    /// The disk has free space again.
     Room,
-    /// What [`Log::read_for_peer`] asked for, or a piece of it.
+    /// Some or all of the entries requested with [`Log::read_for_peer`].
     ReadBack(ReadBack),
 }
 
@@ -222,14 +228,14 @@ pub enum LogError {
         self.hint()
     )]
     Foreign {
-        /// The file that names the owner.
+        /// The segment whose header contains the owner.
         path: PathBuf,
         /// The actual owner.
         found: LogOwner,
         /// The expected owner.
         wanted: LogOwner,
     },
-    /// Others could write to the log.
+    /// The directory is writable by other users.
     #[error("{} has mode {mode:03o}, so others may write to it; {}", path.display(), self.hint())]
     Exposed {
         /// The directory.
@@ -245,7 +251,7 @@ pub enum LogError {
         /// The longest name allowed, in bytes.
         bytes_max: usize,
     },
-    /// Bytes that were durable are gone or changed.
+    /// Data that was durable is missing or corrupted.
     #[error("{} is damaged at byte {offset}: {why}; {}", path.display(), self.hint())]
     Corrupt {
         /// The file.
@@ -255,7 +261,7 @@ pub enum LogError {
         /// What is wrong.
         why: String,
     },
-    /// The file's layout is that of another program version.
+    /// This release does not support the file's format version.
     #[error(
         "{} has layout version {found}, this program knows {known}; {}",
         path.display(), self.hint()
@@ -265,7 +271,7 @@ pub enum LogError {
         path: PathBuf,
         /// The file's layout version.
         found: u32,
-        /// The version that this program supports.
+        /// The newest format version that this release supports.
         known: u32,
     },
     /// An intact record that cannot be decoded.
@@ -319,7 +325,7 @@ impl Advise for LogError {
     }
 }
 
-/// The bytes that an entry adds to an answer; only its command is counted.
+/// Returns the size of an entry for the purpose of byte limits. Only its command is counted.
 fn command_bytes(entry: &Entry<Bytes>) -> usize {
     match &entry.payload {
         Payload::Command(command) => command.len(),

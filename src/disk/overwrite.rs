@@ -10,10 +10,10 @@ use std::io;
 use std::path::Path;
 use tracing::warn;
 
-/// The number of btrfs in statfs(2).
+/// The magic number of btrfs in statfs(2).
 const BTRFS: u32 = 0x9123_683e;
 
-/// The attribute `m` of chattr(1), for which rustix has no name.
+/// The attribute `m` of chattr(1), for which rustix has no constant.
 const NOT_COMPRESSED: IFlags = IFlags::from_bits_retain(0x400);
 
 /// Turns off copy-on-write for the files that are created in this directory from now on.
@@ -26,13 +26,14 @@ pub(super) fn in_place(directory: &Path) {
 
 fn set_attribute(directory: &Path) -> io::Result<()> {
     let directory = File::open(directory)?;
-    // Its type differs between machines, and the numbers have 32 bits.
+    // The type of `f_type` depends on the platform, but magic numbers always have 32 bits.
     if fstatfs(&directory)?.f_type as u32 != BTRFS {
         return Ok(());
     }
     let flags = ioctl_getflags(&directory)?;
     if !flags.contains(IFlags::NOCOW) {
-        // btrfs compresses only what it copies, and refuses both attributes together.
+        // Clear the compression attributes. Compression requires copy-on-write, so btrfs rejects
+        // them in combination with `NOCOW`.
         let others = flags.difference(IFlags::COMPRESSED | NOT_COMPRESSED);
         ioctl_setflags(&directory, others | IFlags::NOCOW)?;
     }

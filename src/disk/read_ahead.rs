@@ -2,14 +2,14 @@
 
 use std::sync::mpsc::sync_channel;
 
-/// Parts that may be read before they are used; each has about a mebibyte.
+/// The number of parts that can be buffered between the threads. Each part is about 1 MiB.
 const PARTS_AHEAD: usize = 2;
 
-/// Calls `take` with each part that `read` returns, until there is none or either of them fails. If
-/// `is_large`, another thread reads meanwhile.
+/// Calls `take` with each part that `read` returns, until `read` returns `None` or either function
+/// fails. If `is_large` is set, `read` runs concurrently on another thread.
 ///
 /// # Errors
-/// The first error of either function, in the order of the parts.
+/// Returns the error for the earliest part on which either function fails.
 pub fn read_ahead<T: Send, E: Send>(
     is_large: bool,
     mut read: impl FnMut() -> Result<Option<T>, E> + Send,

@@ -1,7 +1,9 @@
-//! Checks files at rest, so that damage is found while memory can still replace them.
+//! Scrubbing: periodically re-reads stored files, to find corruption while the node can still
+//! replace them from its in-memory state.
 //!
-//! [`ScrubPace`] schedules the passes: the log and the snapshots each have one. [`LogScrub`] reads
-//! the segments with the code that a start uses; `snapshots::sender` checks the snapshots.
+//! The log and the snapshots each have a [`ScrubPace`], which schedules the passes over their
+//! files. [`LogScrub`] verifies the log's segment files with the same code as recovery. Snapshots
+//! are verified in `snapshots::sender`.
 
 use super::files::Storage;
 use super::log::queue::Shared;
@@ -12,23 +14,24 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The shortest pause between two passes. Files that a busy node replaces sooner are never read.
+/// The minimum pause between two passes. Files that a busy node replaces within this time are never
+/// scrubbed.
 const PASS_PAUSE_MIN: Duration = Duration::from_secs(30);
 
-/// The pause after a pass is one second per this many bytes read: a hundredth of a slow disk's
-/// speed.
+/// After a pass, the scrubber pauses for one second per this many bytes read. This limits the
+/// average rate to about 1% of a slow disk's throughput.
 const BYTES_PER_SECOND: u64 = 1 << 20;
 
 /// A step reads about this many bytes.
 const STEP_BYTES: u64 = 1 << 20;
 
-/// The pause between two steps of a pass: 16 MiB a second at most.
+/// The pause between two steps of a pass, which limits the rate to 16 MiB/s.
 pub(super) const STEP_PAUSE: Duration = Duration::from_millis(64);
 
-/// When the next pass over some files begins.
+/// Schedules the passes over a set of files.
 #[derive(Debug, Default)]
 pub(super) struct ScrubPace {
-    /// None until the clock is first read.
+    /// When the next pass is due. It is `None` until the first call to `is_due`.
     next: Option<Duration>,
 }
 
@@ -44,7 +47,7 @@ impl ScrubPace {
     }
 }
 
-/// The part of a log that is needed and durable.
+/// The range of the log that is durable and still needed.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Extent {
     pub first_segment: u64,
@@ -53,7 +56,7 @@ pub(crate) struct Extent {
     pub end: u64,
 }
 
-/// Reads all segments of a log, again and again.
+/// Periodically verifies all segments of a log.
 pub(crate) struct LogScrub {
     shared: Arc<Shared>,
     directory: PathBuf,
@@ -64,7 +67,7 @@ pub(crate) struct LogScrub {
 }
 
 struct Pass {
-    /// The extent when the pass began, less the segments that are done; the first is being read.
+    /// The segments that this pass has not finished. The first of them is being read.
     left: Extent,
     reader: Option<SegmentReader>,
     bytes: u64,
@@ -80,13 +83,14 @@ impl LogScrub {
         LogScrub { shared, directory, owner, storage, pace: ScrubPace::default(), pass: None }
     }
 
-    /// Another scrubber of the same log, for another thread.
+    /// Creates another scrubber for the same log, for use on another thread.
     pub(super) fn again(&self) -> LogScrub {
         let (shared, storage) = (Arc::clone(&self.shared), Arc::clone(&self.storage));
         LogScrub::new(shared, self.directory.clone(), self.owner.clone(), storage)
     }
 
-    /// Checks the next piece, if it is time for that. Returns whether a pass is under way.
+    /// Verifies the next chunk, starting a pass if one is due. Returns whether a pass is still in
+    /// progress.
     pub(super) fn step(&mut self, now: Duration) -> bool {
         let mut pass = match self.pass.take() {
             Some(pass) => pass,
@@ -111,7 +115,7 @@ impl LogScrub {
         true
     }
 
-    /// Continues in the first remaining segment. Returns whether it has more.
+    /// Reads the next chunk of the current segment. Returns whether the segment has more data.
     fn read(&self, pass: &mut Pass) -> Result<bool, LogError> {
         let Extent { first_segment: number, last_segment, end } = pass.left;
         let mut reader = match pass.reader.take() {
@@ -134,7 +138,7 @@ impl LogScrub {
     }
 
     fn open(&self, number: u64) -> Result<SegmentReader, LogError> {
-        // If the file cannot be opened, the next statement reports why.
+        // Ignore errors here, because `SegmentReader::open` reports them below.
         if let Ok(file) = self.storage.open(&segment_path(&self.directory, number)) {
             file.drop_cache();
         }

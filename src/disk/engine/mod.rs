@@ -1,13 +1,13 @@
-//! The store's engine: persistent maps in memory.
+//! The in-memory storage engine of the key-value store.
 //!
-//! Each space is an ordered map whose nodes are shared between the engine and its snapshots and
-//! copied when one of the two changes, so a snapshot is a handful of reference counts. Reasons and
-//! figures: `docs/decisions/0002-engine.md`.
+//! The store's rows are divided into *spaces* (tables), each of which is a copy-on-write ordered
+//! map. The engine shares tree nodes with its snapshots, so taking a snapshot only increments a few
+//! reference counts. All data must fit in memory. See `docs/decisions/0002-engine.md` for the
+//! rationale and measurements.
 //!
-//! The cost: everything must fit in memory.
-//!
-//! `tree` is the map and `tree_keys` the layout of its keys. The outcomes of sessions lie in
-//! `queues` instead. [`old_views`] bounds the memory that slow readers keep alive.
+//! `tree` implements the map, and `tree_keys` defines the layout of its keys. The *outcomes* space,
+//! which caches command results for clients that retry, uses `queues` instead. [`old_views`] limits
+//! the memory that slow readers keep alive.
 
 pub(crate) mod old_views;
 mod queues;
@@ -27,25 +27,26 @@ use tree_keys::TreeKey;
 /// All data of a store. A snapshot has the same type.
 #[derive(Debug, Clone, Default)]
 pub struct MemoryEngine {
-    /// That of the outcomes stays empty.
+    /// One tree per space. The tree for `Space::Outcomes` stays empty, because those rows are in
+    /// `outcomes`.
     spaces: [Tree; Space::COUNT],
     outcomes: Queues,
     applied: Slot,
     /// Size of the keys and values of each space.
     bytes: [u64; Space::COUNT],
     rows: u64,
-    /// Memory of all rows that were replaced or deleted so far.
+    /// The cumulative memory of all rows that have been replaced or deleted.
     replaced: u64,
     old_views: Arc<OldViews>,
 }
 
 impl MemoryEngine {
-    /// An empty engine.
+    /// Creates an empty engine.
     pub fn new() -> MemoryEngine {
         MemoryEngine::default()
     }
 
-    /// Which store the view belongs to, and when it was taken.
+    /// Identifies the store and the point in its history from which this snapshot was taken.
     pub(crate) fn origin(&self) -> ViewOrigin {
         let memory = self.bytes() + self.rows * MemoryEngine::ROW_OVERHEAD;
         let age = Age { replaced: self.replaced, memory };
@@ -56,14 +57,15 @@ impl MemoryEngine {
         &self.spaces[space as usize]
     }
 
-    /// The spaces, indexed by number.
+    /// Converts the engine into one tree per space, indexed by space number.
     pub(super) fn into_spaces(mut self) -> [Tree; Space::COUNT] {
         let outcomes: Vec<_> = self.outcomes.range(Bound::Unbounded).collect();
         self.spaces[Space::Outcomes as usize].append(&outcomes);
         self.spaces
     }
 
-    /// The rows of the outcomes from `from` on, if this is their space.
+    /// Iterates over `outcomes` starting at `from` if `space` is `Space::Outcomes`. Yields nothing
+    /// for other spaces.
     fn queued<'a>(
         &'a self,
         space: Space,
@@ -72,7 +74,7 @@ impl MemoryEngine {
         (space == Space::Outcomes).then(|| self.outcomes.range(from)).into_iter().flatten()
     }
 
-    /// Adds keys and values of a snapshot. They must come in the order of their keys.
+    /// Appends rows read from a snapshot file. They must be sorted by key.
     pub(super) fn load(&mut self, space: Space, rows: &[(&[u8], &[u8])]) {
         self.rows += rows.len() as u64;
         self.bytes[space as usize] +=
@@ -85,7 +87,8 @@ impl MemoryEngine {
         }
     }
 
-    /// Counts a change by the lengths of its key, and of the value before and after it.
+    /// Updates the size counters for one changed row, given the lengths of its key, old value and
+    /// new value.
     fn count_change(&mut self, space: Space, key: usize, [before, after]: [Option<usize>; 2]) {
         if let Some(after) = after {
             self.rows += 1;
@@ -98,7 +101,7 @@ impl MemoryEngine {
         }
     }
 
-    /// Finishes loading a snapshot that ends with this slot.
+    /// Finishes loading a snapshot whose last applied slot is `applied`.
     pub(super) fn loaded(self, applied: Slot) -> MemoryEngine {
         MemoryEngine { applied, ..self }
     }
@@ -181,8 +184,8 @@ impl ReadEngine for MemoryEngine {
 }
 
 impl Engine for MemoryEngine {
-    /// Two reference counts, a place in a node of the tree, and what the allocator adds and leaves
-    /// unused after many changes; `cargo bench --bench snapshots` measures it.
+    /// This covers two reference counts, an entry in a tree node, and allocator overhead including
+    /// fragmentation. `cargo bench --bench snapshots` measures it.
     const ROW_OVERHEAD: u64 = 136;
 
     const WRITES_IN_PLACE: bool = true;
@@ -280,7 +283,7 @@ mod tests {
             Operation::put(Bytes::from_static(b"key"), vec![1; bytes].into(), Condition::Always)
         };
         apply(Operation::OpenSession { nonce: 7 });
-        // From here on each command leaves one outcome, and drops the one before.
+        // From here on, each command's outcome replaces the previous outcome.
         let delete = || Operation::delete(Bytes::new(), Condition::Always);
         let (empty, growth) = apply(delete());
         let row = |bytes: u64| 3 + 24 + bytes + MemoryEngine::ROW_OVERHEAD;

@@ -1,46 +1,49 @@
-//! Bounds the memory that old views of a store keep alive.
+//! Limits the memory that old views of a store keep alive.
 //!
-//! A view shares its rows with the store, and keeps those that the store replaces afterwards. A
-//! reader that may stall (a list, a backup) therefore holds its view as an [`OldView`], which the
-//! node can take away. Together the views may keep the size of one store plus [`SPARE_BYTES`], so a
-//! single reader never loses its view, however slow it is. Beyond that, the oldest view ends.
+//! A *view* is a copy-on-write snapshot, so it retains the rows that the store replaces after the
+//! view was taken. A reader that may stall, such as a listing or a backup, therefore holds its view
+//! in an [`OldView`], which the node can revoke.
 //!
-//! What a view keeps is estimated: the rows that the store replaced between it and the next view,
-//! but no more than the store took when it was made.
+//! All views together may retain the size of the store plus [`SPARE_BYTES`]. Above that limit, the
+//! oldest view is revoked. A single reader never reaches the limit, however slow it is.
+//!
+//! The memory that a view retains is estimated as the size of the rows replaced between this view
+//! and the next newer view. The estimate is capped at the store's size when the view was taken.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-/// Memory that views may keep beyond one whole store: some seconds of writes on a busy cluster.
+/// The memory that views may retain in addition to the size of the store. It corresponds to a few
+/// seconds of writes on a busy cluster.
 const SPARE_BYTES: u64 = 32 << 20;
 
-/// Why a reader lost its view, for clients.
+/// The error message for a client whose view was revoked.
 pub(crate) const VIEW_ENDED: &str = "this read was ended: it was the oldest of several slow reads, \
                                      and the old data that they kept took too much memory, or \
                                      the node replaced its store";
 
-/// The old views of one store. The store and all its views share it.
+/// The registry of a store's revocable views. It is shared by the store and all of its views.
 #[derive(Debug, Default)]
 pub(crate) struct OldViews(Mutex<Register>);
 
 #[derive(Debug, Default)]
 struct Register {
-    /// The oldest first.
+    /// The registered views, oldest first.
     held: Vec<(Age, Weak<dyn Revocable>)>,
-    /// The node has dropped the store.
+    /// Whether the node has dropped the store.
     is_closed: bool,
 }
 
-/// How far the store was when a view was taken.
+/// The store's memory counters at the time a view was taken.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Age {
-    /// Memory of the rows that the store had replaced or deleted by then.
+    /// The cumulative memory of all replaced or deleted rows.
     pub replaced: u64,
-    /// Memory that the store took then.
+    /// The memory used by the store.
     pub memory: u64,
 }
 
-/// Which store the view belongs to, and when it was taken.
+/// Identifies the store and the point in its history from which a view was taken.
 #[derive(Debug, Clone)]
 pub struct ViewOrigin {
     pub(super) views: Arc<OldViews>,
@@ -48,7 +51,7 @@ pub struct ViewOrigin {
 }
 
 trait Revocable: Send + Sync {
-    /// Takes the view from its reader. Neither blocks nor frees anything.
+    /// Marks the view as revoked, without blocking or freeing memory.
     fn end(&self);
     fn free(&self);
 }
@@ -77,7 +80,8 @@ impl<T: Send> Revocable for SharedView<T> {
 pub(crate) struct OldView<T>(Arc<SharedView<T>>);
 
 impl<T: Send + 'static> OldView<T> {
-    /// A view without an origin never ends: it belongs to another node's store.
+    /// Wraps and registers `view`. `origin` is `None` for data from another node's store, which is
+    /// never revoked.
     pub(crate) fn new(view: T, origin: Option<ViewOrigin>) -> OldView<T> {
         let held = SharedView { has_ended: AtomicBool::new(false), view: Mutex::new(Some(view)) };
         let held = Arc::new(held);
@@ -92,12 +96,13 @@ impl<T: Send + 'static> OldView<T> {
         OldView(held)
     }
 
-    /// A reader that uses the view for long must look at this, and stop.
+    /// Returns whether the view has been revoked. A long-running reader must poll this, and stop
+    /// when it returns `true`.
     pub(crate) fn has_ended(&self) -> bool {
         self.0.has_ended.load(Ordering::Relaxed)
     }
 
-    /// Uses the view, unless it has ended.
+    /// Runs `action` on the view, or returns `None` if the view has been revoked.
     pub(crate) fn with<R>(&self, action: impl FnOnce(&mut T) -> R) -> Option<R> {
         if self.has_ended() {
             return None;
@@ -106,7 +111,7 @@ impl<T: Send + 'static> OldView<T> {
     }
 }
 
-/// Views that have ended. Dropping this frees their memory, which may take seconds.
+/// A set of revoked views. Dropping it frees their memory, which may take seconds.
 pub(crate) struct EndedViews(Vec<Arc<dyn Revocable>>);
 
 impl Drop for EndedViews {
@@ -124,8 +129,8 @@ impl Register {
 }
 
 impl ViewOrigin {
-    /// Ends the oldest views until the rest fit their limit. `self` is the origin of the current
-    /// store.
+    /// Revokes the oldest views until the rest fit within the limit. `self` must describe the
+    /// store's current state.
     pub(crate) fn trim(&self) -> Option<EndedViews> {
         let mut register = lock(&self.views.0);
         register.held.retain(|(_, holder)| holder.strong_count() > 0);
@@ -138,7 +143,7 @@ impl ViewOrigin {
         register.end_first(too_old + 1)
     }
 
-    /// Ends all views, because the node has dropped this store.
+    /// Revokes all views. Call this when the node drops the store.
     pub(crate) fn close(&self) -> Option<EndedViews> {
         let mut register = lock(&self.views.0);
         register.is_closed = true;
@@ -146,16 +151,16 @@ impl ViewOrigin {
         register.end_first(count)
     }
 
-    /// Whether both origins belong to the same store.
+    /// Returns whether both origins belong to the same store.
     pub(crate) fn is_of_same_store(&self, other: &ViewOrigin) -> bool {
         Arc::ptr_eq(&self.views, &other.views)
     }
 }
 
-/// Frees memory on a thread of its own: for a store of some gigabytes that takes seconds, and other
-/// nodes wait for the votes of this one.
+/// Drops `memory` on a background thread. Freeing a store of several gigabytes takes seconds, which
+/// would otherwise delay this node's votes.
 pub(crate) fn free_elsewhere(memory: impl Send + 'static) {
-    // Without a thread it is freed here.
+    // If the thread cannot be started, the memory is freed on the current thread.
     let _thread =
         std::thread::Builder::new().name("free-memory".into()).spawn(move || drop(memory));
 }

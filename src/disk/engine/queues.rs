@@ -1,9 +1,9 @@
-//! An ordered map from bytes to bytes for rows that come and go in the order of their keys, as the
-//! outcomes of a session do.
+//! An ordered map of byte strings, optimized for rows that are inserted and removed in key order.
+//! It stores *outcomes*, which are the cached results of each client session's commands.
 //!
-//! Keys with the same first eight bytes share a ring. Adding at its end and removing at its front
-//! search nothing and allocate nothing. Any other change moves the rows of that ring. Clones share
-//! the rings until one changes.
+//! Keys with the same first eight bytes share a ring buffer. Appending to a ring and removing its
+//! first row need no search and no allocation. Other insertions and removals shift the rows of the
+//! ring. Clones share the rings, and copy them on write.
 
 use smallvec::SmallVec;
 use std::cmp::Ordering;
@@ -11,25 +11,26 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// A key or a value. Those of outcomes fit, and take no allocation.
+/// A key or a value. The keys and values of outcomes are short enough to be stored inline.
 pub(super) type Short = SmallVec<[u8; 23]>;
 
 type Ring = VecDeque<(Short, Short)>;
 
-/// A ring with room for more rows than this gives back what it no longer needs.
+/// A ring is never shrunk below this capacity.
 const KEPT_CAPACITY: usize = 64;
 
 /// An ordered map for rows that are added and removed in key order. No ring is empty.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Queues(Arc<BTreeMap<u64, Arc<Ring>>>);
 
-/// The ring of a key. Rings sort as their keys do.
+/// Returns the ID of the ring for `key`. Ring IDs have the same order as the keys.
 fn ring_of(key: &[u8]) -> u64 {
     let filled = || std::array::from_fn(|at| key.get(at).copied().unwrap_or(0));
     u64::from_be_bytes(key.first_chunk().copied().unwrap_or_else(filled))
 }
 
-/// Compares the keys of outcomes as numbers, without a call.
+/// Compares two keys. The 16-byte keys of outcomes are compared as integers, which avoids a call to
+/// `memcmp`.
 #[inline]
 fn compare(left: &[u8], right: &[u8]) -> Ordering {
     match (left.try_into(), right.try_into()) {
@@ -38,7 +39,7 @@ fn compare(left: &[u8], right: &[u8]) -> Ordering {
     }
 }
 
-/// The index at which the key is or would be.
+/// Returns `Ok` with the index of `key`, or `Err` with the index at which to insert it.
 fn search(ring: &Ring, key: &[u8]) -> Result<usize, usize> {
     match ring.back().map(|(last, _)| compare(last, key)) {
         None | Some(Ordering::Less) => Err(ring.len()),
@@ -56,7 +57,7 @@ impl Queues {
         search(ring, key).ok().map(|at| &ring[at].1[..])
     }
 
-    /// The smallest key from this one on.
+    /// Returns the smallest key that is greater than or equal to `key`.
     pub(super) fn first_from(&self, key: &[u8]) -> Option<&[u8]> {
         let ring = self.0.get(&ring_of(key));
         match ring.and_then(|ring| ring.get(search(ring, key).unwrap_or_else(|at| at))) {
@@ -65,7 +66,7 @@ impl Queues {
         }
     }
 
-    /// Returns the value that it replaces.
+    /// Inserts a row, and returns the previous value.
     pub(super) fn insert(&mut self, key: &[u8], value: &[u8]) -> Option<Short> {
         let ring = Arc::make_mut(Arc::make_mut(&mut self.0).entry(ring_of(key)).or_default());
         let value = Short::from_slice(value);
@@ -97,7 +98,7 @@ impl Queues {
         removed.map(|(_, value)| value)
     }
 
-    /// The rows from `from` on, in the order of their keys.
+    /// Iterates over the rows in key order, starting at `from`.
     pub(super) fn range<'a>(
         &'a self,
         from: Bound<&[u8]>,

@@ -1,8 +1,8 @@
-//! An ordered map from bytes to bytes whose clones share memory: a B+tree that copies the nodes on
-//! the path of a change, unless it holds the only reference to them.
+//! A copy-on-write B+tree that maps byte strings to byte strings. Clones share their nodes, and an
+//! update copies only the shared nodes on its path.
 //!
-//! In a large store nearly all time goes into cache misses. So the keys of a node lie in one piece
-//! of memory, which its copies share, and a search reads no value.
+//! In a large store, cache misses dominate the run time. All keys of a node are therefore stored in
+//! one allocation, which copies of the node share, and a search never reads a value.
 
 use super::tree_keys::{KeysView, TreeKey, TreeKeys};
 use std::borrow::Cow;
@@ -10,13 +10,14 @@ use std::hint::black_box;
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// Keys in a node. Each of them costs a reference count when the node is copied.
+/// The maximum number of keys in a node. Copying a node increments one reference count per key.
 const NODE_KEYS_MAX: usize = 16;
 
-/// Neighbours with this few keys together are merged, with room to grow before the next split.
+/// Adjacent nodes are merged if they have at most this many keys together. This leaves space to
+/// grow before the next split.
 const MERGED_KEYS_MAX: usize = NODE_KEYS_MAX * 3 / 4;
 
-/// The processor reads memory in lines of this length.
+/// The size of a CPU cache line.
 const CACHE_LINE_BYTES: usize = 64;
 
 pub(crate) type Value = Arc<[u8]>;
@@ -25,30 +26,33 @@ pub(crate) type Value = Arc<[u8]>;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Tree(Arc<TreeNode>);
 
-/// A key for each value, or for each child. No key in a child is below the child's own, except in
-/// the first child. Only the root can be empty.
+/// A leaf with one key per value, or an inner node with one key per child. A child's key is a lower
+/// bound for all keys in its subtree, except in the case of the first child. Only the root can be
+/// empty.
 #[derive(Debug, Default)]
 struct TreeNode {
     keys: TreeKeys,
     values: Vec<Value>,
     children: Vec<Arc<TreeNode>>,
-    /// Rows under the children.
+    /// The total number of rows in the children's subtrees.
     rows_below: usize,
 }
 
-/// Reads all counts before it raises any: reads wait for memory together, atomic writes in turn.
+/// Clones a slice of `Arc`s. It reads all reference counts first, because the cache misses of plain
+/// reads overlap, whereas those of atomic increments do not.
 fn share<T: ?Sized>(items: &[Arc<T>]) -> Vec<Arc<T>> {
     black_box(items.iter().map(Arc::strong_count).max());
     items.to_vec()
 }
 
-/// Reads a word from each cache line of the items, and returns a value that depends on all of them.
+/// Prefetches `items` by reading one word from each cache line. The result depends on every read,
+/// so that the compiler cannot remove them.
 fn touch<T>(items: &[T], word: impl Fn(&T) -> usize) -> usize {
     let each_line = items.iter().step_by(CACHE_LINE_BYTES / size_of::<T>());
     each_line.chain(items.last()).fold(0, |all, item| all ^ word(item))
 }
 
-/// What a row is to hold.
+/// The source of the value that an insert stores.
 pub(crate) trait NewValue {
     /// What an insert returns about the value that it replaces.
     type Old;
@@ -57,7 +61,8 @@ pub(crate) trait NewValue {
     fn into_value(self) -> Value;
 }
 
-/// Copied into the old value's memory if it fits and nothing else holds it. Tells the old length.
+/// Copies the bytes, reusing the old allocation if it is unshared and has the same length. The
+/// insert returns the length of the old value.
 impl NewValue for &[u8] {
     type Old = usize;
 
@@ -75,7 +80,8 @@ impl NewValue for &[u8] {
     }
 }
 
-/// Made of the old value, if there is one. Tells the old value.
+/// A function that computes the new value from the old value, if there is one. The insert returns
+/// the old value.
 pub(crate) struct Made<F>(pub F);
 
 impl<F: FnOnce(Option<&[u8]>) -> Value> NewValue for Made<F> {
@@ -91,7 +97,8 @@ impl<F: FnOnce(Option<&[u8]>) -> Value> NewValue for Made<F> {
     }
 }
 
-/// Vectors that double would leave a third of their memory unused.
+/// Inserts without reserving extra capacity. The usual doubling would leave a third of the memory
+/// unused.
 fn insert_exactly<T>(items: &mut Vec<T>, at: usize, item: T) {
     items.reserve_exact(1);
     items.insert(at, item);
@@ -123,7 +130,7 @@ impl TreeNode {
         self.children.is_empty()
     }
 
-    /// Touches all memory that a search of this node may read.
+    /// Prefetches all memory that a search of this node may read.
     fn touch(&self) -> usize {
         touch(self.keys.bytes(), |byte| usize::from(*byte))
             ^ touch(&self.values, |value| value.len())
@@ -134,12 +141,13 @@ impl TreeNode {
         self.keys.view().key(at).whole()
     }
 
-    /// Replaces the keys in `at..end` by one key or none.
+    /// Removes the keys in `at..end`, and inserts `key` there if it is given.
     fn splice_keys(&mut self, at: usize, end: usize, key: Option<&[u8]>) {
         self.keys = self.keys.spliced(at..end, key);
     }
 
-    /// The index at which the key is or would be, searching from `at`.
+    /// Searches the keys from index `at` onwards. Returns `Ok` with the index of `key`, or `Err`
+    /// with the index at which to insert it.
     fn search(&self, at: usize, key: &[u8]) -> Result<usize, usize> {
         self.keys.view().search(at, key)
     }
@@ -175,7 +183,7 @@ impl TreeNode {
         }
     }
 
-    /// Merges a child with the next one.
+    /// Merges the children `at` and `at + 1` if they are small enough.
     fn merge_if_small(&mut self, at: usize) {
         let Some([left, right]) = self.children.get(at..at + 2) else { return };
         if left.len() + right.len() > MERGED_KEYS_MAX {
@@ -184,7 +192,8 @@ impl TreeNode {
         let lowest = self.key(at + 1).into_owned();
         let mut right = Arc::unwrap_or_clone(self.take_child(at + 1));
         if !right.is_leaf() {
-            // The right node's first child is about to stop being a first child.
+            // After the merge, the right node's first child is no longer a first child, so its key
+            // must be a true lower bound.
             right.splice_keys(0, 1, Some(&lowest));
         }
         let left = Arc::make_mut(&mut self.children[at]);
@@ -282,7 +291,7 @@ impl Tree {
         black_box(values.into_iter().map(Arc::strong_count).max());
     }
 
-    /// How many keys come before this one.
+    /// Returns the number of keys that are less than `key`.
     pub(crate) fn count_before(&self, key: &[u8]) -> usize {
         let (mut node, mut count) = (&*self.0, 0);
         while !node.is_leaf() {
@@ -307,7 +316,7 @@ impl Tree {
         before
     }
 
-    /// Appends rows in key order; all must be above the existing keys.
+    /// Appends rows that are sorted by key. Their keys must be greater than all existing keys.
     pub(crate) fn append(&mut self, rows: &[(&[u8], &[u8])]) {
         for rows in rows.chunks(NODE_KEYS_MAX) {
             let keys = TreeKeys::new(&[], rows.iter().map(|(key, _)| *key));
@@ -323,7 +332,8 @@ impl Tree {
         }
     }
 
-    /// Drops the leaves before the leaf of this key. Counts are wrong afterwards.
+    /// Frees all leaves before the leaf that contains `key`. The tree's row counts are invalid
+    /// afterwards.
     pub(crate) fn release_before(&mut self, key: &[u8]) {
         let mut next = &mut self.0;
         while !next.is_leaf() {
@@ -347,7 +357,7 @@ impl Tree {
         }
     }
 
-    /// The rows from `from` on, in the order of their keys.
+    /// Iterates over the rows in key order, starting at `from`.
     pub(crate) fn range(&self, from: Bound<&[u8]>) -> TreeRows<'_> {
         let mut rows = TreeRows::default();
         rows.descend(&self.0, from);
@@ -355,10 +365,10 @@ impl Tree {
     }
 }
 
-/// See [`Tree::range`].
+/// The iterator returned by [`Tree::range`].
 #[derive(Default)]
 pub(crate) struct TreeRows<'a> {
-    /// The children that are still to come, on each level.
+    /// The unvisited children at each level of the tree.
     path: Vec<std::slice::Iter<'a, Arc<TreeNode>>>,
     keys: KeysView<'a>,
     values: std::slice::Iter<'a, Value>,
@@ -392,7 +402,7 @@ impl<'a> Iterator for TreeRows<'a> {
                 Some(node) => self.descend(node, Bound::Unbounded),
                 None => _ = self.path.pop(),
             }
-            // A long scan: prefetch the values of the leaf together.
+            // The scan has moved past its first leaf, so prefetch all values of the new leaf.
             let values = self.values.clone();
             black_box(values.map(|v| v.first().max(v.last()).copied()).max());
         }
@@ -409,8 +419,8 @@ mod tests {
 
     type Model = BTreeMap<Vec<u8>, Value>;
 
-    /// Keys of several lengths: some are prefixes of others, some contain zeros, and one is empty.
-    /// Many differ only after the bytes that a mark holds.
+    /// Generates keys of several lengths. Some are prefixes of others, some contain zeros, and one
+    /// is empty. Many differ only after the four bytes that `TreeKeys` caches for comparisons.
     fn key(number: u32) -> Vec<u8> {
         let bytes = |digit: u8| if digit % 2 == 1 { vec![1, 1, 1, 1, digit] } else { vec![digit] };
         number.to_string().trim_start_matches('0').bytes().flat_map(|d| bytes(d - b'0')).collect()
@@ -423,7 +433,7 @@ mod tests {
         assert!(found.take(rows).eq(wanted.take(rows)), "from {from:?}");
     }
 
-    /// How many leaves there are, and how deep they all lie.
+    /// Returns the number of leaves and their depth, which must be the same for all of them.
     fn leaves(node: &TreeNode) -> (usize, usize) {
         assert!(node.len() <= NODE_KEYS_MAX && node.keys.view().len() == node.len());
         let below = node.children.iter().map(|child| leaves(child)).reduce(|all, next| {
@@ -445,7 +455,7 @@ mod tests {
                 let before = (tree.clone(), model.clone());
                 let mut number = 0;
                 for step in 0..3 * keys {
-                    // Runs of neighbours empty whole leaves.
+                    // Use runs of consecutive numbers, so that deletions empty whole leaves.
                     number = if step % 40 == 0 { random.random_range(0..keys) } else { number + 1 };
                     let (key, value) = (key(number % keys), Value::from(key(step)));
                     tree.prefetch(&[&key, b"", b"no such key"]);

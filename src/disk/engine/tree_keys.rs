@@ -1,32 +1,34 @@
-//! The keys of one node of the [tree](super::tree), in one piece of memory that copies of the node
+//! Stores the keys of one [tree](super::tree) node in a single allocation, which copies of the node
 //! share.
 //!
 //! ```text
-//! keys    count u8 | marks of the prefix and of each suffix | prefix | suffix | suffix | …
-//! mark    end u32, counted from the prefix | first four bytes as a number u32
+//! keys    count u8 | mark of the prefix | mark of each suffix | prefix | suffix | suffix | …
+//! mark    end offset u32, from the start of the prefix | first four bytes as a u32
 //! ```
-//! Neighbouring keys usually begin alike, so their common prefix is stored once. That saves memory
-//! and cache misses. A search compares the prefix, then the marks as numbers, and only where these
-//! are equal the suffixes.
+//!
+//! Adjacent keys usually have a common prefix, which is stored only once to save memory and cache
+//! misses. Each key's suffix has a fixed-size index entry, called a *mark*. A search compares the
+//! prefix first, and then the four bytes cached in each mark. It only reads a suffix if those bytes
+//! are equal.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// The end of a prefix or suffix, and its first four bytes.
+/// The end offset of a prefix or suffix, and its first four bytes.
 type Mark = [u8; 8];
 
 /// The keys of one tree node.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct TreeKeys(Arc<[u8]>);
 
-/// A key as a node holds it: the prefix, and its suffix.
+/// A key, split into the node's common prefix and the key's own suffix.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct TreeKey<'a>(pub &'a [u8], pub &'a [u8]);
 
 impl<'a> TreeKey<'a> {
-    /// The key as one contiguous slice.
+    /// Returns the key as one contiguous slice.
     pub(crate) fn whole(self) -> Cow<'a, [u8]> {
         match self {
             TreeKey(key, []) | TreeKey([], key) => Cow::Borrowed(key),
@@ -34,7 +36,7 @@ impl<'a> TreeKey<'a> {
         }
     }
 
-    /// What `look` makes of the whole key. Allocates nothing for a short one.
+    /// Calls `look` with the contiguous key. This does not allocate for short keys.
     pub(super) fn with_whole<T>(self, look: impl FnOnce(&[u8]) -> T) -> T {
         let (TreeKey(prefix, suffix), mut buffer) = (self, [0; 32]);
         let Some(key) = buffer.get_mut(..prefix.len() + suffix.len()) else {
@@ -46,14 +48,15 @@ impl<'a> TreeKey<'a> {
     }
 }
 
-/// The parts of [`TreeKeys`].
+/// A borrowed view of [`TreeKeys`], split into the marks and the key bytes.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct KeysView<'a> {
     marks: &'a [Mark],
     text: &'a [u8],
 }
 
-/// The first bytes as a number. Where those of two suffixes differ, they sort as the suffixes do.
+/// Returns the first four bytes of `suffix`, zero-padded, as a big-endian number. If two such
+/// numbers differ, they have the same order as their suffixes.
 fn head(suffix: &[u8]) -> u32 {
     let filled = || std::array::from_fn(|at| suffix.get(at).copied().unwrap_or(0));
     u32::from_be_bytes(suffix.first_chunk().copied().unwrap_or_else(filled))
@@ -89,7 +92,8 @@ impl<'a> KeysView<'a> {
         TreeKey(self.prefix(), self.suffix(at))
     }
 
-    /// The index at which the key is or would be. The keys from index `first` on must be sorted.
+    /// Searches the keys from index `first` onwards, which must be sorted. Returns `Ok` with the
+    /// index of `key`, or `Err` with the index at which to insert it.
     pub(super) fn search(self, first: usize, key: &[u8]) -> Result<usize, usize> {
         let prefix = self.prefix();
         let Some((_, rest)) = key.split_at_checked(prefix.len()).filter(|it| it.0 == prefix) else {
@@ -99,7 +103,7 @@ impl<'a> KeysView<'a> {
         let mut at = first + marks.partition_point(|mark| head_of(mark) < wanted);
         while self.marks.get(at + 1).is_some_and(|mark| head_of(mark) == wanted) {
             let suffix = self.suffix(at);
-            // Of a short one, the mark has all bytes.
+            // If either suffix fits entirely in a mark, only the lengths remain to be compared.
             let is_short = suffix.len().min(rest.len()) <= size_of_val(&wanted);
             match if is_short { suffix.len().cmp(&rest.len()) } else { suffix.cmp(rest) } {
                 Ordering::Less => at += 1,
@@ -112,7 +116,8 @@ impl<'a> KeysView<'a> {
 }
 
 impl TreeKeys {
-    /// Allocates room for this many keys and bytes; `fill` writes their marks and their text.
+    /// Allocates space for `count` keys with `bytes` bytes of key data, and calls `fill` to write
+    /// the marks and the data.
     fn filled(count: usize, bytes: usize, fill: impl FnOnce(&mut [Mark], &mut [u8])) -> TreeKeys {
         let text_at = 1 + (count + 1) * size_of::<Mark>();
         let mut keys: Arc<[u8]> = std::iter::repeat_n(0, text_at + bytes).collect();
@@ -122,7 +127,7 @@ impl TreeKeys {
         TreeKeys(keys)
     }
 
-    /// The keys that consist of `prefix` followed by each of `rests`.
+    /// Builds the keys that consist of `prefix` followed by each item of `rests`.
     pub(crate) fn new<'a>(prefix: &[u8], rests: impl Iterator<Item = &'a [u8]> + Clone) -> Self {
         let Some(mut shared) = rests.clone().next() else { return TreeKeys::default() };
         let (mut count, mut bytes) = (0, 0);
@@ -156,13 +161,14 @@ impl TreeKeys {
         KeysView { marks: marks.as_chunks().0, text }
     }
 
-    /// The keys in this range.
+    /// Returns a copy of the keys in the index range `places`.
     pub(crate) fn part(&self, places: Range<usize>) -> TreeKeys {
         let view = self.view();
         TreeKeys::new(view.prefix(), places.map(|at| view.suffix(at)))
     }
 
-    /// A copy with the keys in this range replaced by one key or none. The prefix does not grow.
+    /// Returns a copy in which the keys in the index range `places` are removed, and `key` is
+    /// inserted there if it is given. It does not try to find a longer common prefix.
     pub(super) fn spliced(&self, places: Range<usize>, key: Option<&[u8]>) -> TreeKeys {
         let old = self.view();
         if old.len() == places.len() {
@@ -190,7 +196,7 @@ impl TreeKeys {
         })
     }
 
-    /// These keys followed by the other keys.
+    /// Returns the concatenation of `self` and `others`.
     pub(super) fn joined(&self, others: &TreeKeys) -> TreeKeys {
         let keys: Vec<_> = self.whole().chain(others.whole()).collect();
         TreeKeys::new(&[], keys.iter().map(|key| &**key))

@@ -1,4 +1,4 @@
-//! Backups: exporting a snapshot file, and making the first snapshot of a restored node from it.
+//! Exports a snapshot as a backup, and restores a node's initial snapshot from a backup.
 
 use super::file::{Encoder, MAGIC};
 use super::folder::{SnapshotFolder, WRITTEN, failed};
@@ -16,17 +16,18 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// A snapshot file that is encoded while it is sent. It keeps its view of the store in memory.
+/// Encodes a snapshot file incrementally while it is being sent. It keeps a copy-on-write view of
+/// the store in memory.
 pub struct SnapshotStream(Encoder);
 
 impl SnapshotStream {
-    /// The file of this snapshot without its history, from its first byte on.
+    /// Creates a stream for a snapshot, omitting the store's history of past revisions.
     pub fn new(Snapshot { head, store }: Snapshot) -> SnapshotStream {
         let store = store.map(|view| view.without_history());
         SnapshotStream(Encoder::new(Snapshot { head, store }, PIECE_BYTES))
     }
 
-    /// The same file with the time at which it was taken.
+    /// Records in the file the time at which the backup was taken.
     pub(crate) fn taken_at(mut self, time: SystemTime) -> SnapshotStream {
         self.0.set_time(time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs());
         self
@@ -36,21 +37,21 @@ impl SnapshotStream {
 impl Iterator for SnapshotStream {
     type Item = Bytes;
 
-    /// The next bytes, about a mebibyte; none when the file is complete.
+    /// Returns the next chunk of about 1 MiB, or `None` when the file is complete.
     fn next(&mut self) -> Option<Bytes> {
         self.0.next().map(Bytes::copy_from_slice)
     }
 }
 
-/// Formats a digest for people and programs.
+/// Formats a digest as 16 hexadecimal digits.
 pub fn digest_text(digest: u64) -> String {
     format!("{digest:016x}")
 }
 
-/// Whether a file begins like a snapshot; the rest is not checked.
+/// Returns whether a file starts with the magic number of a snapshot. The rest is not checked.
 ///
 /// # Errors
-/// When it cannot be read.
+/// Fails if the file cannot be read.
 pub fn is_snapshot(path: &Path) -> io::Result<bool> {
     let mut start = Vec::new();
     File::open(path)?.take(MAGIC.len() as u64).read_to_end(&mut start)?;
@@ -66,12 +67,14 @@ pub struct BackupFile<'a> {
     pub digest: &'a str,
 }
 
-/// Writes the snapshot with which a node of a new cluster begins: `head`, and on a node that keeps
-/// a store the keys of the backup. `directory` holds the node's snapshots, and is created if
-/// missing. Once this returns the snapshot is durable; it can be written again.
+/// Writes the initial snapshot for a node of a restored cluster to `directory`, which is created if
+/// it is missing.
+///
+/// The snapshot contains the metadata `head`, and the keys from `backup` if the node stores data.
+/// It is durable when this function returns, and the call can safely be repeated.
 ///
 /// # Errors
-/// When the backup is damaged or not the expected one, or the snapshot cannot be written.
+/// Fails if the backup is damaged or has the wrong digest, or if the snapshot cannot be written.
 pub fn restore(
     directory: &Path,
     head: SnapshotHead,
@@ -81,7 +84,7 @@ pub fn restore(
     restore_at(directory, head, backup, None, storage)
 }
 
-/// As [`restore`]. The store continues at `revision`, if there is one.
+/// Like [`restore`], but raises the revision of the store to at least `revision`, if it is given.
 pub(crate) fn restore_at(
     directory: &Path,
     head: SnapshotHead,
@@ -119,7 +122,7 @@ fn load(
     Err(SnapshotError::Corrupt { path: path.to_owned(), offset: 0, why })
 }
 
-/// The store in a file, and the digest of its rows.
+/// Loads the store from a snapshot file. Returns the store and the digest of its rows.
 pub(crate) fn store_in(
     path: &Path,
     file: Arc<dyn Handle>,

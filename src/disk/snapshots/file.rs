@@ -1,21 +1,23 @@
-//! Layout of a snapshot's file, and how one is made.
+//! The snapshot file format and its encoder.
 //!
 //! ```text
 //! file      "PAXOSNAP" | layout version u32 | zero u32 | block | block | …
-//! block     length u32 | crc32c u32 | kind u8 | body        both numbers are about kind and body
-//!   head    see `wire::log::snapshot_head`
-//!   rows    row | row | …           of one space, whose number is the block's kind
-//!   history length u32 | row | …     see `store::history`; from cluster version 4 on
-//!   time    seconds since 1970 u64  only in a backup, from cluster version 4 on
+//! block     length u32 | crc32c u32 | kind u8 | body        length and CRC cover kind and body
+//!   head    metadata; see `wire::log::snapshot_head`
+//!   rows    row | row | …           from one space; the block's kind is the space's number
+//!   history length u32 | row | …    see `store::history`; cluster version 4 and later
+//!   time    seconds since 1970 u64  only in a backup; cluster version 4 and later
 //!   end     rows u64 | keys u64 | bytes u64 | digest u64
-//! row       length u32 | key's length u32 | key | value     the first number is about the rest
+//! row       length u32 | key's length u32 | key | value     length covers the rest of the row
 //! ```
-//! All integers are little-endian. Rows come in the order of [`SPACES`] and of their keys, and the
-//! rows alone decide where a block ends. So equal stores have equal files, and a transfer can
-//! resume from another node.
 //!
-//! A node without a store writes the same file with trust bundles as its only rows. They come first
-//! in every file, so such a node needs no more than the beginning of another node's snapshot.
+//! All integers are little-endian. A *space* is one of the store's tables. Rows are ordered by
+//! [`SPACES`] and then by key, and block boundaries depend only on the rows. Equal stores therefore
+//! produce identical files, so an interrupted transfer can resume from another node.
+//!
+//! A node that stores no data uses the same format, but its only rows are the trust bundles (the
+//! signed lists of CAs). These rows come first in every file, so such a node only needs the
+//! beginning of another node's snapshot.
 
 use super::{Snapshot, StoreView};
 use crate::disk::engine::MemoryEngine;
@@ -29,25 +31,25 @@ use crate::store::versions::HISTORY_VERSION;
 use crate::wire::log::snapshot_head::{FileHead, encode_head};
 use std::ops::Bound;
 
-/// The layout described above.
+/// The version of the file format.
 pub(super) const LAYOUT_VERSION: u32 = 1;
 
 pub(crate) const MAGIC: [u8; 8] = *b"PAXOSNAP";
 
-/// Magic, version, zero.
+/// The size of the file header: the magic number, the version and four zero bytes.
 pub(super) const START_BYTES: usize = 16;
 
-/// Length and checksum.
+/// The size of a block's length and checksum.
 pub(crate) const BLOCK_HEADER_BYTES: usize = 8;
 
-/// No block is longer: the last row brings a value of 1.5 MiB and its key at most, and the head
-/// names a few hundred members.
+/// The maximum size of a valid block. It allows for a final row with a 1.5 MiB value and its key,
+/// and for a head that lists a few hundred members.
 pub(crate) const BLOCK_BYTES_MAX: usize = 4 << 20;
 
 /// Size of the length before each row.
 pub(super) const ROW_LENGTH_BYTES: usize = 4;
 
-// Space numbers are block kinds too; these values do not collide with them.
+// Block kinds. They must not collide with the space numbers, which are also used as block kinds.
 pub(super) const HISTORY: u8 = 0xe0;
 pub(super) const TIME: u8 = 0xe1;
 pub(super) const HEAD: u8 = 0xf0;
@@ -66,7 +68,7 @@ pub(super) const SPACES: [Space; Space::COUNT] = [
     Space::RequestAges,
 ];
 
-/// The first bytes of a file of this layout.
+/// Returns the file header for the format version `layout`.
 pub(super) fn file_start(layout: u32) -> [u8; START_BYTES] {
     let mut start = [0; START_BYTES];
     start[..MAGIC.len()].copy_from_slice(&MAGIC);
@@ -74,7 +76,8 @@ pub(super) fn file_start(layout: u32) -> [u8; START_BYTES] {
     start
 }
 
-/// Splits off a length-prefixed row or key; none if the bytes are too short.
+/// Splits a length-prefixed row or key from the start of `bytes`. Returns `None` if `bytes` is too
+/// short.
 pub(crate) fn split_first(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (length, rest) = bytes.split_first_chunk::<ROW_LENGTH_BYTES>()?;
     rest.split_at_checked(u32::from_le_bytes(*length) as usize)
@@ -85,7 +88,7 @@ pub(crate) fn split_first(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
 pub(crate) struct Totals {
     /// Rows in all spaces.
     pub rows: u64,
-    /// Keys that clients see.
+    /// The number of keys that are visible to clients.
     pub keys: u64,
     /// Size of keys and values.
     pub bytes: u64,
@@ -113,11 +116,11 @@ impl Totals {
     }
 }
 
-/// Makes a snapshot's file, part by part.
+/// Encodes a snapshot file incrementally.
 pub(crate) struct Encoder {
     head: FileHead,
-    /// The rows that are not yet written. Rows that the store replaces meanwhile take memory while
-    /// they are in here.
+    /// The rows that remain to be encoded. Encoded rows are released, so that the encoder does not
+    /// retain values that the store has since replaced.
     rows: [Tree; Space::COUNT],
     history: Option<History>,
     /// When a backup was taken, in seconds since 1970.
@@ -125,16 +128,17 @@ pub(crate) struct Encoder {
     next: Next,
     totals: Totals,
     part: Vec<u8>,
-    /// A block ends with the row that makes it this long: writing or reading it is one step's work.
+    /// The target block size. A block ends with the row that reaches this size, which bounds the
+    /// work per block.
     block_bytes: usize,
 }
 
 /// Which part comes next.
 enum Next {
     Head,
-    /// Rows of the space with this index in [`SPACES`], after this key.
+    /// More rows. The fields are the space's index in [`SPACES`] and the last key that was encoded.
     Rows(usize, Option<Vec<u8>>),
-    /// Rows of the history, from this one on.
+    /// More history rows, starting at this index.
     History(usize),
     Nothing,
 }
@@ -166,12 +170,13 @@ impl Encoder {
         Encoder { head, rows, history, taken: None, next, totals, part, block_bytes }
     }
 
-    /// Has the file say when it was taken, unless programs of its cluster version would refuse it.
+    /// Sets the time of a backup. It is omitted if the cluster version is so old that some releases
+    /// would reject the time block.
     pub(super) fn set_time(&mut self, seconds: u64) {
         self.taken = Some(seconds).filter(|_| self.head.cluster_version >= HISTORY_VERSION);
     }
 
-    /// The next bytes of the file, about a mebibyte; none when it is complete.
+    /// Returns the next part of the file, about 1 MiB, or `None` when the file is complete.
     pub(crate) fn next(&mut self) -> Option<&[u8]> {
         self.part.clear();
         match std::mem::replace(&mut self.next, Next::Nothing) {
@@ -189,12 +194,12 @@ impl Encoder {
         Some(&self.part)
     }
 
-    /// The part that [`Encoder::next`] returned last.
+    /// Returns the last result of [`Encoder::next`] again.
     pub(crate) fn part(&self) -> &[u8] {
         &self.part
     }
 
-    /// A block of rows, or the next block if there are no more.
+    /// Encodes the next block of rows. If no rows remain, continues with the history.
     fn add_rows(&mut self, first: usize, mut after: Option<Vec<u8>>) {
         let Encoder { rows, totals, part, block_bytes, .. } = self;
         for (place, space) in SPACES.into_iter().enumerate().skip(first) {
@@ -234,7 +239,7 @@ impl Encoder {
         self.add_history(0);
     }
 
-    /// A block of the history, or the last block if there is no more of it.
+    /// Encodes the next block of history. If no history remains, encodes the final blocks.
     fn add_history(&mut self, first: usize) {
         let Encoder { history, totals, part, block_bytes, .. } = self;
         let (begin, mut next) = (begin_block(HISTORY, part), first);
@@ -265,26 +270,27 @@ impl Encoder {
         finish_block(begin, part);
     }
 
-    /// The digest of all rows, once the file is complete.
+    /// Returns the digest of all rows. It is only final once the file is complete.
     pub(super) fn digest(&self) -> u64 {
         self.totals.digest.value()
     }
 }
 
-/// None if a reader would assume the same: that nothing is known before the store's revision.
+/// Returns the history to include in the file, if the cluster version supports it. An empty history
+/// is omitted, because a reader treats a missing history as empty.
 fn history_to_write(view: &StoreView) -> Option<&History> {
     let is_empty = view.history().first() > view.revision();
     let is_kept = view.cluster_version() >= HISTORY_VERSION && !planted!(SnapshotWithoutHistory);
     Some(view.history()).filter(|_| is_kept && !is_empty)
 }
 
-/// The file of this store is no shorter.
+/// Returns a lower bound for the size of the store's snapshot file.
 pub(super) fn bytes_min(view: &StoreView) -> u64 {
     let rows = view.rows();
     rows.bytes() + rows.count() * 2 * ROW_LENGTH_BYTES as u64 + view.history().bytes_from(0)
 }
 
-/// Leaves room for length and checksum.
+/// Starts a block with a placeholder for its length and checksum. Returns the block's offset.
 fn begin_block(kind: u8, out: &mut Vec<u8>) -> usize {
     let begin = out.len();
     out.extend([0; BLOCK_HEADER_BYTES]);

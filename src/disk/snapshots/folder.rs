@@ -1,15 +1,19 @@
-//! The directory of a node's snapshots.
+//! Manages a node's snapshot directory.
 //!
 //! ```text
-//! <directory>/00000000000000012345.snapshot   everything up to that slot
-//! <directory>/00000000000000012345.damaged    one that was damaged, for inspection
-//! <directory>/discarded                       the last one of a store that was discarded
+//! <directory>/00000000000000012345.snapshot   the state up to and including slot 12345
+//! <directory>/00000000000000012345.damaged    a damaged snapshot, kept for inspection
+//! <directory>/discarded                       the last snapshot of a store that was discarded
 //! <directory>/comparison                      see `store_notes`
-//! <directory>/snapshot-written                a snapshot while it is written
-//! <directory>/snapshot-received               a peer's while it comes in
+//! <directory>/snapshot-written                a snapshot that is being written
+//! <directory>/snapshot-received               a snapshot that is being received from a peer
 //! ```
-//! A file gets a snapshot's name once it is complete and durable. The last two files have no value
-//! after a restart.
+//!
+//! A file is renamed to `*.snapshot` once it is complete and durable. The last two files are
+//! temporary, and are deleted at startup.
+//!
+//! A snapshot consists of a *head* (metadata such as the membership) and the store's *rows*. The
+//! head alone is enough for a node to start and vote.
 
 use super::reader::{Purpose, SnapshotError, SnapshotReader};
 use super::worker::write_head;
@@ -20,16 +24,17 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// A snapshot while it is written.
+/// The temporary name of a snapshot that is being written.
 pub(super) const WRITTEN: &str = "snapshot-written";
 
-/// A peer's snapshot while it comes in.
+/// The temporary name of a snapshot that is being received from a peer.
 pub(super) const RECEIVED: &str = "snapshot-received";
 
 const SNAPSHOT: &str = "snapshot";
 const DAMAGED: &str = "damaged";
 
-/// The last snapshot of a discarded store. It stays until a snapshot needs its room.
+/// The name of the last snapshot of a discarded store. The file is kept until a new snapshot needs
+/// the disk space.
 pub(super) const DISCARDED: &str = "discarded";
 
 /// The directory with a node's snapshots.
@@ -53,7 +58,7 @@ impl SnapshotFolder {
         self.directory.join(format!("{:020}.{SNAPSHOT}", slot.0))
     }
 
-    /// The slots of all snapshots, in order.
+    /// Returns the slots of all snapshots in ascending order.
     pub(crate) fn slots(&self) -> Result<Vec<Slot>, SnapshotError> {
         let names = self.storage.list(&self.directory);
         let names = names.map_err(failed("list", &self.directory))?;
@@ -62,7 +67,7 @@ impl SnapshotFolder {
         Ok(slots)
     }
 
-    /// Opens a snapshot and returns its length too.
+    /// Opens a snapshot, and returns the file and its length.
     pub(crate) fn open(&self, slot: Slot) -> Result<(Arc<dyn Handle>, u64), SnapshotError> {
         let path = self.path(slot);
         let file = self.storage.open(&path).map_err(failed("open", &path))?;
@@ -76,8 +81,10 @@ impl SnapshotFolder {
         self.storage.create(&path).map(Arc::from).map_err(failed("create", &path))
     }
 
-    /// Renames a durable file to be the snapshot of this slot. With `may_replace` the file stays
-    /// even if its name cannot be made durable: the log may need the old file or the new one.
+    /// Renames the synced file `name` to be the snapshot for `slot`, and syncs the directory.
+    ///
+    /// If the directory sync fails, the file is deleted unless `may_replace` is set. In that case
+    /// it may have overwritten a snapshot that the log depends on, so it must stay.
     pub(crate) fn take_into_use(
         &self,
         name: &str,
@@ -98,7 +105,7 @@ impl SnapshotFolder {
         })
     }
 
-    /// Removes a file if it exists. A failure only wastes room.
+    /// Removes a file if it exists. A failure is only logged, because it merely wastes disk space.
     pub(crate) fn remove(&self, path: &Path) {
         match self.storage.remove(path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -108,7 +115,7 @@ impl SnapshotFolder {
         }
     }
 
-    /// Keeps this snapshot under a second name, in place of the one that was kept before.
+    /// Hard-links the snapshot for `slot` as `discarded`, replacing any earlier file of that name.
     pub(super) fn keep_for_inspection(&self, slot: Slot) {
         let kept = self.directory.join(DISCARDED);
         self.remove(&kept);
@@ -122,7 +129,7 @@ impl SnapshotFolder {
         self.remove(&self.directory.join(name));
     }
 
-    /// Durably removes the snapshots of later slots.
+    /// Durably removes all snapshots after `slot`.
     pub(super) fn remove_after(&self, slot: Slot) -> Result<(), SnapshotError> {
         let later: Vec<Slot> = self.slots()?.into_iter().filter(|later| *later > slot).collect();
         for later in &later {
@@ -138,13 +145,13 @@ impl SnapshotFolder {
         }
     }
 
-    /// The same folder, reading only the heads of snapshots.
+    /// Returns a handle to the same directory that loads only the heads of snapshots.
     pub(super) fn of_heads(&self) -> SnapshotFolder {
         SnapshotFolder { keeps_store: false, ..self.clone() }
     }
 
-    /// The newest sound snapshot at or below this slot, or else the head of the newest. A damaged
-    /// snapshot is renamed, so that no peer receives it.
+    /// Loads the newest valid snapshot at or below `up_to`. If all are damaged, falls back to the
+    /// head of the newest snapshot. Damaged files are renamed, so that they are not sent to peers.
     pub(super) fn load_newest(&self, up_to: Slot) -> Result<Option<Loaded>, SnapshotError> {
         let mut damaged = Vec::new();
         let mut loaded = None;
@@ -179,8 +186,8 @@ impl SnapshotFolder {
         }
     }
 
-    /// Replaces a damaged snapshot by its head, if that is sound and names another learner. The
-    /// node can then start and vote, and gets the rows from a peer.
+    /// Replaces a damaged snapshot with just its head, if the head is intact and lists more than
+    /// one learner. The node can then start and vote, and fetches the rows from a peer.
     fn keep_head(&self, slot: Slot) -> Result<Option<Loaded>, SnapshotError> {
         let has_peers = |loaded: &Loaded| {
             let members = loaded.head.point.configurations.last();
@@ -204,7 +211,8 @@ impl SnapshotFolder {
         reader.finish().map(|contents| contents.loaded)
     }
 
-    /// Reads what this node needs of the snapshot of this slot.
+    /// Creates a reader for the snapshot of `slot`. On a node that stores no data, it reads only
+    /// the head.
     pub(crate) fn reader(
         &self,
         path: PathBuf,

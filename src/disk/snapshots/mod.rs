@@ -1,17 +1,19 @@
-//! Snapshots on disk, as the node's driver sees them.
+//! The interface through which a node writes, sends and receives snapshots.
 //!
-//! A snapshot holds the state that results from the chosen log up to one slot. A node with a store
-//! writes one from time to time, and can then drop the entries from its log; a node without a store
-//! writes only the [`SnapshotHead`]. A node that lacks entries which no log holds any more receives
-//! a snapshot from a peer, piece by piece.
+//! A snapshot holds the state that results from applying the log up to one slot. It consists of
+//! metadata (the [`SnapshotHead`]) and the store's *rows*. A node periodically writes a snapshot,
+//! and can then truncate its log. A node that stores no data writes only the head. If a node needs
+//! entries that its peers have truncated, it receives a snapshot instead, in chunks called
+//! *pieces*.
 //!
-//! Nothing here waits for the disk: a thread of its own does the work, and reports it as
-//! [`SnapshotEvent`]s.
+//! The interface never blocks on the disk. A background thread does the work, and reports the
+//! results as [`SnapshotEvent`]s.
 //!
-//! * Files: `file` is their layout, `folder` their directory, and `reader` loads and checks them.
-//!   `store_notes` and `backup` are for store comparisons and backups.
-//! * Work: `queue` holds the node's requests, `worker` carries them out, and `thread` runs the
-//!   worker. `pace` throttles writing, and `sender` serves peers.
+//! * Files: `file` defines the format, `folder` manages the directory, and `reader` loads and
+//!   verifies files. `store_notes` persists the results of comparing the store with those of peers,
+//!   and `backup` exports and restores backups.
+//! * Background work: `queue` holds the node's requests, `worker` executes them, and `thread` runs
+//!   the worker. `pace` throttles writing, and `sender` serves peers.
 
 pub mod backup;
 pub(crate) mod file;
@@ -34,64 +36,65 @@ use bytes::Bytes;
 use std::time::Duration;
 use store_notes::StoreNotes;
 
-/// The length of each piece in [`SnapshotEvent::Piece`] except the last: a fraction of a frame, and
-/// one step's work for the disk.
+/// The size of each [`SnapshotEvent::Piece`] except the last. It is well below the size limit of a
+/// network frame, and bounds the disk I/O of one step.
 pub const PIECE_BYTES: usize = 1 << 20;
 
-// The rows that a snapshot takes must have all trust bundles.
+// Snapshots take the trust bundles from the store's rows, so every cluster version with snapshots
+// must store the bundles there.
 const _: () = assert!(BUNDLES_VERSION <= SNAPSHOTS_VERSION);
 
-/// The store at one slot.
+/// A read-only view of the store at one slot.
 pub type StoreView = View<<MemoryEngine as Engine>::Snapshot>;
 
-/// What a snapshot holds beside the store's rows.
+/// The metadata of a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnapshotHead {
     /// The cluster that the snapshot belongs to.
     pub cluster: ClusterId,
-    /// The snapshot's position in the log, and the members after it.
+    /// The snapshot's last slot, and the membership from that slot on.
     pub point: SnapshotPoint,
-    /// Replicated time at that slot.
+    /// The replicated clock at the snapshot's last slot.
     pub time: ClusterTime,
     /// The cluster version.
     pub cluster_version: u16,
-    /// The trust bundles that were published, with the epochs that they claim, in their order: a
-    /// node that installs the snapshot verifies each against the one before. A store has them in
-    /// its rows, and its snapshot takes them from there.
+    /// The published trust bundles (signed lists of CAs) with their claimed version numbers, in log
+    /// order. A node that installs the snapshot verifies each bundle against the previous bundle.
+    /// If the snapshot has a store, the bundles are written from the store's rows instead.
     pub bundles: Vec<(u64, Bytes)>,
-    /// Bytes of entries since the last snapshot that was due, if this one takes the place of a
-    /// damaged one; else 0.
+    /// Normally 0. If this snapshot replaces a damaged one, this is the size in bytes of the log
+    /// entries since the last scheduled snapshot.
     pub counted: u64,
 }
 
 /// A snapshot to be written.
 #[derive(Debug, Clone)]
 pub struct Snapshot {
-    /// The part that every node needs.
+    /// The snapshot's metadata.
     pub head: SnapshotHead,
-    /// The store; none on a node that keeps none.
+    /// The store, or `None` on a node that stores no data.
     pub store: Option<StoreView>,
 }
 
-/// A snapshot that was read back.
+/// A snapshot that has been loaded from a file.
 #[derive(Debug)]
 pub struct Loaded {
-    /// The part that every node needs.
+    /// The snapshot's metadata.
     pub head: SnapshotHead,
-    /// The store, if the snapshot has one and the node keeps one.
+    /// The store. It is `None` if the snapshot has only a head or the node stores no data.
     pub store: Option<Store<MemoryEngine>>,
     /// The digest of the rows that were read; see [`SnapshotEvent::Taken`].
     pub digest: u64,
 }
 
-/// Which part of a snapshot a peer asks for.
+/// A peer's request for a piece of a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PieceWanted {
     /// The peer.
     pub to: NodeId,
-    /// The last slot of the wanted snapshot; none for the newest.
+    /// The last slot of the requested snapshot, or `None` for the newest snapshot.
     pub slot: Option<Slot>,
-    /// The first byte wanted.
+    /// The offset of the first requested byte.
     pub offset: u64,
 }
 
@@ -100,12 +103,12 @@ pub struct PieceWanted {
 pub struct SnapshotPiece {
     /// The last slot that the snapshot includes.
     pub slot: Slot,
-    /// How long the whole file is.
+    /// The size of the whole file.
     pub file_bytes: u64,
-    /// Where the piece begins.
+    /// The piece's offset in the file.
     pub offset: u64,
-    /// The piece; empty if this node has no such snapshot any more, and then `slot` is that of the
-    /// newest one.
+    /// The data. If the requested snapshot no longer exists, this is empty and `slot` identifies
+    /// the newest snapshot.
     pub bytes: Bytes,
 }
 
@@ -116,37 +119,37 @@ pub enum SnapshotEvent {
     Taken {
         /// The last slot that it includes.
         slot: Slot,
-        /// Equal on all nodes that took a snapshot at this slot, if their stores are equal.
+        /// The digest of the rows. Nodes with equal stores at this slot get the same digest.
         digest: u64,
-        /// How long the file is.
+        /// The file's size.
         bytes: u64,
         /// How long writing it took.
         took: Duration,
     },
-    /// A snapshot could not be written: there is no room, most likely. It is tried again soon, or
-    /// the next one is written.
+    /// A snapshot could not be written, most likely because the disk is full. It is either retried
+    /// soon or superseded by the next snapshot.
     Failed {
         /// The last slot that it would have included.
         slot: Slot,
-        /// What went wrong, and what to do.
+        /// The error message, with a hint.
         why: String,
     },
-    /// One of this node's snapshots is damaged. Peers do not get it.
+    /// One of this node's snapshots is damaged, and is no longer sent to peers.
     Damaged {
         /// The last slot that it includes.
         slot: Slot,
         /// What is wrong with it.
         why: String,
     },
-    /// [`RebuildStep::Begin`] is done, and earlier requests cause no more events.
+    /// [`RebuildStep::Begin`] has completed. Earlier requests will produce no further events.
     Cleared,
     /// A part of a snapshot, for the peer that asked.
     Piece(NodeId, SnapshotPiece),
-    /// A peer's snapshot has been received up to this byte.
+    /// Reports progress in receiving a peer's snapshot.
     Received {
         /// The last slot that it includes.
         slot: Slot,
-        /// The first byte that is missing.
+        /// The offset of the first missing byte.
         next: u64,
     },
     /// A peer's snapshot is complete, durable and loaded.
@@ -155,19 +158,20 @@ pub enum SnapshotEvent {
     Refused {
         /// The last slot that it includes.
         slot: Slot,
-        /// What is wrong, and what to do.
+        /// The error message, with a hint.
         why: String,
     },
 }
 
-/// The disk's steps for a node that builds a store while it runs.
+/// The disk operations for building a store on a running node, for example to replace a damaged
+/// store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RebuildStep {
-    /// Drops what is being written or received. From now on snapshots of peers come with their
-    /// rows, and none is removed.
+    /// Starts a rebuild, and cancels any snapshot that is being written or received. During the
+    /// rebuild, snapshots from peers are loaded with their rows, and old snapshots are not deleted.
     Begin {
-        /// The store was damaged: all snapshots lose their rows, and keep their heads. A copy of
-        /// the newest stays for inspection.
+        /// Whether the old store was damaged. If so, every snapshot is reduced to its head, and a
+        /// copy of the newest is kept for inspection.
         was_damaged: bool,
     },
     /// Loads this node's newest snapshot with rows, if any, as [`SnapshotEvent::Loaded`].
@@ -175,57 +179,63 @@ pub enum RebuildStep {
         /// The snapshot must include at least this slot.
         from: Slot,
     },
-    /// The store is in use. Snapshots between the two slots are removed, or the next start would
-    /// load one without rows.
+    /// Finishes the rebuild. Snapshots after `base` and up to `applied` are deleted, because they
+    /// have no rows and would otherwise be loaded at the next startup.
     Done {
-        /// The slot of the snapshot that the store began with; the log holds all later slots.
+        /// The slot of the snapshot from which the store was built. The log holds all later slots.
         base: Slot,
         /// The last applied slot.
         applied: Slot,
     },
-    /// The node is no longer a learner.
+    /// Cancels the rebuild, because the node is no longer a learner.
     Cancel,
 }
 
-/// A node's snapshots. No method waits for the disk; see [`SnapshotEvent`].
+/// A node's snapshots. The methods never block on the disk, and each result arrives as a
+/// [`SnapshotEvent`].
 pub trait Snapshots: Send {
-    /// Writes a snapshot. It replaces an older one that still waits to be written.
+    /// Queues a snapshot for writing, replacing any older snapshot that is still queued.
     fn take(&mut self, snapshot: Snapshot);
 
-    /// Reads a part of a snapshot for a peer. Requests are dropped under overload, and the peer
-    /// asks again.
+    /// Reads a piece of a snapshot for a peer. Under overload the request is dropped, and the peer
+    /// retries.
     fn read_for_peer(&mut self, wanted: PieceWanted);
 
-    /// Stores a part of a peer's snapshot. Pieces come in order; a piece that does not continue the
-    /// received data is dropped, and [`SnapshotEvent::Received`] says what is missing. The first
-    /// piece of another snapshot replaces the received data. A node without a store needs only the
-    /// first pieces, and [`SnapshotEvent::Loaded`] comes as soon as they have arrived. Late pieces
-    /// of the snapshot that was loaded last change nothing.
+    /// Stores a piece of a peer's snapshot.
+    ///
+    /// * An out-of-order piece is dropped, and [`SnapshotEvent::Received`] reports the expected
+    ///   offset.
+    /// * The first piece of a different snapshot restarts the transfer.
+    /// * Late pieces of the most recently loaded snapshot are ignored.
+    ///
+    /// On a node that stores no data, [`SnapshotEvent::Loaded`] is sent as soon as the head has
+    /// arrived.
     fn receive(&mut self, piece: SnapshotPiece);
 
-    /// The log needs only the snapshot of this slot from now on; older ones may go.
+    /// Reports that the log now depends on the snapshot at `slot`, so older snapshots can be
+    /// deleted.
     fn keep_from(&mut self, slot: Slot);
 
-    /// Reports the size of the entries since the last snapshot. If they grow slowly, the snapshot
-    /// is written slowly too, and delays the log less.
+    /// Reports the size of the log entries since the last snapshot. If the log grows slowly, the
+    /// snapshot is written slowly too, which interferes less with log writes.
     fn logged(&mut self, _bytes: u64) {}
 
-    /// Takes a step in building a store. The node takes no snapshot meanwhile.
+    /// Performs one step of a rebuild. The node must not take snapshots during a rebuild.
     fn rebuild(&mut self, _step: RebuildStep) {}
 
-    /// Rejects the snapshot that was loaded last; the log does not need it.
+    /// Deletes the most recently loaded snapshot, which the node has decided not to install.
     fn reject(&mut self, _slot: Slot) {}
 
-    /// The store notes as they were when the process started.
+    /// Returns the `StoreNotes` that were on disk when the process started.
     fn notes(&self) -> StoreNotes {
         StoreNotes::default()
     }
 
-    /// Replaces the store notes, before any later piece is stored.
+    /// Replaces the `StoreNotes` on disk. They are written before any piece that is received later.
     fn note(&mut self, _notes: StoreNotes) {}
 }
 
-/// For a node that neither takes nor gets snapshots.
+/// A no-op implementation, for a node that neither takes nor receives snapshots.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NoSnapshots;
 

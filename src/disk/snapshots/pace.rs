@@ -1,31 +1,35 @@
-//! How fast a node writes its own snapshot.
+//! Throttles the writing of a node's own snapshot.
 //!
-//! Each write of the snapshot holds up the syncs of the log, and so the clients. But while it is
-//! incomplete the log is not truncated, and rows that are replaced take memory twice. So it is
-//! written as slowly as the growth of the log allows.
+//! Each snapshot write delays syncs of the log, and therefore clients. However, until the snapshot
+//! is complete, the log cannot be truncated, and every overwritten row is in memory twice. The
+//! snapshot is therefore written as slowly as the log's growth allows.
+//!
+//! The pace depends on the *write ratio*: the snapshot bytes written so far, divided by the bytes
+//! appended to the log in the same time.
 
 use std::time::Duration;
 
-/// A throttled snapshot is synced after this many bytes: a sync of the log waits for them.
+/// The size of each write and sync of a throttled snapshot. A sync of the log may have to wait for
+/// one such write.
 const SMALL_WRITE_BYTES: usize = 128 << 10;
 
-/// The writer makes no pauses unless the snapshot grows this many times as fast as the log: the
-/// rows that are held twice would come to a tenth of the store or more.
+/// Below this write ratio, the pace is `Urgent`. Otherwise the duplicated rows could reach a tenth
+/// of the store's size or more.
 const HURRIED_TIMES: u64 = 16;
 
-/// The writer hurries unless the snapshot grows this many times as fast as the log.
+/// The minimum write ratio for the `Steady` pace.
 const STEADY_TIMES: u64 = 32;
 
-/// The writer makes long pauses while the snapshot grows this many times as fast as the log.
+/// The minimum write ratio for the `Slow` pace.
 const SLOW_TIMES: u64 = 2 * STEADY_TIMES;
 
-/// The interval between small writes at the slow pace: 16 MiB a second.
+/// The interval between writes at the `Slow` pace, which results in about 16 MiB/s.
 const SLOW_WRITE_EVERY: Duration = Duration::from_millis(8);
 
-/// Up to this much log growth from before the snapshot began is not counted.
+/// The amount of log growth that is ignored, to allow for entries appended before writing began.
 const HEAD_START_BYTES: u64 = 1 << 20;
 
-/// Small writes are given up on a disk where they achieve less than this.
+/// If the average throughput falls below this rate, the writer switches to large writes.
 const BYTES_PER_SECOND_MIN: f64 = (4 << 20) as f64;
 
 /// When the log has not grown for this long, there are no clients to protect.
@@ -35,21 +39,21 @@ const QUIET_AFTER: Duration = Duration::from_secs(1);
 /// longer pause would not help.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 
-/// How the next bytes are written.
+/// The write size and pause for the next part of a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Pace {
-    /// A whole part at once, without pauses.
+    /// Large writes without pauses.
     Urgent,
-    /// A whole part at once.
+    /// Large writes, each followed by a pause as long as the write.
     Hurried,
-    /// In small writes.
+    /// Small writes, each followed by a pause as long as the write.
     Steady,
-    /// In small writes with long pauses.
+    /// Small writes with long pauses.
     Slow,
 }
 
 impl Pace {
-    /// The most bytes that are written and synced at once.
+    /// Returns the maximum number of bytes to write and sync at once.
     pub(super) fn write_bytes(self) -> usize {
         match self {
             Pace::Urgent | Pace::Hurried => usize::MAX,
@@ -57,8 +61,8 @@ impl Pace {
         }
     }
 
-    /// The pause after a write of this duration. A pause leaves at least half of the time to other
-    /// users of the disk and the processor.
+    /// Returns the pause after a write that lasted `took`. Except at the `Urgent` pace, it aims to
+    /// leave at least half of the disk and CPU time for other work.
     pub(crate) fn pause(self, took: Duration) -> Duration {
         let pause = match self {
             Pace::Urgent => Duration::ZERO,
@@ -82,8 +86,8 @@ impl Pacer {
         Pacer { begun, logged: (0, begun) }
     }
 
-    /// The pace, given the snapshot bytes `written` and the entry bytes `logged` since its slot.
-    /// `logged` is none if the next snapshot is already due.
+    /// Chooses the pace from the snapshot bytes `written` and the bytes `logged` since the
+    /// snapshot's slot. `logged` is `None` if the next snapshot is already due.
     pub(crate) fn pace(&mut self, written: u64, logged: Option<u64>, now: Duration) -> Pace {
         let Some(logged) = logged else { return Pace::Urgent };
         if logged != self.logged.0 {

@@ -8,35 +8,37 @@ use std::collections::VecDeque;
 use std::sync::{Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
-/// How many pieces of this node's snapshots wait to be read: a few for each of the peers that get a
-/// snapshot at once, and what a healthy disk reads in a second.
+/// The limit on queued requests from peers for snapshot chunks. It allows a few requests per
+/// concurrent transfer, and a healthy disk serves all of them within a second.
 const WANTED_MAX: usize = 64;
 
-/// How many pieces of a peer's snapshot wait to be written: 16 MiB, several times what a peer sends
-/// without an answer.
+/// The limit on received chunks that are queued for writing. This is 16 MiB, several times the
+/// amount that a peer sends before it waits for a response.
 const PIECES_MAX: usize = 16;
 
-/// How long the thread waits when there is nothing to do. After that it looks for old snapshots
-/// that no peer gets any more, and whether the newest is due for a check.
+/// How often the idle thread wakes up to delete old snapshots that peers no longer read, and to see
+/// whether the newest snapshot is due for an integrity check.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 struct SnapshotQueueState {
-    /// Only the newest waits: each keeps the rows that the store has replaced since.
+    /// The snapshot to write next. Only the newest is kept, because each queued snapshot retains
+    /// the rows that the store has since replaced.
     snapshot: Option<Snapshot>,
     notes: Option<StoreNotes>,
     rejected: Option<Slot>,
-    /// The node's startup has changed the files.
+    /// Whether the startup code may have replaced or removed snapshot files.
     are_files_changed: bool,
     wanted: VecDeque<PieceWanted>,
     pieces: VecDeque<SnapshotPiece>,
-    /// The slot of the snapshot that the log needs.
+    /// The slot of the snapshot that the truncated log depends on.
     needed: Slot,
-    /// That slot rose, so older snapshots may go.
+    /// Whether `needed` has increased, so that older snapshots can be deleted.
     has_risen: bool,
-    /// Served first. Three at most, because the node waits for the answer to each `Begin`.
+    /// The steps for rebuilding the store, which take priority. There are at most three, because
+    /// the node waits for each `Begin` to complete.
     rebuild: VecDeque<RebuildStep>,
-    /// Bytes of entries since the newest snapshot.
+    /// The size of the log entries since the newest snapshot.
     logged: u64,
     is_ending: bool,
 }
@@ -48,7 +50,7 @@ impl SnapshotQueueState {
         !has_work && !has_news && self.rebuild.is_empty() && !self.is_ending
     }
 
-    /// Whether a peer waits for this node, or this node for a peer.
+    /// Returns whether any chunks are waiting to be sent to a peer or written from a peer.
     fn has_peers(&self) -> bool {
         !self.wanted.is_empty() || !self.pieces.is_empty()
     }
@@ -127,7 +129,8 @@ impl Requests {
         self.state().logged = bytes;
     }
 
-    /// Bytes of entries since the snapshot that is being written; none if the next one is due.
+    /// Returns the size of the log entries since the snapshot that is being written, or `None` if
+    /// the next snapshot is already queued.
     pub(super) fn logged(&self) -> Option<u64> {
         let state = self.state();
         state.snapshot.is_none().then_some(state.logged)
@@ -151,7 +154,8 @@ impl Requests {
         self.wake.notify_one();
     }
 
-    /// Whether each kind of work waits: a snapshot to write, a peer's request, a received piece.
+    /// Returns three flags that show whether the queue has a snapshot to write, a peer's request,
+    /// and a received chunk.
     pub(crate) fn waiting(&self) -> [bool; 3] {
         let state = self.state();
         [state.snapshot.is_some(), !state.wanted.is_empty(), !state.pieces.is_empty()]
@@ -169,7 +173,8 @@ impl Requests {
         self.state().pieces.pop_front()
     }
 
-    /// The slot of the snapshot that the log needs; 0 before it needs one.
+    /// Returns the slot of the snapshot that the log depends on, or 0 if there is none. Also clears
+    /// `has_risen`.
     pub(crate) fn needed(&self) -> Slot {
         let mut state = self.state();
         state.has_risen = false;
@@ -180,16 +185,15 @@ impl Requests {
         self.state().is_idle()
     }
 
-    /// Waits until there is something to do, or for [`LOOK_EVERY`]; returns false if the thread
-    /// must stop instead.
+    /// Waits for work, for at most [`LOOK_EVERY`]. Returns `false` if the thread must stop.
     pub(crate) fn wait(&self) -> bool {
         let idle = |state: &mut SnapshotQueueState| state.is_idle();
         let waited = self.wake.wait_timeout_while(self.state(), LOOK_EVERY, idle);
         !waited.expect("see state()").0.is_ending
     }
 
-    /// Waits between two writes of a new snapshot, unless something more urgent comes; returns
-    /// false if the thread must stop.
+    /// Pauses between two writes of a snapshot, but wakes early if a transfer to or from a peer has
+    /// work. Returns `false` if the thread must stop.
     pub(crate) fn rest(&self, pause: Duration) -> bool {
         let quiet = |state: &mut SnapshotQueueState| !state.has_peers() && !state.is_ending;
         let waited = self.wake.wait_timeout_while(self.state(), pause, quiet);

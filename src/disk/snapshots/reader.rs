@@ -1,8 +1,9 @@
-//! Reads a snapshot's file: to load it, to check it, or as it comes from a peer.
+//! Loads or verifies a snapshot file, which may still be arriving from a peer. A file consists of a
+//! *head* (metadata) and blocks of *rows* from each of the store's *spaces* (tables).
 //!
-//! The input is not trusted. Every length is checked before it is used, every block by its
-//! checksum, every row by its layout, and all rows together by the totals in the last block. Errors
-//! name the byte offset. Only a few blocks are in memory beside the rows.
+//! The input is not trusted. The reader validates every length before using it, the checksum of
+//! every block, the layout of every row, and the totals in the last block. Errors include the byte
+//! offset. Apart from the loaded rows, only a few blocks are in memory at a time.
 
 use super::file::{
     BLOCK_BYTES_MAX, BLOCK_HEADER_BYTES, END, HEAD, HISTORY, LAYOUT_VERSION, MAGIC, SPACES,
@@ -26,11 +27,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// From this size on, a file is checked on one thread while its rows are loaded on another. A
-/// smaller file takes a few milliseconds.
+/// Files above this size are verified on one thread while their rows are loaded on another. Smaller
+/// files load in a few milliseconds anyway.
 const READ_AHEAD_FROM_BYTES: u64 = 16 << 20;
 
-/// In seconds since 1970. Later dates have no text form.
+/// The start of the year 10000 in Unix seconds. Later dates cannot be formatted.
 const YEAR_10000: u64 = 253_402_300_800;
 
 /// Why a snapshot cannot be written or read.
@@ -59,7 +60,7 @@ pub enum SnapshotError {
         /// What is wrong.
         why: String,
     },
-    /// The file's layout is that of another program version.
+    /// This release does not support the file's format version.
     #[error(
         "{} has layout version {found}, this program knows {LAYOUT_VERSION}; {}",
         path.display(), self.hint()
@@ -70,7 +71,7 @@ pub enum SnapshotError {
         /// The file's layout version.
         found: u32,
     },
-    /// The snapshot has a cluster version that this program does not support.
+    /// This release does not support the snapshot's cluster version.
     #[error(
         "{} is of a cluster at version {found}, this program runs clusters of version {} to {}; {}",
         path.display(), .runs.0, .runs.1, self.hint()
@@ -113,15 +114,15 @@ impl Advise for SnapshotError {
     }
 }
 
-/// What a reader does with the rows. It always keeps trust bundles and, unless it stops earlier,
-/// the row that holds the store's progress.
+/// Selects how much of a file is read and kept. The trust bundles (signed lists of CAs) are always
+/// kept. `Load` and `Check` also keep the store's metadata row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// Keeps them all, for a store.
+    /// Load all rows into a store.
     Load,
-    /// Checks them.
+    /// Verify all rows without keeping them.
     Check,
-    /// Stops before the store's rows.
+    /// Read only the head and the trust bundles.
     Head,
 }
 
@@ -139,19 +140,20 @@ pub(crate) struct Contents {
 pub(crate) struct SnapshotReader {
     path: PathBuf,
     file: Arc<dyn Handle>,
-    /// How long the file is, once it is complete.
+    /// The size of the complete file.
     file_bytes: u64,
     purpose: Purpose,
-    /// The required cluster and slot; none to accept any snapshot.
+    /// The required cluster and slot, or `None` to accept any snapshot.
     expected: Option<(ClusterId, Slot)>,
     /// Where the next block begins.
     offset: u64,
     block: Vec<u8>,
     head: Option<FileHead>,
     rows: MemoryEngine,
-    /// From its first block on; no rows of a space may follow.
+    /// Loads the history of past revisions. It is set at the first history block, after which
+    /// ordinary rows are not allowed.
     history: Option<HistoryLoader>,
-    /// The index in [`SPACES`] of the last rows.
+    /// The index in [`SPACES`] of the most recently read space.
     place: usize,
     last_key: Option<Vec<u8>>,
     totals: Totals,
@@ -160,7 +162,7 @@ pub(crate) struct SnapshotReader {
 }
 
 impl SnapshotReader {
-    /// A reader for a file of this final length; the file may still be incomplete.
+    /// Creates a reader. `file_bytes` is the final size of the file, which may still be incomplete.
     pub(crate) fn new(
         path: PathBuf,
         file: Arc<dyn Handle>,
@@ -187,8 +189,8 @@ impl SnapshotReader {
         }
     }
 
-    /// Reads the complete blocks before byte `end`. Returns whether the reader has all that its
-    /// purpose needs.
+    /// Reads all complete blocks before the offset `end`. Returns `true` once everything that the
+    /// reader's `Purpose` requires has been read.
     pub(super) fn read_up_to(&mut self, end: u64) -> Result<bool, SnapshotError> {
         if self.offset == 0 {
             if end < START_BYTES as u64 {
@@ -207,7 +209,7 @@ impl SnapshotReader {
         read.map(|()| self.is_complete)
     }
 
-    /// Reads up to the next block whose rows are kept.
+    /// Verifies blocks until it finds one whose rows must be loaded, and returns that block.
     fn next_kept(&mut self, end: u64) -> Result<Option<(Space, Vec<u8>)>, SnapshotError> {
         while !self.is_complete && self.read_block(end)? {
             let space = SPACES[self.place];
@@ -268,10 +270,11 @@ impl SnapshotReader {
         Ok(())
     }
 
-    /// Reads the next block, unless part of it lies beyond `end`.
+    /// Reads and verifies the next block. Returns `false` if the block extends beyond `end` or is
+    /// not needed.
     fn read_block(&mut self, end: u64) -> Result<bool, SnapshotError> {
         let content_at = self.offset + BLOCK_HEADER_BYTES as u64;
-        // The header and the kind.
+        // Read the block header and the byte that gives the block's kind.
         let mut start = [0; BLOCK_HEADER_BYTES + 1];
         if self.offset + start.len() as u64 > end {
             return Ok(false);
@@ -392,19 +395,19 @@ impl SnapshotReader {
     }
 }
 
-/// The head in the first bytes of a file, unless it is damaged.
+/// Decodes the head from the first bytes of a file. Returns `None` if it is incomplete or damaged.
 pub(crate) fn head_in(start: &[u8]) -> Option<FileHead> {
     let (header, content) = start.get(START_BYTES..)?.split_at_checked(BLOCK_HEADER_BYTES)?;
     let block = content.get(..read_u32(header, 0) as usize)?;
     decode_head(block.get(1..).filter(|_| crc32c::crc32c(block) == read_u32(header, 4))?).ok()
 }
 
-/// Whether the first bytes of a file say that it comes from a node without a store.
+/// Returns whether the first bytes of a file show that it has a head but no store.
 pub fn lacks_rows(start: &[u8]) -> bool {
     head_in(start).is_some_and(|head| !head.has_store)
 }
 
-/// Adds the rows of a block that was checked.
+/// Adds the rows of a verified block to the engine.
 fn load(rows: &mut MemoryEngine, (space, block): &(Space, Vec<u8>)) {
     let (mut left, mut found) = (&block[1..], Vec::new());
     while let Some((row, rest)) = split_first(left) {
@@ -414,27 +417,27 @@ fn load(rows: &mut MemoryEngine, (space, block): &(Space, Vec<u8>)) {
     rows.load(*space, &found);
 }
 
-/// What a snapshot's file holds.
+/// A summary of a verified snapshot file.
 #[derive(Debug)]
 pub struct Checked {
-    /// The part that every node needs.
+    /// The snapshot's metadata.
     pub head: SnapshotHead,
-    /// The store's revision; none if the file has only the head.
+    /// The store's revision, or `None` if the file has only a head.
     pub revision: Option<u64>,
-    /// How long the file is.
+    /// The file's size.
     pub file_bytes: u64,
-    /// How many keys clients see.
+    /// The number of keys that are visible to clients.
     pub keys: u64,
-    /// How many bytes the keys and the values of all rows have.
+    /// The total size of the keys and values of all rows.
     pub row_bytes: u64,
-    /// Equal in the snapshots of equal stores.
+    /// The digest of the rows. Equal stores have equal digests.
     pub digest: u64,
 }
 
-/// Checks all of a snapshot's file without loading it, whichever cluster it belongs to.
+/// Verifies a whole snapshot file from any cluster, without loading its rows.
 ///
 /// # Errors
-/// What is wrong with it.
+/// Fails if the file is unreadable, is damaged, or has an unsupported version.
 pub fn check(path: &Path) -> Result<Checked, SnapshotError> {
     let failed = |source| SnapshotError::Io { action: "read", path: path.to_owned(), source };
     let file = File::open(path).map_err(failed)?;

@@ -1,8 +1,8 @@
-//! The complete snapshots on a node's disk: reads them for peers, and removes old ones.
+//! Serves a node's snapshot files to peers, verifies the files, and deletes old ones.
 //!
-//! Pieces are sent as they are on disk, and the peer checks them. A peer that finds damage begins
-//! anew, and that makes this node check its own file. It also checks its newest
-//! file from time to time; see `scrub`.
+//! Chunks are sent without verification, because the receiving peer verifies them. A peer that
+//! finds corruption restarts the transfer, which prompts this node to verify its own file. The
+//! newest file is also verified periodically, which is called *scrubbing* (see `scrub`).
 
 use super::folder::{SnapshotFolder, failed};
 use super::reader::{Purpose, SnapshotError, SnapshotReader};
@@ -15,50 +15,50 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long an obsolete snapshot is kept for a peer that asked for a part of it. A peer that lost
-/// its connection asks again sooner; without this, a large store could not be transferred at all
-/// while the cluster is busy.
+/// How long an obsolete snapshot is kept after a peer last requested a chunk of it. This is long
+/// enough for the peer to reconnect. Without this grace period, a busy cluster would delete a large
+/// snapshot before its transfer could finish.
 const PEER_PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// A file that failed its check is checked again after this long, if a peer asks. The error may
-/// have passed, or the snapshot that was to replace the file may have failed.
+/// After this time, a peer's request causes a damaged file to be verified again. The error may have
+/// been transient, or writing the replacement snapshot may have failed.
 const CHECK_AGAIN_AFTER: Duration = Duration::from_secs(60);
 
-/// Reads pieces of snapshots for peers.
+/// Reads chunks of snapshots for peers.
 pub(crate) struct SnapshotSender {
     folder: SnapshotFolder,
-    /// In the order of their slots.
+    /// The snapshot files, sorted by slot.
     held: Vec<ServedSnapshot>,
     pace: ScrubPace,
 }
 
-/// One file.
+/// The state of one snapshot file.
 struct ServedSnapshot {
     slot: Slot,
     bytes: u64,
     file: Option<Arc<dyn Handle>>,
-    /// When a peer asked for a part of it.
+    /// When a peer last requested a chunk of the file.
     asked: Option<Duration>,
-    /// The peers that began a transfer of it.
+    /// The peers that have started a transfer of the file.
     readers: BTreeSet<NodeId>,
     state: FileState,
-    /// The current check is routine; no peer waits for it.
+    /// Whether the current verification is a periodic scrub, which no peer is waiting for.
     is_scrubbed: bool,
-    /// The node's startup removed the file.
+    /// Whether the startup code has removed the file.
     is_gone: bool,
 }
 
 enum FileState {
     Sound,
-    /// Sound up to this byte; there is no reader before the first step.
+    /// The file has been verified up to this offset. The reader is created in the first step.
     Checking(Option<Box<SnapshotReader>>, u64),
-    /// Found damaged at this time. The file stays until a newer one supersedes it: its head may
-    /// still be useful at a start.
+    /// The file was found to be damaged at this time. It is kept until a newer snapshot supersedes
+    /// it, because its metadata may still allow the node to start.
     Damaged(Duration),
 }
 
 impl SnapshotSender {
-    /// A sender for the snapshots in the folder.
+    /// Creates a sender for the snapshots in `folder`.
     pub(crate) fn new(folder: SnapshotFolder) -> Result<SnapshotSender, SnapshotError> {
         let mut sender = SnapshotSender { folder, held: Vec::new(), pace: ScrubPace::default() };
         for slot in sender.folder.slots()? {
@@ -80,7 +80,7 @@ impl SnapshotSender {
         self.pace = ScrubPace::default();
     }
 
-    /// Begins a check of the newest file, if it is time for that.
+    /// Starts scrubbing the newest file, if a scrub is due.
     pub(crate) fn scrub(&mut self, now: Duration) {
         if self.pace.is_due(now)
             && let Some(newest) = self.held.iter_mut().rfind(|held| !held.is_gone)
@@ -92,13 +92,14 @@ impl SnapshotSender {
         }
     }
 
-    /// Whether the only checks under way are routine.
+    /// Returns whether a scrub is in progress and no other verification is.
     pub(crate) fn is_scrubbing(&self) -> bool {
         let mut checked = self.held.iter().filter(|held| held.is_in_doubt());
         self.is_checking() && checked.all(|held| held.is_scrubbed)
     }
 
-    /// Lists the files again: a start removes some, and replaces others.
+    /// Refreshes the size of each file, because the startup code may have replaced or removed
+    /// files.
     pub(super) fn measure(&mut self) {
         for held in &mut self.held {
             match self.folder.open(held.slot) {
@@ -108,12 +109,12 @@ impl SnapshotSender {
         }
     }
 
-    /// The slots of all files, oldest first.
+    /// Returns the slots of all files, oldest first.
     pub(crate) fn slots(&self) -> impl DoubleEndedIterator<Item = Slot> {
         self.held.iter().map(|held| held.slot)
     }
 
-    /// Reads a piece of at most this many bytes for a peer.
+    /// Reads a chunk of at most `bytes_max` bytes for a peer.
     pub(crate) fn read(
         &mut self,
         PieceWanted { to, slot, offset }: PieceWanted,
@@ -147,12 +148,13 @@ impl SnapshotSender {
         SnapshotEvent::Piece(to, SnapshotPiece { slot, file_bytes, offset, bytes })
     }
 
-    /// Whether [`SnapshotSender::check`] has something to do.
+    /// Returns whether [`SnapshotSender::check`] has work to do.
     pub(super) fn is_checking(&self) -> bool {
         self.held.iter().any(ServedSnapshot::is_in_doubt)
     }
 
-    /// Checks the next piece of a file that is in doubt.
+    /// Verifies the next chunk of a file that is marked for verification. Returns an event if the
+    /// file is damaged.
     pub(crate) fn check(&mut self, now: Duration) -> Option<SnapshotEvent> {
         let held = self.held.iter_mut().rfind(|held| held.is_in_doubt())?;
         let error = held.check(&self.folder).err()?;
@@ -160,14 +162,15 @@ impl SnapshotSender {
         Some(SnapshotEvent::Damaged { slot: held.slot, why: error.to_string() })
     }
 
-    /// Removes the snapshots after `base`, up to `last`.
+    /// Removes the snapshots whose slots are greater than `base` and at most `last`.
     pub(super) fn remove_between(&mut self, base: Slot, last: Slot) {
         for held in self.held.extract_if(.., |held| base < held.slot && held.slot <= last) {
             self.folder.remove(&self.folder.path(held.slot));
         }
     }
 
-    /// Removes the snapshots before the one that the log needs, unless a peer reads them.
+    /// Removes the snapshots that are older than the snapshot the log depends on, unless a peer is
+    /// still reading them.
     pub(super) fn remove_before(&mut self, needed: Slot, now: Duration) {
         let Some(needed) = self.slots().rfind(|slot| *slot <= needed) else { return };
         let is_needless = |held: &mut ServedSnapshot| {
@@ -189,7 +192,7 @@ impl ServedSnapshot {
         matches!(self.state, FileState::Checking(..))
     }
 
-    /// Reads a piece from `offset` on.
+    /// Reads a chunk starting at `offset`.
     fn read(
         &mut self,
         folder: &SnapshotFolder,
@@ -206,7 +209,7 @@ impl ServedSnapshot {
         Ok(Bytes::from(piece))
     }
 
-    /// One step of a check. After the last the file counts as sound again.
+    /// Verifies the next chunk. After the last chunk, the state returns to `Sound`.
     fn check(&mut self, folder: &SnapshotFolder) -> Result<(), SnapshotError> {
         let FileState::Checking(reader, end) = std::mem::replace(&mut self.state, FileState::Sound)
         else {

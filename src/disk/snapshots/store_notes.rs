@@ -1,12 +1,17 @@
-//! What a node must still know of its store after a restart: from which peer it was copied, and
-//! from which stores it differs. The file lies beside the snapshots as long as there is anything to
-//! note.
+//! Persists what a node has learned about its store's consistency with other nodes.
+//!
+//! Nodes compare digests of their stores to detect divergence. Across restarts, a node must
+//! remember which peers' stores differ from its own, and whether its store is a *copy*, meaning
+//! that it was loaded from a peer's snapshot. The file is in the snapshot directory, and exists
+//! only while there is something to record.
 //!
 //! ```text
 //! file   "PAXOSCMP" | slot u64 | source u64 | peer u64 | slot u64 | … | crc32c u32
 //! ```
-//! All integers are little-endian. The first slot is 0 if the store is not a copy. A peer's slot
-//! has its highest bit set if that peer's store was not a copy.
+//!
+//! All integers are little-endian. The first slot and `source` identify the copied snapshot, and
+//! are 0 if the store is not a copy. Each following pair is a differing peer and the slot of the
+//! comparison. The highest bit of that slot is set if the peer's store was not a copy.
 
 use super::folder::{SnapshotFolder, failed};
 use super::reader::SnapshotError;
@@ -21,10 +26,11 @@ const NAME: &str = "comparison";
 /// The file's temporary name while it is written.
 const WRITTEN: &str = "comparison-written";
 
-/// No file is longer: 16 bytes for each member that a cluster can have, and as much to spare.
+/// The size limit of the file. It is twice the size needed for the largest cluster, at 16 bytes per
+/// member.
 const FILE_BYTES_MAX: u64 = 128 << 10;
 
-/// In a peer's slot: see [`StoreNotes::originals`].
+/// The bit in a peer's encoded slot that marks the peer as one of [`StoreNotes::originals`].
 const ORIGINAL: u64 = 1 << 63;
 
 /// The origin of a store, and the stores from which it differs.
@@ -32,9 +38,10 @@ const ORIGINAL: u64 = 1 << 63;
 pub struct StoreNotes {
     /// The slot of the snapshot that was copied, and the peer that it came from.
     pub(crate) copy: Option<(Slot, NodeId)>,
-    /// The peers whose store differs while no majority backs this one, and at which slot.
+    /// The peers whose stores differ from this store, each with the slot of the comparison. They
+    /// are recorded as long as no majority agrees with this store.
     pub(crate) differing: BTreeMap<NodeId, Slot>,
-    /// Those of them whose store was not a copy then.
+    /// The peers in `differing` whose stores were not copies at the time of the comparison.
     pub(crate) originals: BTreeSet<NodeId>,
 }
 
@@ -63,8 +70,8 @@ impl StoreNotes {
         })
     }
 
-    /// Reads the notes in the folder. If they are damaged, the store counts as a copy of an unknown
-    /// peer, and the next digests of the peers show the differences again.
+    /// Reads the notes from `folder`. If the file is damaged, the store is treated as a copy from
+    /// an unknown peer, and the next digest comparison finds any differences again.
     pub(crate) fn read(folder: &SnapshotFolder) -> Result<StoreNotes, SnapshotError> {
         let path = folder.directory.join(NAME);
         let file = match folder.storage.open(&path) {

@@ -18,15 +18,14 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// The longest time that one step may take: a mebibyte written and synced, and the memory of a
-/// large store freed once its snapshot is written.
+/// The watchdog limit for one step of the worker. A step may write and sync 1 MiB, and free the
+/// memory of a large store whose snapshot is complete.
 const STEP_MAX: Duration = Duration::from_secs(5);
 
-/// How long the end of the process waits for a step. What a step leaves unfinished is removed at
-/// the next start.
+/// How long shutdown waits for the current step. Unfinished files are deleted at the next startup.
 const END_MAX: Duration = Duration::from_secs(1);
 
-/// How the thread is watched.
+/// Returns the watchdog settings for the snapshot thread.
 pub fn watched() -> Watched {
     Watched {
         name: "snapshots".to_owned(),
@@ -36,29 +35,31 @@ pub fn watched() -> Watched {
     }
 }
 
-/// The node's handle to its snapshots. Dropping it ends the thread.
+/// The node's handle to its snapshots. Dropping it stops the thread.
 pub struct DiskSnapshots {
     requests: Arc<Requests>,
     folder: SnapshotFolder,
-    /// The store notes as they were when the process started.
+    /// The saved results of comparing the store with those of peers, as read at startup.
     notes: StoreNotes,
-    /// None if the caller steps the worker.
+    /// The worker's thread, or `None` if the caller drives the worker.
     thread: Option<Thread>,
 }
 
 struct Thread {
     thread: JoinHandle<()>,
-    /// Closed when the thread is done.
+    /// Disconnects when the thread exits.
     ended: Receiver<()>,
 }
 
-/// Opens the snapshots in `directory`, which is created if missing, and which no other process may
-/// use: the lock of the node's log covers both. `keeps_store` says whether this node keeps a store;
-/// `beat` is the thread's (see [`watched`]); `on_event` is called from the thread and must not
-/// wait.
+/// Opens the snapshots in `directory`, which is created if it is missing, and starts the snapshot
+/// thread. The directory has no lock of its own. The lock on the node's log keeps other processes
+/// out.
+///
+/// `keeps_store` is whether this node stores data. `beat` is the thread's watchdog heartbeat (see
+/// [`watched`]). `on_event` is called from the thread and must not block.
 ///
 /// # Errors
-/// When the directory is open to other users, or cannot be read or written.
+/// Fails if the directory is writable by other users, or cannot be read or written.
 pub fn open(
     directory: &Path,
     cluster: ClusterId,
@@ -77,11 +78,11 @@ pub fn open(
     Ok(snapshots)
 }
 
-/// As [`open`], but nothing happens unless the caller lets the worker take its steps. The directory
-/// must exist.
+/// Like [`open`], but starts no thread. The caller must call `step` on the returned worker. The
+/// directory must exist.
 ///
 /// # Errors
-/// When the directory cannot be read.
+/// Fails if the directory cannot be read.
 pub fn open_stepped(
     directory: &Path,
     cluster: ClusterId,
@@ -96,24 +97,24 @@ pub fn open_stepped(
 }
 
 impl DiskSnapshots {
-    /// The newest sound snapshot at or below `up_to`; none if there is no snapshot. If all are
-    /// damaged and other learners can supply the rows, the head of the newest. This waits for the
-    /// disk, so it is for a starting node.
+    /// Loads the newest valid snapshot at or below `up_to`, or returns `None` if there is no
+    /// snapshot. If all snapshots are damaged but another learner can supply the data, loads only
+    /// the metadata of the newest. This blocks on the disk, so it is only for startup.
     ///
     /// # Errors
-    /// When there are snapshots, and none can be used.
+    /// Fails if snapshots exist but none is usable.
     pub fn load_newest(&self, up_to: Slot) -> Result<Option<Loaded>, SnapshotError> {
         let loaded = self.folder.load_newest(up_to);
         self.requests.files_changed();
         loaded
     }
 
-    /// Durably removes the snapshots that include more than the log, which knows everything up to
-    /// `chosen`. They came from peers, and the log never recorded their installation. After an
-    /// unsafe recovery it might hold other values in those slots.
+    /// Durably removes the snapshots after `chosen`, the last slot of the log's chosen prefix. Such
+    /// snapshots were received from peers, but the log never recorded their installation. After an
+    /// unsafe recovery from a lost quorum, the log could choose different values for their slots.
     ///
     /// # Errors
-    /// When the files cannot be removed.
+    /// Fails if the files cannot be removed.
     pub fn remove_after(&self, chosen: Slot) -> Result<(), SnapshotError> {
         self.folder.remove_after(chosen)
     }
@@ -177,18 +178,18 @@ impl Thread {
         Ok(Thread { thread, ended })
     }
 
-    /// Waits until the thread has ended, unless the disk hangs.
+    /// Joins the thread. Gives up after `END_MAX` if the disk hangs.
     fn end(self) {
         if self.ended.recv_timeout(END_MAX) == Err(RecvTimeoutError::Timeout) {
             tracing::warn!("the node ends while a snapshot is written or read; check the disk");
             return;
         }
-        // A panic of the thread has ended the process already.
+        // This cannot fail, because a panic in the thread aborts the process.
         let _ = self.thread.join();
     }
 }
 
-/// Takes the worker's steps until the node drops its handle.
+/// Runs the worker until the node drops its `DiskSnapshots`.
 fn run(
     requests: &Requests,
     mut worker: SnapshotWorker,

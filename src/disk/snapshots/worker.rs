@@ -1,12 +1,15 @@
-//! The snapshot thread's work, as a sequence of steps: it writes this node's snapshots, reads them
-//! for peers, and receives a peer's. The three take turns, and a step handles a mebibyte or less.
+//! The snapshot worker, which writes this node's snapshots, reads them for peers, and receives
+//! snapshots from peers. It serves these three tasks round-robin, in steps of about 1 MiB or less.
 //!
-//! As with [`crate::disk::log::writer`], the caller of [`SnapshotWorker::step`] decides when the
-//! next step happens: a thread in production, the simulator in a simulation.
+//! Like [`crate::disk::log::writer`], the worker is driven by its caller. [`SnapshotWorker::step`]
+//! is called by a thread in production, and by the simulator in tests.
 //!
-//! An error aborts only the file that is being written: the log does not know of a snapshot before
-//! it is complete and durable. Each part is synced before the next is written, so that the log's
-//! own syncs never wait behind more than one.
+//! An error only aborts the file that is being written, because the log does not depend on a
+//! snapshot until it is complete and durable. Each chunk is synced before the next is written, so a
+//! sync of the log never waits for more than one chunk.
+//!
+//! A snapshot consists of a *head* (metadata) and the store's *rows*. The head alone is enough for
+//! a node to start and vote.
 
 use super::file::{Encoder, bytes_min};
 use super::folder::{DISCARDED, RECEIVED, SnapshotFolder, WRITTEN, failed};
@@ -24,52 +27,53 @@ use crate::paxos::ballot::Slot;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a partly received snapshot is kept when no more pieces arrive: the node may have caught
-/// up another way. A live transfer resumes sooner.
+/// How long a partly received snapshot is kept after its last chunk arrived. An active transfer
+/// resumes sooner, so the node has probably caught up by other means.
 const TRANSFER_PAUSE_MAX: Duration = Duration::from_secs(600);
 
-/// How long after a failure the same snapshot is tried again, unless a newer one is due before. The
-/// likely cause is a full disk: the node is degraded until an attempt finds room again, and a quiet
-/// cluster has no newer snapshot for days.
+/// The delay before a failed snapshot is retried, unless a newer snapshot supersedes it. The likely
+/// cause is a full disk. Retrying matters because the node is degraded until a snapshot succeeds,
+/// and a quiet cluster may not take another for days.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 
-/// A snapshot of this size reserves its room first, and then releases each row that is written. If
-/// it fails after that, the next one takes its place.
+/// A snapshot of at least this size preallocates its disk space, and then releases rows from memory
+/// as they are written. A later failure cannot be retried, so the node waits for the next snapshot.
 const RESERVED_FROM_BYTES: u64 = 64 << 20;
 
-/// The part of the snapshots that owns the files.
+/// Performs the background file I/O for a node's snapshots.
 pub struct SnapshotWorker {
     requests: Arc<Requests>,
     folder: SnapshotFolder,
     held: SnapshotSender,
-    /// What the last step did, as an index into [`Requests::waiting`].
+    /// The task that the last step served, as an index into the result of [`Requests::waiting`].
     turn: usize,
     writing: Option<Writing>,
     /// The newest snapshot, if it could not be written, and the time of the failure.
     failed: Option<(Snapshot, Duration)>,
     receiving: Option<Receiving>,
-    /// The slot of the last snapshot received; late copies of its pieces are ignored.
+    /// The slot of the last snapshot received. Late duplicates of its chunks are ignored.
     received: Option<Slot>,
     part_bytes: usize,
-    /// See [`RebuildStep`].
+    /// Whether the node is rebuilding its store. See [`RebuildStep`].
     is_rebuilding: bool,
-    /// Notes that could not be written; each step tries again.
+    /// `StoreNotes` that could not be written. Each step retries the write.
     unwritten_notes: Option<StoreNotes>,
 }
 
 /// A snapshot that is being written.
 pub(crate) struct Writing {
     slot: Slot,
-    /// Kept for a retry; see [`RESERVED_FROM_BYTES`].
+    /// The snapshot, kept so that it can be retried. It is dropped early if it is large (see
+    /// [`RESERVED_FROM_BYTES`]).
     snapshot: Option<Snapshot>,
     encoder: Encoder,
     name: &'static str,
     file: Option<Arc<dyn Handle>>,
     bytes: u64,
     begun: Duration,
-    /// There is a snapshot of this slot already.
+    /// Whether a snapshot file for this slot already exists.
     replaces: bool,
-    /// Bytes of the encoder's part that are not yet written.
+    /// The number of unwritten bytes in the encoder's current chunk.
     left: usize,
     pacer: Pacer,
     pace: Pace,
@@ -100,7 +104,8 @@ impl Writing {
         }
     }
 
-    /// Writes the next bytes. After the last, the file becomes a snapshot, and the result is true.
+    /// Writes the next chunk. Once all chunks are written, renames the file into place and returns
+    /// `true`.
     pub(crate) fn step(&mut self, folder: &SnapshotFolder) -> Result<bool, SnapshotError> {
         let file = match &self.file {
             Some(file) => file,
@@ -110,7 +115,8 @@ impl Writing {
         if let Some(bytes @ RESERVED_FROM_BYTES..) = store.map(bytes_min) {
             file.allocate(bytes)
                 .map_err(failed("make room for", &folder.directory.join(self.name)))?;
-            // Not every file system can reserve.
+            // Only give up the ability to retry if the space was really allocated. Some file
+            // systems cannot preallocate.
             self.snapshot.take_if(|_| file.length().is_ok_and(|length| length >= bytes));
         }
         if self.left == 0 {
@@ -129,7 +135,7 @@ impl Writing {
     }
 }
 
-/// Replaces a snapshot by this head of it. Returns the length of the file.
+/// Replaces a snapshot with a file that contains only `head`. Returns the new file's length.
 pub(super) fn write_head(
     folder: &SnapshotFolder,
     head: SnapshotHead,
@@ -145,9 +151,9 @@ pub(super) fn write_head(
 struct Receiving {
     slot: Slot,
     file_bytes: u64,
-    /// The first byte that is missing.
+    /// The offset of the first missing byte.
     next: u64,
-    /// When a piece came last.
+    /// When the last chunk arrived.
     since: Duration,
     file: Arc<dyn Handle>,
     reader: SnapshotReader,
@@ -163,14 +169,14 @@ impl Receiving {
         let path = folder.directory.join(RECEIVED);
         let file = folder.create(RECEIVED)?;
         if folder.keeps_store {
-            // Reserve room first, so that a full disk shows before the whole transfer.
+            // Preallocate the file, so that a full disk is detected at the start of the transfer.
             file.allocate(file_bytes).map_err(failed("make room for", &path))?;
         }
         let reader = folder.reader(path, slot, Arc::clone(&file), file_bytes);
         Ok(Receiving { slot, file_bytes, next: 0, since, file, reader })
     }
 
-    /// Writes the next piece and reads the rows in it. Returns whether this node has all it needs.
+    /// Writes the next chunk and loads its rows. Returns `true` if this node needs no more chunks.
     fn add(
         &mut self,
         folder: &SnapshotFolder,
@@ -188,7 +194,7 @@ impl Receiving {
     }
 }
 
-/// The error for an unusable snapshot from a peer.
+/// Returns the error for an unusable snapshot from a peer.
 fn refused(folder: &SnapshotFolder, offset: u64, why: &str) -> SnapshotError {
     SnapshotError::Corrupt { path: folder.directory.join(RECEIVED), offset, why: why.to_owned() }
 }
@@ -234,24 +240,24 @@ impl SnapshotWorker {
         })
     }
 
-    /// Writes and sends snapshots in parts of about this many bytes, in place of [`PIECE_BYTES`].
-    /// Only nodes with the same length have equal files.
+    /// Sets the chunk size for writing and sending snapshots, instead of [`PIECE_BYTES`]. Nodes
+    /// only produce identical files if they use the same size.
     pub fn with_parts_of(self, part_bytes: usize) -> SnapshotWorker {
         SnapshotWorker { part_bytes, ..self }
     }
 
-    /// Whether there is something to do.
+    /// Returns whether the worker has work to do.
     pub fn is_wanted(&self) -> bool {
         self.is_writing() || self.held.is_checking() || !self.requests.is_idle()
     }
 
-    /// Whether a snapshot of this node's is being written.
+    /// Returns whether this node is writing its own snapshot.
     pub fn is_writing(&self) -> bool {
         self.writing.is_some()
     }
 
-    /// How long to pause after a step of this duration; none unless a snapshot is being written or
-    /// checked.
+    /// Returns how long to pause after a step that lasted `took`, or `None` if no snapshot is being
+    /// written or verified.
     pub(crate) fn pause(&self, took: Duration) -> Option<Duration> {
         if !self.is_writing() && self.held.is_scrubbing() && self.requests.is_idle() {
             return Some(STEP_PAUSE);
@@ -261,7 +267,8 @@ impl SnapshotWorker {
         pace.map(|pace| pace.pause(took))
     }
 
-    /// Takes the next step and returns its result. `now` is read from a clock that never goes back.
+    /// Performs the next step and returns the resulting event, if any. `now` must come from a
+    /// monotonic clock.
     pub fn step(&mut self, now: Duration) -> Option<SnapshotEvent> {
         if self.requests.take_files_changed() {
             self.held.measure();
@@ -282,7 +289,8 @@ impl SnapshotWorker {
         let mut has_work = self.requests.waiting();
         let is_due = |(_, when): &(Snapshot, Duration)| now >= *when + RETRY_AFTER;
         has_work[0] |= self.is_writing() || self.failed.as_ref().is_some_and(is_due);
-        // The snapshot that is being written may take the place of the one in doubt.
+        // Postpone verification while a snapshot is being written, because it may replace the
+        // suspect file.
         has_work[1] |= self.held.is_checking() && !self.is_writing();
         let turns = (1..=has_work.len()).map(|ahead| (self.turn + ahead) % has_work.len());
         self.turn = turns.into_iter().find(|turn| has_work[*turn])?;
@@ -311,7 +319,8 @@ impl SnapshotWorker {
                 while self.requests.next_piece().is_some() {}
                 self.folder.remove_unfinished(RECEIVED);
                 if was_damaged && let Err(error) = self.drop_rows() {
-                    // A node that starts with it compares its digest again.
+                    // This is safe: if the node restarts from that snapshot, it compares the digest
+                    // with its peers again.
                     tracing::warn!(%error, "a snapshot of the damaged store stays on the disk");
                 }
                 self.folder.remove_unfinished(WRITTEN);
@@ -324,7 +333,8 @@ impl SnapshotWorker {
                 }
             }
             RebuildStep::LoadOwn { from } => {
-                // Its rows would take the memory of a second store.
+                // Cancel any transfer, because its rows would need as much memory as a second
+                // store.
                 if self.receiving.take().is_some() {
                     self.folder.remove_unfinished(RECEIVED);
                 }
@@ -342,7 +352,7 @@ impl SnapshotWorker {
         None
     }
 
-    /// Replaces each snapshot by its head, with which the node can start and vote.
+    /// Reduces each snapshot to its head.
     fn drop_rows(&mut self) -> Result<(), SnapshotError> {
         let heads = self.folder.of_heads();
         if let Some(newest) = self.held.slots().next_back() {
@@ -390,7 +400,7 @@ impl SnapshotWorker {
         }
     }
 
-    /// Reads a piece for a peer, or checks one if no peer waits.
+    /// Reads a chunk for a peer. If there is no request, continues verifying a file instead.
     fn read(&mut self, now: Duration) -> Option<SnapshotEvent> {
         match self.requests.next_wanted() {
             Some(wanted) => Some(self.held.read(wanted, self.part_bytes, now)),
@@ -398,7 +408,7 @@ impl SnapshotWorker {
         }
     }
 
-    /// Takes in the next piece of a peer's snapshot.
+    /// Processes the next chunk received from a peer.
     fn receive(&mut self, now: Duration) -> Option<SnapshotEvent> {
         let piece = self.requests.next_piece()?;
         let slot = piece.slot;
@@ -430,7 +440,7 @@ impl SnapshotWorker {
             }
         };
         receiving.since = now;
-        // A disk that is too slow for small writes lets pieces pile up.
+        // If chunks are queueing up, the disk is too slow for small writes, so use large writes.
         let [_, _, more_wait] = self.requests.waiting();
         let pace = if more_wait { Pace::Hurried } else { Pace::Steady };
         if offset != receiving.next || !receiving.add(&self.folder, &bytes, pace)? {
@@ -451,7 +461,8 @@ impl SnapshotWorker {
             if loaded.store.is_none() {
                 return Err(refused(&self.folder, 0, "it comes from a node without a store"));
             }
-            // A start must know that this store is a copy.
+            // Write the notes first, so that after a restart the node knows that this store was
+            // copied from a peer.
             self.write_notes()?;
             self.folder.take_into_use(RECEIVED, slot, self.is_rebuilding)?;
             self.held.add(slot, file_bytes);
@@ -475,7 +486,7 @@ impl SnapshotWorker {
     /// Removes the snapshots that neither the log nor a peer needs.
     fn remove_old(&mut self, now: Duration) {
         let needed = self.requests.needed();
-        // The log has meanwhile continued from a peer's snapshot.
+        // Do not retry a failed snapshot if a newer snapshot from a peer has been installed since.
         self.failed.take_if(|(failed, _)| failed.head.point.slot < needed);
         if !self.is_rebuilding {
             self.held.remove_before(needed, now);

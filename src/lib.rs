@@ -1,51 +1,58 @@
 //! A Multi-Paxos coordination service whose only transport is SSH.
 //!
-//! Programs that use a cluster need only [`client`]. The other modules are shown with the feature
-//! `internal-docs`.
+//! Applications that use a cluster need only the [`client`] module. To see the documentation of the
+//! other modules, enable the `internal-docs` feature.
 //!
-//! The rest of this page is their map. It says in which order to read the modules, which of them
-//! may import which, and what you will not find where. The protocol itself is explained in
-//! `docs/internals/protocol.md`, and why things are as they are in `docs/decisions/`.
+//! The rest of this page is a guide to the source code: the order in which to read the modules, the
+//! dependencies between them, and the rules that they all follow. The protocol is explained in
+//! `docs/internals/protocol.md`, and the design decisions in `docs/decisions/`.
 //!
 //! # Reading order
 //!
-//! 1. [`paxos`]: the protocol. Begin with `ballot`, `quorum` and `message`, then the three roles
-//!    (`acceptor`, `proposer`, `learner`), `election`, and last `replica`, which puts them
-//!    together. `effects` says what the protocol wants done, and in which order.
-//! 2. [`gossip`]: how the state of nodes without a vote becomes known to all. It decides nothing.
-//! 3. [`store`]: the requests of clients, and the replicated state machine: keys with revisions,
-//!    and the sessions that make a retried command apply once.
-//! 4. [`wire`]: bytes to types and back: frames, messages, records, commands, and the words in
-//!    which clients ask.
-//! 5. [`disk`]: the log that makes promises durable, its recovery, snapshots that take the place of
-//!    its beginning, and doubles that lose and tear what was not synced.
-//! 6. [`transport`]: SSH: identities and certificates, the server that listens, the links that
-//!    dial.
-//! 7. [`config`]: what an operator can set, and where each value comes from.
-//! 8. [`node`]: the driver. It feeds events to the protocol and carries out what comes back. One
-//!    thread owns all state.
-//! 9. [`api`]: what a client of a node reaches: `ssh node paxos get k`, batches, the local socket,
-//!    and health and metrics over HTTP.
-//! 10. [`client`]: the client that dials nodes and tries again.
-//! 11. [`sidecar`]: a process beside an application, which connects it to the cluster.
-//! 12. [`controller`]: from an inventory to running nodes: keys, plan, steps.
-//! 13. [`cli`]: words on a command line, output, exit codes. Both executables are one call into it.
+//! 1. [`paxos`]: the consensus protocol. Start with `ballot`, `quorum` and `message`, then read the
+//!    three roles (`acceptor`, `proposer`, `learner`), `election`, and finally `replica`, which
+//!    combines them. `effects` defines the I/O that the protocol requests, and its order.
+//! 2. [`gossip`]: spreads the status of non-voting nodes through the cluster, for monitoring only.
+//! 3. [`store`]: client requests and the replicated state machine, which holds keys with revisions
+//!    and the sessions that deduplicate retried commands.
+//! 4. [`wire`]: encodes and decodes frames, messages, log records and commands, and parses the
+//!    command-line arguments of client requests.
+//! 5. [`disk`]: the write-ahead log, crash recovery and snapshots. It also has simulated disks for
+//!    tests, which lose or tear unsynced writes.
+//! 6. [`transport`]: SSH identities and certificates, the SSH server, and outgoing connections.
+//! 7. [`config`]: the settings that an operator can change, and where each value comes from.
+//! 8. [`node`]: the driver, which feeds events to the protocol and performs the I/O that the
+//!    protocol requests. One thread owns all state.
+//! 9. [`api`]: the interfaces that a node offers to clients: `ssh node paxos get k`, batches, the
+//!    local socket, and health and metrics over HTTP.
+//! 10. [`client`]: the client library, which connects to nodes and retries requests.
+//! 11. [`sidecar`]: a process that runs next to an application and connects it to the cluster.
+//! 12. [`controller`]: deploys the nodes of an inventory. It creates keys, makes a plan, and runs
+//!     the plan's steps.
+//! 13. [`cli`]: command-line parsing, output and exit codes. Both binaries only call this module.
 //!
-//! [`planted`] holds the mistakes that the simulator must find; it is empty in every program.
-//! [`telemetry`] (logging and metrics) is used from [`disk`] upwards, and [`files`] reads what
-//! people write. [`recipes`] has what takes several requests, such as watches and locks, for
-//! [`api`] and [`client`] alike. [`etcd`] has the messages of etcd's API, which the sidecar
-//! serves. [`top`] is the live view, in a node and in the local programs. [`ctrl_c`] ends a
-//! program as a shell expects, and [`names`] looks up hosts. [`advice`] is for hints, and for the
-//! commands in them. `released` keeps the paths, types and functions of released versions. Only
-//! `client::Error`, which is released itself, depends on it. [`tenants`] shares the pools of a node
-//! or a sidecar among its users. [`internal`] re-exports private items for tests, benchmarks and
-//! fuzzers, and carries no promise.
+//! The remaining modules support those above:
 //!
-//! # Arrows
+//! * [`planted`]: deliberate bugs that the simulator must find. The binaries never contain them.
+//! * [`telemetry`]: logging and metrics, used by [`disk`] and the layers above it.
+//! * [`files`]: reads files that users write.
+//! * [`recipes`]: operations that take several requests, such as watches and locks. Both [`api`]
+//!   and [`client`] use them.
+//! * [`etcd`]: the messages of etcd's API, which the sidecar serves.
+//! * [`top`]: the live cluster view, which runs on a node or in the local binaries.
+//! * [`ctrl_c`]: makes an interrupted process exit in the way that a shell expects.
+//! * [`names`]: host name resolution.
+//! * [`advice`]: the hints in messages, and the commands that the hints suggest.
+//! * `released`: keeps the paths, types and functions of released versions available. Only
+//!   `client::Error`, which is itself part of the released API, depends on it.
+//! * [`tenants`]: shares the resource pools of a node or a sidecar among its users.
+//! * [`internal`]: re-exports private items for tests, benchmarks and fuzzers, without any
+//!   stability guarantee.
 //!
-//! A module imports those that it points to, directly or along the way, and no others. The table in
-//! `tests/tidy.rs` is the rule; this is its picture.
+//! # Dependencies
+//!
+//! A module may import only the modules that it points to, directly or transitively. The diagram
+//! illustrates the table in `tests/tidy.rs`, which enforces this rule.
 //!
 //! ```text
 //!                    cli
@@ -71,7 +78,7 @@
 //!             ▼
 //!           paxos
 //!
-//!       beside them   imports        imported by
+//!       other modules imports        imported by
 //!       config        wire           node, api, controller
 //!       recipes       wire, etcd     api, client, sidecar
 //!       top           wire           api
@@ -84,40 +91,38 @@
 //!       ctrl_c        nothing        controller, cli
 //! ```
 //!
-//! `docs/internals/architecture.md` follows a write through these modules, and says how to add a
-//! verb.
+//! `docs/internals/architecture.md` follows a write through these modules, and explains how to add
+//! a client command.
 //!
-//! # What is absent
+//! # Design rules
 //!
-//! * Nothing under [`paxos`], [`gossip`] or [`store`] knows what time it is, draws a random number,
-//!   touches a file or a socket, starts a thread, waits, or walks a hashed map. The same input
-//!   gives the same output, in production, in simulation and in a model checker.
-//! * No role of the protocol calls another. They share messages, and nothing else.
-//! * No promise and no vote can be sent before its record is durable: such a message is a
-//!   [`paxos::message::Pledge`], and there is no way to put one among the messages that leave at
-//!   once.
-//! * No quorum system exists whose quorums may miss each other, and no configuration without a
-//!   proposer and a learner: the types cannot be built.
-//! * No file, flag or gossip decides which nodes vote. The log does.
-//! * No vote counts because of a node's name alone: it counts in the voter generation that the
-//!   configuration names, so a node that lost its disk cannot vote twice.
-//! * No assertion is off in release, and none is about what a peer sent: that is data, and is
-//!   refused, counted and reported.
-//! * No message and no record of the log is encoded outside [`wire`], or without a version number.
-//!   Rows are laid out by [`store`], and the files around records and rows by [`disk`].
-//! * Nothing but [`transport`] knows that the network is SSH, and nothing above it asks for keys,
+//! * Code in [`paxos`], [`gossip`] and [`store`] never reads a clock, uses unseeded randomness,
+//!   accesses a file or socket, starts a thread, blocks, or iterates over a hash map. The same
+//!   input gives the same output in production, in the simulator and in the model checker.
+//! * The protocol's roles never call each other. They communicate only through messages.
+//! * A promise or a vote cannot be sent before its log record is durable. These messages have their
+//!   own type, [`paxos::message::Pledge`], which cannot be queued for immediate sending.
+//! * It is impossible to construct a quorum system whose quorums do not intersect, or a
+//!   configuration that lacks a proposer or a learner.
+//! * Only the replicated log decides which nodes vote. Files, flags and gossip do not.
+//! * A vote counts only if its voter generation (a random ID of the acceptor's log) matches the
+//!   configuration. A node that lost its disk therefore cannot vote twice.
+//! * Assertions stay enabled in release builds, and never check input from a peer. Invalid input is
+//!   rejected, counted and reported.
+//! * Every message and log record is encoded in [`wire`], with a version number. [`store`] defines
+//!   the layout of its rows, and [`disk`] defines the files that contain records and rows.
+//! * Only [`transport`] knows that the network uses SSH. Higher layers never inspect keys,
 //!   certificates or addresses to identify a client or a peer.
-//! * No safety rests on the transport. It may drop, repeat and reorder.
-//! * No answer to a client is "I am not the leader": a request waits or is passed on until its
-//!   deadline.
-//! * No queue is without a bound, and no retry without a limit or a deadline. The exceptions are a
-//!   watch, a waiter for a lock and the renewals of a lease: they last until their client ends
-//!   them.
-//! * No failed sync is tried again. The process ends, and the log is read again.
-//! * No wall clock decides anything about data, except the first revision after a restore or a
-//!   recovery. Replicated time is carried by entries.
-//! * There is no `unsafe` code but one call for the groups of a local client, and no second SSH
-//!   implementation. TLS is spoken only to clients of etcd's API, and to an etcd for an import.
+//! * Safety does not depend on the transport, which may drop, duplicate and reorder messages.
+//! * A client never gets a "not the leader" error. A node forwards the request, or holds it until
+//!   its deadline.
+//! * Every queue is bounded, and every retry loop has a limit or a deadline. The exceptions are
+//!   watches, waiting for a lock, and lease renewals, which continue until the client cancels them.
+//! * A failed disk sync is never retried. The process exits, and reads the log again on restart.
+//! * The wall clock never affects data, except for the first revision after a restore or a
+//!   recovery. The state machine takes its time from the timestamps of log entries.
+//! * The only `unsafe` code is one call that gets the Unix groups of a local client. There is only
+//!   one SSH implementation. TLS is used only to serve etcd's API and to import data from etcd.
 
 #[macro_use]
 #[cfg_attr(not(feature = "internal-docs"), doc(hidden))]

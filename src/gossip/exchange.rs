@@ -1,5 +1,8 @@
-//! A node's part in gossip: publishes its own record, and compares its table with those of other
-//! nodes.
+//! The gossip state machine of one node.
+//!
+//! Each non-voting node publishes a record of its own status. Every node keeps a table of these
+//! records, divided into buckets, and regularly compares the table with that of another node. The
+//! *age* of a record is the time since its node was last known to be alive.
 
 use super::ROUND_SECONDS;
 use super::message::{
@@ -13,27 +16,28 @@ use crate::paxos::timing::Jitter;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The initial value of this node's clock, high enough to represent times before its start.
+/// The initial value of this node's clock. It is high enough to represent times before startup.
 const START: u64 = 1 << 40;
 
-/// Seconds that a node's health must last before it is published: while a leader is elected, every
-/// node is without a quorum for a moment.
+/// Seconds for which a status change must persist before it is published. This hides the brief loss
+/// of quorum that every node sees during an election.
 const SETTLES: u64 = 10;
 
-/// Seconds between two reports in which only the applied slot changed, in a small cluster.
+/// The minimum interval, in seconds, between reports that only update the applied slot.
 const PROGRESS_EVERY: u64 = 30;
 
-/// In a large cluster, all nodes together report progress once in this many seconds.
+/// In a large cluster, that interval grows so that the whole cluster publishes one update of an
+/// applied slot in this many seconds.
 const PROGRESS_OF_ALL_EVERY: u64 = 4;
 
-/// This node's view of a node without a vote.
+/// This node's view of a non-voting node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Seen {
-    /// Its newest record.
+    /// The node's newest record.
     pub record: Arc<Record>,
     /// Whether the node is up.
     pub state: State,
-    /// Seconds since it was last alive, as far as any node knows.
+    /// Seconds since any node last saw the node alive.
     pub age: u64,
 }
 
@@ -47,7 +51,7 @@ pub struct Gossip {
     now: u64,
     /// When the newest record was published.
     published: u64,
-    /// A changed report that will be published if it lasts, and when it first appeared.
+    /// A changed report that will be published if it persists, and when it first appeared.
     next: Option<(Report, u64)>,
     /// All members, and whether they vote.
     members: BTreeMap<NodeId, bool>,
@@ -57,8 +61,8 @@ pub struct Gossip {
 }
 
 impl Gossip {
-    /// `started` is the time of this process's start in milliseconds since 1970, and `seed` a
-    /// random number.
+    /// Creates the gossip state. `started` is the start time of this process in milliseconds since
+    /// 1970, and `seed` is a random number.
     pub fn new(id: NodeId, started: u64, seed: u64) -> Gossip {
         Gossip {
             id,
@@ -73,7 +77,8 @@ impl Gossip {
         }
     }
 
-    /// All members of the cluster, and whether they vote. Records of other nodes are dropped.
+    /// Sets the cluster's members, and whether each of them votes. Only the records of non-voting
+    /// members are kept.
     pub fn set_members(&mut self, members: BTreeMap<NodeId, bool>) {
         if members == self.members {
             return;
@@ -83,8 +88,8 @@ impl Gossip {
         self.members = members;
     }
 
-    /// Records a link to a node, and whether that node supports gossip. Returns whether the call
-    /// had an effect: it must be repeated for a node that is not yet a member.
+    /// Records that this node is connected to node `id`, and whether that node supports gossip.
+    /// Returns false if the node is not a member yet; the caller must then try again later.
     pub fn linked(&mut self, id: NodeId, is_able: bool) -> bool {
         let is_member = self.members.contains_key(&id);
         if is_member {
@@ -95,7 +100,7 @@ impl Gossip {
 
     /// Sets this node's current state, which is published if it changed.
     pub fn report(&mut self, report: Report) {
-        // The state of a voter is known from its links.
+        // Voters publish no record, because their peer connections already show their status.
         if !self.keeps(self.id) {
             return;
         }
@@ -158,7 +163,7 @@ impl Gossip {
         }
     }
 
-    /// The known state of all nodes without a vote, this one included.
+    /// Returns the known state of all non-voting nodes, including this node if it does not vote.
     pub fn seen(&self) -> impl Iterator<Item = Seen> {
         let patience = self.patience();
         self.table.all().map(move |known| {
@@ -167,7 +172,7 @@ impl Gossip {
         })
     }
 
-    /// Whether records of the given node are kept.
+    /// Returns whether the table stores records of node `id`, which must be a non-voting member.
     fn keeps(&self, id: NodeId) -> bool {
         self.members.get(&id) == Some(&false)
     }
@@ -197,17 +202,18 @@ impl Gossip {
         AgedRecord { record: Arc::clone(&known.record), age: self.age(known) }
     }
 
-    /// Converts a received age to the time at which the node was alive. It allows for up to
-    /// `waited` seconds in transit, and for clocks that advance once per round. Without both, a
-    /// dead node would look a little younger after each exchange, for ever.
+    /// Converts a received age to the local time at which the node was last alive. Subtracts
+    /// `waited` seconds for the time in transit, and one round for the clock's resolution. Without
+    /// these corrections, each exchange would make a dead node appear to have been alive more
+    /// recently.
     fn alive(&self, age: u32, waited: u64) -> u64 {
         self.now - u64::from(age) - waited - ROUND_SECONDS
     }
 
-    /// The answer to a digest.
+    /// Compares a partner's digest with the local table, and returns the response.
     fn compare(&mut self, theirs: &Digest) -> GossipMessage {
         let ours = self.table.digest();
-        // Vary the first bucket, or buckets that do not fit would never be sent.
+        // Start at a random bucket. Otherwise the size limit would always exclude the same buckets.
         let first = self.jitter.up_to(BUCKETS as u32 - 1) as usize;
         let differs = |bucket: usize| ours.0[bucket] != theirs.0[bucket];
         let buckets = self.table.some(first, VERSIONS_MAX, differs);
@@ -243,8 +249,8 @@ impl Gossip {
         }
     }
 
-    /// Compares the versions that a partner holds in some buckets, and finds the records that each
-    /// side lacks.
+    /// Compares the partner's versions in `buckets` with the local table. Returns a message that
+    /// sends the records that the partner lacks, and requests the records that this node lacks.
     fn reconcile(
         &mut self,
         buckets: Buckets,
@@ -284,14 +290,15 @@ impl Gossip {
             self.surpass(record.stamp);
         } else if self.keeps(record.id) {
             self.partners.add(record.id);
-            // This age is sent only once, so transit times do not add up.
+            // Ignore the transit time. A record is received only once, so errors do not accumulate.
             let then = self.alive(age, 0);
             self.table.learn(record, then);
         }
     }
 
-    /// Handles a record of this node that other nodes hold. If it is newer than this process's
-    /// records, an earlier process had a clock that was ahead, and its record must be superseded.
+    /// Handles the stamp of a record that another node holds about this node. If the stamp is newer
+    /// than this process's own, it comes from an earlier process whose clock was ahead. This node
+    /// then publishes again with a higher incarnation, to replace that record.
     fn surpass(&mut self, theirs: Stamp) {
         if theirs <= self.stamp {
             return;
@@ -329,7 +336,7 @@ mod tests {
         Report { health, address, program, applied: applied.map(Slot) }
     }
 
-    /// A whole exchange, whichever node is drawn.
+    /// Runs a complete exchange between two nodes, bypassing the random choice of a partner.
     fn exchange(one: &mut Gossip, two: &mut Gossip) {
         let digest = GossipMessage::Digest(one.table.digest());
         one.partners = Partners::new(1);

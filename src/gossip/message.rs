@@ -1,25 +1,30 @@
-//! The messages of a gossip exchange.
+//! The messages of a gossip exchange, in which two nodes synchronize their tables of status
+//! records.
+//!
+//! A table is divided into buckets, which are compared by hash. The *age* of a record is the time
+//! since its node was last known to be alive.
 
 use super::record::{Record, Stamp};
 use super::table::BUCKETS;
 use crate::paxos::ballot::NodeId;
 use std::sync::Arc;
 
-/// Versions in one message: those of two buckets in the largest cluster.
+/// The maximum number of versions in a message. This covers two buckets in the largest cluster.
 pub const VERSIONS_MAX: usize = 256;
 
-/// Records in one message. A node that joins a thousand others knows all of them after a minute,
-/// and the largest message stays small.
+/// The maximum number of records in a message. This keeps messages small, and still lets a new node
+/// learn about a thousand other nodes in a minute.
 pub const RECORDS_MAX: usize = 32;
 
-/// Ages in one message, as long as one bucket has no more: as many bytes as the digest.
+/// The maximum number of ages in a message, unless a single bucket holds more. At this limit, the
+/// ages take as many bytes as a digest.
 pub(super) const AGES_MAX: usize = 128;
 
-/// One number for each bucket of a table; equal if the buckets hold the same versions.
+/// A hash of each bucket of a table. Buckets that hold the same record versions have the same hash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Digest(pub [u32; BUCKETS]);
 
-/// Some of the buckets, one bit for each.
+/// A set of buckets, as a bit mask.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Buckets(pub u32);
 
@@ -32,28 +37,28 @@ impl Buckets {
         self.0 |= 1 << bucket;
     }
 
-    /// In order.
+    /// Returns the bucket indexes in ascending order.
     pub(super) fn iter(self) -> impl Iterator<Item = usize> {
         (0..BUCKETS).filter(move |bucket| self.has(*bucket))
     }
 }
 
-/// Ages of the records in buckets that are equal on both nodes: in the order of the buckets, and
-/// within one by id. So an age takes one byte, and no id is sent.
+/// The ages of the records in buckets that are identical on both nodes. They are ordered by bucket
+/// and then by node ID, so no IDs need to be sent and each age takes one byte.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Ages {
     /// The buckets that the ages cover.
     pub buckets: Buckets,
-    /// Seconds in one unit of an age.
+    /// The unit of `ages`, in seconds.
     pub unit: u32,
-    /// In units, rounded up; 255 for all that are higher.
+    /// The ages in multiples of `unit`, rounded up and capped at 255.
     pub ages: Vec<u8>,
 }
 
-/// Identifies the record of a node that the sender holds.
+/// Identifies which version of a node's record the sender holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Version {
-    /// The node.
+    /// The node that the record describes.
     pub id: NodeId,
     /// The record's stamp.
     pub stamp: Stamp,
@@ -61,7 +66,7 @@ pub struct Version {
     pub age: u32,
 }
 
-/// A record in a message.
+/// A record together with its age.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AgedRecord {
     /// The record as its node published it.
@@ -75,11 +80,11 @@ pub struct AgedRecord {
 pub enum GossipMessage {
     /// Begins an exchange.
     Digest(Digest),
-    /// The answer to a digest.
+    /// The response to a digest.
     Versions {
-        /// Buckets that differ. `versions` has all records that the sender holds in them.
+        /// Buckets whose hashes differ between the two nodes.
         buckets: Buckets,
-        /// The versions of those records.
+        /// The versions of all records that the sender holds in `buckets`.
         versions: Vec<Version>,
         /// Ages of records in buckets that do not differ.
         ages: Ages,
@@ -88,7 +93,7 @@ pub enum GossipMessage {
     Records {
         /// Records that are newer than the receiver's.
         records: Vec<AgedRecord>,
-        /// Nodes of which the receiver has a newer record.
+        /// The nodes whose records the sender requests, because the receiver has newer versions.
         wanted: Vec<NodeId>,
     },
 }

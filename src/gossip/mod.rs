@@ -1,34 +1,34 @@
-//! Gossip: how the state of nodes without a vote becomes known everywhere, at next to no cost for
-//! the leader.
+//! Gossip spreads the status of non-voting nodes through the cluster, with almost no load on the
+//! leader.
 //!
-//! A cluster may have thousands of nodes that do not vote. Their health, addresses, versions and
-//! applied slots are for people and for metrics. Nothing here is input to safety, to elections or
-//! to data, and a node that is given no gossip works as well as any other.
+//! A cluster may have thousands of non-voting nodes. Their health, addresses, versions and applied
+//! slots are used only for status output and metrics. Gossip never affects safety, elections or
+//! data, and a node that receives no gossip works normally.
 //!
-//! * [`record`]: a node's report about itself. A record never changes: a node whose state changes
-//!   publishes another with a higher version, so what was prepared is what is sent.
+//! * [`record`]: a node's report about itself. Records are immutable, so a record cannot change
+//!   while it waits to be sent. When its status changes, a node publishes a new version.
 //! * `table`: the newest record of each node, and when that node was last alive.
-//! * `partners`: the few nodes that this node compares its table with.
+//! * `partners`: selects the few nodes with which this node compares its table.
 //! * [`message`]: the three messages of an exchange.
-//! * [`exchange`]: puts these together. Time comes in as rounds, randomness as a seed; messages
-//!   come out.
+//! * [`exchange`]: the state machine that combines these parts. The caller supplies a random seed,
+//!   advances time in rounds, and sends the resulting messages.
 //!
-//! **An exchange** takes place in each [round](ROUND_SECONDS), with one partner. The node sends a
-//! digest: one number for each of 32 buckets of its table. The partner answers with the versions in
-//! those buckets that differ, and with the ages of some records in those that do not. Each then
-//! sends the other the records that it lacks. So nodes with equal tables send the same few bytes,
-//! however many nodes there are.
+//! **Exchanges.** In each [round](ROUND_SECONDS), a node sends one partner a digest, which has a
+//! hash for each of the 32 buckets of its table. The partner responds with the record versions in
+//! the buckets that differ, and with the ages (see below) of some records in the other buckets.
+//! Each node then sends the records that the other lacks. Nodes with identical tables therefore
+//! exchange only a few bytes, regardless of the cluster's size.
 //!
-//! **Failure detection.** Every record has an age: how long ago the node was last alive, as far as
-//! any node knows. Ages travel with the records, and the lower one wins, so all nodes judge by
-//! nearly the same number and the same [limits](record::Patience). No node claims that another one
-//! is dead.
+//! **Failure detection.** The *age* of a record is the time since any node last saw the record's
+//! node alive. Ages are gossiped with the records, and the lowest age wins. All nodes therefore
+//! compare nearly the same age with the same [timeouts](record::Patience). No node ever announces
+//! that another node is dead.
 //!
-//! **Bounds.** A node keeps records of members only, and a record has at most a few hundred bytes.
-//! Messages, partners and rounds are bounded by constants, each with its reason.
+//! **Limits.** A node stores only the records of members, and a record takes at most a few hundred
+//! bytes. Constants limit the message size, the number of partners and the rate of exchanges.
 //!
-//! Records are not signed. A member that lies can hide the state of nodes without a vote, and
-//! nothing else.
+//! Records are not signed. A malicious member can hide the true status of non-voting nodes, but can
+//! do no other harm through gossip.
 
 pub mod exchange;
 pub mod message;
@@ -36,6 +36,6 @@ mod partners;
 pub mod record;
 mod table;
 
-/// Time between two rounds. A change is known everywhere after some ten rounds, which is soon
-/// enough for people, and half a message a second costs a node nothing that can be measured.
+/// The interval between gossip rounds. A change reaches all nodes in about ten rounds, which is
+/// fast enough for operators. One message every two seconds adds no measurable load.
 pub const ROUND_SECONDS: u64 = 2;

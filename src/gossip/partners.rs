@@ -1,26 +1,26 @@
-//! The few nodes that this node exchanges gossip with, in turn.
+//! Selects this node's gossip partners, and contacts them in round-robin order.
 //!
-//! They are drawn at random and stay for minutes, so that a connection serves many exchanges. Each
-//! node draws a few, and is drawn by as many on average: no node, not even the leader, is asked
-//! more than others.
+//! Partners are chosen at random and kept for minutes, so that one connection serves many
+//! exchanges. Each node chooses a few partners and is, on average, chosen equally often. No node,
+//! not even the leader, gets more requests than the others.
 
 use crate::paxos::ballot::NodeId;
 use crate::paxos::timing::Jitter;
 use std::collections::{BTreeMap, VecDeque};
 
-/// Partners at a time. With three, news reaches every node of any cluster after few rounds; with
-/// one it would not leave a pair for minutes.
+/// The maximum number of partners at a time. With three, an update reaches every node in a few
+/// rounds. With only one, an update could stay within a pair of nodes for minutes.
 pub(super) const PARTNERS_MAX: usize = 3;
 
-/// Seconds that a partner stays, and the most random extra seconds: a login costs as much as a
-/// hundred exchanges.
+/// How long a partner is kept, in seconds: the base time and the maximum jitter. The time is long
+/// because an SSH login costs as much as a hundred exchanges.
 const STAYS: (u64, u32) = (300, 100);
 
-/// Seconds that an answer may take. It includes a new connection, over a slow line.
+/// The response timeout in seconds. It allows for opening a new connection over a slow link.
 pub(super) const ANSWER_MAX: u64 = 6;
 
-/// After this many nodes in a row fail to answer, the next partner is a node with a consensus link:
-/// the network may allow no other connections.
+/// After this many consecutive timeouts, the next partner is chosen among the nodes to which this
+/// node already has a consensus connection, because the network may block other connections.
 const FAILURES_MAX: u32 = 8;
 
 #[derive(Debug, Clone)]
@@ -31,14 +31,13 @@ struct Partner {
     asked: Option<u64>,
 }
 
-/// The nodes that this one gossips with.
+/// The current and possible gossip partners of this node.
 #[derive(Debug, Clone)]
 pub(super) struct Partners {
     jitter: Jitter,
-    /// Nodes whose program takes part in gossip, as far as this node knows, and whether it has a
-    /// link to them.
+    /// The nodes known to support gossip, and whether this node has a consensus connection to each.
     able: BTreeMap<NodeId, bool>,
-    /// The current partners, the next to ask first.
+    /// The current partners, in the order in which they will be contacted.
     chosen: VecDeque<Partner>,
     failures: u32,
 }
@@ -69,7 +68,7 @@ impl Partners {
         self.chosen.retain(|partner| keeps(partner.id));
     }
 
-    /// The partner to ask now.
+    /// Replaces expired and unresponsive partners, and returns the partner to contact now.
     pub(super) fn next(&mut self, now: u64) -> Option<NodeId> {
         let is_late = |partner: &Partner| partner.asked.is_some_and(|then| now - then > ANSWER_MAX);
         let late = self.chosen.iter().filter(|partner| is_late(partner)).count();
@@ -89,7 +88,8 @@ impl Partners {
         Some(id)
     }
 
-    /// Records a partner's answer. Returns when it was asked; none if it was not.
+    /// Records a partner's response. Returns when the request was sent, or `None` if no request was
+    /// outstanding.
     pub(super) fn answered(&mut self, id: NodeId) -> Option<u64> {
         let partner = self.chosen.iter_mut().find(|partner| partner.id == id)?;
         let asked = partner.asked.take()?;
@@ -97,7 +97,7 @@ impl Partners {
         Some(asked)
     }
 
-    /// Draws one more partner.
+    /// Picks a random node that is not a partner yet.
     fn draw(&mut self) -> Option<NodeId> {
         let is_free = |id: &NodeId| self.chosen.iter().all(|partner| partner.id != *id);
         let others = |linked_only: bool| {

@@ -1,20 +1,20 @@
-//! A node's report about itself, and the limits on its silence.
+//! The status record that a node gossips about itself, and the timeouts for failure detection.
 
 use super::ROUND_SECONDS;
 use crate::paxos::ballot::{NodeId, Slot};
 
-/// Most bytes of an address: the longest host name, a colon and a port.
+/// The maximum length of an address in bytes: the longest host name, a colon and a port.
 pub const ADDRESS_BYTES_MAX: usize = 259;
 
-/// Most bytes of a program's version. Ours have a dozen.
+/// The maximum length of a software version in bytes. Real versions take about a dozen.
 pub const PROGRAM_BYTES_MAX: usize = 64;
 
 /// A node's health.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Health {
-    /// All is well.
+    /// The node has no problems.
     Healthy,
-    /// It serves, but a member is missing or something needs attention.
+    /// The node serves requests, but a member is missing or something needs attention.
     Degraded,
     /// The node cannot serve writes.
     NoQuorum,
@@ -25,78 +25,79 @@ pub enum Health {
 pub struct Report {
     /// The health of the node itself; missing peers do not count.
     pub health: Health,
-    /// `host:port` at which it listens.
+    /// The `host:port` at which the node listens.
     pub address: String,
-    /// The version of its program.
+    /// The node's software version.
     pub program: String,
-    /// The last slot that it applied; none on a node without a store.
+    /// The last slot that the node applied, or `None` if the node stores no data.
     pub applied: Option<Slot>,
 }
 
 impl Report {
-    /// Whether more than the applied slot differs.
+    /// Returns whether the reports differ in anything other than the applied slot.
     pub(super) fn is_news(&self, before: &Report) -> bool {
         let Report { health, address, program, applied: _ } = self;
         (health, address, program) != (&before.health, &before.address, &before.program)
     }
 }
 
-/// Orders the records of one node. Only that node raises either number.
+/// A version stamp that orders the records of one node. Only that node increases it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Stamp {
-    /// Higher for each process of the node: the time of its start, in milliseconds since 1970, or
-    /// more if that clock went back.
+    /// Increases with each restart of the node. It is the process's start time in milliseconds
+    /// since 1970, or a higher number if the clock was set back.
     pub incarnation: u64,
     /// Counts the records of one process.
     pub version: u64,
 }
 
-/// One report of a node. It is shared and never changed.
+/// A published report. It is immutable, so it can be shared.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
-    /// The node.
+    /// The node that published the record.
     pub id: NodeId,
     /// Orders this record among those of its node.
     pub stamp: Stamp,
-    /// The node's state at that time.
+    /// The node's state when it published the record.
     pub report: Report,
 }
 
 /// The liveness of another node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum State {
-    /// Alive lately.
+    /// The node was seen alive recently.
     Up,
-    /// No node has heard of it for longer than usual.
+    /// The node has been silent for longer than usual.
     Suspect,
-    /// Silent for so long that its record is stale.
+    /// The node has been silent for so long that its record is stale.
     Unknown,
 }
 
-/// How old the last sign of life may be, in seconds. The same on all nodes of a cluster, because it
-/// follows from the number of records alone.
+/// The seconds of silence after which a node becomes `Suspect` and `Unknown`. The timeouts depend
+/// only on the number of records, so they are the same on all nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Patience {
     suspect: u64,
     unknown: u64,
 }
 
-/// Rounds that a sign of life may take in a small cluster: three times what it takes without loss.
+/// The `Suspect` timeout of a small cluster, in gossip rounds. It is three times as long as
+/// liveness information takes to spread when no message is lost.
 const ROUNDS: u64 = 30;
 
-/// One more round per this many records: each exchange carries the ages of a part of them only, so
-/// that messages do not grow with the cluster.
+/// The timeout grows by one round for this many records. Liveness information spreads more slowly
+/// in a large cluster, because messages have a size limit and so cover only some of the nodes.
 const RECORDS_PER_ROUND: u64 = 4;
 
 impl Patience {
-    /// The limits for a cluster with this many records.
+    /// Returns the timeouts for a cluster with the given number of records.
     pub fn with(records: usize) -> Patience {
         let rounds = ROUNDS + records as u64 / RECORDS_PER_ROUND;
         let suspect = rounds * ROUND_SECONDS;
         Patience { suspect, unknown: 2 * suspect }
     }
 
-    /// The state of a node with this age.
+    /// Returns the state of a node that was last seen alive `age` seconds ago.
     pub fn judge(self, age: u64) -> State {
         match age {
             age if age <= self.suspect => State::Up,
@@ -105,8 +106,8 @@ impl Patience {
         }
     }
 
-    /// Seconds in one unit of the ages that are sent as a byte each: the highest age that matters
-    /// must fit.
+    /// Returns the unit, in seconds, for sending a node's time of silence as a single byte. The
+    /// unit is large enough to represent the `unknown` timeout.
     pub(super) fn unit(self) -> u64 {
         self.unknown / u64::from(u8::MAX - 1) + 1
     }

@@ -1,4 +1,5 @@
-//! The newest record of each node without a vote, and when that node was last alive.
+//! The gossip table: the newest status record of each non-voting node, and when that node was last
+//! alive.
 
 use super::message::{Buckets, Digest};
 use super::record::{Record, Stamp};
@@ -6,12 +7,13 @@ use crate::paxos::ballot::NodeId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Parts of a table that are compared one by one. With 32 a digest is 128 bytes, and one changed
-/// record among a thousand makes a node list 31 versions. Both nodes of an exchange must divide
-/// their tables alike, so this never changes within one format of messages.
+/// The number of buckets in a table. Two nodes compare their tables by exchanging a digest, which
+/// has one hash per bucket. With 32 buckets, a digest takes 128 bytes, and one changed record among
+/// a thousand makes a node send 31 record versions. Both nodes must use the same buckets, so
+/// changing this number requires a new message format.
 pub const BUCKETS: usize = 32;
 
-/// A record, and the last sign of life of its node.
+/// A record, and when its node was last alive.
 #[derive(Debug, Clone)]
 pub(super) struct Known {
     pub(super) record: Arc<Record>,
@@ -31,7 +33,7 @@ pub(super) struct Table {
     buckets: [Bucket; BUCKETS],
 }
 
-/// FNV-1a over numbers. Like the division into buckets it is part of the format of messages.
+/// Computes the FNV-1a hash of `numbers`. The hash function is part of the message format.
 fn hash<const N: usize>(numbers: [u64; N]) -> u64 {
     let bytes = numbers.into_iter().flat_map(u64::to_be_bytes);
     bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
@@ -57,7 +59,8 @@ impl Table {
         self.buckets[bucket_of(id)].records.get(&id)
     }
 
-    /// Keeps the record if it is newer than the one that is held, and the later sign of life.
+    /// Stores `record` if it is newer than the stored record. Unless `record` is outdated, also
+    /// advances the time at which its node was last alive.
     pub(super) fn learn(&mut self, record: Arc<Record>, alive: u64) {
         let Bucket { digest, records } = &mut self.buckets[bucket_of(record.id)];
         let added = fingerprint(&record);
@@ -77,14 +80,14 @@ impl Table {
         }
     }
 
-    /// Records that the node was alive at that time.
+    /// Records that node `id` was alive at time `then`.
     pub(super) fn alive(&mut self, id: NodeId, then: u64) {
         if let Some(known) = self.buckets[bucket_of(id)].records.get_mut(&id) {
             known.alive = known.alive.max(then);
         }
     }
 
-    /// Drops the records of all other nodes.
+    /// Removes the records of the nodes for which `keeps` returns false.
     pub(super) fn retain(&mut self, keeps: impl Fn(NodeId) -> bool) {
         for Bucket { digest, records } in &mut self.buckets {
             records.retain(|id, known| {
@@ -101,8 +104,9 @@ impl Table {
         Digest(self.buckets.each_ref().map(|bucket| bucket.digest))
     }
 
-    /// Some buckets from `first` on that hold records and are `wanted`: as many as together have no
-    /// more than `records_max`, and at least one.
+    /// Selects buckets that satisfy `wanted`, starting at `first` and wrapping around, up to a
+    /// total of `records_max` records. The first non-empty bucket is selected even if it exceeds
+    /// the limit.
     pub(super) fn some(
         &self,
         first: usize,
@@ -121,12 +125,11 @@ impl Table {
         some
     }
 
-    /// The records in these buckets: in the order of the buckets, and within one by id.
+    /// Returns the records in `buckets`, ordered by bucket and then by node ID.
     pub(super) fn within(&self, buckets: Buckets) -> impl Iterator<Item = &Known> {
         buckets.iter().flat_map(|bucket| self.buckets[bucket].records.values())
     }
 
-    /// All records.
     pub(super) fn all(&self) -> impl Iterator<Item = &Known> {
         self.within(Buckets(u32::MAX))
     }
@@ -143,7 +146,7 @@ mod tests {
         Arc::new(Record { id: NodeId(id), stamp: Stamp { incarnation: 1, version }, report })
     }
 
-    /// Nodes of different releases compare their tables.
+    /// The hashes must never change, because nodes of different releases compare their tables.
     #[test]
     fn buckets_and_digests_are_stable() {
         assert_eq!([1, 2, 105, u64::MAX].map(|id| bucket_of(NodeId(id))), [0, 13, 24, 22]);

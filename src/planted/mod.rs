@@ -1,21 +1,22 @@
-//! Planted bugs: wrong variants of the core, the disk and the driver, which the simulator must
-//! find.
+//! Planted bugs: deliberate faults in the protocol, storage and node code, which the simulator must
+//! detect. They test the tests.
 //!
-//! Where the program does something that a mistake could leave out, `planted!(Bug)` leaves it out,
-//! if it is that bug's turn. The macro is `false` unless the crate has the feature `planted`; with
-//! that feature there are no programs, for both need the feature `programs`, and the two do not go
-//! together. So no build of a program holds a planted bug.
+//! Production code uses `planted!(Bug)` as a condition that switches to the faulty behaviour while
+//! that bug is enabled. Without the `planted` feature, the macro is always `false`. Both binaries
+//! require the `programs` feature, which cannot be combined with `planted`, so a binary never
+//! contains a planted bug.
 //!
-//! What must hold of each: the simulator's ordinary seeds, or its checks of liveness and of numbers
-//! for those that harm nothing else, find it. `scripts/sim --hunt all` keeps the score.
+//! The simulator must find each bug with its ordinary seeds. Bugs that affect only progress or
+//! performance must be found by its liveness and performance checks. `scripts/sim --hunt all`
+//! reports which bugs are found.
 //!
-//! The cost is a word of test in the line of production. It stands there so that a person who
-//! changes the line sees which mistake is known to be found.
+//! This puts a little test code into production code. In return, anyone who edits such a line can
+//! see which mistake the tests are known to catch.
 
 #[cfg(all(feature = "planted", feature = "programs"))]
 compile_error!("planted bugs never go into programs; build with --no-default-features");
 
-/// Whether this wrong variant is in force.
+/// Returns whether the given bug is enabled, which is never the case in this build.
 #[cfg(not(feature = "planted"))]
 macro_rules! planted {
     ($bug:ident) => {
@@ -23,14 +24,14 @@ macro_rules! planted {
     };
 }
 
-/// No bug is in force. A call, so that the compiler removes what it guards, and the line does not
-/// look as if it could be simplified.
+/// Returns false. The compiler still removes the guarded code, but unlike a literal `false`, a call
+/// does not make the condition look as if it could be simplified.
 #[cfg(not(feature = "planted"))]
 pub(crate) const fn never() -> bool {
     false
 }
 
-/// Whether this wrong variant is in force.
+/// Returns whether the given bug is enabled.
 #[cfg(feature = "planted")]
 macro_rules! planted {
     ($bug:ident) => {
@@ -47,17 +48,17 @@ mod switch {
 
     macro_rules! bugs {
         ($($(#[$doc:meta])* $bug:ident = $name:literal,)*) => {
-            /// A wrong variant.
+            /// A planted bug.
             #[derive(Debug, Clone, Copy, PartialEq, Eq)]
             pub enum Bug {
                 $($(#[$doc])* $bug,)*
             }
 
             impl Bug {
-                /// All of them.
+                /// All planted bugs.
                 pub const ALL: &[Bug] = &[$(Bug::$bug,)*];
 
-                /// What it is called on a command line.
+                /// Returns the bug's name on the command line.
                 pub fn name(self) -> &'static str {
                     match self {
                         $(Bug::$bug => $name,)*
@@ -67,307 +68,310 @@ mod switch {
         };
     }
 
-    /// Number in [`Bug::ALL`], or anything else for none.
+    /// The index of the enabled bug in [`Bug::ALL`]. An index out of range means that none is
+    /// enabled.
     static PLANTED: AtomicUsize = AtomicUsize::new(usize::MAX);
 
-    /// Puts one wrong variant in force, in the whole process, in place of any other.
+    /// Enables `bug` for the whole process, and disables any other bug.
     pub fn plant(bug: Option<Bug>) {
         PLANTED.store(bug.map_or(usize::MAX, |bug| bug as usize), Ordering::SeqCst);
     }
 
-    /// Whether this one is.
+    /// Returns whether `bug` is enabled.
     pub fn in_force(bug: Bug) -> bool {
         PLANTED.load(Ordering::Relaxed) == bug as usize
     }
 
     bugs! {
-        /// An acceptor promises and writes no record of it.
+        /// An acceptor does not log its promise.
         PromiseNotLogged = "promise-not-logged",
-        /// An acceptor promises whatever it is asked to.
+        /// An acceptor promises a ballot that is lower than an earlier promise.
         PromiseLowered = "promise-lowered",
-        /// An acceptor accepts below its promise.
+        /// An acceptor accepts a proposal whose ballot is lower than its promise.
         AcceptsBelowPromise = "accepts-below-promise",
-        /// A promise does not tell of votes.
+        /// A promise omits the acceptor's votes.
         VotesNotReported = "votes-not-reported",
-        /// An acceptor lets go of the vote above the chosen prefix, too.
+        /// An acceptor drops its vote for the first unchosen slot.
         VotesForgottenEarly = "votes-forgotten-early",
-        /// A promise calls a slot chosen that is not.
+        /// A promise reports an unchosen slot as chosen.
         FirstUnchosenTooHigh = "first-unchosen-too-high",
-        /// A node counts its own pledges before they are durable.
+        /// A node counts its own promises and votes before they are durable.
         OwnVoteBeforeDurable = "own-vote-before-durable",
-        /// A follower counts its vote with the leader's before it is durable.
+        /// A follower counts its own vote, together with the leader's, before its vote is durable.
         FollowerVoteBeforeDurable = "follower-vote-before-durable",
-        /// A pledge leaves before its record is durable.
+        /// A promise or vote is sent before its log record is durable.
         SaidBeforeDurable = "said-before-durable",
-        /// A vote leaves before its record is durable.
+        /// A vote is sent before its log record is durable.
         VoteSaidBeforeDurable = "vote-said-before-durable",
-        /// One promise too few makes a leader.
+        /// A candidate becomes leader with one promise less than a quorum.
         Phase1OffByOne = "phase1-off-by-one",
-        /// One vote too few makes a value chosen.
+        /// A value is chosen with one vote less than a quorum.
         Phase2OffByOne = "phase2-off-by-one",
-        /// Of the votes found for a slot, the one of the lowest ballot is proposed.
+        /// Phase 1 recovers the vote with the lowest ballot instead of the highest.
         LowestVoteWins = "lowest-vote-wins",
-        /// A new leader proposes nothing of what phase 1 found.
+        /// A new leader ignores the votes found in phase 1.
         FoundIgnored = "found-ignored",
-        /// Gaps in what was found are closed, not filled: values move to lower slots.
+        /// A new leader moves recovered values to lower slots instead of filling gaps with no-ops.
         GapsClosed = "gaps-closed",
-        /// The last vote found is taken for a gap.
+        /// A new leader replaces the last recovered value with a no-op.
         NoopOverVote = "noop-over-vote",
-        /// A candidate goes on although others know more to be chosen than it does.
+        /// A candidate becomes leader without fetching the slots that acceptors report as chosen.
         FirstUnchosenIgnored = "first-unchosen-ignored",
-        /// Every run of a process has the same incarnation.
+        /// A restarted process reuses its incarnation, so its ballots are not unique.
         IncarnationReused = "incarnation-reused",
-        /// A leader sends no proposal a second time.
+        /// A leader never retransmits a proposal.
         NeverSentAgain = "never-sent-again",
-        /// A node takes for chosen what it accepted itself, and acknowledges it.
+        /// A node treats a value as chosen as soon as it accepts it, and acknowledges the write.
         AcceptedIsChosen = "accepted-is-chosen",
-        /// "Chosen up to here" counts for proposals under any ballot.
+        /// A leader's `Chosen` message is applied to proposals of any ballot.
         ChosenUnderAnyBallot = "chosen-under-any-ballot",
         /// Votes under different ballots are counted together.
         VotesOfAllBallots = "votes-of-all-ballots",
-        /// An acceptor that forgot what others saw it pledge votes on.
+        /// An acceptor keeps voting after a peer has shown that its log was rolled back.
         RollbackIgnored = "rollback-ignored",
-        /// An acceptor that is fenced forgets that with its next start.
+        /// A fenced acceptor votes again after a restart.
         FenceNotLogged = "fence-not-logged",
-        /// Votes of another life of a log are counted.
+        /// Votes with an outdated voter generation (the ID of an acceptor's log) are counted.
         StaleGenerationCounts = "stale-generation-counts",
-        /// A value that was learned from a peer is called chosen in the log without being there.
+        /// The log marks a slot as chosen without storing the value learned from a peer.
         LearnedNotLogged = "learned-not-logged",
         /// A node never fetches the chosen slots that it missed.
         NeverCatchesUp = "never-catches-up",
-        /// A leader answers reads without asking whether it still leads.
+        /// A leader serves reads without confirming that it still leads.
         ReadUnconfirmed = "read-unconfirmed",
-        /// A leader confirms a read without a round, whatever the follower has promised.
+        /// A direct read (a follower read without heartbeats) ignores the follower's promise.
         ReadIgnoresPromise = "read-ignores-promise",
-        /// A leader answers reads before its first no-op is chosen.
+        /// A leader serves reads before its first no-op is chosen.
         ReadBeforeFirstNoop = "read-before-first-noop",
-        /// A read waits only for what the leader knows chosen, not for what it proposed.
+        /// The read index is the leader's last chosen slot instead of its last proposed slot.
         ReadAtLearnedEnd = "read-at-learned-end",
-        /// The same for a read without a round.
+        /// Like `ReadAtLearnedEnd`, but for direct reads.
         DirectReadAtLearnedEnd = "direct-read-at-learned-end",
-        /// A read is confirmed by a round of heartbeats that began before it.
+        /// A read is confirmed by a round of heartbeats that began before the read arrived.
         ReadJoinsRound = "read-joins-round",
-        /// A node answers a read before it applied the slot that the read waits for.
+        /// A node serves a read before it has applied the read index.
         ReadBeforeApplied = "read-before-applied",
-        /// A leader that no quorum follows goes on leading.
+        /// A leader does not step down when it loses its quorum.
         NeverStepsDown = "never-steps-down",
-        /// A leader that was heard from once counts as alive for ever.
+        /// A follower never times out its leader.
         StickyForEver = "sticky-for-ever",
-        /// Waits are not drawn at random.
+        /// Timeouts have no jitter.
         NoJitter = "no-jitter",
-        /// A new leader campaigns again above each rival that prepares a higher ballot.
+        /// A new leader outbids every rival candidate instead of stepping down.
         RivalsNeverYield = "rivals-never-yield",
-        /// A node that misses the leader campaigns only when all acceptors miss it.
+        /// A node campaigns only when all acceptors have lost the leader.
         LeaderNeverReplaced = "leader-never-replaced",
-        /// Slots that were chosen together are applied last first.
+        /// Slots that were chosen together are applied in reverse order.
         AppliedOutOfOrder = "applied-out-of-order",
-        /// A write that is handed out again gets a new number.
+        /// A retried write gets a new sequence number.
         RetryIsNew = "retry-is-new",
         /// The outcome of a command is not part of the replicated state.
         OutcomeNotKept = "outcome-not-kept",
         /// A request id is not remembered.
         RequestIdNotKept = "request-id-not-kept",
-        /// A conditional write takes place whatever the key holds.
+        /// A conditional write ignores the key's current value.
         ConditionIgnored = "condition-ignored",
-        /// The log calls durable what it never synced.
+        /// The log reports records as durable without syncing them.
         SyncSkipped = "sync-skipped",
-        /// A sync that failed is tried again, and its success counts.
+        /// A failed sync is retried, and a successful retry is trusted.
         SyncTriedAgain = "sync-tried-again",
-        /// What a start reads counts as durable.
+        /// The log that is read at startup is treated as durable without a sync.
         NotSyncedAtStart = "not-synced-at-start",
-        /// A new segment is used before its name is durable.
+        /// A new log segment is used before its directory entry is durable.
         NameNotSynced = "name-not-synced",
-        /// A new segment gets its name before its header is durable.
+        /// A new log segment gets its final name before its header is durable.
         SegmentHeaderNotSynced = "segment-header-not-synced",
-        /// Real damage at the end of the log is taken for a write that a crash tore.
+        /// Corruption at the end of the log is mistaken for a torn write.
         DamageIsTorn = "damage-is-torn",
-        /// Records are read without looking at their checksums.
+        /// The checksums of records are not verified.
         ChecksumsIgnored = "checksums-ignored",
-        /// A log is opened, whichever node or cluster it belongs to.
+        /// A log is opened even if it belongs to another node or cluster.
         OwnerIgnored = "owner-ignored",
-        /// A torn write is dropped, and its bytes stay where they are.
+        /// A torn write is ignored, but its bytes are left in the file.
         TornTailLeft = "torn-tail-left",
-        /// A write for which there was no room counts as done.
+        /// A write that failed on a full disk is treated as successful.
         FullIsWritten = "full-is-written",
         /// The log reports one record more than it made durable.
         PositionOffByOne = "position-off-by-one",
-        /// Votes of an acceptor count, whichever life of its log they are from.
+        /// Votes are counted by node ID alone, ignoring the voter generation.
         VotesCountedByName = "votes-counted-by-name",
-        /// A leader goes on under its ballot when the members have changed.
+        /// A leader does not repeat phase 1 after a membership change.
         PhaseOneOnce = "phase-one-once",
-        /// A second change of the members is proposed while the first is under way.
+        /// A second membership change is proposed while the first is in progress.
         TwoChangesAtOnce = "two-changes-at-once",
-        /// A member counts as present at a new address at which the leader has not reached it.
+        /// A member is assumed to be reachable at a new address that the leader has not checked.
         NewAddressUnchecked = "new-address-unchecked",
         /// A new leader changes the members before its first no-op is chosen.
         ChangeBeforeFirstNoop = "change-before-first-noop",
-        /// A change of the members takes effect though another one has taken its number.
+        /// A membership change takes effect although its configuration number is already used.
         OvertakenChangeCounts = "overtaken-change-counts",
-        /// A leader confirms reads while the members change.
+        /// A leader confirms reads during a membership change.
         ReadsDuringChange = "reads-during-change",
-        /// A checkpoint of the log does not say what was promised.
+        /// A log checkpoint omits the promise.
         PromiseNotInCheckpoint = "promise-not-in-checkpoint",
-        /// Segments of the log are deleted that hold entries which no snapshot includes.
+        /// Log segments are deleted although no snapshot covers their entries.
         SegmentDeletedEarly = "segment-deleted-early",
         /// A snapshot does not hold the sessions and their outcomes.
         SnapshotWithoutSessions = "snapshot-without-sessions",
-        /// A snapshot does not name a configuration that is chosen and does not govern yet.
+        /// A snapshot omits a configuration that is chosen but not yet in effect.
         SnapshotWithoutNextMembers = "snapshot-without-next-members",
-        /// A snapshot gets its name before it is durable.
+        /// A snapshot file gets its final name before its contents are durable.
         SnapshotNotSynced = "snapshot-not-synced",
-        /// A snapshot counts as durable before its name is.
+        /// A snapshot is treated as durable before its directory entry is.
         SnapshotNameNotSynced = "snapshot-name-not-synced",
-        /// A node that goes on from a snapshot takes the next one at a slot of its own.
+        /// After loading a snapshot, a node takes its next one at a different slot than its peers.
         SnapshotsAtOwnSlots = "snapshots-at-own-slots",
-        /// A node whose snapshot is damaged on disk writes no other before the next is due.
+        /// A node does not replace a damaged snapshot until the next snapshot is due.
         DamagedSnapshotStays = "damaged-snapshot-stays",
-        /// A node that cannot read a chosen entry back writes no snapshot in its place.
+        /// A node does not write a snapshot to replace a chosen entry that is unreadable on disk.
         DamagedEntryStays = "damaged-entry-stays",
-        /// Nodes without a store drop entries once the stores that answer hold them.
+        /// Non-learners truncate their logs once the responsive learners alone have a snapshot.
         OnlyLiveStoresCount = "only-live-stores-count",
-        /// A learner leaves though too few others hold what the logs have dropped.
+        /// A learner is removed although too few other learners hold the truncated data.
         LastCopyLeaves = "last-copy-leaves",
-        /// A snapshot is sent and installed though another store differs from it.
+        /// A snapshot is sent and installed although another learner's data differs from it.
         DisputedSnapshotSent = "disputed-snapshot-sent",
-        /// A store that was copied counts towards a majority with its source.
+        /// When learners compare their data, a copied store counts separately from its source.
         CopyIsSecondOpinion = "copy-is-second-opinion",
         /// A node that restarts forgets that its store differs from another.
         DisputeForgotten = "dispute-forgotten",
-        /// Logs drop the entries of a snapshot that another store contradicts.
+        /// Logs are truncated up to a snapshot on which the learners disagree.
         DisputedEntriesDropped = "disputed-entries-dropped",
-        /// In a dispute, a learner that lags does not get the snapshot on which the stores agreed.
+        /// While learners disagree, a lagging learner is denied the last snapshot that they agreed
+        /// on.
         AgreedSnapshotWithheld = "agreed-snapshot-withheld",
-        /// A node that lags asks for a snapshot only at the members that its own log names.
+        /// A lagging node requests a snapshot only from the members listed in its own log.
         OnlyKnownStoresAsked = "only-known-stores-asked",
         /// The log drops entries before the snapshot that includes them is durable.
         TruncatedBeforeSnapshot = "truncated-before-snapshot",
-        /// A node goes on from a snapshot that is older than what it knows.
+        /// A node installs a snapshot that is older than its own state.
         StaleSnapshotInstalled = "stale-snapshot-installed",
-        /// Writes that wait get new numbers when their node goes on from a snapshot.
+        /// Pending writes get new sequence numbers when their node installs a snapshot.
         InstallRenumbers = "install-renumbers",
-        /// A promise names the truncation point of the log in place of the first unchosen slot.
+        /// A promise reports the log's truncation point instead of the first unchosen slot.
         TruncationPointPromised = "truncation-point-promised",
-        /// A vote counts whether or not its slot's configuration names the node as an acceptor.
+        /// A vote counts even if its sender is not an acceptor in the slot's configuration.
         AnyVoteCounts = "any-vote-counts",
-        /// The quorum of the old members still counts in the first slots that the new ones govern.
+        /// The old configuration's quorum is used for the first slots of the new configuration.
         OldQuorumAfterChange = "old-quorum-after-change",
-        /// Other nodes hear of a new voter before its log says durably that it is one.
+        /// A node announces a new voter generation before the generation is durable.
         VoterToldTooEarly = "voter-told-too-early",
-        /// A candidate gives phase 1 up before a slow disk can make a promise durable.
+        /// A candidate abandons phase 1 before a slow disk can make a promise durable.
         SlowPromiseGivenUp = "slow-promise-given-up",
         /// An acceptor that holds many votes refuses slots that it has voted for already.
         OldVotesRefused = "old-votes-refused",
         /// A leader sends a proposal again while the first copy waits to be sent.
         SentTwiceAtOnce = "sent-twice-at-once",
-        /// What lost messages waited for counts as the speed of an acceptor.
+        /// The time spent waiting for lost messages is counted in an acceptor's response time.
         LossesTakenForSlowness = "losses-taken-for-slowness",
         /// A leader sends new values to a node that is too far behind to use them.
         ValuesSentToLaggards = "values-sent-to-laggards",
-        /// A laggard asks a second peer for what a first one is sending.
+        /// A lagging node requests entries from a second peer while the first is still sending
+        /// them.
         FetchedTwiceAtOnce = "fetched-twice-at-once",
-        /// A request is passed on again while the first copy waits to be sent or proposed.
+        /// A request is forwarded again while the first copy is waiting to be sent or proposed.
         ForwardedTwiceAtOnce = "forwarded-twice-at-once",
-        /// Each request for the same session takes a slot.
+        /// Each request to open the same session uses another slot.
         SessionOpenedTwice = "session-opened-twice",
         /// Heartbeats and votes wait behind large values.
         ValuesDelayVotes = "values-delay-votes",
-        /// A request id is dropped as soon as many others came.
+        /// A request ID is dropped as soon as enough newer IDs exist, regardless of its age.
         RequestIdDroppedYoung = "request-id-dropped-young",
-        /// Replicated time starts again at each entry, from a stamp that is one commit old.
+        /// The leader resets its clock to each applied timestamp, and so loses the commit latency.
         TimeStartsAgain = "time-starts-again",
-        /// A node's clock is never set back, so it runs ahead of a leader that lost time.
+        /// A node's clock is never set back, so it runs ahead of a leader whose clock fell behind.
         ClockNeverSetBack = "clock-never-set-back",
-        /// A new leader stamps entries before it has applied those of earlier leaders.
+        /// A new leader timestamps entries before it has applied the entries of earlier leaders.
         StampsBeforeApplied = "stamps-before-applied",
-        /// Only writes record replicated time.
+        /// Replicated time advances only when clients write.
         NoTicks = "no-ticks",
-        /// What an earlier leader proposed takes effect behind the entries of a later one.
+        /// An earlier leader's proposal takes effect even after a later leader's entries.
         OldEntriesCount = "old-entries-count",
-        /// A recovered cluster gives the revisions of lost writes out again.
+        /// A recovered cluster reuses the revisions of lost writes.
         RevisionsRepeat = "revisions-repeat",
         /// The leader proposes commands whose clients have given up.
         LateCommandsProposed = "late-commands-proposed",
-        /// A node passes all writes on to the leader, and refuses none.
+        /// An overloaded node forwards all writes to the leader instead of rejecting some.
         OverloadQueued = "overload-queued",
-        /// Status calls a cluster healthy in which a node falls behind.
+        /// The cluster is reported as healthy although a node is falling behind.
         LagUnreported = "lag-unreported",
-        /// Commands take the slots behind a change of the members, while reads wait.
+        /// The slots after a membership change are filled with commands, which delays reads.
         ChangeFilledWithCommands = "change-filled-with-commands",
-        /// Request ids count as data, and have no budget.
+        /// Request IDs count as data instead of having their own memory budget.
         IdsWithoutBudget = "ids-without-budget",
-        /// The node's thread reads the log for peers that lag.
+        /// The node's main thread reads the log for lagging peers.
         NodeThreadReads = "node-thread-reads",
         /// A leader with a bad disk hands over to a node that could not be elected.
         TransfersInVain = "transfers-in-vain",
-        /// A read whose slot was lost with its leader is not asked again.
+        /// A read is not retried when the slot that it waits for is lost in a leader change.
         LostReadWaits = "lost-read-waits",
-        /// A recovery carries votes of the other survivors, and not what they know to be chosen.
+        /// Unsafe recovery uses the other survivors' votes, but not their known chosen values.
         LearnedNotCarried = "learned-not-carried",
         /// A transaction executes only its first operation.
         TxnTorn = "txn-torn",
-        /// The first compare of a transaction always holds.
+        /// The first comparison of a transaction always succeeds.
         FirstCompareIgnored = "first-compare-ignored",
         /// The reads of a transaction do not see its writes.
         TxnReadsMissItsWrites = "txn-reads-miss-its-writes",
-        /// A read of the past leaves out the keys that were changed since.
+        /// A read at a past revision omits the keys that have changed since.
         PastShowsOnlyUnchanged = "past-shows-only-unchanged",
         /// A compaction drops the changes at its own revision too.
         CompactsTooMuch = "compacts-too-much",
-        /// A watch from a compacted revision begins at the oldest change instead.
+        /// A watch from a compacted revision starts at the oldest change instead of failing.
         WatchSkipsCompacted = "watch-skips-compacted",
-        /// A watch goes on at the revision of its last event.
+        /// A watch resumes at the revision of its last event, and so repeats events.
         WatchRepeatsRevision = "watch-repeats-revision",
-        /// A watch of a prefix is not woken, and moves on.
+        /// A prefix watch is not woken by matching changes, and skips them.
         PrefixWatchNotWoken = "prefix-watch-not-woken",
         /// A snapshot holds no history.
         SnapshotWithoutHistory = "snapshot-without-history",
-        /// An undo writes its keys whatever has become of them since its plan.
+        /// An undo overwrites keys that have changed since it was planned.
         UndoWithoutCompare = "undo-without-compare",
-        /// A lease gets a second less than it was granted.
+        /// A lease expires one second early.
         LeaseEndsEarly = "lease-ends-early",
-        /// No slot ends the leases that are due.
+        /// Expired leases are not removed in the background.
         LeasesNeverEnd = "leases-never-end",
-        /// Each new leader gives all leases their whole time again.
+        /// Each new leader resets all leases to their full TTL.
         ElectionResetsLeases = "election-resets-leases",
-        /// All the time of an outage counts for leases.
+        /// The whole duration of an outage counts against leases.
         OutageUsesLeases = "outage-uses-leases",
-        /// A renewal is answered, and changes nothing.
+        /// A renewal is acknowledged but has no effect.
         RenewalIgnored = "renewal-ignored",
-        /// A node answers a renewal from its own store, without the log.
+        /// A node acknowledges a renewal from its local state, without going through the log.
         RenewalFromMemory = "renewal-from-memory",
-        /// A key that is written again still ends with its old lease.
+        /// An overwritten key stays attached to its old lease.
         KeyStaysAttached = "key-stays-attached",
-        /// A contender whose key is gone takes the lock when no earlier contender is left.
+        /// A client whose lock key was deleted still acquires the lock once no one is ahead of it.
         LockWithoutOwnKey = "lock-without-own-key",
-        /// A lock is granted to one holder more than it has room for.
+        /// A lock or semaphore admits one holder too many.
         OneHolderTooMany = "one-holder-too-many",
-        /// A holder believes in its lease for longer than its time.
+        /// A client considers its lease valid for longer than the TTL.
         HolderTrustsTooLong = "holder-trusts-too-long",
-        /// A transaction may compare and keep any number of keys.
+        /// The cost limits on transactions are not enforced.
         BudgetIgnored = "budget-ignored",
-        /// The thread that serves peers applies a slot of any size.
+        /// The thread that serves peers also applies large entries, which blocks it.
         LargeSlotBlocks = "large-slot-blocks",
-        /// A leader stamps entries while it applies a large slot, so leases run on.
+        /// A leader timestamps entries while it applies a large entry, so leases keep running down.
         StampsDuringPause = "stamps-during-pause",
-        /// The window of writes counts bytes, and not work.
+        /// The limit on writes in flight counts only their bytes, and not the work to apply them.
         WindowIgnoresWork = "window-ignores-work",
-        /// A store lets its history grow beyond the limit in the log.
+        /// A store lets its history grow beyond the replicated limit.
         HistoryUnbounded = "history-unbounded",
-        /// Any client may use a lease without keys.
+        /// Any client may use a lease that has no keys.
         EmptyLeaseIsAnybodys = "empty-lease-is-anybodys",
         /// A renewal of a lease with many keys is refused.
         LargeLeaseNotRenewed = "large-lease-not-renewed",
-        /// A client's scope is written to the log below cluster version 5.
+        /// A client's write permissions are written to the log before cluster version 5.
         ScopeLoggedEarly = "scope-logged-early",
-        /// A leader stays although its batch reaches no quorum.
+        /// A leader does not step down although its batch cannot reach a quorum.
         StuckLeaderStays = "stuck-leader-stays",
-        /// A node whose lanes are stalled campaigns as soon as any other.
+        /// A node that cannot send large messages campaigns as readily as any other node.
         StuckNodeLeadsAgain = "stuck-node-leads-again",
-        /// A node asks for missing entries although their bytes are arriving.
+        /// A node fetches missing entries although they are already arriving.
         AsksWhileBytesArrive = "asks-while-bytes-arrive",
-        /// Renewals have no places of their own in the pipeline.
+        /// The pipeline reserves no capacity for lease renewals.
         RenewalWaitsForPlace = "renewal-waits-for-place",
-        /// Four batches are in flight, however long they take.
+        /// The leader keeps four batches in flight, regardless of how long they take.
         FlightUnbounded = "flight-unbounded",
     }
 }

@@ -1,21 +1,19 @@
-//! When to campaign: notices that a leader is missing, and asks the acceptors before it disturbs
-//! one.
+//! Decides when to campaign: detects a missing leader, and runs a pre-vote before phase 1.
 //!
-//! Safety never depends on this file; liveness does. A node campaigns only after a quorum answered,
-//! to a question asked just now, that it has no leader either (the idea of Raft's pre-vote,
-//! Ongaro's thesis §9.6, and of quorum-connected candidates in the OmniPaxos paper, §5.2). So a
-//! node with a bad link cannot unseat a leader that others follow, and one that never had a leader
-//! need not wait for one. Rivals are kept apart by full jitter, which doubles with each failed
-//! campaign and starts over with progress.
+//! This file affects only liveness, never safety. A node campaigns only after a quorum has
+//! responded to its latest pre-vote that it has no leader either. (See Raft's pre-vote in Ongaro's
+//! thesis, §9.6, and quorum-connected candidates in the OmniPaxos paper, §5.2.) A node with a bad
+//! link therefore cannot depose a leader that others follow, and a node that has never had a leader
+//! need not wait for one. Competing candidates use exponential backoff with full jitter, which is
+//! reset when a leader is elected.
 //!
-//! A candidate that waits for slow disks counts as a leader here: the candidate itself reports its
-//! ballot, and so does each acceptor whose promise is not durable yet. Where every one of them is
-//! needed for a quorum, no other node campaigns meanwhile; where others suffice, they elect a
-//! leader without them.
+//! In a pre-vote, a candidate that is waiting for slow disks counts as a leader. Its ballot is
+//! reported by the candidate itself, and by each acceptor whose promise is not durable yet. Another
+//! node can therefore campaign only if the remaining acceptors form a quorum.
 //!
-//! A client, which is a node without a role, gets few heartbeats, so it bears a longer silence. It
-//! never campaigns. It asks the acceptors as well when it misses the leader, to find one that can
-//! relay its requests.
+//! A *client* is a member without a Paxos role. It receives fewer heartbeats, so its timeout is
+//! longer. It never campaigns, but it sends pre-votes when it loses the leader, to find a *relay*:
+//! an acceptor that can forward its requests to the leader.
 
 use super::ballot::{Ballot, NodeId, VoterGeneration};
 use super::configuration::Configuration;
@@ -33,13 +31,13 @@ struct Leader {
 /// What the node does about a missing leader.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 enum Phase {
-    /// Nothing, for so many ticks.
+    /// Waits for the given number of ticks.
     Waiting(u32),
-    /// Waits for reports; holds the ballot of the leader that each reporter has.
+    /// Collects pre-vote responses. `reports` holds the ballot of each responder's leader.
     PreVoting { left: u32, reports: BTreeMap<NodeId, Option<Ballot>> },
 }
 
-/// The leader asked this node to take over; which acceptors answered since.
+/// The pre-vote of a leadership transfer to this node, with the acceptors that have responded.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct TakingOver {
     round: u64,
@@ -47,12 +45,12 @@ struct TakingOver {
     reached: BTreeSet<NodeId>,
 }
 
-/// What a tick or a report calls for.
+/// The action to take after a tick or a pre-vote response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Call {
-    /// Ask every acceptor.
+    /// Send a pre-vote with this round number to every acceptor.
     PreVote(u64),
-    /// Enough of them miss a leader: start phase 1.
+    /// The pre-vote succeeded, so start phase 1.
     Campaign,
 }
 
@@ -67,29 +65,29 @@ pub struct Election {
     leader: Option<Leader>,
     phase: Phase,
     round: u64,
-    /// A node that has a leader while this one has none, and for how long it has not reported so
-    /// again.
+    /// The relay to use while this node has no leader, and the ticks since the relay last reported
+    /// having one.
     relay: Option<(NodeId, u32)>,
     taking_over: Option<TakingOver>,
-    /// Elections that this node left to others since it had a leader.
+    /// The number of elections that this node has skipped since it last had a leader.
     left_to_others: u32,
 }
 
-/// A phase 1 may wait so many request timeouts for acceptors that answer while their disks write a
-/// promise: 4.3 s on a fast network. That must exceed two syncs of a disk that takes 2 s: one that
-/// has just begun, and the promise's own. It doubles with each failed campaign.
+/// How long phase 1 waits for responsive acceptors to write their promises to disk, in request
+/// timeouts (4.3 s on a fast network). On a disk that takes 2 s per sync, this must cover a sync
+/// that has just started plus the sync of the promise. The wait doubles with each failed campaign.
 const SLOW_PROMISE_REQUESTS: u32 = 36;
 
-/// Doublings of that wait: a minute on a fast network.
+/// How often the wait for slow promises may double. The longest wait is a minute on a fast network.
 const SLOW_PROMISE_DOUBLINGS_MAX: u32 = 4;
 
-/// So many election timeouts a relay counts. It is asked again after at most one and the time that
-/// reports may take, so that requests never find it gone in between.
+/// How long a relay remains valid, in election timeouts. The next pre-vote refreshes it within one
+/// election timeout plus the response time, so a working relay never expires.
 const RELAY_ELECTIONS: u32 = 2;
 
-/// A node that lacks entries which only snapshots hold, or whose lanes are stalled, leaves so many
-/// elections to others. It would get nothing chosen for long, and hold up a node that would. If
-/// none is elected meanwhile, there may be no other.
+/// The number of elections that a node skips if it needs a snapshot, or if its connections for
+/// large messages are stalled. As leader it would make no progress for a long time, and would block
+/// a better candidate. After that it campaigns anyway, because it may be the only candidate.
 const LEFT_TO_OTHERS_MAX: u32 = 4;
 
 impl Election {
@@ -120,55 +118,53 @@ impl Election {
         self.timing = timing;
     }
 
-    /// Whether this node has no role, as far as it knows.
+    /// Returns whether this node has no role, as far as it knows.
     pub(super) fn is_client(&self) -> bool {
         self.is_client
     }
 
-    /// Whether this node has no role from now on.
     pub(super) fn set_client(&mut self, is_client: bool) {
         self.is_client = is_client;
     }
 
-    /// The silence after which the leader is given up.
+    /// Returns the ticks of silence after which the leader is considered lost.
     fn silence_max(&self) -> u32 {
         if self.is_client { self.timing.client_silence() } else { self.timing.election }
     }
 
-    /// From half to a whole election timeout.
+    /// Returns a random wait between half an election timeout and a full one.
     fn long_wait(&mut self) -> u32 {
         let half = self.timing.election / 2;
         half + self.jitter.up_to(half)
     }
 
-    /// Draws jitter from another seed from now on.
+    /// Reseeds the jitter generator.
     pub(super) fn reseed(&mut self, seed: u64) {
         self.jitter = Jitter::new(seed);
     }
 
-    /// The leader, with its ballot, if it was not silent for too long.
+    /// Returns the leader and its ballot, unless the leader has timed out.
     pub(super) fn leader(&self) -> Option<(NodeId, Ballot)> {
         self.leader
             .filter(|leader| leader.silent < self.silence_max() || planted!(StickyForEver))
             .map(|leader| (leader.node, leader.ballot))
     }
 
-    /// The ballot of that leader.
+    /// Returns the leader's ballot, unless the leader has timed out.
     pub(super) fn hears(&self) -> Option<Ballot> {
         self.leader().map(|(_, ballot)| ballot)
     }
 
-    /// Whether reports are awaited.
     pub(super) fn is_pre_voting(&self) -> bool {
         matches!(self.phase, Phase::PreVoting { .. })
     }
 
-    /// A node that has the leader when this one has none.
+    /// Returns a node that can reach the leader while this node cannot.
     pub(super) fn relay(&self) -> Option<NodeId> {
         self.relay.map(|(node, _)| node)
     }
 
-    /// A leader spoke. Answers whether it is another one than before.
+    /// Records a message from a leader. Returns true if the leader is new or had timed out.
     pub(super) fn heard(&mut self, node: NodeId, ballot: Ballot) -> bool {
         if let Some((_, current)) = self.leader()
             && ballot < current
@@ -185,20 +181,20 @@ impl Election {
         !known || was_lost
     }
 
-    /// Another node runs phase 1: give it the time to finish.
+    /// Delays this node's next pre-vote, so that another candidate can finish phase 1.
     pub(super) fn yield_to_candidate(&mut self) {
         let wait = self.timing.request + self.jitter.up_to(self.timing.request);
         self.phase = Phase::Waiting(wait);
     }
 
-    /// There is evidence that `node` is dead. Answers whether it was the leader.
+    /// Handles evidence that `node` is dead. Returns whether it was the leader.
     pub(super) fn suspect(&mut self, node: NodeId) -> bool {
         if self.leader().is_none_or(|(leader, _)| leader != node) {
             return false;
         }
         self.leader = None;
-        // Hundreds of clients may have lost it in this moment. They leave the acceptors the time to
-        // elect the next one, which makes itself known.
+        // Hundreds of clients may lose the leader at the same time. They wait longer, so that the
+        // acceptors can elect a new leader, which then announces itself.
         self.phase = Phase::Waiting(if self.is_client {
             self.long_wait()
         } else {
@@ -207,13 +203,13 @@ impl Election {
         true
     }
 
-    /// Forgets the leader, because this node leads or led itself.
+    /// Forgets the leader that this node followed, because this node now campaigns itself.
     pub(super) fn forget_leader(&mut self) {
         self.leader = None;
     }
 
-    /// This node could campaign, but another would be a better leader: that one gets the time to be
-    /// elected. Answers whether this node waits; not for ever, for there may be no other.
+    /// Skips an election so that a better candidate can win. Returns false once this node has
+    /// skipped too many, because there may be no other candidate.
     pub(super) fn leave_to_others(&mut self) -> bool {
         let waits = self.left_to_others < LEFT_TO_OTHERS_MAX;
         if waits {
@@ -223,34 +219,34 @@ impl Election {
         waits
     }
 
-    /// A campaign failed: wait longer than last time, perhaps.
+    /// Backs off after a failed campaign.
     pub(super) fn failed(&mut self) {
         let wait = self.backoff.fail(self.timing.request, &mut self.jitter);
         self.phase = Phase::Waiting(wait);
     }
 
-    /// A campaign was given up although acceptors were still writing their promises. Their disks
-    /// may hang: nodes that can do without them get the time to be elected.
+    /// Backs off after a campaign timed out while acceptors were still writing their promises.
+    /// Their disks may be hung, so the wait allows another candidate to win without them.
     pub(super) fn gave_up_waiting(&mut self) {
         self.failed();
         let wait = self.timing.election + self.jitter.up_to(self.timing.election);
         self.phase = Phase::Waiting(wait);
     }
 
-    /// For how long a phase 1 may wait for disks, in ticks.
+    /// Returns how long phase 1 may wait for disks, in ticks.
     pub(super) fn disk_patience(&self) -> u32 {
         let doublings = self.backoff.failures().min(SLOW_PROMISE_DOUBLINGS_MAX);
         self.timing.request.saturating_mul(SLOW_PROMISE_REQUESTS << doublings)
     }
 
-    /// A number for one more pre-vote.
+    /// Returns a new pre-vote round number.
     pub(super) fn next_round(&mut self) -> u64 {
         self.round += 1;
         self.round
     }
 
-    /// The leader asks this node to take over. It does so if a quorum answers the pre-vote whose
-    /// number this is.
+    /// Starts a takeover at the leader's request, and returns the round number for its pre-vote.
+    /// This node campaigns if a quorum responds.
     pub(super) fn take_over(&mut self) -> u64 {
         let round = self.next_round();
         let (left, reached) = (self.timing.request, BTreeSet::new());
@@ -258,7 +254,7 @@ impl Election {
         round
     }
 
-    /// This node leads.
+    /// Resets the election state after this node has become leader.
     pub(super) fn won(&mut self) {
         self.backoff.reset();
         self.leader = None;
@@ -267,8 +263,8 @@ impl Election {
         self.phase = Phase::Waiting(0);
     }
 
-    /// Time passes on a node that does not lead. Answers the leader that was lost just now, if one
-    /// was.
+    /// Advances the timers of a non-leader by one tick. Returns the leader if it has just timed
+    /// out.
     pub(super) fn age(&mut self) -> Option<NodeId> {
         if let Some((_, silent)) = &mut self.relay {
             *silent += 1;
@@ -293,7 +289,7 @@ impl Election {
         Some(lost)
     }
 
-    /// Time passes on a node that could lead but neither leads nor campaigns.
+    /// Advances the pre-vote state by one tick, on a node that neither leads nor campaigns.
     pub(super) fn tick(&mut self) -> Option<Call> {
         if self.leader().is_some() {
             return None;
@@ -317,10 +313,9 @@ impl Election {
                 if somebody_hears || self.is_client {
                     self.phase = Phase::Waiting(self.long_wait());
                 } else {
-                    // No acceptor reported a leader, so there is none to give way to: a wait that
-                    // grew would only make a cluster that comes back slow to find its leader. A
-                    // pre-vote disturbs no leader, and costs a small message to each acceptor a few
-                    // times a second.
+                    // No acceptor reported a leader, so retry without backoff, which would only
+                    // delay the election after an outage. A pre-vote does not disrupt a leader, and
+                    // costs only a small message to each acceptor a few times per second.
                     let wait = self.jitter.up_to(self.timing.request).max(1);
                     self.phase = Phase::Waiting(wait);
                 }
@@ -329,14 +324,14 @@ impl Election {
         }
     }
 
-    /// Another node has a leader: if this one has none, requests may go through that node.
+    /// Records that `other` can reach a leader. It becomes the relay if this node has no leader.
     pub(super) fn heard_by(&mut self, other: NodeId) {
         if self.leader().is_none() {
             self.relay = Some((other, 0));
         }
     }
 
-    /// An acceptor answered a pre-vote; `governing` says which of them elect the next leader.
+    /// Handles a pre-vote response. Only the acceptors of the `governing` configuration count.
     pub(super) fn on_pre_vote_answer(
         &mut self,
         (from, generation): (NodeId, VoterGeneration),

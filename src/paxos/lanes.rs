@@ -1,14 +1,16 @@
-//! Whether large messages get to each peer, and come from it.
+//! Tracks whether large messages are getting through to and from each peer.
 //!
-//! They travel on the bulk lane, a connection of their own, so heartbeats say nothing about them.
-//! The driver reports the lanes at each tick. All of this is about progress, and none about safety.
+//! Large messages use a separate connection, the *bulk lane*, so heartbeats do not show whether
+//! they arrive. The node's event loop (the driver) reports the state of the lanes at each tick.
+//! This file affects only liveness, never safety.
 //!
-//! A batch is *stuck* when it has waited for long, and the acceptors that have voted for it or
-//! whose lanes move are no quorum. Its leader gives way. A large value on a thin line is not stuck,
-//! and neither is one that has arrived and waits for disks.
+//! A leader hands over leadership in two cases:
 //!
-//! A leader also gives way when it is *outpaced*: its lines hold batches up, and another node has
-//! measured far faster ones to a quorum without it.
+//! * A batch is *stuck*: it has waited for a long time, and cannot reach a quorum without acceptors
+//!   whose lanes are stalled. A large value that is still moving over a slow link is not stuck.
+//!   Neither is a value that has arrived and is waiting for disks.
+//! * The leader is *outpaced*: its links delay batches, and another node has measured much higher
+//!   bandwidth to a quorum that excludes the leader.
 
 use super::ballot::NodeId;
 use super::message::Value;
@@ -17,81 +19,85 @@ use super::replica::Replica;
 use super::timing::IdleWaits;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Larger messages use the bulk lane. On the consensus lane, this many bytes delay heartbeats and
-/// votes by 50 ms at 10 Mbit/s, which is one heartbeat interval.
+/// Messages above this size use the bulk lane. On the main consensus connection, a message of this
+/// size delays heartbeats and votes by 50 ms at 10 Mbit/s, which is one heartbeat interval.
 pub(crate) const BULK_BYTES: usize = 64 << 10;
 
-/// A lane is stalled after so many election timeouts without a receipt: two seconds on a fast
-/// network, in which a line of 100 KB/s delivers six SSH packets.
+/// A lane is stalled after this many election timeouts without an acknowledgement. That is two
+/// seconds on a fast network, enough for a 100 KB/s link to deliver six SSH packets.
 const STALLED_ELECTIONS: u32 = 8;
 
-/// A line of 100 KB/s delivers an SSH packet in so many election timeouts. Bytes count as arriving
-/// for that long after the last ones.
+/// The time in which a 100 KB/s link delivers one SSH packet, in election timeouts. A peer is
+/// considered to be still sending for this long after its last bytes arrived.
 const PACKET_ELECTIONS: u32 = 2;
 
-/// The rest of a message that has begun is awaited for so many: TCP delivers it, or the connection
-/// ends. A full line that drops packets pauses for seconds.
+/// How long to wait for the rest of a partly received message, in election timeouts. TCP either
+/// delivers it or closes the connection, but a saturated link with packet loss can pause for
+/// seconds.
 const MESSAGE_ELECTIONS: u32 = 32;
 
-/// Lines hold a batch up when it has been on its way for so many election timeouts of idle lines.
+/// A batch counts as delayed by the network after this many election timeouts in flight. The
+/// timeout used here is the one for idle links.
 const SLOW_ELECTIONS: u32 = 4;
 
-/// Another node must be so many times as fast: both rates are rough.
+/// How many times as fast another node must be to outpace the leader. The margin is large because
+/// both rates are rough estimates.
 pub(crate) const FASTER_TIMES: u64 = 4;
 
-/// Doublings of the time after which a batch is stuck: half a minute on a fast network.
+/// How often the timeout for a stuck batch may double. It reaches half a minute on a fast network.
 const STUCK_DOUBLINGS_MAX: u32 = 4;
 
-/// Ticks for which a node remembers that it gave way: a minute.
+/// How long a node remembers that it stepped down because of its lanes, in ticks (one minute).
 const GIVING_WAY_COUNTS: u32 = 6_000;
 
-/// The first part of that, in which it leaves elections to other nodes: ten seconds. It then goes
-/// on doing so for as long as its lanes are stalled.
+/// How long a node avoids campaigning after it stepped down because of its lanes, in ticks (ten
+/// seconds). It keeps avoiding campaigns for as long as its lanes are stalled.
 const HOLDS_BACK_FOR: u32 = 1_000;
 
 /// The bulk lanes between this node and one peer, as the driver sees them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 #[non_exhaustive]
 pub struct BulkLane {
-    /// Grows whenever the peer confirms that bytes have arrived.
+    /// A counter that increases whenever the peer acknowledges data.
     pub receipts: u64,
-    /// Whether the lane is down, or has bytes that the peer has not confirmed.
+    /// Whether the lane is down or has unacknowledged data.
     pub is_waiting: bool,
-    /// Bytes that came from the peer, less the whole messages that are not for the protocol.
+    /// Bytes received from the peer, excluding complete messages that are not Paxos messages.
     pub received_bytes: u64,
-    /// Whether those bytes end in the middle of a message.
+    /// Whether a message has been only partly received.
     pub is_in_message: bool,
-    /// Bytes read from all sockets to the peer. They grow with each IP packet.
+    /// Bytes read from all sockets connected to the peer. The count grows with each IP packet.
     pub socket_bytes: u64,
-    /// Bytes that came from the peer on the lane for snapshots.
+    /// Bytes received from the peer on the connection for snapshots.
     pub snapshot_bytes: u64,
-    /// How often of late a connection to the peer broke, although the next dial succeeded at once.
+    /// The number of recent disconnections after which reconnecting succeeded immediately.
     pub breaks: u8,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 struct Progress {
     receipts: u64,
-    /// Ticks for which the lane has had something to deliver, without a break.
+    /// Consecutive ticks for which the lane has had data to deliver.
     busy: u32,
-    /// Ticks for which the lane has waited since its last receipt.
+    /// Ticks for which the lane has been waiting since the last acknowledgement.
     waited: u32,
-    /// The most that [`BulkLane::received_bytes`] was: other messages make it rise and fall.
+    /// The highest value of [`BulkLane::received_bytes`] so far. That value drops whenever a
+    /// non-Paxos message is completed.
     received_bytes: u64,
-    /// Ticks for which bytes from the peer still count as arriving.
+    /// The remaining ticks for which the peer is considered to be still sending.
     arriving: u32,
 }
 
-/// What peers have reported of themselves.
+/// The status that peers have reported about themselves.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub(crate) struct Reported {
-    /// Their large messages do not reach this node.
+    /// The peers whose large messages do not reach this node.
     pub(crate) cut_off: BTreeSet<NodeId>,
-    /// They would be poor leaders.
+    /// The peers that have problems which would make them poor leaders.
     pub(crate) ailing: BTreeSet<NodeId>,
-    /// Bytes in a tick that each has measured to a quorum without the leader.
+    /// Each peer's measured bandwidth to a quorum that excludes the leader, in bytes per tick.
     pub(crate) rates: BTreeMap<NodeId, u64>,
-    /// What each would cost as leader; the lowest is best placed. Empty within one site.
+    /// Each peer's placement cost as leader; lower is better. Empty in a single-site cluster.
     pub(crate) costs: BTreeMap<NodeId, u64>,
 }
 
@@ -99,38 +105,40 @@ pub(crate) struct Reported {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub(super) struct Lanes {
     peers: BTreeMap<NodeId, Progress>,
-    /// How often this node gave way of late, and the ticks since the last time.
+    /// How often this node recently stepped down because of its lanes, and the ticks since it last
+    /// did.
     gave_way: Option<(u32, u32)>,
-    /// The rate of the last batch that the lines held up, and the ticks since then.
+    /// The transfer rate of the last batch that the network delayed, and the ticks since then.
     slow_batch: Option<(u64, u32)>,
     pub(super) reported: Reported,
     pub(super) idle_waits: Option<IdleWaits>,
 }
 
 impl Lanes {
-    /// Ticks for which the lane to this peer has had something to deliver, and delivered nothing.
+    /// Returns the ticks for which the lane to `peer` has had data to deliver but made no progress.
     pub(super) fn waited(&self, peer: NodeId) -> u32 {
         self.peers.get(&peer).map_or(0, |progress| progress.waited)
     }
 
-    /// The factor of the bounds for giving way: it doubles each time.
+    /// Returns the multiplier for the stuck and outpaced thresholds. It doubles with each recent
+    /// step-down.
     fn reluctance(&self) -> u32 {
         1 << self.gave_way.map_or(0, |(times, _)| times.min(STUCK_DOUBLINGS_MAX))
     }
 
-    /// Whether a large message of the protocol is coming in from this peer.
+    /// Returns whether a large Paxos message is arriving from `peer`.
     pub(super) fn is_arriving(&self, peer: NodeId) -> bool {
         self.peers.get(&peer).is_some_and(|progress| progress.arriving > 0)
     }
 
-    /// The peer can be reached again. What the lane waited until now was for that.
+    /// Resets the stall timer after `peer` reconnects, because the outage explains the wait so far.
     pub(super) fn linked(&mut self, peer: NodeId) {
         self.peers.entry(peer).and_modify(|progress| progress.waited = 0);
     }
 }
 
 impl<V: Value> Replica<V> {
-    /// One tick passed on the lanes.
+    /// Updates the progress of each lane. Called once per tick.
     pub(crate) fn observe_lanes(&mut self, lane_of: impl Fn(NodeId) -> Option<BulkLane>) {
         let older = self.lanes.gave_way.map(|(times, since)| (times, since + 1));
         self.lanes.gave_way = older.filter(|(_, since)| *since < GIVING_WAY_COUNTS);
@@ -150,20 +158,21 @@ impl<V: Value> Replica<V> {
                 (progress.received_bytes, progress.arriving) = (lane.received_bytes, arriving);
             }
         }
-        // On a full line, the batch may be chosen before the others have told their rates.
+        // Remember the rate, because the slow batch may be chosen before peers report their rates.
         let older = self.lanes.slow_batch.map(|(rate, since)| (rate, since + 1));
         let older = older.filter(|(_, since)| *since < election && self.is_leading());
         self.lanes.slow_batch = self.rate_of_slow_batch().map(|rate| (rate, 0)).or(older);
     }
 
-    /// The peers to which large messages are under way. A repetition would only queue behind them.
+    /// Returns the peers to which large messages are being sent. A retransmission would only queue
+    /// behind those messages.
     pub(crate) fn receiving_peers(&self) -> impl Iterator<Item = NodeId> {
         let waiting = self.lanes.peers.iter().filter(|(_, progress)| progress.busy > 0);
         waiting.map(|(peer, _)| *peer).filter(|peer| self.stalled_for(*peer).is_none())
     }
 
-    /// Whether this node leads, and large messages are leaving it. A lane that only waits for the
-    /// receipt of a probe carries none.
+    /// Returns whether this node is the leader and is sending large messages. A lane that is only
+    /// waiting for a probe to be acknowledged does not count.
     pub(crate) fn leads_with_busy_lane(&self) -> bool {
         let Some(Phase::Leading(leading)) = self.proposer.as_ref().map(|it| &it.phase) else {
             return false;
@@ -173,12 +182,12 @@ impl<V: Value> Replica<V> {
         lanes.any(|lane| has_large_batch || lane.busy - lane.waited > 1)
     }
 
-    /// Ticks without a receipt after which a lane is stalled.
+    /// Returns the ticks without an acknowledgement after which a lane is stalled.
     pub(super) fn stalled_after(&self) -> u32 {
         self.election.timing().election.saturating_mul(STALLED_ELECTIONS)
     }
 
-    /// Whether this node leads, and its oldest batch is stuck.
+    /// Returns whether this node is the leader and its oldest batch is stuck.
     pub(crate) fn is_stuck(&self) -> bool {
         let Some(proposer) = &self.proposer else { return false };
         let Phase::Leading(leading) = &proposer.phase else { return false };
@@ -201,8 +210,9 @@ impl<V: Value> Replica<V> {
         governing.acceptors().filter(|id| counts(*id)).count() < governing.quorums().phase2()
     }
 
-    /// If this node leads, and its lines have held writes up within the election timeout: how many
-    /// bytes at most they carry to a quorum in a tick.
+    /// Returns an upper bound on this leader's bandwidth to a quorum, in bytes per tick. Returns
+    /// `None` unless this node is the leader and the network has delayed its writes within the last
+    /// election timeout.
     pub(crate) fn slow_rate(&self) -> Option<u64> {
         if !self.is_leading() {
             return None;
@@ -214,35 +224,36 @@ impl<V: Value> Replica<V> {
         self.lanes.slow_batch.map(|(rate, _)| rate)
     }
 
-    /// The same by the oldest batch in flight, if the lines hold it up now.
+    /// Returns the bytes per tick of the oldest batch in flight, if the network is delaying it.
     fn rate_of_slow_batch(&self) -> Option<u64> {
         let proposer = self.proposer.as_ref()?;
         let Phase::Leading(leading) = &proposer.phase else { return None };
         let batch = leading.batches.front().filter(|it| it.bytes_ahead + it.bytes >= BULK_BYTES)?;
         let age = proposer.queue.now() - batch.proposed;
         let bound = self.idle_waits().election.saturating_mul(SLOW_ELECTIONS);
-        // A lane that has had a break has delivered the batch, which waits for a disk.
+        // A lane that was idle at some point has delivered the batch, so the delay is the disk's.
         let is_full = |id| self.lanes.peers.get(&id).is_some_and(|lane| lane.busy >= bound);
         let is_slow =
             age >= u64::from(bound) && self.lacks_quorum(|id| !batch.awaits(id) || !is_full(id));
         is_slow.then(|| (batch.bytes_ahead + batch.bytes) as u64 / age)
     }
 
-    /// Whether this node leads, and that one's lines are far faster.
+    /// Returns whether this node is the leader and `peer` has much faster links.
     pub(super) fn is_outpaced_by(&self, peer: NodeId) -> bool {
         let Some(rate) = self.lanes.reported.rates.get(&peer) else { return false };
         let times = FASTER_TIMES * u64::from(self.lanes.reluctance());
         self.slow_rate().is_some_and(|own| own.saturating_mul(times) < *rate)
     }
 
-    /// Whether this node leads, and should give way because of its lanes.
+    /// Returns whether this node is the leader and should step down because it is stuck or
+    /// outpaced.
     pub(super) fn is_in_the_way(&self) -> bool {
         let is_outpaced = || self.successor().is_some_and(|peer| self.is_outpaced_by(peer));
         let may_be_outpaced = !self.lanes.reported.rates.is_empty() && !planted!(StuckLeaderStays);
         self.is_stuck() || (may_be_outpaced && is_outpaced())
     }
 
-    /// This node's leadership ends now, perhaps because it is or was in the way.
+    /// Records the step-down that is about to happen, if this node's lanes are the reason for it.
     pub(super) fn note_giving_way(&mut self) {
         if self.is_in_the_way() || self.proposer.as_ref().is_some_and(Proposer::is_giving_way) {
             let times = self.lanes.gave_way.map_or(0, |(times, _)| times);
@@ -250,23 +261,27 @@ impl<V: Value> Replica<V> {
         }
     }
 
-    /// Whether this node gave way a moment ago, and so leaves elections to others.
+    /// Returns whether this node has just stepped down because of its lanes, and so avoids
+    /// campaigning.
     pub(crate) fn has_given_way(&self) -> bool {
         self.lanes.gave_way.is_some_and(|(_, since)| since < HOLDS_BACK_FOR)
     }
 
-    /// Whether this node would probably get no large value chosen, so that others should lead. If
-    /// the leader asks it to take over, stalled lanes are no reason: those of all nodes may be.
+    /// Returns whether this node would probably fail to replicate large values, so that another
+    /// node should lead. Stalled lanes are ignored when the leader requests a takeover, because the
+    /// lanes of all nodes may be stalled.
     pub(super) fn would_be_stuck(&self) -> bool {
         let governing = self.governing();
-        // Less than a stall, which a peer's restart interrupts. A mistake only delays a campaign.
+        // This is shorter than the stall timeout, whose timer is reset when a peer restarts. A
+        // false positive only delays a campaign.
         let wait_max = self.election.timing().election.saturating_mul(PACKET_ELECTIONS);
         let reached = governing.acceptors().filter(|id| self.lanes.waited(*id) < wait_max).count();
         let is_cut_off = reached < governing.quorums().phase2() && self.election.leader().is_none();
         (self.has_given_way() || is_cut_off) && !planted!(StuckNodeLeadsAgain)
     }
 
-    /// The node to send commands for this leader to: a relay if the lane to the leader is stalled.
+    /// Returns the next hop for commands to `leader`: the leader itself, or a relay if the lane to
+    /// the leader is stalled.
     pub(super) fn way_to(&self, leader: NodeId) -> NodeId {
         if self.stalled_for(leader).is_none() {
             return leader;
@@ -274,7 +289,7 @@ impl<V: Value> Replica<V> {
         self.holders().find(|relay| self.stalled_for(*relay).is_none()).unwrap_or(leader)
     }
 
-    /// For how many ticks the lane to this peer has delivered nothing, if it is stalled.
+    /// Returns the ticks for which the lane to `peer` has made no progress, if the lane is stalled.
     pub(crate) fn stalled_for(&self, peer: NodeId) -> Option<u32> {
         Some(self.lanes.waited(peer)).filter(|waited| *waited >= self.stalled_after())
     }

@@ -1,22 +1,26 @@
-//! Which nodes follow, which should lead next, and passing leadership on.
+//! Leadership transfer: selects a successor among the followers and hands leadership over.
 //!
-//! A leadership transfer is ordinary Paxos: the leader finishes what is under way, asks its
-//! successor to campaign, and the successor's higher ballot ends its own. Nothing is promised: if
-//! the successor does not take it, the leader goes on.
+//! A transfer uses ordinary Paxos. The leader finishes its proposals in flight and tells the
+//! successor to campaign, and the successor's higher ballot deposes the leader. If the successor
+//! does not take over, the leader continues.
 //!
-//! A leadership transfer must never end a leadership that cannot be replaced. Where phase 1 takes
-//! more acceptors than phase 2, a leader may serve well while too few are left to elect another
-//! one. So the successor is asked only after a round of heartbeats, begun when the transfer was,
-//! came back from as many acceptors as an election takes. It costs a round trip, during which what
-//! is under way finishes anyhow. The successor campaigns only if as many acceptors answer it too,
-//! for the leader may be the only node that reaches them all; one with a disk that takes no promise
-//! does not answer.
+//! A transfer must never depose a leader that cannot be replaced. If phase 1 needs more acceptors
+//! than phase 2, a leader may work normally while too few acceptors remain for an election. Two
+//! checks prevent this:
 //!
-//! A leader whose disk does not work, or that is [stuck or outpaced](super::lanes), hands over by
-//! itself. It tries again after growing waits: if no other node can lead, it goes on. It does not
-//! wait for its lanes: the successor's phase 1 finds what may be chosen, as after a crash. If
-//! it is outpaced it waits for no round either, which takes seconds on a full line: a successor
-//! that has measured its lines is one that checks for itself.
+//! * The leader first sends a round of heartbeats, and waits until enough acceptors for an election
+//!   have responded. This takes one round trip, which the proposals in flight need anyway.
+//! * The successor campaigns only if enough acceptors respond to its pre-vote, because the leader
+//!   may be the only node that can reach them all. An acceptor that cannot write a promise to disk
+//!   does not count.
+//!
+//! A leader starts a transfer automatically if its disk is stalled or full, or if its *lanes* (the
+//! connections for large messages) are [stalled or too slow](super::lanes). It retries with
+//! backoff, and remains leader if no other node can take over. If the lanes are the reason, it does
+//! not wait for its proposals in flight: the successor recovers them in phase 1, as after a crash.
+//! If the successor has reported much faster links, the leader also skips the heartbeat round,
+//! which takes seconds on a saturated link. Any successor that reports its bandwidth also performs
+//! the pre-vote check.
 
 use super::ballot::{NodeId, Slot};
 use super::configuration::{Configuration, Configurations};
@@ -27,43 +31,44 @@ use super::proposer::{Follower, Phase, Proposer};
 use super::replica::Replica;
 use super::timing::Timing;
 
-/// Why leadership stays where it is.
+/// The reason why a leadership transfer was refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stays {
     /// No leader is known.
     NoLeader,
-    /// This node leads, and the named successor, or every possible one, is silent or cannot lead.
+    /// The requested successor, or every possible successor, is unresponsive or cannot lead.
     NoSuccessor,
-    /// Too few acceptors answer to elect another leader.
+    /// Too few acceptors respond to elect another leader.
     Unelectable {
-        /// Acceptors with working disks that answered within the election timeout.
+        /// The number of acceptors with working disks that responded within the election timeout.
         heard: usize,
-        /// Acceptors that an election takes.
+        /// The number of acceptors that an election needs.
         needed: usize,
     },
 }
 
-/// A leader gives way when its disk has hung for so many election timeouts. Disks that all become
-/// slow look hung until their syncs are measured, and meanwhile the others vote.
+/// A leader hands over after its disk has hung for this many election timeouts. The delay is needed
+/// because, when all disks slow down, they appear hung until their sync times have been measured.
+/// The other acceptors keep voting in the meantime.
 const HANG_ELECTIONS: u32 = 4;
 
-/// The first wait between two tries to give way, in election timeouts.
+/// The initial wait between automatic transfer attempts, in election timeouts.
 const RELIEF_WAIT_ELECTIONS: u32 = 2;
 
-/// Doublings of that wait: half a minute on a fast network. New commands wait during a try, so that
-/// tries in vain cost less than a hundredth of the time.
+/// How often the wait between attempts may double. It reaches half a minute on a fast network. New
+/// commands are held during an attempt, and this backoff keeps that below 1% of the time.
 const RELIEF_DOUBLINGS_MAX: u32 = 7;
 
-/// Ticks without a reason to give way after which the waits begin anew: a minute.
+/// The backoff is reset after this many ticks (one minute) without a disk or lane problem.
 const RELIEF_COUNTS: u32 = 6_000;
 
-/// Transfers by which a leader gives way.
+/// The backoff state for automatic leadership transfers.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub(super) struct Relief {
     tries: u32,
-    /// Ticks until the next one.
+    /// Ticks until the next attempt.
     left: u32,
-    /// Ticks without a reason for which the tries still count: a reason may come and go.
+    /// Problem-free ticks left until `tries` is reset. The delay allows for intermittent problems.
     counts_for: u32,
 }
 
@@ -76,29 +81,30 @@ impl Relief {
         }
     }
 
-    /// Tries of an earlier leadership count only while their reason lasts.
+    /// Handles this node becoming leader again. The backoff is kept only while the problem
+    /// persists.
     pub(super) fn leads_anew(&mut self) {
         self.counts_for = 0;
     }
 }
 
-/// Leadership being passed on.
+/// A leadership transfer in progress.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Transfer {
     to: NodeId,
     left: u32,
     pub(super) asked: bool,
-    /// The lanes of the leader are the reason.
+    /// Whether the transfer was started because of the leader's lanes.
     is_for_lanes: bool,
-    /// The heartbeat round that shows whether an election could succeed; 0 for none.
+    /// The heartbeat round that checks whether an election could succeed, or 0 to skip the check.
     round: u64,
 }
 
 impl<V: Value> Replica<V> {
-    /// Passes leadership on.
+    /// Starts transferring leadership to node `to`.
     ///
     /// # Errors
-    /// When this node does not lead, or had better go on.
+    /// Fails if this node is not the leader, `to` cannot lead, or too few acceptors respond.
     pub fn transfer_leadership(
         &mut self,
         to: NodeId,
@@ -116,13 +122,13 @@ impl<V: Value> Replica<V> {
         }
         let timing = self.election.timing();
         if self.proposer.as_mut().is_some_and(|proposer| proposer.transfer_leadership(to, timing)) {
-            // An acceptor that died a moment ago still counts as alive, but does not answer this.
+            // Check with a new round, because an acceptor that has just died still counts as alive.
             self.heartbeat(effects);
         }
         Ok(())
     }
 
-    /// Passes leadership on if this node's disk or its lanes do not work.
+    /// Starts a leadership transfer if this node's disk or lanes are not working.
     pub(super) fn give_way(&mut self, effects: &mut Effects<V>) {
         let is_in_the_way = self.is_in_the_way();
         if self.disk == DiskHealth::Healthy && !is_in_the_way {
@@ -139,7 +145,7 @@ impl<V: Value> Replica<V> {
         }
         let is_under_way = self.proposer.as_ref().is_some_and(Proposer::is_transferring);
         let Some(successor) = self.successor().filter(|_| !is_under_way) else { return };
-        // Where it is refused, a leader with a slow disk is better than none.
+        // If the transfer is refused, keep leading: a leader with a slow disk is better than none.
         if self.transfer_leadership(successor, effects).is_ok() {
             let wait = self.election.timing().election * RELIEF_WAIT_ELECTIONS;
             self.relief.left = wait << self.relief.tries.min(RELIEF_DOUBLINGS_MAX);
@@ -156,8 +162,8 @@ impl<V: Value> Replica<V> {
         }
     }
 
-    /// The leader asks this node to take over: it does if as many acceptors answer as an election
-    /// takes, also if they still have the leader.
+    /// Handles the leader's request to take over. This node campaigns if enough acceptors respond
+    /// to its pre-vote, even if they still follow the leader.
     pub(super) fn take_over(&mut self, effects: &mut Effects<V>) {
         if planted!(TransfersInVain) {
             self.start_campaign(effects);
@@ -167,10 +173,11 @@ impl<V: Value> Replica<V> {
         self.request_pre_votes(round, effects);
     }
 
-    /// Has the leader, be it this node or another, pass leadership on: to `to`, or to the
-    /// best-placed node.
+    /// Requests that the leader, which may be this node, transfer leadership to `to`, or to the
+    /// best successor if `to` is `None`.
     ///
-    /// When no leader is known, or this node leads and had better go on.
+    /// # Errors
+    /// Fails if no leader is known, or if this node is the leader and refuses the transfer.
     pub fn request_transfer(
         &mut self,
         to: Option<NodeId>,
@@ -185,13 +192,13 @@ impl<V: Value> Replica<V> {
         Ok(())
     }
 
-    /// Whether an election could succeed now, as far as this node, leading, can tell.
+    /// Returns whether an election could succeed now, as far as this leader knows.
     pub(super) fn is_anybody_electable(&self) -> bool {
         self.elections_lack(|_| true).is_none()
     }
 
-    /// How many acceptors that count answered within the election timeout, and how many an election
-    /// takes, where these are too few.
+    /// Counts the acceptors that satisfy `counts` and responded within the election timeout. If
+    /// they are too few for an election, returns their number and the number needed.
     fn elections_lack(&self, counts: impl Fn(&Follower) -> bool) -> Option<(usize, usize)> {
         let Some(Phase::Leading(leading)) = self.proposer.as_ref().map(|p| &p.phase) else {
             return None;
@@ -206,7 +213,7 @@ impl<V: Value> Replica<V> {
         (heard < needed).then_some((heard, needed))
     }
 
-    /// Whether the node proposes now, and goes on when the members have changed.
+    /// Returns whether node `id` is a proposer in the current and all pending configurations.
     fn may_lead_next(&self, id: NodeId) -> bool {
         let proposes = |configuration: &Configuration| {
             configuration.member(id).is_some_and(|member| member.roles.proposer.is_some())
@@ -214,7 +221,8 @@ impl<V: Value> Replica<V> {
         self.configurations.from(self.learner.chosen().next()).all(proposes)
     }
 
-    /// The follower best placed to lead next: answered lately, sound, nearest, furthest ahead.
+    /// Returns the best successor among the followers that responded recently. Ranks them by
+    /// health, then by placement cost, and then by how up to date they are.
     pub fn successor(&self) -> Option<NodeId> {
         let Phase::Leading(leading) = &self.proposer.as_ref()?.phase else { return None };
         let election = self.election.timing().election;
@@ -233,13 +241,13 @@ impl<V: Value> Replica<V> {
             .map(|(id, _)| *id)
     }
 
-    /// Whether this node leads.
+    /// Returns whether this node is the leader.
     pub fn is_leading(&self) -> bool {
         self.proposer.as_ref().is_some_and(|proposer| proposer.leading().is_some())
     }
 
-    /// The members that acknowledged this node, leading, within the election timeout; itself
-    /// included.
+    /// Returns the members that acknowledged this node as leader within the election timeout,
+    /// including this node.
     pub fn followed_by(&self) -> Vec<NodeId> {
         let Some(Phase::Leading(leading)) = self.proposer.as_ref().map(|p| &p.phase) else {
             return Vec::new();
@@ -251,8 +259,8 @@ impl<V: Value> Replica<V> {
 }
 
 impl<V: Value> Proposer<V> {
-    /// Starts to pass leadership on; new commands wait until it is done or given up. Answers
-    /// whether this is news; then the next round of heartbeats is to begin.
+    /// Starts a transfer. New commands wait until it completes or times out. Returns whether a new
+    /// transfer was started, in which case the caller must send a round of heartbeats.
     pub(super) fn transfer_leadership(&mut self, to: NodeId, timing: Timing) -> bool {
         let Phase::Leading(leading) = &mut self.phase else { return false };
         if leading.transfer.is_some() {
@@ -263,19 +271,19 @@ impl<V: Value> Proposer<V> {
         true
     }
 
-    /// Whether leadership is being passed on.
+    /// Returns whether a leadership transfer is in progress.
     pub fn is_transferring(&self) -> bool {
         matches!(&self.phase, Phase::Leading(leading) if leading.transfer.is_some())
     }
 
-    /// Whether that is because of this node's lanes.
+    /// Returns whether a transfer is in progress because of this node's lanes.
     pub(super) fn is_giving_way(&self) -> bool {
         let Phase::Leading(leading) = &self.phase else { return false };
         leading.transfer.as_ref().is_some_and(|transfer| transfer.is_for_lanes)
     }
 
-    /// Asks the successor to campaign once enough acceptors answered, and nothing is in flight
-    /// unless the lanes hold it up.
+    /// Tells the successor to campaign once enough acceptors have responded and no proposals are in
+    /// flight. If the lanes are delaying the proposals (`is_held_up`), it does not wait for them.
     pub(super) fn push_transfer(
         &mut self,
         chosen: Slot,
@@ -297,8 +305,8 @@ impl<V: Value> Proposer<V> {
         }
     }
 
-    /// Time passes while leadership is passed on. It is given up when the successor does not take
-    /// it.
+    /// Advances the transfer's timer, and abandons the transfer if the successor has not taken over
+    /// in time.
     pub(super) fn tick_transfer(&mut self) {
         let Phase::Leading(leading) = &mut self.phase else { return };
         if let Some(transfer) = &mut leading.transfer {

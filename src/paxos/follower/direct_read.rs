@@ -1,36 +1,41 @@
-//! A follower's linearizable read without a round of heartbeats, from cluster version 4 on.
+//! Direct reads: linearizable reads at a follower without a round of heartbeats. They require
+//! cluster version 4.
 //!
-//! A round asks more than N − Q1 acceptors whether they have promised a higher ballot. Where two
-//! are enough, the follower and the leader can be these two. The follower reads its promise when it
-//! asks, which is after its reads arrived, and the leader reads its own when the question comes.
-//! No clock is involved. In every other case the question waits for a round.
+//! Normally the leader confirms a read with heartbeats, which check that more than N − Q1 acceptors
+//! have not promised a higher ballot. (N is the number of acceptors, and Q1 is the phase-1 quorum
+//! size.) If two acceptors are enough, the follower and the leader can confirm the read alone. The
+//! follower includes its current promise in a request that it sends after the reads have arrived.
+//! The leader checks its own promise when it receives the request. No clock is involved. If any
+//! condition is not met, the request waits for a round of heartbeats as usual.
 //!
-//! The question is a `HeartbeatAck` that answers no heartbeat, for that message has the promise and
-//! the voter generation. Its round is the question's token with [`QUESTION`] set.
+//! The request is an unsolicited `HeartbeatAck`, because that message already carries the promise
+//! and the voter generation (the ID of the acceptor's log). Its `round` field holds the read's
+//! token with the [`QUESTION`] bit set.
 
 use crate::paxos::ballot::{Ballot, NodeId, Slot, VoterGeneration};
 use crate::paxos::message::{Statement, Value};
 use crate::paxos::proposer::Phase;
 use crate::paxos::replica::Replica;
 
-/// No leader counts its rounds so far.
+/// The bit that marks a `HeartbeatAck` as a read request. Real round numbers never get this high.
 const QUESTION: u64 = 1 << 63;
 
-/// The leader and the follower.
+/// The number of acceptors that confirm a direct read: the leader and the follower.
 pub(crate) const WITNESSES: usize = 2;
 
-/// The token, if an acknowledgement with this round is a question.
+/// Returns the read's token if `round` marks a direct read request.
 pub(crate) fn token_in(round: u64) -> Option<u64> {
     (round & QUESTION != 0).then_some(round & !QUESTION)
 }
 
 impl<V: Value> Replica<V> {
-    /// Every member's program understands such questions from now on.
+    /// Enables direct reads. Call this once every member runs a release that supports them.
     pub fn allow_direct_reads(&mut self) {
         self.has_direct_reads = true;
     }
 
-    /// This node's voter generation, if it may be one of two that confirm a read.
+    /// Returns this node's voter generation if the node is a voter and two voters can confirm a
+    /// read.
     fn as_witness(&self) -> Option<VoterGeneration> {
         let generation = self.acceptor.as_ref()?.durable_generation(self.durable)?;
         let governing = self.governing();
@@ -38,7 +43,8 @@ impl<V: Value> Replica<V> {
         (are_two_enough && governing.is_voter(self.id, generation)).then_some(generation)
     }
 
-    /// The question to the leader of this ballot; none if it could not save a round.
+    /// Builds a direct read request for the leader of `ballot`, or returns `None` if a direct read
+    /// is not possible.
     pub(in crate::paxos) fn direct_question(
         &self,
         token: u64,
@@ -56,7 +62,8 @@ impl<V: Value> Replica<V> {
         })
     }
 
-    /// The read index, if this node leads and needs no other acceptor than the one that asks.
+    /// Returns the read index if this node is the leader and can confirm the read together with the
+    /// requesting acceptor alone.
     pub(in crate::paxos) fn direct_index(
         &self,
         (from, generation): (NodeId, VoterGeneration),

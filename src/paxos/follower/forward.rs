@@ -1,4 +1,6 @@
-//! Commands that gather at a node which does not lead, on their way to the leader.
+//! Batches commands at a follower and forwards them to the leader.
+//!
+//! Large messages use a separate connection, the *bulk lane*, so that they do not delay small ones.
 
 use crate::paxos::ballot::NodeId;
 use crate::paxos::depths::Depth;
@@ -7,24 +9,26 @@ use crate::paxos::lanes::BULK_BYTES;
 use crate::paxos::message::{Statement, Value};
 use crate::paxos::replica::Replica;
 
-/// Commands that one step may gather for the leader before they are sent.
+/// The maximum number of commands that may be buffered for the leader between two flushes.
 pub(in crate::paxos) const FORWARD_ENTRIES_MAX: usize = 1024;
 
-/// Bytes of commands in one message to the leader; a larger command travels alone. Far below the
-/// longest frame that a peer accepts.
+/// The maximum size of the commands in one message. A larger command is sent alone. The limit is
+/// far below the largest frame that a peer accepts.
 const FORWARD_BYTES_MAX: usize = 1 << 20;
 
-/// Commands of this total size may need the bulk lane: half of its threshold, to allow for framing.
+/// The total command size from which a message may need the bulk lane. It is half of the lane's
+/// threshold, to allow for framing overhead.
 const SMALL_BYTES_MAX: usize = BULK_BYTES / 2;
 
 impl<V: Value> Replica<V> {
-    /// Sends them, in messages of a bounded size: one that is too large would be refused, and would
-    /// come to the same size each time that it is tried again.
+    /// Sends the buffered commands, split into messages of limited size. An oversized message would
+    /// be rejected on every retry.
     pub(in crate::paxos) fn send_forwards(&mut self, effects: &mut Effects<V>) {
         let mut forwards = std::mem::take(&mut self.forwards);
         let Some(to) = self.passes_on_to().filter(|to| *to != self.id) else { return };
         if forwards.iter().map(V::weight).sum::<usize>() >= SMALL_BYTES_MAX {
-            // On the bulk lane they would wait behind all of this node's large writes.
+            // Send urgent commands separately, or they would wait behind large writes on the bulk
+            // lane.
             let urgent = forwards.extract_if(.., |command| command.is_urgent()).collect();
             self.send_in_parts(urgent, to, effects);
         }
@@ -42,15 +46,15 @@ impl<V: Value> Replica<V> {
             }) {
                 commands.push(next);
             }
-            // Small messages have a lane of their own.
+            // Only large messages need a relay when the bulk lane to the leader is stalled.
             let is_large = commands.iter().map(V::weight).sum::<usize>() >= SMALL_BYTES_MAX;
             let to = if is_large { self.way_to(to) } else { to };
             effects.say(to, Statement::Forward { commands, hops: 0 });
         }
     }
 
-    /// The node that requests go to from here: the leader, this node included, or a node that has
-    /// the leader when this one has none.
+    /// Returns the node to send requests to. This is the leader, which may be this node. If this
+    /// node cannot reach the leader, it is a relay that can.
     pub fn passes_on_to(&self) -> Option<NodeId> {
         let heard = self.election.leader().map(|(leader, _)| leader);
         self.is_leading().then_some(self.id).or(heard).or(self.election.relay())

@@ -1,4 +1,4 @@
-//! How a node that does not lead brings writes and reads to the leader.
+//! How a follower forwards writes and reads to the leader.
 
 pub(crate) mod direct_read;
 pub(super) mod forward;

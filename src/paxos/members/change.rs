@@ -1,8 +1,8 @@
-//! One change of the members, and the configuration that it makes of the newest one.
+//! Membership changes, and how each one produces the next configuration.
 //!
-//! Whether a node answers and has caught up is not known here: the leader's node looks at that
-//! before it proposes the configuration. A change that is in force already makes no new
-//! configuration, so a request for one can be repeated.
+//! This module does not check whether a node is reachable and has caught up. The leader checks that
+//! before it proposes the configuration. A change that is already in effect produces no new
+//! configuration, so requests are safe to retry.
 
 use crate::paxos::ballot::{NodeId, PROPOSERS_PER_COUNTER, ProposerId, VoterGeneration};
 use crate::paxos::configuration::{
@@ -12,32 +12,32 @@ use crate::paxos::quorum::{QuorumError, QuorumSystem};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Members of a cluster. A configuration is one entry of the log, and each part of the log begins
-/// with a copy: with this many members it has less than two mebibytes.
+/// The maximum number of members. It keeps a configuration below 2 MiB, which matters because a
+/// configuration is a single log entry and is copied to the start of each log segment.
 pub const MEMBERS_MAX: usize = 4096;
 
-/// The longest name of a node: a label of DNS.
+/// The maximum length of a node name, which is that of a DNS label.
 const NAME_BYTES_MAX: usize = 63;
 
-/// The longest address: a name of DNS, brackets and a port.
+/// The maximum length of an address: a DNS name, brackets and a port.
 const ADDRESS_BYTES_MAX: usize = 262;
 
-/// Some of the three roles, by name.
+/// A set of Paxos roles.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct RoleSet {
-    /// Proposes.
+    /// Whether the node can lead and propose values.
     pub proposer: bool,
-    /// Votes.
+    /// Whether the node votes.
     pub acceptor: bool,
-    /// Keeps a store.
+    /// Whether the node stores the data.
     pub learner: bool,
 }
 
 impl RoleSet {
-    /// All three.
+    /// All three roles.
     pub const ALL: RoleSet = RoleSet { proposer: true, acceptor: true, learner: true };
 
-    /// The roles that a member has.
+    /// Returns the set of roles that a member has.
     pub fn of(roles: Roles) -> RoleSet {
         RoleSet {
             proposer: roles.proposer.is_some(),
@@ -46,7 +46,7 @@ impl RoleSet {
         }
     }
 
-    /// These roles and those.
+    /// Returns the union of the two sets.
     pub fn with(self, other: RoleSet) -> RoleSet {
         RoleSet {
             proposer: self.proposer || other.proposer,
@@ -69,106 +69,106 @@ impl fmt::Display for RoleSet {
     }
 }
 
-/// A change that an operator asks for. A member is called by its name or its id.
+/// A membership change requested by an operator.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum MemberChange {
     /// Registers a node, without any role.
     Add {
-        /// Its name.
+        /// The node's name.
         name: String,
-        /// Its id, which no other node ever had.
+        /// The node's ID, which no other node may ever have used.
         id: NodeId,
-        /// `host:port`.
+        /// The node's address, as `host:port`.
         address: String,
     },
-    /// Gives it roles on top of those that it has.
+    /// Adds roles to a member.
     Promote {
-        /// The member.
+        /// The member's name or ID.
         name: String,
-        /// The new roles.
+        /// The roles to add.
         to: RoleSet,
     },
-    /// Takes all its roles but these.
+    /// Removes roles from a member.
     Demote {
-        /// The member.
+        /// The member's name or ID.
         name: String,
-        /// The roles that it keeps.
+        /// The roles that the member keeps.
         to: RoleSet,
     },
-    /// Ends its membership.
+    /// Removes a member from the cluster.
     Remove {
-        /// The member.
+        /// The member's name or ID.
         name: String,
     },
-    /// Has an acceptor vote that lost its log, or was fenced, as the voter that its log is now.
+    /// Lets an acceptor vote again after it lost its log or was fenced, by registering its new
+    /// voter generation (the random ID of its log).
     Replace {
-        /// The member.
+        /// The member's name or ID.
         name: String,
     },
-    /// Has it reached at another address.
+    /// Changes a member's address.
     Address {
-        /// The member.
+        /// The member's name or ID.
         name: String,
-        /// `host:port`.
+        /// The new address, as `host:port`.
         address: String,
     },
     /// Sets how many acceptors make a quorum.
     Quorums {
-        /// Promises needed to lead.
+        /// The number of promises needed to become leader.
         phase1: u16,
-        /// Acceptances needed to choose.
+        /// The number of votes needed to choose a value.
         phase2: u16,
     },
 }
 
-/// Why a change makes no configuration.
+/// The reason why a membership change is invalid.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ChangeError {
-    /// A node cannot have this name.
+    /// The node name is invalid.
     BadName(String),
-    /// This is no address.
+    /// The address is invalid.
     BadAddress(String),
-    /// There is no such member; these are the members.
+    /// The member does not exist. The second field lists the existing members.
     Unknown(String, Vec<String>),
     /// Another node has or had the id.
     IdTaken(NodeId, String),
     /// Another node has or had the name.
     NameTaken(String, NodeId),
-    /// The node is a member, and is reached elsewhere.
+    /// The node is already a member, with a different address.
     Elsewhere {
-        /// Its name.
+        /// The member's name.
         name: String,
-        /// Its address.
+        /// The current address.
         now: String,
-        /// The one that was asked for.
+        /// The requested address.
         asked: String,
     },
-    /// There are [`MEMBERS_MAX`] members.
+    /// The cluster already has [`MEMBERS_MAX`] members.
     TooManyMembers,
-    /// There are as many proposers as ids for them.
+    /// All proposer IDs are in use.
     TooManyProposers,
-    /// The member has fewer roles than it is to keep.
+    /// A demotion would keep a role that the member does not have.
     LacksRoles(String, RoleSet),
-    /// The member does not vote, so its vote cannot be replaced.
+    /// `Replace` was requested for a member that is not an acceptor.
     NoAcceptor(String),
-    /// The log of this member is the memory of no voter, or it has not said of which.
+    /// The member has no voter generation, or has not reported it yet.
     NoVoter(NodeId),
-    /// Quorum sizes that were chosen do not do for another number of acceptors. Those given here do
-    /// for both.
+    /// The custom quorum sizes would be invalid for the new number of acceptors.
     Sizes {
         /// How many acceptors there would be.
         acceptors: u16,
-        /// The sizes for phase 1 and 2.
+        /// The current sizes for phases 1 and 2.
         sizes: (u16, u16),
-        /// Sizes to set first.
+        /// Sizes that work both before and after the change, which the operator should set first.
         fitting: (u16, u16),
     },
-    /// The members would make no configuration.
+    /// The resulting configuration would be invalid.
     Invalid(ConfigurationError),
 }
 
 impl ChangeError {
-    /// What is wrong, and what to do about it.
+    /// Returns the error message and a hint on how to fix the error.
     pub(crate) fn describe(&self) -> (String, String) {
         let none_left =
             |role: &str| (format!("no {role} would be left"), "promote another member first");
@@ -244,14 +244,15 @@ impl fmt::Display for ChangeError {
 
 impl std::error::Error for ChangeError {}
 
-/// A name that can stand in a certificate, in a path and in a line of an ssh_config.
+/// Returns whether `name` is a valid node name, which is safe to use in a certificate, a path and
+/// an `ssh_config` file.
 pub fn is_node_name(name: &str) -> bool {
     let first = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
     let inner = |c: char| first(c) || matches!(c, '-' | '.' | '_');
     name.len() <= NAME_BYTES_MAX && name.chars().all(inner) && name.starts_with(first)
 }
 
-/// Whether it has the form `host:port`, with brackets around an IPv6 address.
+/// Returns whether `text` has the form `host:port`, with brackets around an IPv6 address.
 fn is_address(text: &str) -> bool {
     let Some((host, port)) = text.rsplit_once(':') else { return false };
     let bracketed = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
@@ -265,10 +266,10 @@ fn is_address(text: &str) -> bool {
 }
 
 impl MemberChange {
-    /// Checks what can be said without knowing the members.
+    /// Performs the checks that do not depend on the current members.
     ///
     /// # Errors
-    /// For a name or an address that cannot be one.
+    /// Fails if a name or an address is invalid.
     pub fn check(&self) -> Result<(), ChangeError> {
         if let MemberChange::Add { address, .. } | MemberChange::Address { address, .. } = self
             && !is_address(address)
@@ -281,7 +282,7 @@ impl MemberChange {
         }
     }
 
-    /// The member that it is about; none if it is about all.
+    /// Returns the member that the change affects, or `None` for a change of the quorum sizes.
     pub fn member(&self) -> Option<&str> {
         match self {
             MemberChange::Add { name, .. }
@@ -294,11 +295,11 @@ impl MemberChange {
         }
     }
 
-    /// The configuration that follows the newest one by this change; none if that one has it
-    /// already. `voter` says which voter the log of a node is now.
+    /// Applies this change to the newest configuration and returns the result, or `None` if the
+    /// change is already in effect. `voter` returns a node's current voter generation.
     ///
     /// # Errors
-    /// When the change cannot be made.
+    /// Fails if the change is invalid.
     pub fn next(
         &self,
         configurations: &Configurations,
@@ -318,7 +319,7 @@ impl MemberChange {
             }
             MemberChange::Remove { name } => match find(newest, name) {
                 Ok(id) => _ = members.remove(&id),
-                // It was removed by the last change.
+                // The previous change already removed the member.
                 Err(_) if configurations.known().any(|known| find(known, name).is_ok()) => {}
                 Err(unknown) => return Err(unknown),
             },
@@ -381,7 +382,8 @@ impl MemberChange {
         Ok(())
     }
 
-    /// The quorums for these members: as asked for, or as they were. A majority stays one.
+    /// Returns the quorum sizes after the change. Unless new sizes are requested, custom sizes are
+    /// kept, and majority quorums are adjusted to the new number of acceptors.
     fn quorums(
         &self,
         newest: &Configuration,
@@ -406,8 +408,8 @@ impl MemberChange {
     }
 }
 
-/// Sizes that do for both numbers of acceptors, with the least change of phase 1. Where there are
-/// none, a majority, which follows the number of acceptors.
+/// Returns quorum sizes that are valid for both `before` and `after` acceptors, changing `phase1`
+/// as little as possible. If there are none, returns majority quorums, which adjust automatically.
 fn fitting(before: u16, after: u16, phase1: u16) -> (u16, u16) {
     let (fewest, most) = (before.min(after), before.max(after));
     let phase1 = phase1.min(fewest);
@@ -416,7 +418,7 @@ fn fitting(before: u16, after: u16, phase1: u16) -> (u16, u16) {
     if phase2 <= fewest { (phase1, phase2) } else { (majority, majority) }
 }
 
-/// A member by its name, or by its id.
+/// Looks up a member by name or ID.
 fn find(configuration: &Configuration, name: &str) -> Result<NodeId, ChangeError> {
     let members = configuration.members();
     let by_name = members.iter().find(|(_, member)| member.name == name);
@@ -427,7 +429,8 @@ fn find(configuration: &Configuration, name: &str) -> Result<NodeId, ChangeError
     })
 }
 
-/// A client, if neither its id nor its name is known to be another node's.
+/// Creates a member without roles. Fails if another node has the ID or name, or the cluster is
+/// full.
 fn new_member(
     configurations: &Configurations,
     id: NodeId,
@@ -449,8 +452,8 @@ fn new_member(
     Ok(Member { name, address, roles: Roles::default() })
 }
 
-/// A proposer id that no other node has in a configuration that is known: the node's own id if it
-/// can be one.
+/// Returns a proposer ID that no other node has in any known configuration. Prefers the node's own
+/// ID.
 fn free_proposer_id(
     configurations: &Configurations,
     id: NodeId,
@@ -470,7 +473,7 @@ mod tests {
     use crate::paxos::ballot::{ClusterId, Slot};
     use crate::paxos::configuration::Genesis;
 
-    /// So many nodes with all roles, and a client.
+    /// Builds a cluster with `nodes` members that have all roles, and one member without a role.
     fn cluster(nodes: u64, quorums: QuorumSystem) -> Configurations {
         let member = |id: u64| {
             let all = Roles {
@@ -550,7 +553,7 @@ mod tests {
         let roles = next.member(NodeId(4)).unwrap().roles;
         let own = ProposerId::new(4).ok();
         assert_eq!((roles.acceptor, roles.proposer), (Some(VoterGeneration(104)), own));
-        // Node 103 cannot propose under its own id, nor under one that was another's a moment ago.
+        // 103 is too high for a proposer ID, and the ID of the node just removed is not free yet.
         let gone = MemberChange::Remove { name: "n1".to_owned() };
         configurations
             .chosen(Slot(1), made(&configurations, &add("n103", 103, "h:1")).unwrap().unwrap());
@@ -590,7 +593,7 @@ mod tests {
         }
     }
 
-    /// Configured quorum sizes are kept, or the refusal names sizes that allow the change.
+    /// A change either keeps the custom quorum sizes, or fails and suggests sizes that allow it.
     #[test]
     fn sizes_that_are_named_do_for_both_numbers_of_acceptors() {
         for acceptors in 1..=7_u16 {

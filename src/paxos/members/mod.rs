@@ -1,5 +1,5 @@
-//! Changing the members: one change ([`change`]), how the log carries it out ([`reconfiguration`]),
-//! and the way out when a quorum is lost ([`unsafe_recovery`]).
+//! Membership changes. [`change`] computes the new configuration, [`reconfiguration`] puts it into
+//! effect through the log, and [`unsafe_recovery`] restores a cluster that has lost its quorum.
 
 pub mod change;
 pub mod reconfiguration;

@@ -1,24 +1,26 @@
-//! Changing the members while the cluster works.
+//! Changes the membership while the cluster is running.
 //!
-//! A configuration is chosen like any other entry, at a slot *i*, and governs the slots from *i* +
-//! α on. **A ballot leads in one configuration**, the one that governs the first slot that its
-//! leader did not know chosen. It proposes for no slot of the next one, and when it knows all its
-//! own slots chosen, its leader runs phase 1 again under a higher ballot among the acceptors of the
-//! next one, also if it proposed the change itself. Otherwise two values could be chosen in one
-//! slot: the acceptors of the next configuration may have promised a higher ballot, and none of the
-//! old ones needs to know.
+//! A configuration is chosen like any other log entry. If it is chosen at slot *i*, it *governs*
+//! (applies to) the slots from *i* + α onwards, where α is the leader's proposal window.
 //!
-//! Until then the leader fills the slots in between with no-ops, while commands wait, so that a
-//! change takes a few round trips. It confirms no read from the moment that it proposes a change or
-//! learns of one: another leader may be elected by acceptors that no round of this one asks.
-//! Readers wait for the next ballot.
+//! **A ballot is valid in only one configuration**: the one that governed the leader's first
+//! unchosen slot when it campaigned. The leader never uses that ballot for a slot of the next
+//! configuration. Once all slots of the old configuration are chosen, it runs phase 1 again with a
+//! higher ballot among the new acceptors, even if it proposed the change itself. Otherwise two
+//! values could be chosen for one slot, because the new acceptors may have promised a higher ballot
+//! without any old acceptor knowing.
 //!
-//! One change at a time: a leader proposes one only when its first no-op is chosen, and when the
-//! configuration before governs. It must propose in the new configuration too, and hands over
-//! first if it does not.
+//! The leader fills the remaining slots of the old configuration with no-ops while commands wait,
+//! so a change takes only a few round trips. It stops confirming reads as soon as it proposes or
+//! learns of a change, because acceptors that its heartbeats do not check could elect another
+//! leader. Reads wait for the next ballot.
 //!
-//! (Lamport, Malkhi, Zhou, "Reconfiguring a State Machine", §3; that phase 1 is needed again is
-//! shown by an exhaustive search of small cases.)
+//! Only one change runs at a time. A leader proposes a change only after its first no-op is chosen
+//! and the previous change has taken effect. If the leader would not be a proposer in the new
+//! configuration, it must transfer leadership first.
+//!
+//! See Lamport, Malkhi, Zhou, "Reconfiguring a State Machine", §3. An exhaustive search of small
+//! cases shows that repeating phase 1 is necessary.
 
 use crate::paxos::acceptor::Acceptor;
 use crate::paxos::ballot::{Ballot, NodeId, ProposerId, Slot, VoterGeneration};
@@ -30,18 +32,18 @@ use crate::paxos::record::Record;
 use crate::paxos::replica::Replica;
 use std::fmt;
 
-/// Why a leader does not propose a configuration.
+/// The reason why a node refuses to propose a configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ChangeRefused {
     /// This node does not lead.
     NotLeading,
-    /// It has led for a moment only: its first no-op is not chosen.
+    /// This node was just elected, and its first no-op is not chosen yet.
     JustElected,
     /// Another change is under way.
     Changing,
     /// The configuration is not the successor of the newest one.
     Outdated(ConfigurationNumber),
-    /// The leader is no proposer in it, and must hand over first.
+    /// The leader is not a proposer in the new configuration, so it must transfer leadership first.
     LeavesLeader,
 }
 
@@ -61,28 +63,29 @@ impl fmt::Display for ChangeRefused {
 
 impl std::error::Error for ChangeRefused {}
 
-/// Whether this node issues ballots in a configuration, and under which id.
+/// Returns the proposer ID of node `id`, if it is a proposer in `configuration`.
 fn proposer_id(configuration: &Configuration, id: NodeId) -> Option<ProposerId> {
     configuration.member(id)?.roles.proposer
 }
 
 impl<V: Value> Replica<V> {
-    /// The configuration that governs the first slot not known chosen.
+    /// Returns the current configuration, which governs the first unchosen slot.
     pub fn governing(&self) -> &Configuration {
         self.configurations.governing(self.learner.chosen().next())
     }
 
-    /// Whether a configuration was chosen that does not govern yet, or this node, leading, proposed
-    /// one.
+    /// Returns whether a change is in progress: either this leader has proposed a configuration, or
+    /// a chosen configuration has not taken effect yet.
     pub fn is_changing(&self) -> bool {
         let proposed = self.proposer.as_ref().is_some_and(Proposer::proposed_a_change);
         proposed || self.governing().number != self.configurations.newest().number
     }
 
-    /// Proposes the next configuration, as leader.
+    /// Proposes the next configuration.
     ///
     /// # Errors
-    /// When this node does not lead, or the change has to wait or be made anew.
+    /// Fails if this node is not the leader, the change has to wait, or `configuration` is
+    /// outdated.
     pub fn propose_configuration(
         &mut self,
         configuration: Configuration,
@@ -112,8 +115,9 @@ impl<V: Value> Replica<V> {
         Ok(())
     }
 
-    /// Proposes, as leader, that nodes without a store drop entries up to `slot`, which enough
-    /// snapshots include. It may get lost; the caller proposes it again while it is of use.
+    /// If this node is the leader, proposes that non-learners truncate their logs up to `slot`.
+    /// Enough snapshots must cover that slot. The proposal may be lost, so the caller retries as
+    /// needed.
     pub fn propose_truncation(&mut self, slot: Slot, effects: &mut Effects<V>) {
         let Some(leading) = self.proposer.as_mut().and_then(Proposer::leading_mut) else { return };
         if leading.own.is_empty() {
@@ -122,16 +126,16 @@ impl<V: Value> Replica<V> {
         }
     }
 
-    /// The configuration in which this node leads, once its first no-op is chosen. Whatever earlier
-    /// leaders got chosen is known by then.
+    /// Returns the configuration in which this node leads, once its first no-op is chosen. By then,
+    /// the node knows every value that was chosen under earlier leaders.
     pub fn leads_in(&self) -> Option<ConfigurationNumber> {
         let Phase::Leading(leading) = &self.proposer.as_ref()?.phase else { return None };
         let is_open = self.learner.chosen() >= leading.first_noop;
         (is_open || planted!(ChangeBeforeFirstNoop)).then_some(leading.configuration)
     }
 
-    /// The life of its log in which a node votes, or could if it were to: what it said last to this
-    /// node, leading.
+    /// Returns the voter generation (the random ID of its log) that node `id` last reported to this
+    /// leader. The node need not be an acceptor yet.
     pub fn generation_of(&self, id: NodeId) -> Option<VoterGeneration> {
         let Some(Phase::Leading(leading)) = self.proposer.as_ref().map(|p| &p.phase) else {
             return None;
@@ -139,20 +143,21 @@ impl<V: Value> Replica<V> {
         leading.generations.get(&id).copied()
     }
 
-    /// The voter generation of this node's own acceptor; none if it has none, or is fenced.
+    /// Returns the voter generation of this node's acceptor, or `None` if it has no acceptor or is
+    /// fenced.
     pub(crate) fn own_generation(&self) -> Option<VoterGeneration> {
         Some(self.acceptor.as_ref()?.generation())
     }
 
-    /// The end of the chosen prefix that a node reported to this leader, under this ballot.
+    /// Returns the end of the chosen prefix that node `id` reported during this leader's ballot.
     pub(crate) fn position_of(&self, id: NodeId) -> Option<Slot> {
         let Phase::Leading(leading) = &self.proposer.as_ref()?.phase else { return None };
         leading.positions.get(&id).copied()
     }
 
-    /// This node's log becomes the memory of a new voter, if it is that of none or of one that is
-    /// fenced. `generation` is random, and no configuration named it before. The votes of this
-    /// voter count once a configuration does.
+    /// Starts a new voter generation, if this node has no acceptor or its acceptor is fenced.
+    /// `generation` must be random and never used before. The new acceptor's votes count once a
+    /// configuration lists that generation.
     pub fn become_voter(&mut self, generation: VoterGeneration, effects: &mut Effects<V>) {
         if self.acceptor.is_some() {
             return;
@@ -161,13 +166,13 @@ impl<V: Value> Replica<V> {
         let seen = self.proposer.as_ref().map_or(Ballot::ZERO, Proposer::highest);
         effects.append(Record::Voter(generation));
         self.acceptor = Some(Acceptor::reborn(generation, effects.end(), seen));
-        // No pledge of this voter leaves before the record is durable, for it comes first.
+        // The `Voter` record comes first, so it is durable before any promise or vote is sent.
         effects.append(Record::Promised(seen));
         self.settle(effects);
     }
 
-    /// A configuration was chosen, or began to govern: this node proposes if it is to, and under
-    /// the id that it is to have.
+    /// Updates this node's roles after a configuration was chosen or took effect. Creates, replaces
+    /// or removes the proposer to match the node's proposer ID.
     pub(crate) fn take_up_roles(&mut self, effects: &mut Effects<V>) {
         self.look_for_role();
         let first = self.learner.chosen().next();
@@ -183,8 +188,8 @@ impl<V: Value> Replica<V> {
         self.proposer = wanted.map(|id| Proposer::new(id, self.incarnation, highest));
     }
 
-    /// Everything that the configuration governs under which this node leads, or wants to, is
-    /// chosen: phase 1 begins anew among the acceptors of the next one.
+    /// Restarts phase 1 among the new acceptors, once all slots are chosen in the configuration for
+    /// which this node leads or campaigns.
     pub(crate) fn follow_configuration(&mut self, effects: &mut Effects<V>) {
         let next = self.governing();
         let Some(proposer) = &self.proposer else { return };
@@ -192,14 +197,14 @@ impl<V: Value> Replica<V> {
         if !is_over || planted!(PhaseOneOnce) {
             return;
         }
-        // The followers hold what was proposed under the ballot that ends here.
+        // Announce under the old ballot, because the followers hold the proposals of that ballot.
         self.announce_chosen(effects);
         let Some(proposer) = &self.proposer else { return };
         if proposer_id(self.governing(), self.id).is_some() {
             self.start_campaign(effects);
             return;
         }
-        // It found this configuration in phase 1. A node that proposes in it may go on at once.
+        // This node recovered the change in phase 1 and is no longer a proposer, so hand over now.
         let ballot = proposer.leading();
         let successor = ballot.and_then(|ballot| Some((ballot, self.successor()?)));
         self.step_down(StepDown::Transferred, effects);
@@ -210,7 +215,7 @@ impl<V: Value> Replica<V> {
 }
 
 impl<V: Value> Proposer<V> {
-    /// The configuration whose acceptors elect this ballot, or elected it.
+    /// Returns the configuration in which this proposer campaigns or leads.
     pub(super) fn elected_in(&self) -> Option<ConfigurationNumber> {
         match &self.phase {
             Phase::Idle => None,
@@ -219,8 +224,8 @@ impl<V: Value> Proposer<V> {
         }
     }
 
-    /// Whether this ballot's leader proposed a configuration. Until it is chosen or lost, another
-    /// must wait.
+    /// Returns whether this leader has proposed a configuration under its current ballot. Further
+    /// changes must wait until that proposal is chosen or lost.
     fn proposed_a_change(&self) -> bool {
         matches!(&self.phase, Phase::Leading(leading) if leading.proposes_change)
     }

@@ -1,24 +1,28 @@
-//! Unsafe recovery: a cluster continues with its survivors after a quorum was lost for good.
+//! Unsafe recovery: restarts a cluster from its surviving nodes after a permanent loss of quorum.
 //!
-//! No protocol can do this. An operator declares that the lost nodes never return, and this module
-//! extends the log of one survivor accordingly. Beyond the log's chosen prefix it takes, for each
-//! slot, what was learned there, else the vote of the highest ballot that any survivor holds, else
-//! a no-op. Then follow a configuration with the survivors only, and α no-ops, so that the
-//! configuration governs the first slot that can be proposed next. From there on the ordinary
-//! protocol runs: the other survivors learn these entries like any that they missed.
+//! No protocol can do this safely. An operator declares that the lost nodes will never return, and
+//! this module appends the following to the log of one survivor:
 //!
-//! Another survivor's log may know values to be chosen that this one lacks: a node that was
-//! catching up can be cut off between the values and the record that extends its chosen prefix.
-//! Such a value travels as a [`known_chosen`] vote, whose ballot is above all others.
+//! 1. A value for each slot above the chosen prefix. This is the value known to be chosen, or else
+//!    the vote with the highest ballot among the survivors, or else a no-op.
+//! 2. A configuration that contains only the survivors.
+//! 3. α no-ops, because a configuration takes effect α slots after it is chosen.
 //!
-//! This is the part of phase 1 that is still possible ("Paxos Made Simple" §2.2, P2c). Whether it
-//! loses writes can be counted: each chosen value has votes from a phase-2 quorum, so if fewer
-//! acceptors are lost than such a quorum has, and all survivors kept their votes, every chosen
-//! value is found. If more are lost, they may have chosen values that no survivor knows.
+//! The normal protocol then resumes, and the other survivors fetch these entries through catch-up.
 //!
-//! It must never happen to two logs of one cluster, or while the lost nodes could still choose.
-//! Nothing here can know that; [`recovery_records`] refuses what it can see. Repeating it on one
-//! log, as after a crash in the middle, gives the same result.
+//! Another survivor may hold chosen values that this log lacks. This happens if it was interrupted
+//! during catch-up, after logging the values but before extending its chosen prefix. Such a value
+//! is passed in as a [`known_chosen`] vote, whose ballot is higher than all others.
+//!
+//! The procedure is phase 1 with only the surviving acceptors ("Paxos Made Simple" §2.2, P2c).
+//! Every chosen value has votes from a phase-2 quorum. So no write is lost if the lost acceptors
+//! are fewer than a phase-2 quorum and all survivors kept their votes. Otherwise, the lost
+//! acceptors may have chosen values that no survivor knows.
+//!
+//! Recovery must never be applied to two logs of one cluster, or while the lost nodes could still
+//! choose values. This module cannot verify that; [`recovery_records`] rejects only the mistakes
+//! that are visible in the log. Repeating a recovery on the same log, for example after a crash,
+//! gives the same result.
 
 use crate::paxos::ballot::{
     Ballot, ClusterId, Incarnation, NodeId, ProposalNumber, Slot, VoterGeneration,
@@ -30,60 +34,61 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-/// What an operator declared after losing a quorum for good.
+/// An operator's instruction to recover from a permanent loss of quorum.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnsafeRecovery<V> {
-    /// For which cluster.
+    /// The cluster to recover.
     pub cluster: ClusterId,
-    /// The survivors.
+    /// The new configuration, which contains only the survivors.
     pub configuration: Configuration,
-    /// The last slot of which any survivor holds anything.
+    /// The highest slot for which any survivor holds a vote or a value.
     pub last: Slot,
-    /// Votes of other survivors that count more than this log's own, and values that they know to
-    /// be chosen.
+    /// Votes of other survivors that take precedence over this log's votes, and values that those
+    /// survivors know to be chosen.
     pub votes: Vec<Vote<V>>,
 }
 
-/// No proposer gets this far: it would be refused long before (see `dispatch`).
+/// Returns the highest possible ballot. No proposer can reach it, because `dispatch` rejects
+/// implausibly high ballots.
 fn above_all() -> Ballot {
     Ballot { number: ProposalNumber::from_raw(u64::MAX), incarnation: Incarnation(u64::MAX) }
 }
 
-/// A value that is known to be chosen, in the form of a vote that wins over every real one. So it
-/// needs no place of its own among what survivors, controller and decree tell each other, and
-/// programs that know of votes alone do the right thing with it.
+/// Represents a chosen value as a vote that outranks every real vote. The survivors' reports and
+/// the recovery file therefore need no separate field for chosen values, and releases that know
+/// only votes handle them correctly.
 pub fn known_chosen<V>(slot: Slot, entry: Arc<Entry<V>>) -> Vote<V> {
     Vote { slot, ballot: above_all(), entry }
 }
 
-/// Whether a vote is a [`known_chosen`] value.
+/// Returns whether `vote` was created by [`known_chosen`].
 pub fn is_known_chosen<V>(vote: &Vote<V>) -> bool {
     vote.ballot == above_all()
 }
 
-/// Why a log cannot be the one that the survivors go on from.
+/// The reason why a log cannot be used for the recovery.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum UnsafeRecoveryError {
-    /// It never began.
+    /// The log was never initialized.
     NoGenesis,
-    /// It is of another cluster.
+    /// The log belongs to another cluster.
     OtherCluster(ClusterId),
-    /// Its node is none of the survivors, or has no vote among them.
+    /// The log's node is not a voter in the new configuration.
     NoVoter(NodeId, Option<VoterGeneration>),
-    /// Its voter was fenced before.
+    /// The log's acceptor was fenced, because the log had been rolled back.
     Fenced,
-    /// It holds slots that the recovery file does not cover.
+    /// The log holds slots that the recovery file does not cover.
     HoldsMore {
-        /// The last slot of which it holds something.
+        /// The slot that the log reaches.
         holds: Slot,
-        /// The last that they knew of.
+        /// The last slot that the recovery file covers.
         known: Slot,
     },
-    /// The log knows a configuration of this number or a later one.
+    /// The new configuration's number is not higher than the newest number in the log.
     Outdated {
-        /// What the log knows.
+        /// The newest configuration number in the log.
         known: ConfigurationNumber,
-        /// What the recovery file has.
+        /// The configuration number in the recovery file.
         wanted: ConfigurationNumber,
     },
 }
@@ -117,10 +122,11 @@ impl fmt::Display for UnsafeRecoveryError {
 
 impl std::error::Error for UnsafeRecoveryError {}
 
-/// What is to be appended to the log of node `me`; nothing if it was appended before.
+/// Returns the records to append to the log of node `me`. The list is empty if the recovery has
+/// already been applied.
 ///
 /// # Errors
-/// When this log cannot be the one.
+/// Fails if this log cannot be used for the recovery.
 pub fn recovery_records<V: Value>(
     recovered: &Recovered<V>,
     me: NodeId,
@@ -153,7 +159,7 @@ pub fn recovery_records<V: Value>(
         return Err(UnsafeRecoveryError::HoldsMore { holds, known: recovery.last });
     }
     let records = entries_until(recovered, recovery, at, end);
-    // Beyond the last slot lies at most what an attempt left that a crash cut short.
+    // Entries after `recovery.last` are allowed only if an interrupted attempt wrote them.
     let is_ours = |slot: &Slot, entry: &Arc<Entry<V>>| {
         let ours = Record::Learned { slot: *slot, entry: Arc::clone(entry) };
         records.contains(&ours)
@@ -167,7 +173,7 @@ pub fn recovery_records<V: Value>(
     }
 }
 
-/// The entries up to `end`, with the configuration `at` its slot.
+/// Builds the records for the slots up to `end`, with the new configuration in slot `at`.
 fn entries_until<V: Value>(
     recovered: &Recovered<V>,
     recovery: &UnsafeRecovery<V>,
@@ -232,7 +238,8 @@ mod tests {
         Entry { payload: Payload::Command(value), ..Entry::noop() }
     }
 
-    /// The log of n1 of three: slot 1 chosen, votes in 2 and 4, and slot 5 learned.
+    /// Builds the log of node 1 in a three-node cluster. Slot 1 is chosen, slots 2 and 4 have
+    /// votes, and slot 5 has a learned value.
     fn log() -> Recovered<u64> {
         let genesis = Genesis {
             cluster: ClusterId(7),

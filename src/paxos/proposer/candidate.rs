@@ -1,11 +1,13 @@
-//! Phase 1: a proposer collects promises until it may lead, or gives up.
+//! Phase 1: a candidate collects promises until it can lead, or gives up.
 //!
-//! It is given up when fewer acceptors than a quorum answer within a request timeout. A slow disk
-//! is no reason: an acceptor that is asked again answers at once that it has promised, and the
-//! promise itself follows when it is durable. So the wait is as long as the disks need, without a
-//! measurement of them, up to a bound that grows with each failure: where a disk hangs for good,
-//! another candidate may do without it. A thin line is no reason either: the campaign goes on while
-//! the bytes of a promise arrive.
+//! The candidate gives up if no quorum responds within a request timeout. It keeps waiting in two
+//! cases:
+//!
+//! * An acceptor's disk is slow. When polled, the acceptor reports immediately that it has
+//!   promised, and it sends the actual promise once that is durable. The wait therefore adapts to
+//!   the disks without measuring them. It has a limit, which grows with each failed campaign, so
+//!   that another candidate can win without a disk that hangs permanently.
+//! * A link is slow, and the bytes of a promise are still arriving.
 
 use super::flight::FIRST_BYTES_MAX;
 use super::found::fill_gaps;
@@ -18,11 +20,11 @@ use crate::paxos::outbox::Outbox;
 use crate::paxos::timing::Timing;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// What one acceptor promised, as far as its parts arrived.
+/// Tracks which parts of one acceptor's promise have arrived.
 ///
-/// An acceptor may answer twice (a repeated `Prepare`), and cut its votes differently the second
-/// time, because its first unchosen slot rose meanwhile. Parts of two answers must not be mixed:
-/// the first unchosen slot tells them apart, and the later answer replaces the earlier one.
+/// An acceptor may respond twice to a retransmitted `Prepare`. If its first unchosen slot has
+/// advanced in between, it splits its votes differently, so parts of the two responses must not be
+/// mixed. `first_unchosen` distinguishes the responses, and the later one replaces the earlier one.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 struct Parts {
     first_unchosen: Slot,
@@ -30,21 +32,21 @@ struct Parts {
     arrived: BTreeSet<u32>,
 }
 
-/// Phase 1 under way.
+/// The state of phase 1.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Preparing<V> {
     pub(crate) ballot: Ballot,
-    /// The configuration that governs `first`: its acceptors elect.
+    /// The configuration of slot `first`, whose acceptors vote in this election.
     pub(crate) configuration: ConfigurationNumber,
     first: Slot,
-    /// Those of each life of an acceptor's log on their own.
+    /// The promises received, by acceptor and voter generation (the ID of the acceptor's log).
     promises: BTreeMap<(NodeId, VoterGeneration), Parts>,
-    /// For each slot the vote of the highest ballot, and the acceptor that reported it.
+    /// For each slot, the vote with the highest ballot and the acceptor that reported it.
     pub(crate) found: BTreeMap<Slot, (NodeId, Vote<V>)>,
-    /// The highest first unchosen slot promised, and by which acceptor: slots below are chosen, and
-    /// fetched there.
+    /// The highest `first_unchosen` in any promise, and the acceptor that reported it. All earlier
+    /// slots are chosen, and can be fetched from that acceptor.
     first_unchosen: (Slot, Option<NodeId>),
-    /// Acceptors that say they promised, while their disks are still writing that.
+    /// The acceptors that report having promised, but are still writing the promise to disk.
     under_way: BTreeSet<NodeId>,
     /// Ticks since the last sign of progress.
     ticks: u32,
@@ -52,12 +54,12 @@ pub(crate) struct Preparing<V> {
     age: u32,
 }
 
-/// Why a phase 1 was given up.
+/// The reason why phase 1 was abandoned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum GivenUp {
-    /// Too few acceptors answered.
+    /// Too few acceptors responded.
     Unanswered,
-    /// Enough of them answered, and their disks did not write the promises in time.
+    /// Enough acceptors responded, but their promises did not become durable in time.
     Unwritten,
 }
 
@@ -74,7 +76,7 @@ impl<V: Value> Proposer<V> {
         assert!(ballot > self.highest, "a ballot must be new");
         self.highest = ballot;
         self.issued = true;
-        // What was proposed under the ballot before may be lost with it.
+        // Proposals of the previous ballot may be lost, so stop treating retries as duplicates.
         self.queue.restart();
         self.phase = Phase::Preparing(Preparing {
             ballot,
@@ -92,7 +94,7 @@ impl<V: Value> Proposer<V> {
         Ok(ballot)
     }
 
-    /// Sends `Prepare` to every acceptor that has not promised yet, nor said that it is about to.
+    /// Sends `Prepare` to every acceptor that has neither sent a promise nor reported writing one.
     pub(crate) fn prepare(&self, configurations: &Configurations, out: &mut Outbox<'_, V>) {
         let Phase::Preparing(preparing) = &self.phase else { return };
         let mut acceptors = preparing.missing(configurations);
@@ -105,8 +107,8 @@ impl<V: Value> Proposer<V> {
         out.say_to_all(acceptors, statement);
     }
 
-    /// Asks the acceptors that have not promised yet whether they are about to: an answer comes at
-    /// once, and a promise when the disk has written it.
+    /// Polls the acceptors whose promises are missing, to find out whether they are writing one.
+    /// Unlike a promise, the response does not wait for the disk.
     pub(crate) fn ask_for_promises(
         &self,
         round: u64,
@@ -117,7 +119,7 @@ impl<V: Value> Proposer<V> {
         out.say_to_all(preparing.missing(configurations), Statement::PreVoteRequest { round });
     }
 
-    /// An acceptor says which ballot it promised last, be that durable or not.
+    /// Handles an acceptor's report of its latest promise, which may not be durable yet.
     pub(crate) fn on_promise_under_way(&mut self, from: NodeId, promised: Ballot) {
         if let Phase::Preparing(preparing) = &mut self.phase
             && preparing.ballot == promised
@@ -126,7 +128,7 @@ impl<V: Value> Proposer<V> {
         }
     }
 
-    /// Takes in one part of a promise of an acceptor, in this life of its log.
+    /// Handles one part of an acceptor's promise.
     pub(crate) fn on_promise(
         &mut self,
         (from, generation): (NodeId, VoterGeneration),
@@ -160,9 +162,9 @@ impl<V: Value> Proposer<V> {
         }
     }
 
-    /// Leads, if a phase-1 quorum promised and everything below the highest first unchosen slot is
-    /// known. If only slots below it are missing, answers the node to fetch them from, and the last
-    /// of them.
+    /// Becomes leader if a phase-1 quorum has promised, and this node has every slot that the
+    /// promises report as chosen. If there is a quorum but slots are missing, returns the node to
+    /// fetch them from and the last missing slot.
     pub(crate) fn try_lead(
         &mut self,
         chosen: Slot,
@@ -217,9 +219,9 @@ impl<V: Value> Proposer<V> {
         None
     }
 
-    /// Time passes in phase 1. Answers why it must be given up, if it must: too few acceptors
-    /// answer within a request timeout, or their disks take longer than `patience`, in ticks.
-    /// `is_arriving` says from which peers a large message is coming in.
+    /// Advances phase 1 by one tick. Returns a reason to give up if too few acceptors respond
+    /// within a request timeout, or if their disks take more than `patience` ticks. `is_arriving`
+    /// returns whether a large message is arriving from a peer.
     pub(crate) fn tick_preparing(
         &mut self,
         timing: Timing,
@@ -240,7 +242,7 @@ impl<V: Value> Proposer<V> {
         if !is_quorum(governing, answers) || planted!(SlowPromiseGivenUp) {
             return Some(GivenUp::Unanswered);
         }
-        // The others say so again, or may have lost the question.
+        // Unless its promise is arriving, an acceptor must confirm again: messages may be lost.
         let missing = preparing.missing(configurations);
         preparing.under_way.retain(|id| missing.contains(id) && is_arriving(*id));
         if !preparing.under_way.is_empty() {
@@ -253,14 +255,14 @@ impl<V: Value> Proposer<V> {
         None
     }
 
-    /// Whether it is time to repeat `Prepare` to the acceptors that did not answer.
+    /// Returns whether it is time to resend `Prepare` to the acceptors that have not responded.
     pub(crate) fn should_repeat(&self, timing: Timing) -> bool {
         matches!(&self.phase, Phase::Preparing(p) if p.ticks.is_multiple_of(timing.heartbeat))
     }
 
-    /// Everything up to `chosen` is known now. If an acceptor promised and knew more, phase 1 waits
-    /// for those slots, and is not stuck while they come. Any other slot is news of a leader that
-    /// works under a lower ballot, and says nothing about this phase 1.
+    /// Handles the growth of the chosen prefix to `chosen`. If phase 1 is waiting for these slots
+    /// because a promise reported them, its timers are reset. Later slots come from a leader with a
+    /// lower ballot, and do not count as progress of this campaign.
     pub(crate) fn progress(&mut self, chosen: Slot) {
         if let Phase::Preparing(preparing) = &mut self.phase
             && chosen < preparing.first_unchosen.0
@@ -277,7 +279,7 @@ impl<V> Preparing<V> {
             .is_some_and(|parts| parts.of > 0 && parts.arrived.len() as u64 == u64::from(parts.of))
     }
 
-    /// The acceptors that elect and have not promised.
+    /// Returns the acceptors from which no complete promise has arrived.
     fn missing(&self, configurations: &Configurations) -> BTreeSet<NodeId> {
         let voters = configurations.governing(self.first).voters();
         let missing = voters.filter(|voter| !self.has_promised(voter));
@@ -285,7 +287,7 @@ impl<V> Preparing<V> {
     }
 }
 
-/// Whether the acceptors that `counts` picks are a phase-1 quorum.
+/// Returns whether the acceptors that satisfy `counts` form a phase-1 quorum.
 fn is_quorum(
     configuration: &Configuration,
     counts: impl Fn(&(NodeId, VoterGeneration)) -> bool,

@@ -1,11 +1,13 @@
-//! How much a leader has in flight.
+//! Limits the batches and bytes that a leader has in flight.
 //!
-//! A renewal is chosen only after all slots before it. So the bytes in flight are bounded by what
-//! the lines and disks of a quorum were measured to take in a short time, and urgent commands have
-//! places of their own in the pipeline.
+//! A lease renewal takes effect only after all earlier slots, so it must not queue behind too much
+//! data. The bytes in flight are therefore limited to the amount that a quorum's links and disks
+//! were measured to handle in a short time. The pipeline also reserves capacity for urgent
+//! commands, such as renewals.
 //!
-//! The bound is several times what is under way during a round trip and a sync, and one more batch
-//! leaves whenever less is in flight. So it leaves no line or disk idle.
+//! The limit is several times the amount transferred during a round trip and a disk sync, and
+//! another batch is sent whenever less is in flight. The limit therefore leaves no link or disk
+//! idle.
 
 use super::{BATCH_BYTES_MAX, BATCHES_IN_FLIGHT_MAX, Leading, Phase, Proposer};
 use crate::paxos::ballot::Slot;
@@ -13,28 +15,29 @@ use crate::paxos::lanes::BULK_BYTES;
 use crate::paxos::message::{Payload, Value};
 use crate::paxos::timing::IdleWaits;
 
-/// On long lines, a small batch may leave in each tick until so many are in flight: enough for a
-/// round trip between continents. With few places, most writes would first wait for one.
+/// On high-latency links, one small batch may be sent per tick until this many are in flight. That
+/// covers an intercontinental round trip. With a lower limit, most writes would have to wait for an
+/// earlier batch to finish.
 const LONG_LINE_BATCHES_MAX: usize = 32;
 
-/// All places of the pipeline, with those for urgent commands.
+/// The maximum number of batches in flight, including those reserved for urgent commands.
 pub(super) const PLACES_MAX: usize = LONG_LINE_BATCHES_MAX + BATCHES_IN_FLIGHT_MAX;
 
-/// The bound until a large batch has been measured.
+/// The limit on bytes in flight until a large batch has been timed.
 pub(super) const FIRST_BYTES_MAX: usize = BATCH_BYTES_MAX;
 
-/// What is in flight should take so many election timeouts: a second on a fast network.
+/// The target time to drain the pipeline, in election timeouts: one second on a fast network.
 const FLIGHT_ELECTIONS: u32 = 4;
 
-/// On slow disks it may take so many times as long as a disk may before it counts as hung.
+/// On slow disks, the target time is this multiple of the timeout for a hung disk.
 const FLIGHT_HANGS: u32 = 2;
 
-/// For how many ticks a batch should be in flight at most.
+/// Returns the longest time that a batch should be in flight, in ticks.
 pub(in crate::paxos) fn flight_ticks(IdleWaits { election, hung }: IdleWaits) -> u32 {
     election.saturating_mul(FLIGHT_ELECTIONS).max(hung.saturating_mul(FLIGHT_HANGS))
 }
 
-/// What may be proposed now.
+/// The kind of commands for which the pipeline has capacity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Capacity {
     Any,
@@ -47,7 +50,7 @@ impl<V> Leading<V> {
         self.batches.iter().map(|batch| batch.bytes).sum()
     }
 
-    /// The place for the next batch, if one is free.
+    /// Returns the kind of batch that may be sent next, or `None` if the pipeline is full.
     pub(super) fn free_place(&self, are_lines_long: bool, now: u64) -> Option<Capacity> {
         let taken = self.batches.iter().filter(|batch| batch.place == Capacity::Any).count();
         let has_room = self.bytes_in_flight() < self.flight_bytes_max || planted!(FlightUnbounded);
@@ -64,12 +67,13 @@ impl<V> Leading<V> {
 }
 
 impl<V: Value> Proposer<V> {
-    /// Ends the batches that are chosen, and bounds the next ones to a flight of so many ticks.
+    /// Removes the chosen batches from the pipeline, and adjusts the byte limit so that later
+    /// batches complete within `flight_ticks`.
     pub(in crate::paxos) fn land(&mut self, chosen: Slot, flight_ticks: u32) {
         let Phase::Leading(leading) = &mut self.phase else { return };
         while let Some(batch) = leading.batches.pop_front_if(|batch| batch.last() <= chosen) {
             self.queue.chosen(batch.proposed);
-            // The time of a small batch says nothing of a rate.
+            // Only large batches give a meaningful measurement of throughput.
             if batch.bytes >= BULK_BYTES {
                 let took = (self.queue.now() - batch.proposed).max(1);
                 let bytes =
@@ -77,7 +81,7 @@ impl<V: Value> Proposer<V> {
                 leading.flight_bytes_max =
                     usize::try_from(bytes).unwrap_or(usize::MAX).max(BULK_BYTES);
             }
-            // What phase 1 found never was in the queue, and a copy of it may still wait there.
+            // Skip commands recovered in phase 1: they bypassed the queue, which may hold a copy.
             for (slot, entry) in (batch.first.0..).map(Slot).zip(batch.entries) {
                 if let Payload::Command(command) = &entry.payload
                     && slot > leading.first_noop

@@ -1,18 +1,20 @@
-//! What phase 1 found, made into what a new leader proposes first.
+//! Turns the votes found in phase 1 into a new leader's first proposals.
 
 use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::message::{Entry, Value, Vote};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// What is to be proposed from `start` on: what was found, gaps filled with no-ops, and a no-op
-/// behind it.
+/// Returns the entries to propose from slot `start` onwards: the values in `found`, with no-ops in
+/// the gaps, followed by one final no-op.
 ///
-/// The gaps are fewer than α in all. A vote was cast for a slot at most α above what its proposer
-/// knew chosen, and each slot up to there was accepted by a phase-2 quorum, of which at least one
-/// member is among the acceptors that promised: it reports a vote, or a first unchosen slot above.
-/// A vote beyond so many gaps was never cast, and is left in `found`; filling the gaps below it
-/// could cost all memory there is.
+/// Valid votes leave fewer than `window` empty slots in total. A proposer proposes at most `window`
+/// slots beyond its chosen prefix. Every slot in that prefix was accepted by a phase-2 quorum,
+/// which includes an acceptor that has promised. That acceptor reports either its vote or that the
+/// slot is chosen, so the slot is not a gap.
+///
+/// A vote that would need more gaps is therefore invalid, and is left in `found`. Filling the gaps
+/// below it could exhaust memory.
 pub(super) fn fill_gaps<V: Value>(
     start: Slot,
     found: &mut BTreeMap<Slot, (NodeId, Vote<V>)>,

@@ -1,23 +1,25 @@
-//! The mark that says which leader proposed an entry first. `stamps` puts it on entries.
+//! The mark that identifies which leader originally proposed an entry. The `stamps` module adds it
+//! to entries.
 
 use crate::paxos::ballot::{Ballot, Slot};
 use crate::paxos::configuration::ConfigurationNumber;
 
-/// One term of a leader. A later one compares higher: ballots rise within a configuration, and the
-/// acceptors of the next one may begin with lower ones.
+/// A leader's term. Later terms compare higher. The configuration is compared first, because
+/// ballots increase only within a configuration, and may start lower in the next one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Leadership {
     /// The configuration that elected the leader.
     pub configuration: ConfigurationNumber,
-    /// Its ballot.
+    /// The leader's ballot.
     pub ballot: Ballot,
 }
 
-/// Says which leader proposed an entry first.
+/// Identifies the leader that originally proposed an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Mark {
     /// The leader's term.
     pub leadership: Leadership,
-    /// The leader's node had applied this slot, and no slot up to it names a later term.
+    /// A slot that the leader had applied when it proposed the entry. No entry up to this slot is
+    /// marked with a later term.
     pub applied: Slot,
 }

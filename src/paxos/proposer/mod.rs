@@ -1,4 +1,4 @@
-//! The proposer: gets promises, then gets values accepted, one phase 1 for all slots that follow.
+//! The Paxos proposer. It runs phase 1 once for all future slots, and then phase 2 for each batch.
 //!
 //! ```text
 //!            campaign                 promises from a phase-1 quorum,
@@ -8,16 +8,17 @@
 //!    └──────────── quorum lost, superseded, handed over ────────────────────┘
 //! ```
 //!
-//! A leader takes up what phase 1 found (the value of the highest ballot, for each slot; P2c of
-//! "Paxos Made Simple" §2.2), fills the gaps with no-ops, adds a no-op of its own, and only then
-//! proposes for clients. It never proposes below the highest first unchosen slot among its
-//! promises, never two values for one slot in one ballot, and never further than α beyond what is
-//! chosen.
+//! A new leader first proposes the values recovered in phase 1, taking the vote with the highest
+//! ballot for each slot (P2c of "Paxos Made Simple" §2.2). It fills the gaps with no-ops and adds
+//! one more, its *first no-op*. Only then does it propose client commands. It never proposes for a
+//! slot that a promise reported as chosen, never proposes two values for a slot under one ballot,
+//! and stays within a window of α slots beyond the chosen prefix.
 //!
-//! Batches form by themselves: while [`BATCHES_IN_FLIGHT_MAX`] batches await their votes, whatever
-//! arrives waits and shares the next one. The cost is that a lone late-comer may wait for one round
-//! trip more. Where a round trip is shorter than a sync, a second batch would only wait at the
-//! disks, so few commands wait while any batch is in flight. On long lines, more are in flight.
+//! Batching needs no timer. While [`BATCHES_IN_FLIGHT_MAX`] batches are waiting for votes, new
+//! commands queue up and form the next batch. A command may therefore wait for one extra round
+//! trip. If a round trip is faster than a disk sync, a second batch would only queue at the disks,
+//! so a small batch is held back while another is in flight. On high-latency links, more batches
+//! may be in flight.
 
 pub(crate) mod candidate;
 pub(super) mod flight;
@@ -45,73 +46,75 @@ use stamps::Stamps;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-/// Batches of proposals that may await their votes at once: one on its way to the disks, one being
-/// voted on, one on its way back, and one to spare. More would only make batches smaller.
+/// The number of batches that may wait for votes at once: one travelling to the acceptors, one
+/// being written, one whose votes are returning, and a spare. A higher limit would only make
+/// batches smaller.
 pub const BATCHES_IN_FLIGHT_MAX: usize = 4;
 
-/// Entries in one batch; keeps a frame's handling well under a millisecond.
+/// The maximum number of entries in a batch. It keeps the time to handle a frame well under 1 ms.
 const BATCH_ENTRIES_MAX: usize = 1024;
 
-/// Bytes in one batch; a larger value travels alone.
+/// The size in bytes at which a batch is full. A single value may exceed it.
 const BATCH_BYTES_MAX: usize = 256 << 10;
 
-/// On short links, so many commands or bytes are worth a sync of their own.
+/// On low-latency links, the number of queued commands or bytes that justifies another disk sync.
 const WORTH_A_BATCH: (usize, usize) = (128, 64 << 10);
 
-/// What the leader knows of an acceptor.
+/// The leader's view of a follower.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub(super) struct Follower {
-    /// Ticks since it last agreed that this node leads.
+    /// Ticks since the follower last acknowledged this leader.
     pub(super) silent: u32,
-    /// Ticks since it last answered at all, be it with a refusal.
+    /// Ticks since the follower last sent any response, including a refusal.
     pub(super) unheard: u32,
-    /// The newest heartbeat round that it acknowledged.
+    /// The newest heartbeat round that the follower acknowledged.
     pub(super) round: u64,
-    /// Whether its disk keeps up.
+    /// Whether the follower's disk is healthy.
     pub(super) fit: bool,
-    /// How long it took to vote for a batch, in ticks: the longest time of late.
+    /// The longest time that the follower recently took to vote for a batch, in ticks.
     pub(super) voting: u32,
 }
 
-/// Phase 2.
+/// The state of a leader (phase 2).
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Leading<V> {
     pub(super) ballot: Ballot,
-    /// It leads for the slots that this one governs.
+    /// The configuration in which `ballot` is valid.
     pub(super) configuration: ConfigurationNumber,
     pub(super) next: Slot,
-    /// The slot of this leader's own first no-op; once chosen, reads may start.
+    /// The slot of this leader's first no-op. Reads may start once it is chosen.
     pub(super) first_noop: Slot,
-    /// Found in phase 1, gaps filled: to be proposed before anything else.
+    /// The entries recovered in phase 1, with gaps filled. They are proposed before anything else.
     pub(super) recovered: VecDeque<Arc<Entry<V>>>,
-    /// What the leader itself wants in the log; there is one at a time, or two.
+    /// The leader's own pending entries, such as a new configuration. There are at most two.
     pub(super) own: VecDeque<Payload<V>>,
-    /// Whether it proposed a configuration.
+    /// Whether this leader has proposed a configuration.
     pub(super) proposes_change: bool,
     pub(super) batches: VecDeque<Batch<V>>,
-    /// No further batch leaves while so many bytes are in flight: see [`flight`].
+    /// The limit on bytes in flight, at which no further batch is sent. See [`flight`].
     pub(super) flight_bytes_max: usize,
     pub(super) round: u64,
-    /// Ticks since the last regular heartbeat. As if it were long ago at first: the one that is due
-    /// then makes the leader known to clients, behind its first proposals.
+    /// Ticks since the last regular heartbeat. It starts at the maximum, so that a heartbeat
+    /// follows the first proposals and announces the leader to the members without a role.
     pub(super) quiet: u32,
-    /// Regular heartbeats so far.
+    /// The number of regular heartbeats sent so far.
     pub(super) regular: u32,
-    /// Clients that answered that they follow.
+    /// The members without a role that have confirmed that they follow this leader.
     pub(super) following_clients: BTreeSet<NodeId>,
-    /// The end of the chosen prefix that the others were told last.
+    /// The end of the chosen prefix that was last announced to the followers.
     pub(super) told: Slot,
     pub(super) followers: BTreeMap<NodeId, Follower>,
-    /// The end of the chosen prefix that each node reported, also an acceptor that lost its log and
-    /// does not count.
+    /// The end of the chosen prefix that each node reported. This includes acceptors that lost
+    /// their log and cannot vote.
     pub(super) positions: BTreeMap<NodeId, Slot>,
     pub(super) earlier: EarlierChosen,
-    /// In which life of its log each node votes, or could.
+    /// The voter generation (the ID of its log) that each node reported, even if it does not vote
+    /// yet.
     pub(super) generations: BTreeMap<NodeId, VoterGeneration>,
     pub(super) transfer: Option<Transfer>,
 }
 
-/// Where the proposer stands.
+/// The proposer's current state.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) enum Phase<V> {
     Idle,
@@ -126,12 +129,13 @@ pub struct Proposer<V> {
     pub(super) incarnation: Incarnation,
     /// The highest ballot seen anywhere.
     pub(super) highest: Ballot,
-    /// Whether this run of the process issued a ballot. Before that, a ballot under its id may be
-    /// one of an earlier run; afterwards it is another process's.
+    /// Whether this process has issued a ballot. Until then, a higher ballot with this proposer's
+    /// ID may date from before a restart. Afterwards, it means that another process uses the same
+    /// ID.
     pub(super) issued: bool,
     pub(super) phase: Phase<V>,
     pub(super) queue: CommandQueue<V>,
-    /// Whether a round trip to the acceptors is shorter than a sync.
+    /// Whether a round trip to the acceptors is faster than a disk sync.
     pub(super) are_links_short: bool,
 }
 
@@ -148,7 +152,7 @@ impl<V: Value> Proposer<V> {
         }
     }
 
-    /// The ballot under which this node leads.
+    /// Returns the ballot under which this node leads, if it is the leader.
     pub fn leading(&self) -> Option<Ballot> {
         match &self.phase {
             Phase::Leading(leading) => Some(leading.ballot),
@@ -156,7 +160,7 @@ impl<V: Value> Proposer<V> {
         }
     }
 
-    /// The ballot for which this node collects promises.
+    /// Returns the ballot for which this node collects promises, if it is a candidate.
     pub fn preparing(&self) -> Option<Ballot> {
         match &self.phase {
             Phase::Preparing(preparing) => Some(preparing.ballot),
@@ -164,17 +168,17 @@ impl<V: Value> Proposer<V> {
         }
     }
 
-    /// The highest ballot seen.
+    /// Returns the highest ballot seen.
     pub fn highest(&self) -> Ballot {
         self.highest
     }
 
-    /// Commands that wait for a place in a batch.
+    /// Returns the number of commands waiting to be proposed.
     pub fn queued(&self) -> usize {
         self.queue.len()
     }
 
-    /// Slots proposed and not known chosen.
+    /// Returns the number of slots that are proposed but not yet known to be chosen.
     pub fn in_flight(&self) -> usize {
         match &self.phase {
             Phase::Leading(leading) => leading.batches.iter().map(|b| b.entries.len()).sum(),
@@ -189,8 +193,7 @@ impl<V: Value> Proposer<V> {
         }
     }
 
-    /// Takes note of a ballot. Answers whether another process issues ballots under this proposer's
-    /// id.
+    /// Records a ballot. Returns true if it shows that another process uses this proposer's ID.
     pub(super) fn see(&mut self, ballot: Ballot) -> bool {
         let clash = self.issued
             && ballot > self.highest
@@ -200,8 +203,8 @@ impl<V: Value> Proposer<V> {
         clash
     }
 
-    /// Neither leads nor campaigns any longer. Commands in the queue are given up; the nodes that
-    /// hold their requests propose them again.
+    /// Stops leading or campaigning. Queued commands are dropped, and the nodes that received them
+    /// from clients retry them.
     pub(super) fn stop(&mut self, why: Option<StepDown>, out: &mut Outbox<'_, V>) {
         match &self.phase {
             Phase::Idle => return,
@@ -219,7 +222,7 @@ impl<V: Value> Proposer<V> {
         self.queue.clear(out);
     }
 
-    /// Proposes what waits, as far as the pipeline and the window allow.
+    /// Proposes the waiting entries, as far as the pipeline and the window allow.
     pub(super) fn flush(
         &mut self,
         chosen: Slot,
@@ -237,7 +240,7 @@ impl<V: Value> Proposer<V> {
             let end = last.map_or(window_end, |last| last.min(window_end));
             let room = end.0.saturating_sub(leading.next.previous().0);
             let has_own = !leading.recovered.is_empty() || !leading.own.is_empty();
-            // Behind large values, a small command would wait to share the next large one's batch.
+            // Do not hold small commands behind large values, or they would join a large batch.
             let is_behind_values = leading.batches.iter().any(Batch::ends_with_large_value);
             let is_due = has_own || is_behind_values || self.queue.holds(WORTH_A_BATCH);
             let may_wait = !is_due && last.is_none();
@@ -268,7 +271,7 @@ impl<V: Value> Proposer<V> {
                     *acceptor == out.me || !behind.contains(acceptor),
                 );
             }
-            // Those that only the next configuration names need not fetch what they hear now.
+            // Include the members of the next configuration, so that they need not fetch later.
             let newest = configurations.newest();
             let peers = governing.participants().chain(newest.participants());
             let peers = peers.filter(|id| !behind.contains(id));
@@ -282,8 +285,9 @@ impl<V: Value> Proposer<V> {
         }
     }
 
-    /// Up to `room` entries, and how many of them are commands. Behind a change of the members the
-    /// slots are filled with no-ops: reads wait until they are chosen, and commands may be large.
+    /// Builds a batch of up to `room` entries, and returns it with its number of commands. While a
+    /// membership change is pending (`fills`), the slots are filled with no-ops, because reads wait
+    /// for these slots and commands may be large.
     fn next_batch(
         &mut self,
         room: usize,
@@ -322,7 +326,8 @@ impl<V: Value> Proposer<V> {
         (entries, commands)
     }
 
-    /// The same of the urgent commands, in a batch that needs no bulk lane.
+    /// Like `next_batch`, but takes only urgent commands, and keeps the batch small enough to avoid
+    /// the connection for large messages.
     fn urgent_batch(
         &mut self,
         room: usize,
@@ -345,10 +350,10 @@ impl<V: Value> Proposer<V> {
         (entries, commands)
     }
 
-    /// Whether what was chosen at `slot` shows that another node leads under a higher ballot: it is
-    /// not what this leader proposed there, nor what it is about to propose. Such a leader must
-    /// fall silent at once: a node that holds its proposal would take "chosen up to here" to mean
-    /// that this proposal was chosen.
+    /// Returns whether the entry chosen at `slot` differs from the entry that this leader proposed,
+    /// or is about to propose, for that slot. If so, another node leads with a higher ballot, and
+    /// this leader must step down immediately. Otherwise a follower would interpret this leader's
+    /// `Chosen` message as confirming the wrong value.
     pub(super) fn is_overruled(&self, slot: Slot, entry: &Entry<V>) -> bool {
         let Phase::Leading(leading) = &self.phase else { return false };
         let proposed = match slot.0.checked_sub(leading.next.0) {
@@ -361,7 +366,7 @@ impl<V: Value> Proposer<V> {
         proposed.is_none_or(|proposed| **proposed != *entry)
     }
 
-    /// The highest slot proposed in this ballot; a read that starts now waits for it.
+    /// Returns the highest slot proposed under this ballot, which is the read index for new reads.
     pub(super) fn last_proposed(&self) -> Slot {
         match &self.phase {
             Phase::Leading(leading) => leading.next.previous(),
@@ -369,7 +374,8 @@ impl<V: Value> Proposer<V> {
         }
     }
 
-    /// How deep its queues are. `votes` is how many all acceptors together may hold.
+    /// Returns the lengths and limits of the proposer's queues. `votes` is the maximum number of
+    /// votes that all acceptors together may hold.
     pub(super) fn depths(&self, votes: usize) -> Vec<Depth> {
         let found = match &self.phase {
             Phase::Preparing(preparing) => preparing.found.len(),
@@ -389,7 +395,7 @@ impl<V: Value> Proposer<V> {
         ]
     }
 
-    /// Panics when the proposer broke a rule of its own.
+    /// Panics if an invariant of the proposer is violated.
     pub(super) fn invariants(&self, chosen: Slot, window: u64) {
         if let Phase::Leading(leading) = &self.phase {
             assert!(leading.ballot.number.proposer() == self.id, "leads under a foreign ballot");

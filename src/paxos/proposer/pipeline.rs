@@ -1,10 +1,9 @@
-//! Batches of proposals on their way to the acceptors, and when one is sent again.
+//! Tracks the batches of proposals in flight, and retransmits them.
 //!
-//! What is sent may be lost with a connection, so a batch is repeated to each acceptor that has not
-//! voted for it. Repeating costs as much as sending, and on a slow link it takes the place of what
-//! would have arrived. So it is done for each acceptor alone, after waits that double and begin
-//! with the time that the acceptor has been taking of late, and never while earlier messages to it
-//! still wait to be sent.
+//! Messages can be lost when a connection breaks, so a batch is resent to each acceptor that has
+//! not voted for it. On a slow link, a retransmission takes bandwidth from useful data. Each
+//! acceptor therefore has its own timeout, which is based on its recent response times and doubles
+//! with each retry. A batch is not resent while earlier messages to that acceptor are still queued.
 
 use super::flight::Capacity;
 use super::{Leading, Phase, Proposer};
@@ -18,29 +17,30 @@ use crate::paxos::timing::Timing;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The longest wait before a batch is sent again, in request timeouts, unless the acceptor is known
-/// to take longer.
+/// The cap on the retransmission timeout, in request timeouts. It does not apply to an acceptor
+/// that is known to take longer.
 const RESEND_REQUESTS_MAX: u32 = 16;
 
-/// An acceptor may take so many times as long as it did of late before it is sent a batch again.
+/// The retransmission timeout, as a multiple of the acceptor's recent response time.
 const VOTING_TIMES: u32 = 2;
 
-/// The least wait, in heartbeats.
+/// The minimum retransmission timeout, in heartbeat intervals.
 const RESEND_HEARTBEATS_MIN: u32 = 2;
 
-/// What an acceptor took to vote counts less with each faster vote: by one part in so many.
+/// Each faster vote reduces an acceptor's estimated response time by `1 / VOTING_DECAY`.
 const VOTING_DECAY: u32 = 8;
 
-/// The leader notes the end of the chosen prefix after so many election timeouts: a second on a
-/// fast network. A node that lacks the slot noted before the last one is far behind.
+/// The interval at which the leader samples the end of the chosen prefix, in election timeouts (one
+/// second on a fast network). A node that has not reached the older of the last two samples is far
+/// behind.
 const NOTE_CHOSEN_ELECTIONS: u32 = 4;
 
-/// The end of the chosen prefix a while ago.
+/// The last two samples of the end of the chosen prefix.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub(crate) struct EarlierChosen {
     older: Slot,
     newer: Slot,
-    /// Ticks since the newer one was noted.
+    /// Ticks since `newer` was sampled.
     age: u32,
 }
 
@@ -53,43 +53,45 @@ impl EarlierChosen {
     }
 }
 
-/// One batch on its way.
+/// A batch of proposals in flight.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Batch<V> {
     pub(crate) first: Slot,
     pub(crate) entries: Vec<Arc<Entry<V>>>,
-    /// The tick at which it was proposed.
+    /// The tick at which the batch was proposed.
     pub(crate) proposed: u64,
-    /// The weight of its entries, and of those that were in flight then.
+    /// The size of the entries. `bytes_ahead` is the amount that was already in flight before them.
     pub(crate) bytes: usize,
     pub(crate) bytes_ahead: usize,
     pub(super) place: Capacity,
-    /// The acceptors that have not voted for all of it yet.
+    /// The acceptors that have not voted for the whole batch yet.
     unanswered: BTreeMap<NodeId, Unanswered>,
 }
 
-/// A batch that an acceptor has not answered.
+/// The retransmission state of one batch for one acceptor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct Unanswered {
-    /// Ticks since it was sent last.
+    /// Ticks since the batch was last sent.
     age: u32,
-    /// Whether it was sent more than once, so that a vote may answer an earlier copy.
+    /// Whether the batch was sent more than once, so that a vote may belong to an earlier copy.
     is_repeated: bool,
-    /// Whether a copy may be on its way. Otherwise a needed vote is asked for despite a backlog.
+    /// Whether a copy may be in transit. If not, and the vote is needed, the batch is sent even
+    /// while other messages to the acceptor are queued.
     is_under_way: bool,
-    /// Ticks until it is sent again.
+    /// Ticks until the batch is resent.
     left: u32,
-    /// How long it waited for that.
+    /// The current retransmission timeout, in ticks.
     wait: u32,
 }
 
 impl Unanswered {
-    /// How long the acceptor took, when it was known to take `voting` ticks before.
+    /// Estimates the acceptor's response time for this batch. `voting` is the previous estimate.
     ///
-    /// The time since a batch was sent first would include what lost copies waited for. Each loss
-    /// would then make the next wait longer, without end. So an answer counts from the last copy,
-    /// unless it came too soon for that: then it answers an earlier one, and the acceptor takes a
-    /// little longer than was known. A batch that is not repeated measures it exactly.
+    /// Measuring from the first transmission would include the timeouts of lost copies, so every
+    /// loss would lengthen the next timeout, without limit. The time is therefore measured from the
+    /// last copy. If the vote arrived too soon to belong to that copy, it belongs to an earlier
+    /// one, and the estimate is raised slightly. A batch that was sent only once gives an exact
+    /// measurement.
     fn took(&self, voting: u32) -> u32 {
         if self.is_repeated && self.age < voting && !planted!(LossesTakenForSlowness) {
             voting + voting.div_ceil(VOTING_DECAY)
@@ -104,19 +106,19 @@ impl<V> Batch<V> {
         Slot(self.first.0 + self.entries.len() as u64 - 1)
     }
 
-    /// Whether this acceptor's vote is missing.
+    /// Returns whether the vote of `acceptor` is still missing.
     pub(crate) fn awaits(&self, acceptor: NodeId) -> bool {
         self.unanswered.contains_key(&acceptor)
     }
 
-    /// Unless this acceptor votes within so many ticks, it is sent the batch (again).
+    /// Schedules the batch to be sent to `acceptor` unless it votes within `wait` ticks.
     pub(super) fn await_vote(&mut self, acceptor: NodeId, wait: u32, is_under_way: bool) {
         let unanswered = Unanswered { age: 0, is_repeated: false, is_under_way, left: wait, wait };
         self.unanswered.insert(acceptor, unanswered);
     }
 
-    /// Time passes. Answers the acceptors to which it is to be sent again. A quorum can do without
-    /// those that are `spared`.
+    /// Advances the timers by one tick, and returns the acceptors to which the batch must be
+    /// resent. `spared` holds the acceptors that are not needed for a quorum.
     fn due(
         &mut self,
         request: u32,
@@ -149,7 +151,7 @@ impl<V> Batch<V> {
 }
 
 impl<V: Value> Batch<V> {
-    /// The next batch of this leader.
+    /// Creates a batch that starts at the leader's next free slot.
     pub(super) fn new(
         leading: &Leading<V>,
         entries: Vec<Arc<Entry<V>>>,
@@ -167,11 +169,12 @@ impl<V: Value> Batch<V> {
 }
 
 impl<V> Leading<V> {
-    /// The nodes that have no use yet for a batch that begins at `first`: they are seconds
-    /// behind, or so many slots that they would neither vote for it nor keep it, and must fetch
-    /// what comes before. On a full line the batch would take the place of what they fetch. An
-    /// acceptor whose vote a quorum may need is none of them. Those that were left out get the
-    /// batch like one that was lost, if it is not chosen by then.
+    /// Returns the nodes that are too far behind to use a batch that starts at `first`.
+    ///
+    /// These nodes lag by seconds, or by so many slots that they would discard the batch. They must
+    /// fetch earlier entries first, and on a saturated link the batch would slow that down. The set
+    /// is empty if the remaining acceptors do not form a quorum. A skipped acceptor gets the batch
+    /// through retransmission, unless the batch is chosen before then.
     pub(super) fn too_far_behind(
         &self,
         first: Slot,
@@ -199,8 +202,9 @@ impl<V> Leading<V> {
 }
 
 impl<V: Value> Proposer<V> {
-    /// How long to wait for an acceptor's vote before a batch of this size is sent to it again.
-    /// A large one takes longer than the small ones by which the acceptor may be known.
+    /// Returns the retransmission timeout for a batch of `bytes` bytes to `acceptor`. Large batches
+    /// have a higher minimum, because the acceptor's response time may have been measured with
+    /// small batches.
     pub(super) fn vote_wait(&self, acceptor: NodeId, bytes: usize, timing: Timing) -> u32 {
         let Phase::Leading(leading) = &self.phase else { return timing.request };
         let voting = leading.followers.get(&acceptor).map_or(0, |follower| follower.voting);
@@ -214,7 +218,7 @@ impl<V: Value> Proposer<V> {
         least.max(voting.saturating_mul(VOTING_TIMES))
     }
 
-    /// An acceptor voted for these slots.
+    /// Handles an acceptor's vote for the slots `first..=last`.
     pub(crate) fn on_accepted(
         &mut self,
         from: NodeId,
@@ -231,13 +235,14 @@ impl<V: Value> Proposer<V> {
                 && let Some(follower) = leading.followers.get_mut(&from)
             {
                 let before = follower.voting - follower.voting.div_ceil(VOTING_DECAY);
-                // At least one tick, for none means that nothing is known.
+                // Use at least one tick, because zero means that there is no measurement.
                 follower.voting = before.max(unanswered.took(follower.voting)).max(1);
             }
         }
     }
 
-    /// A link to this peer stands again: what was sent over the one before may be lost.
+    /// Schedules a retransmission after `peer` reconnects, because messages on the old connection
+    /// may be lost.
     pub(crate) fn send_anew(&mut self, peer: NodeId) {
         let Phase::Leading(leading) = &mut self.phase else { return };
         for batch in &mut leading.batches {
@@ -247,7 +252,7 @@ impl<V: Value> Proposer<V> {
         }
     }
 
-    /// Sends again what has waited for votes for too long.
+    /// Resends the batches whose retransmission timeouts have expired.
     pub(crate) fn resend(
         &mut self,
         chosen: Slot,
@@ -269,7 +274,7 @@ impl<V: Value> Proposer<V> {
     }
 }
 
-/// Sends a batch to these nodes.
+/// Sends a batch to the nodes in `to`.
 pub(crate) fn send<V: Value>(
     ballot: Ballot,
     batch: &Batch<V>,

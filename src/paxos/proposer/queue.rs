@@ -1,13 +1,18 @@
-//! Commands that wait at the leader for a place in a batch.
+//! The leader's queue of commands that are waiting to be proposed.
 //!
-//! The queue is bounded in entries, in bytes and in time. A command whose client will have given up
-//! before it is chosen is dropped unproposed: its slot goes to a client that still waits. From then
-//! on until the queue is empty, a command that has waited for a quarter of its spare time is passed
-//! by those that have waited less than that. Otherwise a lasting overload would serve each command
-//! at its last moment, and a slow clock or a long way back would make every answer late.
+//! The queue limits the number of commands, their total size and their waiting time. A command is
+//! *late* if it cannot be chosen before its client's deadline. Late commands are dropped, so that
+//! their slots go to clients that are still waiting.
 //!
-//! Of the commands that [go alone](Value::goes_alone), one at a time is proposed and not applied.
-//! The others wait here and are passed, so that a renewal need not wait for all of them.
+//! After dropping a late command, the queue is *overloaded* until it becomes empty. During
+//! overload, newer commands overtake any command that has used a quarter of its *slack* (its
+//! timeout minus the expected time to complete it). Otherwise, sustained overload would serve every
+//! command just before its deadline, and a slow clock or a slow return path would make every
+//! response late.
+//!
+//! [Expensive commands](Value::goes_alone) are proposed one at a time, each after the previous one
+//! has been applied. Other commands overtake them, so that a lease renewal does not wait for them
+//! all.
 
 use crate::paxos::ballot::Slot;
 use crate::paxos::depths::Depth;
@@ -16,32 +21,33 @@ use crate::paxos::message::{RequestNumber, Value};
 use crate::paxos::outbox::Outbox;
 use std::collections::{BTreeSet, VecDeque};
 
-/// Commands that may wait. Beyond that a command is refused, and the node that holds the request
-/// tries again.
+/// The maximum number of queued commands. Further commands are rejected, and the node that holds
+/// the request retries.
 const ENTRIES_MAX: usize = 16 * 1024;
 
-/// Bytes of commands that may wait, for the same reason.
+/// The maximum total size of the queued commands.
 const BYTES_MAX: usize = 32 << 20;
 
-/// Places and bytes beyond these, for urgent commands.
+/// Additional capacity, in commands and in bytes, that is reserved for urgent commands.
 const URGENT_ENTRIES_MAX: usize = 256;
 const URGENT_BYTES_MAX: usize = 4 << 20;
 
-/// A command needs the time that the last batch took, and one part in so many more for the way
-/// back to its client.
+/// A command is expected to take as long as the last batch, plus `1 / RETURN_PART` of that time for
+/// the response to reach the client.
 const RETURN_PART: u64 = 4;
 
-/// Under overload a command is passed after one part in so many of its spare time. Answers are
-/// then in time even if this node takes the client's time for twice of what it is.
+/// During overload, a command is overtaken after `1 / PASSED_AFTER_PART` of its slack. Responses
+/// then arrive in time even if this node overestimates the client's remaining time by a factor of
+/// two.
 const PASSED_AFTER_PART: u64 = 4;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Waiting<V> {
-    /// None if it came from a peer.
+    /// `None` if a peer forwarded the command.
     token: Option<Token>,
     command: V,
     goes_alone: bool,
-    /// The tick at which it came, and the one at which its client gives up, if it said so.
+    /// The arrival tick and the deadline tick, if the command has a deadline.
     ticks: Option<(u64, u64)>,
 }
 
@@ -50,13 +56,13 @@ impl<V: Value> Waiting<V> {
         self.ticks.map(|(_, ends)| ends)
     }
 
-    /// Whether overload may change its place in the queue.
+    /// Returns whether overload may change the command's position in the queue.
     fn is_ordinary(&self) -> bool {
         !self.goes_alone && !self.command.is_urgent()
     }
 }
 
-/// What a command's wait so far means for it.
+/// Whether a command keeps its position, is overtaken (`Passed`), or is dropped (`Late`).
 #[derive(PartialEq, Eq)]
 enum Standing {
     InTime,
@@ -64,22 +70,23 @@ enum Standing {
     Late,
 }
 
-/// The commands that wait, the urgent ones first.
+/// The queued commands, with urgent commands first.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct CommandQueue<V> {
     waiting: VecDeque<Waiting<V>>,
-    /// Those that have waited long under overload, in the order of their deadlines.
+    /// The commands that were overtaken during overload, ordered by deadline.
     passed: VecDeque<Waiting<V>>,
     bytes: usize,
-    /// The requests of the commands that wait, and of those proposed and not known chosen.
+    /// The requests that are queued or in flight. Used to drop duplicates.
     held: BTreeSet<RequestNumber>,
     /// Ticks since the queue was made.
     now: u64,
-    /// Ticks that the last batch took until it was chosen.
+    /// The ticks that the last batch took to be chosen.
     choosing: u64,
-    /// A late command was dropped since the queue was last empty, or left a slot unused.
+    /// Set when a late command is dropped. Cleared when the queue is empty or has nothing to
+    /// propose.
     is_overloaded: bool,
-    /// The slot of the last command that went alone.
+    /// The slot of the last expensive command.
     alone: Slot,
 }
 
@@ -101,7 +108,7 @@ impl<V: Value> CommandQueue<V> {
         self.waiting.len() + self.passed.len()
     }
 
-    /// Whether so many commands wait, or so many bytes.
+    /// Returns whether the queue holds at least `commands` commands or `bytes` bytes.
     pub(super) fn holds(&self, (commands, bytes): (usize, usize)) -> bool {
         self.len() >= commands || self.bytes >= bytes
     }
@@ -114,9 +121,11 @@ impl<V: Value> CommandQueue<V> {
         self.now += 1;
     }
 
-    /// A command from a peer has no token: without room it is dropped, and its origin asks again.
-    /// A node that waits long sends its requests again, and on a slow link each would take the
-    /// place of a new one: what is held already is not proposed twice.
+    /// Adds a command. If the queue is full, a local command is rejected. A forwarded command,
+    /// which has no token, is dropped silently, and its origin retries.
+    ///
+    /// Duplicates of queued or in-flight requests are ignored. Nodes resend requests after a
+    /// timeout, and on a slow link the duplicates would displace new commands.
     pub(crate) fn push(&mut self, token: Option<Token>, mut command: V, out: &mut Outbox<'_, V>) {
         let goes_alone = command.goes_alone();
         let ticks = command.take_ticks_left().map(|left| (self.now, self.now.saturating_add(left)));
@@ -146,8 +155,8 @@ impl<V: Value> CommandQueue<V> {
         }
     }
 
-    /// The command for `slot`: the next one that can still be chosen in time, and may go while the
-    /// leader has applied so far.
+    /// Removes and returns the command to propose for `slot`. Drops late commands, and skips
+    /// expensive commands until `applied` reaches the slot of the previous expensive command.
     pub(super) fn pop(&mut self, slot: Slot, applied: Slot, out: &mut Outbox<'_, V>) -> Option<V> {
         self.drop_late(out);
         let at = self.waiting.iter().position(|it| !it.goes_alone || applied >= self.alone);
@@ -165,7 +174,7 @@ impl<V: Value> CommandQueue<V> {
         Some(command)
     }
 
-    /// The next command, if it is urgent.
+    /// Removes and returns the next command if it is urgent.
     pub(super) fn pop_urgent(&mut self, out: &mut Outbox<'_, V>) -> Option<V> {
         self.drop_late(out);
         let Waiting { command, .. } = self.waiting.pop_front_if(|it| it.command.is_urgent())?;
@@ -173,26 +182,28 @@ impl<V: Value> CommandQueue<V> {
         Some(command)
     }
 
-    /// Passing is to shorten the wait. A command that is in time only because of a longer timeout
-    /// does not pass, or such clients would starve all others.
+    /// Returns whether `next` may overtake the commands in `passed`. An ordinary command must
+    /// really have waited only briefly. A longer timeout is not enough, or clients with long
+    /// timeouts would starve all others.
     fn goes_before_passed(&self, next: &Waiting<V>) -> bool {
         let Some(ticks) = self.passed.back().and_then(|it| it.ticks) else { return true };
         let wait_max = self.passed_after(ticks);
         !next.is_ordinary() || next.ticks.is_some_and(|(since, _)| self.now - since <= wait_max)
     }
 
-    /// The wait after which a command may be passed, by the ticks of its arrival and its deadline.
+    /// Returns the wait after which a command may be overtaken, given its arrival and deadline
+    /// ticks.
     fn passed_after(&self, (came, ends): (u64, u64)) -> u64 {
         (ends - came).saturating_sub(self.time_needed()) / PASSED_AFTER_PART
     }
 
-    /// Ticks from a proposal until its client has the answer.
+    /// Returns the expected ticks from proposing a command until its client has the response.
     fn time_needed(&self) -> u64 {
         self.choosing + self.choosing / RETURN_PART
     }
 
-    /// A command that has not had to wait is tried whatever the last batch took, or one slow batch
-    /// would stop all writes.
+    /// Classifies a command by its waiting time. A command that arrived in this tick is always in
+    /// time, or one slow batch would block all further writes.
     fn standing(&self, waiting: &Waiting<V>) -> Standing {
         let ticks = waiting.ticks.filter(|_| !planted!(LateCommandsProposed));
         let Some((came, ends)) = ticks.filter(|(came, _)| *came < self.now) else {
@@ -208,7 +219,7 @@ impl<V: Value> CommandQueue<V> {
         }
     }
 
-    /// Drops the late commands at the front, and sets aside those that are to be passed.
+    /// Drops the late commands at the front of the queue, and moves overtaken commands to `passed`.
     pub(super) fn drop_late(&mut self, out: &mut Outbox<'_, V>) {
         let mut at = 0;
         while let Some(waiting) = self.waiting.get(at) {
@@ -234,7 +245,7 @@ impl<V: Value> CommandQueue<V> {
     }
 
     fn refuse(&mut self, late: Waiting<V>, out: &mut Outbox<'_, V>) {
-        // One that goes alone waits for its turn, not because of the load.
+        // Expensive commands wait for each other, so a late one does not indicate overload.
         self.is_overloaded |= !late.goes_alone;
         self.bytes -= late.command.weight();
         self.release(&late.command);
@@ -243,26 +254,26 @@ impl<V: Value> CommandQueue<V> {
         }
     }
 
-    /// A batch that was proposed at this tick is chosen.
+    /// Records that the batch proposed at tick `proposed` has been chosen.
     pub(crate) fn chosen(&mut self, proposed: u64) {
         self.choosing = self.now - proposed;
     }
 
-    /// Another copy of this command may be proposed from now on.
+    /// Stops treating copies of `command` as duplicates.
     pub(crate) fn release(&mut self, command: &V) {
         if let Some(request) = command.request() {
             self.held.remove(&request);
         }
     }
 
-    /// A new ballot begins: only the commands that wait are held from now on.
+    /// Resets the state for a new ballot. Requests that were in flight may be proposed again.
     pub(crate) fn restart(&mut self) {
         let all = self.passed.iter().chain(&self.waiting);
         self.held = all.filter_map(|waiting| waiting.command.request()).collect();
         (self.choosing, self.is_overloaded, self.alone) = (0, false, Slot(0));
     }
 
-    /// Gives all commands up; the nodes that hold their requests propose them again.
+    /// Drops all commands. The nodes that hold the requests retry them.
     pub(crate) fn clear(&mut self, out: &mut Outbox<'_, V>) {
         self.bytes = 0;
         self.held.clear();
@@ -289,8 +300,8 @@ mod tests {
     use crate::paxos::outbox::Loopback;
     use crate::paxos::record::LogPosition;
 
-    /// Capitals go alone; `r`, `1` and `5` are urgent. The client of `L` gives up at once, and that
-    /// of a digit after so many ticks.
+    /// Characters serve as test commands. Capital letters are expensive, and `r`, `1` and `5` are
+    /// urgent. `L` has a timeout of zero, and a digit has a timeout of that many ticks.
     impl Value for char {
         fn weight(&self) -> usize {
             1
@@ -327,8 +338,9 @@ mod tests {
         assert_eq!(queue.len(), 0);
     }
 
-    /// What is proposed if the commands arrive so, with a tick for each dot and a slot for each
-    /// comma, and with slots for all at the end.
+    /// Runs a script and returns the commands in the order proposed. A dot is a tick, a comma
+    /// proposes one command, and any other character is an arriving command. At the end, the queue
+    /// is drained.
     fn proposed(arrivals: &str) -> String {
         let (loopback, effects) = (&mut Loopback::default(), &mut Effects::new(LogPosition(0)));
         let out = &mut Outbox { me: NodeId(1), loopback, effects };

@@ -1,28 +1,31 @@
 //! Linearizable reads without a log entry: a round of heartbeats shows that no newer leader exists.
 //!
-//! The index of a round is the highest slot that the leader has proposed when the round starts.
-//! Every write whose outcome a client could have seen by then lies at or below it. The round counts
-//! once more than N − Q1 acceptors acknowledge it whose promise is not above the leader's ballot:
-//! any phase-1 quorum contains one of them, so no other leader was elected before the round began.
-//! (Raft's ReadIndex, Ongaro's thesis §6.4, with the quorum that flexible sizes ask for.)
+//! The read index of a round is the highest slot that the leader has proposed when the round
+//! starts. Every write whose result a client could have seen by then is at or below that slot.
 //!
-//! No clock is involved, and no lease. The cost is one round trip, shared by every read that
-//! arrived before the round started.
+//! The round is confirmed once more than N − Q1 acceptors acknowledge it without having promised a
+//! higher ballot, where N is the number of acceptors and Q1 is the phase-1 quorum size. Every
+//! phase-1 quorum contains one of these acceptors, so no other leader was elected before the round
+//! began. This is Raft's ReadIndex (Ongaro's thesis §6.4), adapted to flexible quorums.
+//!
+//! No clock or lease is involved. The cost is one round trip, shared by all reads that arrived
+//! before the round started.
 
 use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::depths::Depth;
 
-/// Readers that may wait at the leader. Nodes ask once for all of their clients' reads, so this is
-/// far above what members can cause; beyond it a reader asks again.
+/// The maximum number of read requests waiting at the leader. Each node sends one request for all
+/// of its clients' reads, so the limit is far above normal use. Further requests are dropped and
+/// retried.
 const READERS_MAX: usize = 4096;
 
-/// Where the answer goes.
+/// A read request, with the route for its response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct Reader {
     pub(crate) origin: NodeId,
     pub(crate) token: u64,
-    /// The node that passed the question on, and passes on the answer: the origin may have no other
-    /// way.
+    /// The node that delivered the request. The response returns through this node, because the
+    /// origin may not be directly reachable.
     pub(crate) via: NodeId,
 }
 
@@ -42,7 +45,7 @@ pub(crate) struct Reads {
 }
 
 impl Reads {
-    /// A read arrived; it joins the next round, never the one under way.
+    /// Queues a read for the next round. A read must never join the round in progress.
     pub(crate) fn push(&mut self, reader: Reader) {
         if planted!(ReadJoinsRound)
             && let Some(round) = &mut self.under_way
@@ -53,41 +56,43 @@ impl Reads {
         }
     }
 
-    /// How many readers wait. Those of a round that a ballot's end broke off join those that wait.
+    /// Returns the number of readers and its limit. The limit is doubled because the readers of an
+    /// aborted round rejoin the queue.
     pub(crate) fn depth(&self) -> Depth {
         let under_way = self.under_way.as_ref().map_or(0, |round| round.readers.len());
         Depth::new("readers waiting", self.waiting.len() + under_way, 2 * READERS_MAX)
     }
 
-    /// Whether a round should start.
+    /// Returns whether a round should start.
     pub(crate) fn wants_round(&self) -> bool {
         self.under_way.is_none() && !self.waiting.is_empty()
     }
 
-    /// A round starts: all waiting readers join it.
+    /// Starts a round for all waiting readers.
     pub(crate) fn start(&mut self, round: u64, index: Slot) {
         let readers = std::mem::take(&mut self.waiting);
         self.under_way = Some(Round { round, index, readers });
     }
 
-    /// The round that readers wait for.
+    /// Returns the number of the round in progress.
     pub(crate) fn awaited(&self) -> Option<u64> {
         self.under_way.as_ref().map(|round| round.round)
     }
 
-    /// The round under way is confirmed.
+    /// Completes the round in progress, and returns its read index and readers.
     pub(crate) fn confirmed(&mut self) -> (Slot, Vec<Reader>) {
         self.under_way.take().map_or((Slot(0), Vec::new()), |round| (round.index, round.readers))
     }
 
-    /// The ballot ended: readers of the round under way wait for the next ballot's first round.
+    /// Aborts the round in progress when the ballot changes. Its readers wait for the next round.
     pub(crate) fn restart(&mut self) {
         if let Some(round) = self.under_way.take() {
             self.waiting.splice(0..0, round.readers);
         }
     }
 
-    /// This node leads no longer: readers ask again elsewhere. Answers the node's own.
+    /// Drops all readers when this node steps down, and returns the tokens of this node's own
+    /// reads. The readers retry with the next leader.
     pub(crate) fn stop(&mut self, me: NodeId) -> Vec<u64> {
         self.restart();
         let mine = self.waiting.drain(..).filter(|reader| reader.origin == me);

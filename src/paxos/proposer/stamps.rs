@@ -1,13 +1,14 @@
-//! What a leader adds to the entries that it proposes first: replicated time, and its mark.
+//! Adds a timestamp and a leader's mark to each new entry.
 //!
-//! A leader stamps nothing, and proposes no command, until its node has applied the leader's first
-//! no-op. Only then has the node's clock seen every stamp of earlier leaders. Nor does it stamp
-//! while its node is busy with a large slot: no renewal could be answered, so that time must not
-//! count for leases.
+//! Timestamps carry the replicated time, by which leases expire. A leader neither timestamps
+//! entries nor proposes commands until it has applied the no-op that starts its term. Only then has
+//! its clock seen all timestamps of earlier leaders. It also pauses while it applies a large entry,
+//! because it cannot serve lease renewals then, so that time must not count against leases.
 //!
-//! From cluster version 4 on, commands, ticks and the first no-op carry a [`Mark`]. Phase 1 treats
-//! them like any other value. The state machine uses the mark to skip what an earlier leader left
-//! behind: see `store::order`.
+//! At cluster version 4 and later, commands, time-only entries and the first no-op carry a
+//! [`Mark`], which identifies the leader's term. Phase 1 treats marked entries like any other
+//! value. The state machine uses the mark to skip stale entries of earlier leaders; see
+//! `store::order`.
 
 use super::mark::{Leadership, Mark};
 use super::{Leading, Phase, Proposer};
@@ -16,28 +17,29 @@ use crate::paxos::message::{Entry, Payload, Value};
 use crate::paxos::replica::Replica;
 use std::sync::Arc;
 
-/// What the driver knows of the state machine and its clock.
+/// The status of the state machine and its clock, as reported by the node's event loop (the
+/// driver).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct Stamps {
-    /// Replicated time, as of now.
+    /// The current replicated time.
     pub(crate) now: ClusterTime,
-    /// The last slot that the clock has taken in.
+    /// The last applied slot, whose timestamp the clock has seen.
     pub(crate) applied: Slot,
-    /// Whether the cluster version has marks.
+    /// Whether the cluster version supports marks.
     pub(crate) has_marks: bool,
-    /// Whether chosen slots wait to be applied.
+    /// Whether timestamping is paused because chosen slots are waiting to be applied.
     pub(crate) is_paused: bool,
 }
 
 impl Default for Stamps {
-    /// Without a driver there is no state machine to wait for.
+    /// Returns values that never block proposals, for a replica that runs without a state machine.
     fn default() -> Stamps {
         Stamps { now: ClusterTime(0), applied: Slot(u64::MAX), has_marks: false, is_paused: false }
     }
 }
 
 impl<V: Value> Leading<V> {
-    /// Whether this leader may stamp entries, and so propose commands.
+    /// Returns whether this leader may timestamp entries, which it must do to propose commands.
     pub(super) fn may_stamp(&self, stamps: Stamps) -> bool {
         let has_seen_all = stamps.applied >= self.first_noop || planted!(StampsBeforeApplied);
         has_seen_all && (!stamps.is_paused || planted!(StampsDuringPause))
@@ -48,7 +50,8 @@ impl<V: Value> Leading<V> {
         stamps.has_marks.then(|| V::marked(command, Mark { leadership, applied })).flatten()
     }
 
-    /// Marks the first no-op. That must happen before any slot is compared with it.
+    /// Adds the mark to the leader's first no-op. This must happen before the no-op is compared
+    /// with a chosen entry.
     pub(crate) fn mark_first_noop(&mut self, stamps: Stamps) {
         let Some(mark) = self.marked(None, Slot(0), stamps) else { return };
         if let Some(first_noop) = self.recovered.back_mut() {
@@ -56,12 +59,14 @@ impl<V: Value> Leading<V> {
         }
     }
 
-    /// The entry for a command, or for a payload of the leader's own; a no-op is a tick.
+    /// Builds the entry for `payload`, with a timestamp and a mark. A no-op becomes a time-only
+    /// entry.
     pub(super) fn stamped(&self, payload: Payload<V>, stamps: Stamps) -> Arc<Entry<V>> {
         let marked = match &payload {
             Payload::Command(command) => self.marked(Some(command), stamps.applied, stamps),
             Payload::Noop => self.marked(None, stamps.applied, stamps),
-            // They have no place for a mark, and without one a stamp may be an old leader's.
+            // These payloads cannot carry a mark, and an unmarked timestamp could be a stale
+            // leader's.
             Payload::Configuration(_) | Payload::TruncationPoint(_) => {
                 let is_stamped = !stamps.has_marks && self.may_stamp(stamps);
                 let stamp = if is_stamped { stamps.now } else { ClusterTime(0) };
@@ -73,24 +78,23 @@ impl<V: Value> Leading<V> {
 }
 
 impl<V: Value> Replica<V> {
-    /// The driver's reading of replicated time, stamped on what this node proposes from now on.
+    /// Advances the replicated time that this node uses to timestamp its proposals.
     pub fn observe_time(&mut self, now: ClusterTime) {
         self.stamps.now = self.stamps.now.max(now);
     }
 
-    /// Like [`Replica::observe_time`], for a clock that may be set back.
+    /// Like [`Replica::observe_time`], but replaces all of `Stamps`, and may set the clock back.
     pub(crate) fn observe(&mut self, stamps: Stamps) {
         self.stamps = stamps;
     }
 
-    /// Whether this node proposed the slot's entry first, under the ballot that it leads with now.
+    /// Returns whether this leader created the entry in `slot` under its current ballot.
     pub(crate) fn has_stamped(&self, slot: Slot) -> bool {
         let phase = self.proposer.as_ref().map(|proposer| &proposer.phase);
         matches!(phase, Some(Phase::Leading(leading)) if slot > leading.first_noop)
     }
 
-    /// Proposes, as leader, an entry that only carries the time, unless other entries are on their
-    /// way.
+    /// If this node is the leader, proposes a time-only entry, unless other entries are in flight.
     pub(crate) fn propose_tick(&mut self) {
         let Some(leading) = self.proposer.as_mut().and_then(Proposer::leading_mut) else { return };
         if leading.may_stamp(self.stamps) && leading.batches.is_empty() && leading.own.is_empty() {

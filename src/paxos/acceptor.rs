@@ -1,14 +1,17 @@
-//! The acceptor: remembers what it promised and what it accepted, and nothing else.
+//! The Paxos acceptor, which stores its highest promise and its votes (accepted proposals).
 //!
-//! The two rules of "Paxos Made Simple" §2.2, for all slots at once:
+//! It applies the two rules of "Paxos Made Simple" §2.2 to all slots at once:
 //!
-//! * P1a: it accepts a proposal numbered *n* unless it has promised a higher one;
-//! * a promise reports every acceptance that a candidate might have to respect.
+//! * Accept a proposal numbered *n* unless a higher number has been promised (P1a).
+//! * In a promise, report every vote that the candidate might have to respect.
 //!
-//! It must never answer before the record behind the answer is durable (the outbox sees to that),
-//! lower its promise, or accept two values under one ballot. Votes for slots that its node knows to
-//! be chosen are let go: a promise covers those with its first unchosen slot instead, and the
-//! values stay in the log.
+//! The acceptor must never lower its promise, accept two values for a slot under one ballot, or
+//! respond before the corresponding log record is durable (`Outbox` enforces this). Once a slot is
+//! known to be chosen, its vote is dropped from memory, and the value remains in the log. Instead
+//! of such votes, a promise reports the first unchosen slot.
+//!
+//! The *window* (α) is the number of slots that a leader may propose beyond the chosen prefix. A
+//! *voter generation* is a random ID of the acceptor's log, which changes if the log is lost.
 
 use super::ballot::{Ballot, NodeId, Slot, VoterGeneration};
 use super::depths::Depth;
@@ -19,30 +22,30 @@ use super::record::{LogPosition, Record, Recovered};
 use super::slot_map::SlotMap;
 use std::sync::Arc;
 
-/// Votes kept for slots not known chosen, in windows (α): one above the chosen prefix, where a live
-/// leader works, and three beyond it, for an acceptor that lags. One that holds more learns what is
-/// chosen before it votes for new slots.
+/// The maximum number of votes for unchosen slots, in windows. The first window above the chosen
+/// prefix covers normal operation, and the other three allow the acceptor to lag. At the limit, the
+/// acceptor must catch up before it votes for new slots.
 pub(super) const VOTE_WINDOWS_MAX: u64 = 4;
 
-/// Bytes of votes kept for slots not known chosen: two seconds of a 1 Gbit/s link, and far above
-/// what a leader has in flight.
+/// The maximum total size of the votes for unchosen slots. This is two seconds of traffic at 1
+/// Gbit/s, and far more than a leader has in flight.
 const VOTE_BYTES_MAX: usize = 256 << 20;
 
-/// Bytes of votes in one part of a promise, so that a promise never becomes one enormous frame.
+/// A promise is split into parts with about this many bytes of votes, to keep frames small.
 const PROMISE_PART_BYTES: usize = 1 << 20;
 
 /// The promise and the votes of one node.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Acceptor<V> {
     generation: VoterGeneration,
-    /// Once the log is durable up to here, it says that it is the memory of this voter.
+    /// The voter generation survives a crash once the log is durable up to this position.
     since: LogPosition,
     promised: Ballot,
     votes: SlotMap<Vote<V>>,
     vote_bytes: usize,
 }
 
-/// How many votes an acceptor keeps at most.
+/// Returns the maximum number of votes that an acceptor keeps.
 pub(super) fn open_votes_max(window: usize) -> usize {
     usize::try_from(VOTE_WINDOWS_MAX).unwrap_or(usize::MAX).saturating_mul(window)
 }
@@ -55,7 +58,7 @@ pub(super) struct ProposedBatch<'a, V> {
 }
 
 impl<V: Value> Acceptor<V> {
-    /// An acceptor as its log left it.
+    /// Restores an acceptor from the state recovered from its log.
     pub(super) fn new(generation: VoterGeneration, recovered: &Recovered<V>) -> Acceptor<V> {
         let votes = SlotMap::from(recovered.votes.clone());
         let vote_bytes = votes.values().map(|vote| vote.entry.weight()).sum();
@@ -63,8 +66,8 @@ impl<V: Value> Acceptor<V> {
         Acceptor { generation, since, promised, votes, vote_bytes }
     }
 
-    /// A voter that never pledged anything, and begins by promising this. The log says so before
-    /// `since`.
+    /// Creates an acceptor with a new voter generation, no votes, and `promised` as its initial
+    /// promise. `since` is the log position just after the record of the new generation.
     pub(super) fn reborn(
         generation: VoterGeneration,
         since: LogPosition,
@@ -73,33 +76,34 @@ impl<V: Value> Acceptor<V> {
         Acceptor { generation, since, promised, votes: SlotMap::new(), vote_bytes: 0 }
     }
 
-    /// The highest ballot it promised.
+    /// Returns the highest promised ballot.
     pub fn promised(&self) -> Ballot {
         self.promised
     }
 
-    /// This life of its log.
+    /// Returns the voter generation.
     pub fn generation(&self) -> VoterGeneration {
         self.generation
     }
 
-    /// This life of its log, if the log still says so after a crash. No other node may hear of one
-    /// that could be gone: a configuration would name a voter that never comes back.
+    /// Returns the voter generation if it is durable. Peers must not learn of it earlier: after a
+    /// crash, a configuration could otherwise list a generation that no longer exists.
     pub(super) fn durable_generation(&self, durable: LogPosition) -> Option<VoterGeneration> {
         (self.since <= durable || planted!(VoterToldTooEarly)).then_some(self.generation)
     }
 
-    /// What it accepted last for a slot not known chosen.
+    /// Returns the latest vote for `slot`, unless the slot is known to be chosen.
     pub fn vote(&self, slot: Slot) -> Option<&Vote<V>> {
         self.votes.get(slot)
     }
 
-    /// How many slots it holds votes for.
+    /// Returns the number of slots for which the acceptor holds a vote.
     pub fn open_votes(&self) -> usize {
         self.votes.len()
     }
 
-    /// Phase 1b. `first_unchosen` is the first slot that this node does not know to be chosen.
+    /// Handles `Prepare` (phase 1b), and returns whether the ballot was promised. `first_unchosen`
+    /// is the first slot that this node does not know to be chosen.
     pub(super) fn on_prepare(
         &mut self,
         from: NodeId,
@@ -149,9 +153,9 @@ impl<V: Value> Acceptor<V> {
         true
     }
 
-    /// How many entries of the batch, from its first one on, may be accepted. A slot that was voted
-    /// for already costs nothing new, and neither it nor the first slot that is not known chosen is
-    /// ever refused for want of room: the votes of this very acceptor may be what a quorum lacks.
+    /// Returns how many leading entries of the batch fit within the limits on stored votes. The
+    /// limits never apply to a slot that already has a vote, or to the first unchosen slot, because
+    /// a quorum may need this acceptor's vote to make progress.
     fn accepts(&self, batch: &ProposedBatch<'_, V>, chosen: Slot, window: u64) -> usize {
         let held = self.votes.len() as u64 + batch.entries.len() as u64;
         if planted!(OldVotesRefused) {
@@ -161,7 +165,7 @@ impl<V: Value> Acceptor<V> {
         let lagging = Slot(chosen.0.saturating_add(window)).next();
         let beyond_max = window * (VOTE_WINDOWS_MAX - 1);
         let mut bytes = self.vote_bytes;
-        // Counted only where the bound may be near; that is seldom.
+        // Count the votes beyond the first window only near the limit, which is rare.
         let is_near = held > beyond_max;
         let mut beyond = if is_near { self.votes.rows_from(lagging).len() as u64 } else { 0 };
         let mut slot = batch.first;
@@ -180,12 +184,14 @@ impl<V: Value> Acceptor<V> {
         batch.entries.len()
     }
 
-    /// Phase 2b for a batch of slots. `chosen` is the end of the prefix that this node knows
-    /// chosen: votes in there are not recorded anew, because a quorum holds them already and no
-    /// promise reports them. `learners` receive the acceptance: the proposer, and the learners that
-    /// count votes. An acceptor with little room accepts a first part of the batch.
+    /// Handles `Accept` (phase 2b) for a batch of slots. If the acceptor is near its limits, it
+    /// accepts only a prefix of the batch.
     ///
-    /// Answers whether anything was accepted, or why the sender was wrong to send it.
+    /// `chosen` is the end of this node's chosen prefix. Votes up to that slot are not logged
+    /// again, because a quorum already holds them and no promise reports them. The `Accepted`
+    /// message goes to `learners`: the proposer and the learners that count votes.
+    ///
+    /// Returns whether any entry was accepted, or an error if the sender violated the protocol.
     pub(super) fn on_accept(
         &mut self,
         learners: impl IntoIterator<Item = NodeId>,
@@ -244,12 +250,12 @@ impl<V: Value> Acceptor<V> {
         Ok(true)
     }
 
-    /// What to tell a proposer that came too late.
+    /// Builds the response to a proposer whose ballot is below the promise.
     pub(super) fn refusal(&self, ballot: Ballot, hears: Option<Ballot>) -> Statement<V> {
         Statement::Refused { ballot, promised: self.promised, hears }
     }
 
-    /// Lets go of votes that are chosen.
+    /// Drops the votes for the slots up to `chosen`.
     pub(super) fn forget(&mut self, chosen: Slot) {
         let chosen = if planted!(VotesForgottenEarly) { chosen.next() } else { chosen };
         while let Some(vote) = self.votes.pop_up_to(chosen) {
@@ -257,12 +263,12 @@ impl<V: Value> Acceptor<V> {
         }
     }
 
-    /// How many slots it holds votes for, and how many at most.
+    /// Returns the number of stored votes and its limit.
     pub(super) fn depth(&self, window: usize) -> Depth {
         Depth::new("open votes", self.votes.len(), open_votes_max(window))
     }
 
-    /// Panics when the acceptor broke a rule of its own.
+    /// Panics if an invariant of the acceptor is violated.
     pub(super) fn invariants(&self, chosen: Slot) {
         if let Some(slot) = self.votes.first_slot() {
             assert!(slot > chosen, "a vote for slot {slot} outlived its choice at {chosen}");

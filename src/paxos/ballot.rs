@@ -1,58 +1,59 @@
 //! The numbers that identify nodes and order proposals and slots.
 //!
-//! A [`Ballot`] is the pair (proposal number, incarnation). The number is the user's formula,
-//! `counter × 100 + proposer id`; the incarnation is drawn at random when a process starts. The
-//! pair makes a ballot unique without a disk write before `Prepare` ("Paxos Made Simple" §2.2 asks
-//! only that different proposers choose from disjoint sets): a proposer that restarts, is cloned or
-//! shares its id by mistake has another incarnation, so it can never issue a ballot that was issued
-//! before.
+//! A [`Ballot`] is a pair of a proposal number and an incarnation. The proposal number is
+//! `counter × 100 + proposer id`, and the incarnation is a random number generated at process
+//! start. "Paxos Made Simple" §2.2 requires only that proposers choose their ballots from disjoint
+//! sets, and the pair guarantees this without a disk write before `Prepare`. A proposer that
+//! restarts, is cloned or accidentally shares its ID has a different incarnation, so it never
+//! reuses a ballot.
 //!
-//! The cost: a ballot is 16 bytes instead of 8, and two clones of one proposer duel until an
-//! operator separates them, instead of corrupting the log.
+//! The trade-off is that a ballot takes 16 bytes instead of 8. Two clones of a proposer cannot
+//! corrupt the log, but they compete for leadership until an operator intervenes.
 
 use std::fmt;
 
-/// Identity of a node, for ever: never reused, even after the node is removed.
+/// The permanent ID of a node. It is never reused, even after the node is removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct NodeId(pub u64);
 
-/// Identity of a cluster, drawn once at genesis.
+/// The random ID of a cluster, generated when the cluster is created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ClusterId(pub u128);
 
-/// A position in the replicated log. Slot 0 is the genesis; the first slot that is proposed for is
-/// 1.
+/// A position in the replicated log. Slot 0 stands for the initial state, and entries start at 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub struct Slot(pub u64);
 
-/// Replicated time in nanoseconds since genesis (not since any calendar's epoch).
+/// Replicated time, in nanoseconds since the cluster was created. It is unrelated to calendar time.
 ///
-/// Zero on an entry means that it carries no time; a node that applies entries keeps the largest
-/// stamp so far.
+/// An entry with time zero has no timestamp. A node that applies entries keeps the highest
+/// timestamp that it has seen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub struct ClusterTime(pub u64);
 
-/// Random tag of one life of an acceptor's log. Votes of a generation other than the one in the
-/// configuration do not count, so a node that lost its disk cannot vote twice.
+/// A random ID of an acceptor's log, which changes if the log is lost. A vote counts only if its
+/// generation matches the configuration, so a node that lost its disk cannot vote twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct VoterGeneration(pub u64);
 
-/// Random tag of one run of a process.
+/// A random ID that changes each time the process starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub struct Incarnation(pub u64);
 
-/// How many proposers share one counter: ids run from 0 to 99.
+/// The number of possible proposer IDs, which range from 0 to 99.
 pub const PROPOSERS_PER_COUNTER: u64 = 100;
 
-/// A counter further above the highest one seen is refused before it is stored: one corrupt or
-/// hostile frame with a huge number would otherwise end all elections for ever.
+/// How far a ballot's counter may exceed the highest counter seen so far. Higher ballots are
+/// rejected before they are stored. Otherwise, one corrupt or malicious frame could exhaust the
+/// counter and prevent all future elections.
 pub const COUNTER_JUMP_MAX: u64 = 1 << 32;
 
-/// The part of a proposal number that tells proposers apart, 0 to 99, unique among current members.
+/// The part of a proposal number that identifies the proposer. It ranges from 0 to 99, and is
+/// unique among the current members.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ProposerId(u8);
 
-/// Why a number is no proposal number.
+/// The reason why a proposal number cannot be built.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BallotError {
     /// A proposer id above 99.
@@ -77,7 +78,7 @@ impl fmt::Display for BallotError {
 impl std::error::Error for BallotError {}
 
 impl ProposerId {
-    /// Accepts 0 to 99.
+    /// Creates a proposer ID. Fails if `id` is above 99.
     pub fn new(id: u64) -> Result<ProposerId, BallotError> {
         match u8::try_from(id) {
             Ok(small) if id < PROPOSERS_PER_COUNTER => Ok(ProposerId(small)),
@@ -85,41 +86,41 @@ impl ProposerId {
         }
     }
 
-    /// The id as a plain number.
+    /// Returns the ID as an integer.
     pub fn value(self) -> u8 {
         self.0
     }
 }
 
-/// `counter × 100 + proposer id`.
+/// A proposal number, computed as `counter × 100 + proposer id`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub struct ProposalNumber(u64);
 
 impl ProposalNumber {
-    /// Takes a number as it came from a peer or a disk; every `u64` is one.
+    /// Wraps a number from a peer or from disk. Every `u64` is a valid proposal number.
     pub fn from_raw(raw: u64) -> ProposalNumber {
         ProposalNumber(raw)
     }
 
-    /// The whole number.
+    /// Returns the proposal number as an integer.
     pub fn value(self) -> u64 {
         self.0
     }
 
-    /// The counter in the formula; a higher one wins over every proposer id.
+    /// Returns the counter, which takes precedence over the proposer ID in comparisons.
     pub fn counter(self) -> u64 {
         self.0 / PROPOSERS_PER_COUNTER
     }
 
-    /// Whose number this is.
+    /// Returns the ID of the proposer that owns this number.
     pub fn proposer(self) -> ProposerId {
         ProposerId((self.0 % PROPOSERS_PER_COUNTER) as u8)
     }
 
-    /// The smallest number of `proposer` above this one.
+    /// Returns the smallest number above `self` that belongs to `proposer`.
     ///
     /// # Errors
-    /// [`BallotError::Exhausted`] when it would not fit in 64 bits.
+    /// Returns [`BallotError::Exhausted`] if the number would not fit in 64 bits.
     pub fn next_for(self, proposer: ProposerId) -> Result<ProposalNumber, BallotError> {
         let same_counter = (self.counter().checked_mul(PROPOSERS_PER_COUNTER))
             .and_then(|base| base.checked_add(u64::from(proposer.0)))
@@ -138,32 +139,32 @@ impl ProposalNumber {
 /// number, then incarnation. [`Ballot::ZERO`] is below every ballot that is ever issued.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub struct Ballot {
-    /// Whose turn, and the how-manieth.
+    /// The proposal number, which combines a counter and the proposer's ID.
     pub number: ProposalNumber,
-    /// Which run of that proposer's process.
+    /// The incarnation of the proposer's process.
     pub incarnation: Incarnation,
 }
 
 impl Ballot {
-    /// "Never promised anything."
+    /// The initial ballot of an acceptor that has not promised anything.
     pub const ZERO: Ballot = Ballot { number: ProposalNumber(0), incarnation: Incarnation(0) };
 
-    /// Whether this ballot's counter lies within reach of `seen`; see [`COUNTER_JUMP_MAX`].
+    /// Returns whether this ballot's counter is at most [`COUNTER_JUMP_MAX`] above that of `seen`.
     pub fn is_plausible_after(self, seen: Ballot) -> bool {
         self.number.counter() <= seen.number.counter().saturating_add(COUNTER_JUMP_MAX)
     }
 }
 
 impl Slot {
-    /// The slot after this one.
+    /// Returns the next slot.
     ///
     /// # Panics
-    /// At 2⁶⁴ entries, which a cluster writing a million a second reaches in half a million years.
+    /// Panics after 2⁶⁴ entries, which takes half a million years at a million writes per second.
     pub fn next(self) -> Slot {
         Slot(self.0.checked_add(1).expect("slots are 64 bits wide"))
     }
 
-    /// The slot before this one; the genesis has none and answers itself.
+    /// Returns the previous slot, saturating at slot 0.
     pub fn previous(self) -> Slot {
         Slot(self.0.saturating_sub(1))
     }

@@ -1,16 +1,21 @@
-//! Catching up: a node that misses chosen slots fetches them from a peer.
+//! Catch-up: a node that is missing chosen slots fetches them from a peer.
 //!
-//! It asks the peer that reported the highest chosen slot, and keeps to a peer that answers. It
-//! must not depend on one peer: that one, most often the leader, may have a disk from which it
-//! cannot read an old entry back, and still send heartbeats. The cost is a wait for each peer that
-//! does not answer: a request timeout, doubled from one to the next. It asks only when its chosen
-//! prefix has not grown for a request timeout: under load the news of a choice overtakes the value,
-//! which is on its way. An answer is several pieces, each a frame, so that a slow link is not idle
-//! for a round trip after each of them; the peer reads that many from its disk at once, which is
-//! what bounds their number.
+//! The node first queries the peer that reported the highest chosen slot, and stays with a peer
+//! that responds. It must be able to switch, because a peer (usually the leader) can keep sending
+//! heartbeats while it is unable to read old entries from its disk. Each unresponsive peer costs a
+//! request timeout, which doubles from one peer to the next.
 //!
-//! On a thin line, what is missing may wait for seconds in the sender's queue. So a node asks no
-//! peer while bytes arrive from the one that should send it, unless newer proposals overtake it.
+//! A response consists of several chunks (`Piece`) of one frame each, so that the link is not idle
+//! for a round trip after every chunk. The number of chunks is limited because the peer reads them
+//! all from disk at once.
+//!
+//! Two rules avoid fetching entries that are already in transit:
+//!
+//! * The node fetches only after its chosen prefix has not grown for a request timeout. Under load,
+//!   the notification that a slot is chosen often arrives before the slot's value.
+//! * The node does not fetch while data is arriving from the peer that should send the entries,
+//!   unless newer proposals arrive first. On a low-bandwidth link, entries may wait for seconds in
+//!   the sender's queue.
 
 use super::ballot::{NodeId, Slot};
 use super::configuration::ConfigurationNumber;
@@ -23,82 +28,85 @@ use super::replica::Replica;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// How often the wait doubles, at most, from one peer that did not answer to the next.
+/// The maximum number of times that the timeout doubles as successive peers fail to respond.
 const DOUBLINGS_MAX: u32 = 3;
 
-/// Pieces in one answer, of about a mebibyte each. Over 40 ms each way one piece for each round
-/// trip is 12 MiB/s, which is less than a leader may be writing; four are read from a disk in the
-/// time of a heartbeat even where nothing is cached.
+/// The maximum number of chunks, of about 1 MiB each, in a response. With a one-way latency of 40
+/// ms, one chunk per round trip gives only 12 MiB/s, and a leader may write faster than that. Four
+/// chunks can be read from disk within a heartbeat interval, even with a cold cache.
 const PIECES_MAX: u32 = 4;
 
-/// A lane keeps its order, so a proposal is lost when a newer large batch has come, and an answer
-/// when so many have. Some were proposed before the leader got the question.
+/// A fetch response is considered lost once this many newer large batches have arrived. Large
+/// messages arrive in order, so a single newer batch shows that a proposal was lost. A response
+/// needs this margin because the leader may have sent several batches before it received the
+/// request.
 const OVERTAKEN_MAX: usize = 2 * BATCHES_IN_FLIGHT_MAX;
 
-/// A catch-up under way.
+/// The state of a node's catch-up.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub(super) struct CatchUp {
-    /// Ticks until it is asked (again).
+    /// Ticks until the next fetch request.
     pub(super) left: u32,
-    /// The first slot that was missing when it was asked last, or when an answer last helped.
+    /// The first missing slot as of the last request or useful response; 0 if no fetch is active.
     pub(super) asked: Slot,
-    /// The first slot of the last question.
+    /// The first slot of the last request.
     since: Slot,
-    /// The peer that was asked then.
+    /// The peer to which the last request was sent.
     from: Option<NodeId>,
-    /// How many peers were asked for that slot, one after the other.
+    /// The number of peers that have been tried for slot `asked`.
     sources: usize,
-    /// The last piece of that peer's answer came. It may have overtaken the others.
+    /// Whether the response's final chunk has arrived. Earlier chunks may still be in transit.
     ended: bool,
     /// The end of the chosen prefix at the last tick.
     known: Slot,
-    /// Ticks since something was asked for, or a piece came.
+    /// Ticks since the last request was sent or the last chunk arrived.
     age: u32,
-    /// Ticks since a piece came, or since the first question after the end of an answer.
+    /// Like `age`, but a request resets it only if the previous response was complete.
     quiet: u32,
-    /// How long a piece took, in ticks: the longest time of late.
+    /// The longest time that a recent chunk took to arrive, in ticks.
     pace: u32,
-    /// What a piece took of each source that was slow since this node was level.
+    /// The ticks per chunk of each peer that has been slow since this node was last up to date.
     slow_sources: BTreeMap<NodeId, u32>,
-    /// The node was level after its last question, so the leader sends it what follows.
+    /// Whether the node has been up to date since its last request. If so, it expects the following
+    /// entries from the leader.
     was_level: bool,
-    /// Large batches after this slot are newer than what is awaited, and so many of them came.
+    /// A slot, and the number of large batches above it that have arrived. These batches are newer
+    /// than the entries that the node is waiting for.
     overtaken: (Slot, usize),
-    /// The peer that said last that its log no longer holds what was asked for, and the first slot
-    /// that it does hold.
+    /// The last peer that reported having truncated the requested entries, and the first slot that
+    /// its log still holds.
     pub(super) truncated: Option<(NodeId, Slot)>,
 }
 
-/// A piece may take so many times as long as one did of late before another peer is asked for it.
+/// The node switches peers when a chunk takes this many times as long as recent chunks did.
 const PACES: u32 = 2;
 
-/// What a piece took counts up to so many request timeouts, so that a peer that is gone does not
-/// hold up a node for long.
+/// The cap on the measured time per chunk, in request timeouts, so that a dead peer does not delay
+/// the node for long.
 const PACE_REQUESTS_MAX: u32 = 16;
 
-/// What a piece took counts less with each faster one: by one part in so many.
+/// Each faster chunk reduces the estimated time per chunk by `1 / PACE_DECAY`.
 const PACE_DECAY: u32 = 8;
 
-/// A slow source is left for one that took a part in so many of its time, or was not tried.
+/// The node switches from a slow peer to a peer that is untried, or was this many times as fast.
 const FASTER_TIMES: u32 = 4;
 
-/// A part of the chosen log, as a peer sends it.
+/// A chunk of chosen entries in a peer's response.
 pub(super) struct Piece<V> {
     pub(super) first: Slot,
     pub(super) entries: Vec<Arc<Entry<V>>>,
-    /// The end of the chosen prefix that the answering node knows.
+    /// The end of the sender's chosen prefix.
     pub(super) chosen: Slot,
-    /// The next one comes without being asked for.
+    /// Whether another chunk follows without a further request.
     pub(super) more: bool,
-    /// The first slot that the answering node's log holds.
+    /// The first slot that the sender's log holds.
     pub(super) truncation_point: Slot,
 }
 
 impl<V: Value> Replica<V> {
     pub(super) fn tick_catch_up(&mut self, effects: &mut Effects<V>) {
         if self.is_client() && !self.is_outdated() {
-            // A node that neither votes, proposes nor keeps a store needs the log for its
-            // configurations only.
+            // A member without a Paxos role needs the log only to learn new configurations.
             self.catch_up.age = 0;
             return;
         }
@@ -123,11 +131,11 @@ impl<V: Value> Replica<V> {
             self.catch_up.left = self.patience();
             return;
         }
-        // The timeouts may have become shorter since a peer was asked.
+        // The timeouts may have become shorter since the request was sent.
         self.catch_up.left = self.catch_up.left.min(self.patience());
         let is_gone = |from: NodeId| self.unreachable.contains(&from);
         if self.catch_up.asked.0 != 0 && self.catch_up.from.is_some_and(is_gone) {
-            // The question or its answer is lost, and the peer is none of those that can be asked.
+            // The peer is unreachable: retry now, and stop counting it among the peers tried.
             self.catch_up.left = 0;
             self.catch_up.sources = self.catch_up.sources.saturating_sub(1);
         }
@@ -140,7 +148,7 @@ impl<V: Value> Replica<V> {
         }
         let first = self.learner.chosen().next();
         if self.catch_up.asked == first && self.catch_up.sources >= self.holders().count() {
-            // No peer has it. If there is such a slot, a peer will report it again.
+            // No peer has the slot. If it really is chosen, a peer will report it again.
             self.learner.forget_rumour();
             self.catch_up.asked = Slot(0);
             self.catch_up.left = self.patience();
@@ -149,7 +157,7 @@ impl<V: Value> Replica<V> {
         self.fetch(self.source_for_client(source), first, effects);
     }
 
-    /// Whether the first missing slot is probably among the bytes that arrive, or behind them.
+    /// Returns whether the first missing slot is probably in transit or queued at its sender.
     fn is_on_its_way(&self) -> bool {
         let CatchUp { asked, from, ended, was_level, overtaken: (_, batches), .. } = self.catch_up;
         let sender = if asked.0 == 0 {
@@ -161,7 +169,7 @@ impl<V: Value> Replica<V> {
         is_arriving && !planted!(AsksWhileBytesArrive)
     }
 
-    /// A batch was proposed to this node.
+    /// Counts a proposed batch if it is large and has overtaken the missing entries.
     pub(super) fn note_overtaking(&mut self, first: Slot, entries: &[Arc<Entry<V>>]) {
         let (after, batches) = &mut self.catch_up.overtaken;
         if first > *after
@@ -172,8 +180,8 @@ impl<V: Value> Replica<V> {
         }
     }
 
-    /// Another node says how far the log is chosen there, and which configuration is its newest. It
-    /// may be a member that this node does not know yet, whose heartbeats it would refuse.
+    /// Records a peer's chosen prefix and newest configuration. The peer may be a new member that
+    /// this node does not know yet, and whose heartbeats it would therefore reject.
     pub(crate) fn on_peer_progress(
         &mut self,
         by: NodeId,
@@ -184,13 +192,14 @@ impl<V: Value> Replica<V> {
         self.newest_told = self.newest_told.max(newest);
     }
 
-    /// Whether another node told of a configuration that this one does not know.
+    /// Returns whether a peer has reported a configuration that this node does not know.
     pub fn is_outdated(&self) -> bool {
         self.newest_told > self.configurations.newest().number
     }
 
-    /// Asks the peer whose snapshot was installed for what follows. It alone kept those entries:
-    /// any other may have dropped them during the transfer, and would cause the next one.
+    /// Fetches the entries after an installed snapshot from the peer that sent the snapshot. Only
+    /// that peer is sure to have kept them. Other peers may have truncated them during the
+    /// transfer, which would force another snapshot transfer.
     pub fn fetch_after_snapshot(&mut self, source: NodeId, effects: &mut Effects<V>) {
         if self.learner.behind().is_some() && (!self.is_client() || self.is_outdated()) {
             self.catch_up.from = None;
@@ -198,9 +207,9 @@ impl<V: Value> Replica<V> {
         }
     }
 
-    /// Asks `source` for what is chosen from `first` on. If a peer was asked for just that and
-    /// nothing came, the next peer is asked instead: the first one may be gone, or cannot read
-    /// those entries back from its disk and still reports the highest chosen slot.
+    /// Requests the chosen entries starting at `first` from `source`. If the same request has
+    /// already gone unanswered, it is sent to the next peer instead. The previous peer may be down,
+    /// or unable to read the entries from disk even though it reports the highest chosen slot.
     pub(super) fn fetch(&mut self, source: NodeId, first: Slot, effects: &mut Effects<V>) {
         let failed = self.catch_up.from.filter(|_| self.catch_up.asked == first);
         let next = failed.and_then(|failed| {
@@ -210,7 +219,7 @@ impl<V: Value> Replica<V> {
         let source = next.unwrap_or(source);
         let sources = match failed {
             Some(_) => self.catch_up.sources + 1,
-            // A client holds no log, and may be the node that reported the highest slot.
+            // `source` may be a member without a role, which has no log and does not count.
             None => usize::from(self.holders().any(|id| id == source)),
         };
         self.catch_up = CatchUp {
@@ -232,16 +241,16 @@ impl<V: Value> Replica<V> {
         effects.say(source, Statement::Fetch { first });
     }
 
-    /// How long to wait before a peer is asked. While an answer is on its way, that is longer: over
-    /// a slow line a large piece takes more time than most requests, and a second answer would take
-    /// half of the line.
+    /// Returns the ticks to wait before sending a request. The wait is longer while a response is
+    /// outstanding: on a slow link, a large chunk takes longer than most requests, and a duplicate
+    /// response would use half of the bandwidth.
     fn patience(&self) -> u32 {
         let CatchUp { asked, sources, pace, .. } = self.catch_up;
         let request = self.election.timing().request;
         if asked.0 == 0 {
             return request;
         }
-        // It may be this node's own link that is slow, and the answers of all peers on their way.
+        // Back off, because this node's own link may be slow, with every response still in transit.
         let doublings = u32::try_from(sources).unwrap_or(u32::MAX).clamp(1, DOUBLINGS_MAX + 1) - 1;
         let pace = if planted!(FetchedTwiceAtOnce) { 0 } else { pace };
         request.saturating_mul(1 << doublings).max(pace.saturating_mul(PACES))
@@ -263,8 +272,8 @@ impl<V: Value> Replica<V> {
             self.outbox(effects).say(from, gone);
             return Ok(());
         }
-        // After a change of the members all clients ask, and there may be hundreds. What is on its
-        // way to them takes memory here.
+        // Members without a role get one chunk at a time. Hundreds of them may fetch after a
+        // membership change, and every queued response uses memory on this node.
         let takes_part = self.configurations.participants().contains(&from);
         let pieces = if takes_part { PIECES_MAX } else { 1 };
         for left in (0..pieces).rev() {
@@ -292,7 +301,7 @@ impl<V: Value> Replica<V> {
     ) -> Result<(), Offence> {
         let Piece { first, entries, chosen, more, truncation_point } = piece;
         let end = first.0.checked_add(entries.len() as u64);
-        // A peer that is further behind than this node answers without entries.
+        // A peer that is further behind than this node responds without entries.
         let is_beyond = |end: u64| !entries.is_empty() && end - 1 > chosen.0;
         if first.0 == 0 || end.is_none_or(is_beyond) {
             return Err(Offence::Malformed);
@@ -305,8 +314,8 @@ impl<V: Value> Replica<V> {
             self.catch_up.truncated = Some((from, truncation_point));
         }
         self.learner.on_fetched(first, &entries, self.configurations.window());
-        // Another peer, asked before, may help, but asks for nothing: the same entries would come
-        // again, over a line that is full already.
+        // A late response from a previous peer is used, but triggers no new request. That would
+        // send the same entries again over a link that is already saturated.
         let CatchUp { asked, since, ended, .. } = self.catch_up;
         let is_awaited = self.catch_up.from == Some(from) && (asked.0 != 0 || !ended);
         let is_answer = is_awaited && !entries.is_empty();
@@ -322,7 +331,7 @@ impl<V: Value> Replica<V> {
         }
         self.catch_up.ended |= !more && (is_answer || planted!(FetchedTwiceAtOnce));
         if missing > chosen && is_answer {
-            // This peer has no more.
+            // The peer has no more entries.
             self.catch_up.asked = Slot(0);
         }
         if self.catch_up.asked.0 == 0 || missing > chosen {
@@ -333,7 +342,7 @@ impl<V: Value> Replica<V> {
             let source = self.fastest_source(from, took);
             self.fetch(source, missing, effects);
         } else if missing > self.catch_up.asked {
-            // What follows counts as asked for, and is waited for as long.
+            // Treat the following chunks as requested, and restart the timeout.
             self.catch_up.asked = missing;
             self.catch_up.sources = 1;
             self.catch_up.left = self.patience();
@@ -341,8 +350,8 @@ impl<V: Value> Replica<V> {
         Ok(())
     }
 
-    /// The peer to ask after a whole answer of this one, so that nothing comes twice. Its last
-    /// piece took so many ticks.
+    /// Selects the next peer to fetch from, given that the final chunk from `last` took `pace`
+    /// ticks. It is called only after a complete response, so that no entries are sent twice.
     fn fastest_source(&mut self, last: NodeId, pace: u32) -> NodeId {
         if pace < self.stalled_after() / 2 {
             return last;
@@ -351,13 +360,14 @@ impl<V: Value> Replica<V> {
         let known = &self.catch_up.slow_sources;
         let is_faster = |id: &NodeId| known.get(id).is_none_or(|it| *it <= pace / FASTER_TIMES);
         let next = self.holders().find(is_faster).unwrap_or(last);
-        // If it does not answer, it is not tried again.
+        // Mark the new peer as slow for now, so that it is not retried if it does not respond.
         self.catch_up.slow_sources.entry(next).or_insert(pace);
         next
     }
 
-    /// A peer that was tried for its speed no longer holds the entries. The one before may have
-    /// kept them for this node, which would otherwise need a snapshot. Answers whether it is asked.
+    /// Switches back to a slow peer after `tried`, which was selected for speed, turned out to have
+    /// truncated the entries. The slow peer may have kept them for this node, which avoids a
+    /// snapshot transfer. Returns whether a request was sent.
     fn return_to_slow_source(&mut self, tried: NodeId, effects: &mut Effects<V>) -> bool {
         let sources = &mut self.catch_up.slow_sources;
         let Some(pace) = sources.get_mut(&tried) else { return false };
@@ -370,9 +380,10 @@ impl<V: Value> Replica<V> {
         true
     }
 
-    /// A piece answered an earlier question, so the answer to the last one is behind it on the
-    /// line, and is waited for. If such pieces led to new questions, the line would stay full of
-    /// old answers. What they say of the peer's log is old, too.
+    /// Handles a chunk that belongs to an earlier request. The response to the latest request is
+    /// queued behind it, so the node keeps waiting. If such chunks triggered new requests, stale
+    /// responses would keep the link saturated. Their information about the peer's log is also out
+    /// of date.
     fn took_an_earlier_piece(&mut self, missing: Slot) {
         self.took_a_piece(self.catch_up.quiet);
         self.catch_up.asked = self.catch_up.asked.max(missing);
@@ -380,7 +391,7 @@ impl<V: Value> Replica<V> {
         self.catch_up.left = self.patience();
     }
 
-    /// A piece came after so many ticks.
+    /// Updates the timers and the speed estimate after a chunk that took `ticks` to arrive.
     fn took_a_piece(&mut self, ticks: u32) {
         let longest = self.election.timing().request.saturating_mul(PACE_REQUESTS_MAX);
         let CatchUp { age, quiet, pace, .. } = &mut self.catch_up;
@@ -388,7 +399,7 @@ impl<V: Value> Replica<V> {
         *pace = ticks.min(longest).max(*pace - pace.div_ceil(PACE_DECAY));
     }
 
-    /// The other nodes that hold a log and can be asked, in order of their ids.
+    /// Returns the reachable peers that hold a log, ordered by ID.
     pub(super) fn holders(&self) -> impl Iterator<Item = NodeId> {
         let holders = self.configurations.participants().iter().copied();
         holders.filter(|id| *id != self.id && !self.unreachable.contains(id))
@@ -396,8 +407,8 @@ impl<V: Value> Replica<V> {
 }
 
 impl CatchUp {
-    /// A link came up: what kept peers from answering is over, so that the next one is waited for
-    /// no longer than the first.
+    /// Resets the backoff when a link comes up, because the outage that kept peers from responding
+    /// has ended.
     pub(super) fn linked(&mut self) {
         self.sources = self.sources.min(1);
     }

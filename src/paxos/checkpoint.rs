@@ -1,9 +1,10 @@
-//! What a part of the log that is gone said, in one piece.
+//! Checkpoints, which summarize the metadata of deleted log segments.
 //!
-//! Old parts of a log are deleted once a snapshot holds their entries. What else they said (the
-//! genesis, the promise, the configurations) is repeated in a [`Checkpoint`] at the start of later
-//! parts, so that a log can be read from there. [`Summary`] follows the log as it is written, and
-//! knows the checkpoint for its end.
+//! Old log segments are deleted once a snapshot covers their entries. They also contain metadata:
+//! the genesis (the cluster's initial state), the promise and the configurations. A [`Checkpoint`]
+//! at the start of each later segment repeats this metadata, so that replay can start there.
+//! [`Summary`] tracks the records as they are written, and provides the checkpoint for the end of
+//! the log.
 
 use super::ballot::{Ballot, Slot, VoterGeneration};
 use super::configuration::{Configuration, Genesis};
@@ -11,23 +12,23 @@ use super::message::{Entry, Payload};
 use super::record::Record;
 use std::collections::BTreeMap;
 
-/// Everything that the records before a place in the log amount to, but for values and votes.
+/// The state that results from all records before a log position, excluding values and votes.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Checkpoint {
-    /// Where the cluster started.
+    /// The cluster's initial state.
     pub genesis: Genesis,
-    /// This life of the log; none for a node that does not vote.
+    /// The random ID under which this log's acceptor votes, or `None` if the node does not vote.
     pub generation: Option<VoterGeneration>,
-    /// Whether that voter may vote no more.
+    /// Whether the acceptor is barred from voting because its log was rolled back.
     pub fenced: bool,
     /// The highest promise.
     pub promised: Ballot,
-    /// Everything up to here is chosen.
+    /// All slots up to and including this slot are chosen.
     pub chosen: Slot,
-    /// Slots below may be gone; snapshots hold them.
+    /// Slots below this slot are covered by snapshots, and may have been deleted from the log.
     pub truncation_point: Slot,
-    /// The configurations that govern slots above `chosen`, each with the first slot that it
-    /// governs, in order.
+    /// The configurations that apply to the slots above `chosen`, in order, each with its first
+    /// slot.
     pub configurations: Vec<(Slot, Configuration)>,
 }
 
@@ -45,30 +46,31 @@ impl Checkpoint {
     }
 }
 
-/// Adds a configuration that governs from `first` on, if it [succeeds](Configuration::succeeds).
+/// Appends `next`, which applies from slot `first`, if it [succeeds](Configuration::succeeds) the
+/// newest known configuration.
 pub(super) fn add_chosen(known: &mut Vec<(Slot, Configuration)>, first: Slot, next: Configuration) {
     if known.last().is_none_or(|(_, newest)| next.succeeds(newest)) {
         known.push((first, next));
     }
 }
 
-/// Leaves out the configurations that govern nothing above `chosen` any more.
+/// Removes the configurations that apply to no slot above `chosen`.
 pub(super) fn drop_past(configurations: &mut Vec<(Slot, Configuration)>, chosen: Slot) {
     let is_past = |(first, _): &(Slot, Configuration)| *first <= chosen.next();
     let past = configurations.iter().take_while(|governing| is_past(governing)).count();
-    // The last of them governs what comes next.
+    // Keep the last configuration that has taken effect, because it applies to the next slot.
     configurations.drain(..past.saturating_sub(1));
 }
 
-/// A slot above the chosen prefix that may change the members.
+/// A slot above the chosen prefix that may hold a membership change.
 #[derive(Debug, Clone)]
 struct Open {
-    /// None if the slot holds something else, which was learned and stays.
+    /// `None` if the slot's chosen value has been learned and is not a configuration.
     configuration: Option<Configuration>,
     is_learned: bool,
 }
 
-/// Sums up records into a checkpoint.
+/// Builds a checkpoint incrementally from log records.
 #[derive(Debug, Clone, Default)]
 pub struct Summary {
     checkpoint: Option<Checkpoint>,
@@ -76,23 +78,23 @@ pub struct Summary {
 }
 
 impl Summary {
-    /// As after the records that a checkpoint stands for.
+    /// Creates a summary that continues from `checkpoint`.
     pub fn after(checkpoint: Checkpoint) -> Summary {
         Summary { checkpoint: Some(checkpoint), open: BTreeMap::new() }
     }
 
-    /// The checkpoint for the log's end; none before the genesis.
+    /// Returns the checkpoint for the end of the log, or `None` before the genesis record.
     pub fn checkpoint(&self) -> Option<&Checkpoint> {
         self.checkpoint.as_ref()
     }
 
-    /// Whether the checkpoint says all that the records say of the members. It does not while a
-    /// record holds a configuration for a slot that is not known to be chosen.
+    /// Returns whether the checkpoint has all the membership information in the records. This is
+    /// false while a record holds a configuration for a slot above the chosen prefix.
     pub fn is_complete(&self) -> bool {
         self.open.values().all(|open| open.configuration.is_none())
     }
 
-    /// Takes in the next record.
+    /// Updates the summary with the next record.
     pub fn note<V>(&mut self, record: &Record<V>) {
         if let Record::Genesis { genesis, generation } = record {
             self.checkpoint = Some(Checkpoint::begin(genesis, *generation));
@@ -131,7 +133,8 @@ impl Summary {
         }
     }
 
-    /// A slot above the chosen prefix holds this now, unless it holds what was learned.
+    /// Tracks `entry` as the value of a slot above the chosen prefix. A vote never replaces a value
+    /// that was learned as chosen.
     fn hold<V>(&mut self, slot: Slot, entry: &Entry<V>, is_learned: bool) {
         if !is_learned && self.open.get(&slot).is_some_and(|open| open.is_learned) {
             return;

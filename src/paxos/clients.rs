@@ -1,15 +1,17 @@
-//! Clients: members without a role. There may be hundreds, and the leader must not notice them.
+//! Heartbeats and catch-up for *clients*, which here means cluster members without a Paxos role.
+//! There may be hundreds of them, so they must add almost no load to the leader.
 //!
-//! A client neither votes nor keeps a log, so it gets no proposals, no news of chosen slots and no
-//! rounds of reads. It needs to know which node leads, and that this node lives. A leader sends it
-//! heartbeats until it answers that it follows, and from then on about one a second.
+//! A client neither votes nor keeps a log. It receives no proposals, no `Chosen` messages and none
+//! of the heartbeats that confirm reads. It only needs to know which node is the leader, and that
+//! the leader is alive. The leader sends a client every regular heartbeat until the client confirms
+//! that it follows, and about one per second afterwards.
 //!
-//! A client says so by answering with the leader's own ballot as the one that it hears. An older
-//! program never does, and gets every regular heartbeat: after an election timeout of silence it
-//! would take the leader for dead.
+//! A client confirms this by putting the leader's ballot in the `hears` field of its
+//! acknowledgement. Older releases never do so, and keep receiving every heartbeat, because they
+//! would consider the leader dead after one election timeout.
 //!
-//! The cost: a client that is cut off from the next leader alone may send its requests to the last
-//! one for two seconds more. If that node lives, it passes them on.
+//! The trade-off is that a client which cannot reach a new leader may send its requests to the old
+//! leader for another two seconds. If the old leader is alive, it forwards them.
 
 use super::ballot::{Ballot, NodeId};
 use super::effects::Effects;
@@ -19,21 +21,21 @@ use super::replica::Replica;
 use super::timing::CLIENT_HEARTBEAT;
 
 impl<V: Value> Replica<V> {
-    /// Whether this node has no role, as far as it knows.
+    /// Returns whether this node has no role, as far as it knows.
     pub fn is_client(&self) -> bool {
         self.election.is_client()
     }
 
-    /// Looks whether this node has a role in the configuration of any slot that it does not know
-    /// chosen.
+    /// Updates whether this node is a client. It is a client if it has no role in the current
+    /// configuration or in any pending configuration.
     pub(super) fn look_for_role(&mut self) {
         let first = self.learner.chosen().next();
         let takes_part = self.configurations.from(first).any(|open| open.takes_part(self.id));
         self.election.set_client(!takes_part);
     }
 
-    /// The heartbeat that is due after some time: to all nodes that take part, and to the clients
-    /// whose turn it is. Their turns are spread over the heartbeats by their ids.
+    /// Sends the periodic heartbeat to all members with a role, and to the clients that are due for
+    /// one. Clients are spread over successive heartbeats by their IDs.
     pub(super) fn regular_heartbeat(&mut self, effects: &mut Effects<V>) {
         let every = u64::from(self.election.timing().heartbeats_per_client());
         let Some(leading) = self.proposer.as_mut().and_then(Proposer::leading_mut) else { return };
@@ -48,7 +50,8 @@ impl<V: Value> Replica<V> {
         self.heartbeat_to(to, effects);
     }
 
-    /// A client answered a heartbeat under this ballot, and hears a leader under that one.
+    /// Handles a client's acknowledgement of a heartbeat sent under `ballot`. `hears` is the ballot
+    /// of the leader that the client follows.
     pub(super) fn on_client_ack(&mut self, from: NodeId, ballot: Ballot, hears: Option<Ballot>) {
         let leading = self.proposer.as_mut().and_then(Proposer::leading_mut);
         let Some(leading) = leading.filter(|leading| leading.ballot == ballot) else { return };
@@ -59,22 +62,22 @@ impl<V: Value> Replica<V> {
         };
     }
 
-    /// The next regular heartbeat goes to this node, also if it is a client: it may have started
-    /// anew, or has something to tell that its next answer carries.
+    /// Ensures that the next regular heartbeat goes to `peer`, even if it is a client. The peer may
+    /// have restarted, or may have information to report in its next acknowledgement.
     pub fn greet(&mut self, peer: NodeId) {
         if let Some(leading) = self.proposer.as_mut().and_then(Proposer::leading_mut) {
             leading.following_clients.remove(&peer);
         }
     }
 
-    /// Whether this client waits with its question for chosen entries. After a change of the
-    /// members all clients have one, and they are spread over a second by their ids.
+    /// Returns whether this client should delay fetching chosen entries. All clients fetch after a
+    /// membership change, so their requests are spread over one second by their IDs.
     pub(super) fn asks_later(&self, waited: u32) -> bool {
         self.is_client() && u64::from(waited) <= self.id.0 % u64::from(CLIENT_HEARTBEAT)
     }
 
-    /// The node from which a client fetches chosen entries, when `reported` has some: clients spare
-    /// the leader, and spread over the others.
+    /// Returns the node to fetch chosen entries from, given that node `reported` has them. Clients
+    /// avoid the leader, and spread their requests over the other nodes.
     pub(super) fn source_for_client(&self, reported: NodeId) -> NodeId {
         let is_leader = self.election.leader().is_some_and(|(leader, _)| leader == reported);
         if !self.is_client() || !is_leader {

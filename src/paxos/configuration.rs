@@ -1,9 +1,10 @@
-//! Which nodes take part, in which roles, and under which quorums.
+//! Cluster configurations: the members, their roles, and the quorum sizes.
 //!
-//! A configuration is an entry of the log like any other. One that is chosen at slot *i* governs
-//! the slots from *i* + α on (Lamport, Malkhi, Zhou, "Reconfiguring a State Machine", §3), and α
-//! bounds how far the leader may run ahead of what is chosen, so a leader that proposes for a slot
-//! knows its configuration. Nothing else decides which nodes vote: no file, no flag, no gossip.
+//! A configuration is an ordinary log entry. If it is chosen at slot *i*, it *governs* (applies to)
+//! the slots from *i* + α onwards (Lamport, Malkhi, Zhou, "Reconfiguring a State Machine", §3). The
+//! window α also limits how far the leader may propose beyond the chosen prefix, so the leader
+//! always knows the configuration of a slot that it proposes for. Only the log decides which nodes
+//! vote; files, flags and gossip do not.
 
 use super::ballot::{ClusterId, NodeId, ProposerId, Slot, VoterGeneration};
 use super::quorum::{QuorumError, QuorumSystem};
@@ -11,28 +12,29 @@ use super::snapshot::SnapshotPoint;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// Removed ids that a configuration lists; beyond that the lowest are dropped. Each part of the log
-/// begins with a copy, to which this many add less than 150 kB.
+/// The maximum number of removed node IDs in a configuration. Beyond it, the lowest IDs are
+/// dropped. Each log segment starts with a copy of the configuration, to which these IDs add less
+/// than 150 kB.
 const REMOVED_MAX: usize = 16_384;
 
-/// Counts the configurations of a cluster; the genesis has number 1.
+/// The sequence number of a configuration. A cluster's initial configuration has number 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ConfigurationNumber(pub u64);
 
-/// What one member is there for. All `None`/`false` is a client: registered, listed, without a
-/// vote.
+/// The roles of a member. A member without any role is called a *client*: it is registered and
+/// listed, but takes no part in consensus.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct Roles {
-    /// Proposes, under this id.
+    /// The member's proposer ID, if it is a proposer.
     pub proposer: Option<ProposerId>,
-    /// Votes, as this life of its log.
+    /// The member's voter generation (the random ID of its log), if it is an acceptor.
     pub acceptor: Option<VoterGeneration>,
-    /// Learns what is chosen and holds a store.
+    /// Whether the member applies chosen entries and stores the data.
     pub learner: bool,
 }
 
 impl Roles {
-    /// Registered and no more.
+    /// Returns whether the member has no role.
     pub fn is_client(&self) -> bool {
         *self == Roles::default()
     }
@@ -43,44 +45,44 @@ impl Roles {
 pub struct Member {
     /// The name that operators use; part of the node's host certificate.
     pub name: String,
-    /// `host:port` at which peers reach its SSH server; resolved anew on each dial.
+    /// The `host:port` of the node's SSH server. Peers resolve it again each time they connect.
     pub address: String,
-    /// What it does.
+    /// The member's roles.
     pub roles: Roles,
 }
 
 /// The members, and how many of the acceptors make a quorum.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Configuration {
-    /// Its place in the succession.
+    /// The sequence number of this configuration.
     pub number: ConfigurationNumber,
     members: BTreeMap<NodeId, Member>,
-    /// The members that have a role, in order. They are looked through for each message, and there
-    /// may be hundreds of others.
+    /// The members that have a role, ordered by ID. This list is searched for every message, so it
+    /// is kept separately from `members`, which may include hundreds of clients.
     participants: Vec<(NodeId, Roles)>,
     quorums: QuorumSystem,
-    /// The ids of former members, from cluster version 4 on.
+    /// The IDs of former members. Recorded only at cluster version 4 and later.
     removed: BTreeSet<NodeId>,
 }
 
-/// Where a log starts: handed out once in a cluster's life, and consumed durably by each founding
-/// node.
+/// The initial state of a cluster. It is distributed once, when the cluster is created, and each
+/// founding node stores it durably at the start of its log.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Genesis {
-    /// Drawn when the cluster is formed.
+    /// The random ID generated when the cluster is created.
     pub cluster: ClusterId,
-    /// Governs from slot 1 on.
+    /// The initial configuration, which applies from slot 1.
     pub configuration: Configuration,
-    /// α: slots that may be open above the highest prefix known chosen.
+    /// The window α: how many slots a leader may propose beyond the chosen prefix.
     pub window: u32,
 }
 
-/// Why members make no configuration.
+/// The reason why a configuration is invalid.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ConfigurationError {
-    /// The quorum sizes do not hold.
+    /// The quorum sizes are invalid.
     Quorum(QuorumError),
-    /// Sizes were given for another number of acceptors than there are.
+    /// The quorum sizes are for a different number of acceptors.
     AcceptorCount {
         /// Acceptors among the members.
         members: usize,
@@ -89,7 +91,7 @@ pub enum ConfigurationError {
     },
     /// Two members would issue the same proposal numbers.
     ProposerTwice(ProposerId),
-    /// Two members answer to one name.
+    /// Two members have the same name.
     NameTwice(String),
     /// No member is a proposer.
     NoProposer,
@@ -163,7 +165,7 @@ impl Configuration {
         Ok(Configuration { number, members, participants, quorums, removed: BTreeSet::new() })
     }
 
-    /// The same, and those of these ids that no member has count as removed.
+    /// Marks `ids` as removed, ignoring the IDs of current members.
     #[must_use]
     pub(crate) fn with_removed(mut self, ids: impl IntoIterator<Item = NodeId>) -> Configuration {
         self.removed.extend(ids.into_iter().filter(|id| !self.members.contains_key(id)));
@@ -173,106 +175,113 @@ impl Configuration {
         self
     }
 
-    /// The ids of former members.
+    /// Returns the IDs of former members.
     pub(crate) fn removed(&self) -> &BTreeSet<NodeId> {
         &self.removed
     }
 
-    /// Whether this one takes effect if it is chosen while `newest` is the newest. A change that a
-    /// lost leader proposed can be found in phase 1, and chosen, after another change has taken its
-    /// number. It then changes nothing: ballots tell configurations apart by their numbers.
+    /// Returns whether this configuration takes effect if it is chosen after `newest`.
+    ///
+    /// A change proposed by a failed leader can be recovered in phase 1 and chosen after another
+    /// change has already used its number. Such a change is ignored, because leaders rely on
+    /// configuration numbers being unique.
     pub fn succeeds(&self, newest: &Configuration) -> bool {
         self.number > newest.number || planted!(OvertakenChangeCounts)
     }
 
-    /// Every registered node, by id.
+    /// Returns all members by ID.
     pub fn members(&self) -> &BTreeMap<NodeId, Member> {
         &self.members
     }
 
-    /// One node, if it is registered.
+    /// Returns the member with the given ID.
     pub fn member(&self, id: NodeId) -> Option<&Member> {
         self.members.get(&id)
     }
 
-    /// How many votes decide.
+    /// Returns the quorum sizes.
     pub fn quorums(&self) -> QuorumSystem {
         self.quorums
     }
 
-    /// The members that vote.
+    /// Returns the members that vote.
     pub fn acceptors(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.voters().map(|(id, _)| id)
     }
 
-    /// The members that vote, each with the life of its log in which its votes count.
+    /// Returns the acceptors, each with the voter generation that its votes must carry.
     pub fn voters(&self) -> impl Iterator<Item = (NodeId, VoterGeneration)> + '_ {
         self.participants.iter().filter_map(|(id, roles)| Some((*id, roles.acceptor?)))
     }
 
-    /// The members that keep a store.
+    /// Returns the members that store the data.
     pub fn learners(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.participants.iter().filter(|(_, roles)| roles.learner).map(|(id, _)| *id)
     }
 
-    /// Whether a node whose newest configuration is this one keeps a store: a learner, and a node
-    /// that joins. That one knows the founders only and not its own roles, which come with a part
-    /// of the log that no node may have any more; then it needs the rows of a snapshot.
+    /// Returns whether node `id` stores data while this is its newest configuration.
+    ///
+    /// This is true for a learner, and for a joining node. A joining node knows only the initial
+    /// configuration, so it does not know its own roles yet. The log entries that assign them may
+    /// have been truncated on all nodes, in which case it needs the data in a snapshot.
     pub fn keeps_store(&self, id: NodeId) -> bool {
         let joins = self.number == ConfigurationNumber(1);
         self.member(id).map_or(joins, |member| member.roles.learner)
     }
 
-    /// The members that keep a store and have no vote. Acceptors send them their acceptances, and
-    /// they count these themselves. A learner that is an acceptor too learns from the leader what
-    /// is chosen, which is one message instead of one from each acceptor ("Paxos Made Simple" §2.3,
-    /// the distinguished learner).
+    /// Returns the learners that are not acceptors. They receive the acceptors' votes and count
+    /// them directly. A learner that is also an acceptor is told by the leader which slots are
+    /// chosen, which takes one message instead of one per acceptor (the distinguished learner of
+    /// "Paxos Made Simple" §2.3).
     pub fn counting_learners(&self) -> impl Iterator<Item = NodeId> + '_ {
         let counts = |roles: &Roles| roles.learner && roles.acceptor.is_none();
         self.participants.iter().filter(move |(_, roles)| counts(roles)).map(|(id, _)| *id)
     }
 
-    /// Every member with a role: these receive every proposal. Clients do not; they hold no log.
+    /// Returns the members that have a role. They receive every proposal, unlike clients, which
+    /// hold no log.
     pub fn participants(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.participants.iter().map(|(id, _)| *id)
     }
 
-    /// Whether this node has a role.
+    /// Returns whether node `id` has a role.
     pub fn takes_part(&self, id: NodeId) -> bool {
         self.member(id).is_some_and(|member| !member.roles.is_client())
     }
 
-    /// The node that issues numbers of this proposer.
+    /// Returns the node that has the given proposer ID.
     pub fn proposer(&self, proposer: ProposerId) -> Option<NodeId> {
         let is_it = |(_, roles): &&(NodeId, Roles)| roles.proposer == Some(proposer);
         self.participants.iter().find(is_it).map(|(id, _)| *id)
     }
 
-    /// Whether a vote of this node in this life of its log counts.
+    /// Returns whether node `id` is an acceptor with the given voter generation.
     pub fn is_voter(&self, id: NodeId, generation: VoterGeneration) -> bool {
         self.member(id).is_some_and(|m| m.roles.acceptor == Some(generation))
     }
 }
 
-/// Every configuration that may still govern a slot, by the first slot that it governs.
+/// The configurations that a node knows and that may still govern a slot, indexed by their first
+/// slot.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Configurations {
     window: u32,
     by_first_slot: BTreeMap<Slot, Configuration>,
-    /// The nodes that have a role in one of them.
+    /// The nodes that have a role in any known configuration.
     participants: BTreeSet<NodeId>,
-    /// The other nodes that are registered in one of them.
+    /// The members that have no role in any known configuration.
     clients: BTreeSet<NodeId>,
 }
 
 impl Configurations {
-    /// What holds at genesis.
+    /// Creates the set with only the cluster's initial configuration.
     pub fn new(genesis: &Genesis) -> Configurations {
         let first = (Slot(1), genesis.configuration.clone());
         Configurations::of(genesis.window, [first])
     }
 
-    /// These, each with the first slot that it governs; there must be one.
+    /// Creates the set from pairs of a first slot and a configuration. There must be at least one
+    /// pair.
     pub fn of(
         window: u32,
         governing: impl IntoIterator<Item = (Slot, Configuration)>,
@@ -284,19 +293,19 @@ impl Configurations {
         known
     }
 
-    /// The configurations have changed.
+    /// Recomputes `participants` and `clients` after the configurations have changed.
     fn list_members(&mut self) {
         self.participants = self.known().flat_map(Configuration::participants).collect();
         self.clients = self.members().difference(&self.participants).copied().collect();
     }
 
-    /// α.
+    /// Returns the window α.
     pub fn window(&self) -> u64 {
         u64::from(self.window)
     }
 
-    /// The configuration by which a proposal for `slot` is judged; the oldest one that is known for
-    /// a slot before a snapshot.
+    /// Returns the configuration that governs `slot`. For a slot that precedes all known
+    /// configurations, as can happen after a snapshot, returns the oldest one.
     pub fn governing(&self, slot: Slot) -> &Configuration {
         let newest = self.by_first_slot.last_key_value().filter(|(first, _)| **first <= slot);
         let found = newest.or_else(|| self.by_first_slot.range(..=slot).next_back());
@@ -304,61 +313,63 @@ impl Configurations {
         found.expect("there is always the genesis or what a snapshot says").1
     }
 
-    /// The newest one known, whether or not it governs yet.
+    /// Returns the newest known configuration, even if it is not in effect yet.
     pub fn newest(&self) -> &Configuration {
         self.by_first_slot.values().next_back().expect("there is always the genesis")
     }
 
-    /// The last slot that this configuration governs, once its successor is chosen.
+    /// Returns the last slot that configuration `number` governs, or `None` if no successor is
+    /// chosen yet.
     pub(super) fn last_slot_of(&self, number: ConfigurationNumber) -> Option<Slot> {
         let mut later = self.by_first_slot.iter().filter(|(_, other)| other.number > number);
         later.next().map(|(first, _)| first.previous())
     }
 
-    /// All that are known: the one that governs, its successor, and the one before, whose members
-    /// hear what became of them.
+    /// Returns all known configurations, newest first: the pending, the current and the previous
+    /// one. The previous configuration is kept so that removed or demoted members learn of the
+    /// change.
     pub fn known(&self) -> impl Iterator<Item = &Configuration> {
         self.by_first_slot.values().rev()
     }
 
-    /// A node that is registered in one of them, as the newest of these has it.
+    /// Returns the member from the newest known configuration that contains it.
     pub fn member(&self, id: NodeId) -> Option<&Member> {
         self.known().find_map(|configuration| configuration.member(id))
     }
 
-    /// Every node that is registered in one of them.
+    /// Returns the members of all known configurations.
     pub fn members(&self) -> BTreeSet<NodeId> {
         self.known().flat_map(|configuration| configuration.members().keys().copied()).collect()
     }
 
-    /// Every node that has a role in one of them.
+    /// Returns the nodes that have a role in any known configuration.
     pub fn participants(&self) -> &BTreeSet<NodeId> {
         &self.participants
     }
 
-    /// Every other node that is registered in one of them.
+    /// Returns the members that have no role in any known configuration.
     pub fn clients(&self) -> &BTreeSet<NodeId> {
         &self.clients
     }
 
-    /// Whether votes of this node in this life of its log count in one of them.
+    /// Returns whether any known configuration has node `id` as an acceptor with this generation.
     pub fn is_voter(&self, id: NodeId, generation: VoterGeneration) -> bool {
         self.known().any(|configuration| configuration.is_voter(id, generation))
     }
 
-    /// Whether this node issues the numbers of this proposer in one of them.
+    /// Returns whether any known configuration gives node `id` this proposer ID.
     pub fn is_proposer(&self, id: NodeId, proposer: ProposerId) -> bool {
         self.known().any(|configuration| configuration.proposer(proposer) == Some(id))
     }
 
-    /// Each configuration that may govern `slot` or a later one.
+    /// Returns the configurations that govern `slot` and later slots.
     pub fn from(&self, slot: Slot) -> impl Iterator<Item = &Configuration> {
         let first = self.by_first_slot.range(..=slot).next_back();
         let first = first.map_or(Slot(0), |(first_slot, _)| *first_slot);
         self.by_first_slot.range(first..).map(|(_, configuration)| configuration)
     }
 
-    /// Those that govern slots after `chosen`, each with the first slot that it governs, in order.
+    /// Returns the configurations for the slots after `chosen`, in order, each with its first slot.
     pub fn after(&self, chosen: Slot) -> Vec<(Slot, Configuration)> {
         let first = self.by_first_slot.range(..=chosen.next()).next_back();
         let first = first.map_or(Slot(1), |(first_slot, _)| *first_slot);
@@ -366,14 +377,14 @@ impl Configurations {
         governing.map(|(first, configuration)| (*first, configuration.clone())).collect()
     }
 
-    /// Those of a snapshot take the place of all others.
+    /// Replaces all configurations with those of a snapshot.
     pub(super) fn install(&mut self, point: &SnapshotPoint) {
         self.by_first_slot = point.configurations.iter().cloned().collect();
         self.list_members();
     }
 
-    /// Takes note of a configuration that was chosen at `slot`. Of those before, the one that
-    /// governs until then stays.
+    /// Adds a configuration that was chosen at `slot`, and drops the configurations that are older
+    /// than the one currently in effect.
     pub fn chosen(&mut self, slot: Slot, configuration: Configuration) {
         if !configuration.succeeds(self.newest()) {
             return;
@@ -396,7 +407,7 @@ mod tests {
         (NodeId(id), Member { name: format!("n{id}"), address: String::new(), roles })
     }
 
-    /// Nodes 1 to 3 have one role each, and so has this one; the others up to node 9 have none.
+    /// Builds a configuration of nine nodes, in which only nodes 1 to 3 and `fourth` have a role.
     fn configuration(number: u64, fourth: u64) -> Configuration {
         let learner = Roles { learner: true, ..Roles::default() };
         let roles = |id| match id {
@@ -427,7 +438,8 @@ mod tests {
         assert_eq!((0..12).filter(takes_part).collect::<Vec<_>>(), [1, 2, 3, 6]);
     }
 
-    /// A node that lost its role hears what became of it, until the next change.
+    /// A demoted node remains a participant until the next change, so that it learns of its
+    /// demotion.
     #[test]
     fn a_client_has_no_role_in_any_configuration_that_is_known() {
         let genesis =

@@ -1,19 +1,19 @@
-//! How deep the core's queues are, and how deep they may get: every one has a bound, and its depth
-//! is reported beside it.
+//! Reports the lengths of the queues in the Paxos core. Every queue has a limit, which is reported
+//! with its length.
 
-/// One queue.
+/// The current length and the limit of one queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Depth {
-    /// What waits in it.
+    /// The queue's name, which describes its contents.
     pub queue: &'static str,
-    /// How much there is of it now.
+    /// The current length.
     pub length: usize,
-    /// There is never more.
+    /// The maximum length.
     pub limit: usize,
 }
 
 impl Depth {
-    /// A queue by name.
+    /// Creates the report for the queue named `queue`.
     pub fn new(queue: &'static str, length: usize, limit: usize) -> Depth {
         Depth { queue, length, limit }
     }

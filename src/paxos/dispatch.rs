@@ -1,9 +1,8 @@
-//! What a replica does with each message.
+//! Validates each incoming message and passes it to the replica's roles.
 //!
-//! What a peer says is data. It is checked here before any role sees it, and refused with a note
-//! when it cannot be: a ballot that is not the sender's, a counter out of reach, batches that
-//! overflow, votes of another life of an acceptor's log. Nothing a peer sends may panic, or change
-//! state before it passed.
+//! Invalid messages are rejected and reported. Examples are a ballot of another proposer, an
+//! implausibly high ballot, a slot range that overflows, and a vote with the wrong voter generation
+//! (the ID of an acceptor's log). No message may cause a panic, or change state before validation.
 
 use super::acceptor::{Acceptor, ProposedBatch};
 use super::ballot::{Ballot, NodeId, Slot, VoterGeneration};
@@ -18,17 +17,17 @@ use super::proposer::{Phase, Proposer};
 use super::replica::Replica;
 use std::sync::Arc;
 
-/// Parts that a promise may come in: α slots of the largest values, and to spare.
+/// The maximum number of parts in a promise: ample for a full window of the largest values.
 const PROMISE_PARTS_MAX: u32 = 64 * 1024;
 
-/// How often a request may be passed on between the node that holds it and the leader.
+/// The maximum number of relays between the node that holds a request and the leader.
 const RELAY_HOPS_MAX: u8 = 1;
 
 impl<V: Value> Replica<V> {
     pub(super) fn deliver(&mut self, from: NodeId, message: Message<V>, effects: &mut Effects<V>) {
-        // Chosen entries are exchanged with every node that has a peer certificate of this cluster,
-        // member or not. A node that missed changes of the members does not know the current ones,
-        // and could otherwise never catch up.
+        // Chosen entries are exchanged with any node that has a peer certificate of this cluster. A
+        // node that missed membership changes does not know the current members, and could
+        // otherwise never catch up.
         let is_about_chosen = matches!(
             message,
             Message::Statement(Statement::Fetch { .. } | Statement::Fetched { .. })
@@ -72,7 +71,7 @@ impl<V: Value> Replica<V> {
                 if first > last || first.0 == 0 {
                     return Err(Offence::Malformed);
                 }
-                // Votes of a ballot that cannot be would displace those that count.
+                // Votes with an implausibly high ballot would displace the valid votes.
                 self.check_plausible(ballot)?;
                 let voter = (from, generation);
                 self.learner.on_votes(voter, ballot, (first, last), &self.configurations);
@@ -124,11 +123,11 @@ impl<V: Value> Replica<V> {
             }
             Statement::RequestTransfer { to } => {
                 if let Some(to) = to.or_else(|| self.successor()) {
-                    // The node that asked sees that leadership stays, and asks again or gives up.
+                    // On failure, the requester sees no change of leader, and retries or gives up.
                     let _refused_or_under_way = self.transfer_leadership(to, effects);
                 }
             }
-            // A node that was removed while it was down does not know it yet.
+            // Ignore requests from a node that was removed while it was down.
             Statement::Forward { .. } | Statement::ReadIndexRequest { .. }
                 if self.has_left(from) => {}
             Statement::Forward { commands, hops } => {
@@ -158,7 +157,7 @@ impl<V: Value> Replica<V> {
         Outbox { me: self.id, loopback: &mut self.loopback, effects }
     }
 
-    /// Whether a node is a member of no configuration that still governs a slot.
+    /// Returns whether node `id` is absent from the current and all pending configurations.
     fn has_left(&self, id: NodeId) -> bool {
         self.configurations.from(self.learner.chosen().next()).all(|open| open.member(id).is_none())
     }
@@ -167,12 +166,12 @@ impl<V: Value> Replica<V> {
         self.acceptor.as_ref().map_or(Ballot::ZERO, Acceptor::promised)
     }
 
-    /// The ballot of the live leader: this node, or the one that it follows.
+    /// Returns the ballot of the live leader, which may be this node.
     pub(super) fn hears(&self) -> Option<Ballot> {
         self.proposer.as_ref().and_then(Proposer::leading).or_else(|| self.election.hears())
     }
 
-    /// A ballot must belong to its sender, and be within reach of what was seen.
+    /// Checks that a ballot belongs to its sender and is not implausibly high.
     fn check_ballot(&mut self, from: NodeId, ballot: Ballot) -> Result<(), Offence> {
         let is_owner = self.configurations.is_proposer(from, ballot.number.proposer());
         if !is_owner || ballot == Ballot::ZERO {
@@ -185,15 +184,15 @@ impl<V: Value> Replica<V> {
         Ok(())
     }
 
-    /// A ballot must be within reach of what was seen.
+    /// Checks that a ballot is not implausibly far above the highest ballot seen.
     pub(super) fn check_plausible(&self, ballot: Ballot) -> Result<(), Offence> {
         let seen = self.promised().max(self.hears().unwrap_or(Ballot::ZERO));
         let seen = seen.max(self.proposer.as_ref().map_or(Ballot::ZERO, |p| p.highest()));
         if ballot.is_plausible_after(seen) { Ok(()) } else { Err(Offence::ImplausibleBallot) }
     }
 
-    /// A vote counts only in the life of the log that a configuration names; in which slots, the
-    /// one that governs the slot says.
+    /// Checks that a known configuration lists the acceptor with this voter generation. Whether a
+    /// vote counts for a particular slot is decided later, by that slot's configuration.
     fn check_voter(&self, from: NodeId, generation: VoterGeneration) -> Result<(), Offence> {
         if self.configurations.is_voter(from, generation) || planted!(StaleGenerationCounts) {
             Ok(())
@@ -202,13 +201,13 @@ impl<V: Value> Replica<V> {
         }
     }
 
-    /// Whether the node votes in the configuration that governs now.
+    /// Returns whether node `id` is an acceptor in the current configuration.
     fn is_acceptor(&self, id: NodeId) -> bool {
         let member = self.governing().member(id);
         member.is_some_and(|member| member.roles.acceptor.is_some())
     }
 
-    /// Takes note of a ballot that an acceptor promised.
+    /// Records a ballot that an acceptor has promised.
     fn see(&mut self, promised: Ballot, effects: &mut Effects<V>) -> Result<(), Offence> {
         let Some(proposer) = &mut self.proposer else { return Ok(()) };
         if !promised.is_plausible_after(proposer.highest()) {
@@ -235,7 +234,7 @@ impl<V: Value> Replica<V> {
         }
         let is_being_sent = self.promised() == ballot && self.backlogged.contains(&from);
         if self.promising == Some((ballot, from)) || is_being_sent {
-            // A repetition, and the answer to the first one waits for the disk or for the line.
+            // This is a retry, and the first response is still waiting for the disk or the network.
             return Ok(());
         }
         let mut out = Outbox { me: self.id, loopback: &mut self.loopback, effects: &mut *effects };
@@ -257,7 +256,7 @@ impl<V: Value> Replica<V> {
         Ok(())
     }
 
-    /// Another node prepares a ballot above this node's own.
+    /// Handles another node's `Prepare`, whose ballot may be higher than this leader's.
     fn on_rival(&mut self, ballot: Ballot, effects: &mut Effects<V>) {
         let Some(proposer) = &self.proposer else { return };
         if proposer.leading().is_some_and(|mine| mine < ballot) {
@@ -265,14 +264,15 @@ impl<V: Value> Replica<V> {
         }
     }
 
-    /// Others promised a ballot above the one that this node leads under, and no node leads under
-    /// it. The candidate may be dead by now, and then only this leader can end the stalemate: one
-    /// that has proved itself campaigns above that ballot at once and stays leader. One that just
-    /// came to lead gives way instead, or two rivals elected in the same moment would outbid each
-    /// other for ever; so does one that asked for a successor.
+    /// Reacts when acceptors have promised a higher ballot to a candidate that is not leader yet.
     ///
-    /// Where fewer than a phase-1 quorum answer, no candidate could win. With a smaller phase-2
-    /// quorum the leader may still get things chosen, so it stays for as long as enough follow it.
+    /// If the candidate has died, only this leader can end the stalemate. So an established leader
+    /// (whose first no-op is chosen) campaigns at once with a higher ballot. A new leader steps
+    /// down instead, or two rivals could outbid each other forever. A leader that is transferring
+    /// leadership also steps down.
+    ///
+    /// If no phase-1 quorum responds, no campaign can succeed. The leader then keeps its ballot,
+    /// because a smaller phase-2 quorum may still accept its proposals.
     fn defend(&mut self, effects: &mut Effects<V>) {
         let chosen = self.learner.chosen();
         let electable = self.is_anybody_electable();
@@ -309,7 +309,7 @@ impl<V: Value> Replica<V> {
         self.check_ballot(from, ballot)?;
         if from != self.id {
             self.follow(from, ballot, effects);
-            // Clients get no proposals: this node has a role, and may not know it yet.
+            // Only members with a role get proposals, so this node must have been given a role.
             self.election.set_client(false);
             self.note_overtaking(first, entries);
         }
@@ -340,16 +340,16 @@ impl<V: Value> Replica<V> {
         Ok(())
     }
 
-    /// Whether a vote of this node may count in these slots. It cannot if the node knows which
-    /// configuration governs them, and that one names another voter or none. Then the vote would
-    /// cost a sync here, and a refusal at each node that receives it.
+    /// Returns whether this node's vote may count for slots `first..=last`. It cannot count if the
+    /// slots' configuration is known and does not list this acceptor's generation. Voting would
+    /// then waste a disk sync, and every receiver would reject the vote.
     fn may_vote_count(&self, first: Slot, last: Slot) -> bool {
         let Some(acceptor) = &self.acceptor else { return false };
         let known = self.learner.chosen();
         let is_governed = first > known && last.0 - known.0 <= self.configurations.window();
         let counts =
             |slot| self.configurations.governing(slot).is_voter(self.id, acceptor.generation());
-        // Mistakes in counting show only where such votes are cast.
+        // The planted vote-counting bugs can only be detected if such invalid votes are cast.
         let is_miscounted = planted!(StaleGenerationCounts)
             || planted!(VotesCountedByName)
             || planted!(AnyVoteCounts);
@@ -390,7 +390,7 @@ impl<V: Value> Replica<V> {
             round,
             generation: self.acceptor.as_ref().and_then(|a| a.durable_generation(self.durable)),
             promised: self.promised(),
-            // A client answers with this very ballot: it follows, and needs few heartbeats.
+            // A member without a role echoes the leader's ballot, to request fewer heartbeats.
             hears: self.hears().filter(|heard| *heard > ballot || self.is_client()),
             disk: self.disk,
             chosen: self.learner.chosen(),
@@ -429,13 +429,13 @@ impl<V: Value> Replica<V> {
             self.on_client_ack(from, ballot, hears);
             return Ok(());
         }
-        // A member without a vote follows as well: it may be asked to lead next. An acceptor that
-        // lost its log, or has another one than the configuration names, must not count.
+        // Non-voting members are tracked as followers too, because they may lead next. An acceptor
+        // that lost its log, or whose generation differs from the configuration, must not count.
         let is_voter = generation.is_some_and(|life| self.governing().is_voter(from, life));
         if !is_voter && self.is_acceptor(from) && !planted!(StaleGenerationCounts) {
             return if generation.is_some() { Err(Offence::StaleGeneration) } else { Ok(()) };
         }
-        // What a node promised whose votes do not count is no reason to campaign again.
+        // Ignore the promise of a non-voter, which does not justify a new campaign.
         let promised = if is_voter { promised } else { Ballot::ZERO };
         if promised > ballot {
             self.hear_from(from);
@@ -455,7 +455,7 @@ impl<V: Value> Replica<V> {
         Ok(())
     }
 
-    /// A follower answered this leader, if only with a refusal.
+    /// Records that a follower responded to this leader, even if it refused the request.
     fn hear_from(&mut self, from: NodeId) {
         let leading = self.proposer.as_mut().and_then(Proposer::leading_mut);
         if let Some(follower) = leading.and_then(|leading| leading.followers.get_mut(&from)) {
@@ -463,7 +463,7 @@ impl<V: Value> Replica<V> {
         }
     }
 
-    /// An acceptor has promised a higher ballot than the one this node works under.
+    /// Handles an acceptor's report that it has promised a ballot higher than this node's.
     fn on_promised_elsewhere(
         &mut self,
         ballot: Ballot,
@@ -498,9 +498,9 @@ impl<V: Value> Replica<V> {
         self.outbox(effects).say(from, report);
     }
 
-    /// Whether a promise given now would become durable, as far as this node can tell. A disk that
-    /// hangs counts only against a successor that is to relieve this very disk: any other candidate
-    /// may wait for it.
+    /// Returns whether a promise made now is expected to become durable. With a stalled disk, this
+    /// is false only while this node is transferring leadership, because the successor must not
+    /// depend on that disk. Any other candidate may wait for the disk.
     fn can_promise(&self) -> bool {
         let transfers = self.proposer.as_ref().is_some_and(Proposer::is_transferring);
         match self.disk {
@@ -510,9 +510,9 @@ impl<V: Value> Replica<V> {
         }
     }
 
-    /// The ballot of a candidate that still collects promises, if this node is the reason for the
-    /// delay: the node is that candidate, or its own promise is not durable yet. No other node
-    /// needs to campaign then. A candidate that asks is not told of its own ballot.
+    /// Returns the ballot of a campaign in progress, if this node is the candidate or is still
+    /// writing its promise to disk. Reporting the ballot in a pre-vote response keeps other nodes
+    /// from campaigning. A ballot that belongs to `asker` is not reported.
     fn waits_for(&self, asker: NodeId) -> Option<Ballot> {
         let mine = self.proposer.as_ref().and_then(Proposer::preparing);
         let others = self.promising.map(|(ballot, _)| ballot);

@@ -1,17 +1,17 @@
-//! What the protocol wants done to the world, in an order that types enforce.
+//! The output of the protocol: the I/O that it requests, in an order that the types enforce.
 //!
-//! The core does nothing itself. It fills an [`Effects`], and the driver carries it out:
+//! The Paxos core performs no I/O. It fills an [`Effects`], and its caller, the *driver*, must
+//! then:
 //!
-//! 1. hand [`Effects::take_records`] to the log, in order, and have it synced up to
+//! 1. append [`Effects::take_records`] to the log, in order, and sync the log up to
 //!    [`Effects::awaited`];
-//! 2. send [`Effects::take_statements`] at once, even while the log is still writing;
-//! 3. keep each [`PendingPledge`] until the log is durable up to its position, then send it;
-//! 4. tell the replica with `Replica::persisted` how far the log got.
+//! 2. send [`Effects::take_statements`] at once, even while the log is still being written;
+//! 3. hold each [`PendingPledge`] until the log is durable up to its position, and then send it;
+//! 4. call `Replica::persisted` to report how much of the log is durable.
 //!
-//! A promise or an acceptance can be put in here only as a [`Pledge`], and the position it waits
-//! for is the end of everything appended so far, so "sent before durable" cannot be written down by
-//! a role. One `Effects` lives as long as the log that it feeds, because it counts that log's
-//! records.
+//! A promise or a vote can only be added as a [`Pledge`], which always waits for all records
+//! appended so far. A role therefore cannot send one before it is durable. All other messages are
+//! *statements*. An `Effects` counts the records of one log, so it must live as long as that log.
 
 use super::ballot::{Ballot, NodeId, Slot, VoterGeneration};
 use super::message::{Entry, Pledge, Statement};
@@ -25,29 +25,30 @@ pub use crate::released::renamed::Held;
 /// A statement and all of its receivers, so that its frame is built once.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Outgoing<V> {
-    /// Never empty, never the node itself.
+    /// The receivers. The list is never empty, and never includes this node.
     pub to: Vec<NodeId>,
-    /// What to say.
+    /// The message to send.
     pub statement: Statement<V>,
 }
 
-/// A pledge that must not leave before the log is durable up to `after`.
+/// A pledge that must not be sent before the log is durable up to `after`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct PendingPledge<V> {
     /// This many records must be durable first.
     pub after: LogPosition,
-    /// The receivers; never empty, never the node itself.
+    /// The receivers. The list is never empty, and never includes this node.
     pub to: Vec<NodeId>,
-    /// What to say then.
+    /// The message to send.
     pub pledge: Pledge<V>,
 }
 
-/// Names a client's request between the driver and the core; the core only hands it back.
+/// The driver's ID for a client request. The core treats it as opaque and returns it with the
+/// result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Token(pub u64);
 
-/// Why a proposal was not taken up. The request stays with the driver, which tries again within the
-/// client's deadline; none of these is ever a client's answer.
+/// The reason why the core rejected a request. The driver keeps the request and retries it until
+/// the client's deadline, so clients never see these errors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Rejection {
     /// No leader is known at the moment.
@@ -59,33 +60,34 @@ pub enum Rejection {
 /// A read that may be served once `index` is applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct ConfirmedRead {
-    /// The read's name.
+    /// Identifies the read request.
     pub token: Token,
-    /// Apply this far first.
+    /// The slot that must be applied before the read is served.
     pub index: Slot,
 }
 
-/// A peer wants entries that memory no longer holds; the driver reads them from the log.
+/// Tells the driver to read entries that are no longer in memory from the log, and send them to a
+/// peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct LogRead {
-    /// The peer that asked.
+    /// The peer that requested the entries.
     pub to: NodeId,
-    /// The first slot wanted.
+    /// The first requested slot.
     pub first: Slot,
-    /// Everything up to here is chosen and may be sent.
+    /// All slots up to and including this slot are chosen and may be sent.
     pub chosen: Slot,
-    /// How many pieces, one after the other, may be sent before the peer asks again.
+    /// The maximum number of consecutive chunks to send for this request.
     pub pieces: u32,
 }
 
-/// Something worth a line in the log and a count in the metrics. Never input to anything.
+/// An event for logging and metrics. Events never affect the protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Note {
-    /// This node asks the acceptors whether they have a leader.
+    /// This node started a pre-vote, which checks whether the acceptors have a leader.
     PreVoting,
     /// This node starts phase 1.
     Campaigning(Ballot),
-    /// Phase 1 did not get its quorum in time, or a higher ballot ended it.
+    /// Phase 1 did not reach a quorum in time, or was preempted by a higher ballot.
     CampaignLost(Ballot),
     /// Phase 1 is complete; this node leads.
     Leading(Ballot),
@@ -96,7 +98,7 @@ pub enum Note {
         /// How many of its slots hold a command.
         commands: u64,
     },
-    /// A round of heartbeats confirmed that this node leads, for the sake of reads.
+    /// A round of heartbeats confirmed this node's leadership, so waiting reads can proceed.
     ReadRound,
     /// This node no longer leads.
     SteppedDown(Ballot, StepDown),
@@ -104,33 +106,34 @@ pub enum Note {
     Following(NodeId, Ballot),
     /// The leader fell silent, or its process seems to be dead.
     LeaderLost(NodeId),
-    /// A peer said something that it may not say.
+    /// A peer's message was rejected as invalid.
     Refused(NodeId, Offence),
     /// Another process issues ballots under this node's proposer id.
     ProposerClash(Ballot),
-    /// A peer saw this node's acceptor pledge what its log does not hold; it votes no more.
+    /// A peer has received a pledge from this node that is missing from this node's log. The log
+    /// must have been rolled back, so the acceptor stops voting.
     Fenced {
-        /// The peer that saw it.
+        /// The peer that reported the pledge.
         by: NodeId,
-        /// Under which ballot.
+        /// The ballot of the pledge.
         ballot: Ballot,
-        /// The highest slot accepted under it; zero for a promise.
+        /// The highest slot accepted under that ballot, or zero for a promise.
         last: Slot,
     },
-    /// This node's own promise to itself is durable, and counts.
+    /// This node's promise for its own campaign is durable, and now counts towards the quorum.
     PromisedItself {
-        /// What was promised.
+        /// The promised ballot.
         ballot: Ballot,
-        /// Every slot below is known chosen.
+        /// The first slot that is not known to be chosen.
         first_unchosen: Slot,
         /// Votes in this part of the promise.
         votes: u32,
     },
-    /// This node's own acceptance of its own proposals is durable, and counts.
+    /// This node's vote for its own proposals is durable, and now counts towards the quorum.
     AcceptedItself {
-        /// Under which ballot.
+        /// The ballot of the proposals.
         ballot: Ballot,
-        /// In which life of its log.
+        /// The acceptor's voter generation, which identifies its log.
         generation: VoterGeneration,
         /// First slot of the batch.
         first: Slot,
@@ -140,7 +143,7 @@ pub enum Note {
 }
 
 impl Note {
-    /// A pledge of this node to itself, as it is delivered.
+    /// Returns the event for a pledge that this node delivers to itself.
     pub(super) fn of_own<V>(pledge: &Pledge<V>) -> Note {
         match pledge {
             Pledge::Promise { ballot, first_unchosen, votes, .. } => Note::PromisedItself {
@@ -158,13 +161,13 @@ impl Note {
 /// Why a leader stopped leading.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum StepDown {
-    /// Fewer than a phase-2 quorum acknowledged it within the election timeout.
+    /// No phase-2 quorum acknowledged the leader within the election timeout.
     QuorumLost,
     /// Another node leads or campaigns under a higher ballot.
     Superseded,
-    /// Leadership was handed over on request or because the node stops or its disk stalls.
+    /// Leadership was transferred: on request, for a shutdown, or because the disk stalled.
     Transferred,
-    /// Its own acceptor forgot what it had pledged.
+    /// The leader's own acceptor was fenced, because its log lost a promise or a vote.
     Fenced,
 }
 
@@ -173,19 +176,20 @@ pub enum StepDown {
 pub enum Offence {
     /// The ballot's proposer id belongs to another node.
     ForeignBallot,
-    /// The ballot's counter is out of reach.
+    /// The ballot's counter is implausibly far above the highest counter seen.
     ImplausibleBallot,
-    /// The sender is no member.
+    /// The sender is not a member.
     Stranger,
     /// The vote's generation is not the one in the configuration.
     StaleGeneration,
-    /// Slots that overflow, empty batches, batches beyond the window.
+    /// The message is malformed. For example, a slot number overflows, or a batch is empty or too
+    /// far ahead of the chosen prefix.
     Malformed,
-    /// A second value under one ballot, or a chosen slot that is said to hold something else.
+    /// The message has a second value for the same slot and ballot, or contradicts a chosen value.
     Contradiction,
 }
 
-/// See the module's documentation for the order of execution.
+/// The pending output of a replica. See the module documentation for the order of execution.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Effects<V> {
     end: LogPosition,
@@ -201,14 +205,14 @@ pub struct Effects<V> {
 }
 
 impl<V> Effects<V> {
-    /// Whether nothing is left to take.
+    /// Returns whether no output is pending.
     pub(crate) fn is_empty(&self) -> bool {
         let Effects { records, statements, pledges, chosen, rejected, reads, log_reads, .. } = self;
         let messages = statements.len() + pledges.len() + log_reads.len() + self.notes.len();
         records.len() + messages + chosen.len() + rejected.len() + reads.len() == 0
     }
 
-    /// Effects for a log that already holds `end` records.
+    /// Creates an empty `Effects` for a log that already holds `end` records.
     pub fn new(end: LogPosition) -> Effects<V> {
         Effects {
             end,
@@ -224,54 +228,55 @@ impl<V> Effects<V> {
         }
     }
 
-    /// How many records were ever appended.
+    /// Returns the total number of records ever appended.
     pub fn end(&self) -> LogPosition {
         self.end
     }
 
-    /// The position up to which some pledge waits for the log. Records beyond it (news of what is
-    /// chosen) need no sync of their own; they become durable with the next pledge.
+    /// Returns the position up to which the log must be synced for the pending pledges. Later
+    /// records only store which values are chosen. They need no sync of their own, and become
+    /// durable with the next pledge.
     pub fn awaited(&self) -> LogPosition {
         self.awaited
     }
 
-    /// Records to append to the log, in order.
+    /// Takes the records to append to the log, in order.
     pub fn take_records(&mut self) -> Vec<Record<V>> {
         take_leaving_room(&mut self.records)
     }
 
-    /// Messages that may leave now.
+    /// Takes the messages that may be sent immediately.
     pub fn take_statements(&mut self) -> Vec<Outgoing<V>> {
         take(&mut self.statements)
     }
 
-    /// Messages that may leave once the log is durable up to their position.
+    /// Takes the messages that may be sent once the log is durable up to their position.
     pub fn take_pledges(&mut self) -> Vec<PendingPledge<V>> {
         take(&mut self.pledges)
     }
 
-    /// Newly chosen entries: contiguous, in slot order, each exactly once in the life of the
-    /// process.
+    /// Takes the newly chosen entries, in slot order and without gaps. Each entry is returned
+    /// exactly once per process.
     pub fn take_chosen(&mut self) -> Vec<(Slot, Arc<Entry<V>>)> {
         take_leaving_room(&mut self.chosen)
     }
 
-    /// Proposals that were not taken up.
+    /// Takes the rejected requests.
     pub fn take_rejected(&mut self) -> Vec<(Token, Rejection)> {
         take(&mut self.rejected)
     }
 
-    /// Reads that may be served.
+    /// Takes the confirmed reads.
     pub fn take_reads(&mut self) -> Vec<ConfirmedRead> {
         take(&mut self.reads)
     }
 
-    /// Old entries to be read from the log and sent to a peer.
+    /// Takes the requests to read old entries from the log and send them to a peer.
     pub fn take_log_reads(&mut self) -> Vec<LogRead> {
         take(&mut self.log_reads)
     }
 
-    /// What happened, for people.
+    /// Takes the events for logging and metrics.
     pub fn take_notes(&mut self) -> Vec<Note> {
         take(&mut self.notes)
     }
@@ -298,7 +303,7 @@ impl<V> Effects<V> {
         }
     }
 
-    /// Some pledge waits for everything appended so far.
+    /// Requests a sync of all records appended so far, and returns the end of the log.
     pub(super) fn await_end(&mut self) -> LogPosition {
         self.awaited = self.end;
         self.end
@@ -325,10 +330,10 @@ impl<V> Effects<V> {
     }
 }
 
-/// Slots in a batch of a few dozen clients.
+/// The typical number of slots in a batch when a few dozen clients are writing.
 const USUAL_BATCH: usize = 32;
 
-/// For lists with an item for each slot, which would otherwise grow in steps for each batch.
+/// Takes the items and leaves a preallocated vector, to avoid repeated reallocation in every batch.
 fn take_leaving_room<T>(items: &mut Vec<T>) -> Vec<T> {
     if items.is_empty() {
         return Vec::new();

@@ -1,15 +1,18 @@
-//! The learner: finds out what is chosen, and hands it on once, in order, without gaps.
+//! The Paxos learner, which finds out which values are chosen and delivers them in slot order.
 //!
-//! There are three ways to know that a slot is chosen: a phase-2 quorum of one ballot voted for it;
-//! a leader says so of a slot whose proposal under that very ballot is at hand; a peer sends the
-//! chosen value. After a quorum of votes a later ballot's proposal serves as well, because of P2c
-//! ("Paxos Made Simple" §2.2): once a value is chosen, every higher-numbered proposal for the slot
-//! carries it. After a leader's word it does not: the leader may have learned of a choice made
-//! under a ballot above its own, and what was proposed between the two may be something else.
+//! It learns a slot's value in one of three ways:
 //!
-//! The learner must never hand on a slot before all lower ones, hand on one twice, or change its
-//! mind. It keeps a tail of what was chosen in memory for peers that lag a little; older entries
-//! are in the log.
+//! 1. A phase-2 quorum votes for the slot under one ballot, and the learner has the proposal of
+//!    that ballot or a later one. A later proposal is valid because of P2c ("Paxos Made Simple"
+//!    §2.2): once a value is chosen, every higher-numbered proposal for the slot has that value.
+//! 2. A leader reports that the slot is chosen, and the learner has the proposal of exactly that
+//!    leader's ballot. A later proposal is not valid here. The leader may have learned of a value
+//!    chosen under a higher ballot, and a ballot between the two may have proposed a different
+//!    value.
+//! 3. A peer sends the chosen value.
+//!
+//! The learner must never skip a slot, deliver a slot twice, or change a chosen value. It caches
+//! the most recent chosen entries for peers that lag slightly. Older entries are read from the log.
 
 use super::ballot::{Ballot, NodeId, Slot, VoterGeneration};
 use super::configuration::{Configuration, Configurations};
@@ -19,28 +22,29 @@ use super::slot_map::SlotMap;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// Chosen entries kept in memory for peers that lag: a second of heavy traffic.
+/// The maximum number of chosen entries cached for lagging peers: one second of heavy traffic.
 const TAIL_ENTRIES_MAX: usize = 16 * 1024;
 
-/// Bytes of chosen entries kept in memory, whatever their number.
+/// The maximum total size of the cached chosen entries.
 const TAIL_BYTES_MAX: usize = 16 << 20;
 
-/// Bytes of entries in one answer to a peer that fetches; one frame on the bulk lane.
+/// The maximum size of the entries in one frame of a fetch response.
 pub(super) const FETCH_BYTES_MAX: usize = 1 << 20;
 
-/// Proposals and votes kept above the chosen prefix, in windows (α); what lies further ahead is
-/// fetched later.
+/// How far above the chosen prefix proposals and votes are kept, in multiples of the leader's
+/// proposal window (α). Slots beyond that are fetched later.
 const AHEAD_WINDOWS_MAX: u64 = 4;
 
-/// Bytes of proposals kept above the chosen prefix. What is chosen without being at hand is
-/// fetched.
+/// The maximum total size of the proposals kept above the chosen prefix. A proposal that did not
+/// fit is fetched once it is chosen.
 const PROPOSAL_BYTES_MAX: usize = 256 << 20;
 
 /// Votes of one ballot for one slot.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Tally {
     ballot: Ballot,
-    /// Sorted. Each life of an acceptor's log votes on its own.
+    /// The voters, sorted. An acceptor that lost its log has a new generation, and is a separate
+    /// voter.
     voters: Vec<(NodeId, VoterGeneration)>,
 }
 
@@ -77,13 +81,13 @@ impl Tally {
     }
 }
 
-/// The configuration whose acceptors decide on the slot.
+/// Returns the configuration whose acceptors vote on `slot`.
 fn deciding(configurations: &Configurations, slot: Slot) -> &Configuration {
     let late = if planted!(OldQuorumAfterChange) { configurations.window() } else { 0 };
     configurations.governing(Slot(slot.0.saturating_sub(late)))
 }
 
-/// What one node knows to be chosen.
+/// Tracks which values one node knows to be chosen.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Learner<V> {
     chosen: Slot,
@@ -92,22 +96,22 @@ pub struct Learner<V> {
     proposals: SlotMap<(Ballot, Arc<Entry<V>>)>,
     proposal_bytes: usize,
     tallies: SlotMap<Tally>,
-    /// Chosen, but not in order yet.
+    /// Chosen entries that have not been delivered yet, for example because of a gap before them.
     ahead: SlotMap<Arc<Entry<V>>>,
     tail: VecDeque<Arc<Entry<V>>>,
     tail_bytes: usize,
 }
 
-/// Entries that a peer asked for, or the news that memory does not hold them.
+/// The result of looking up chosen entries in the cache.
 pub(super) enum Tail<V> {
-    /// From the slot asked for on; empty when nothing more is chosen.
+    /// The entries starting at the requested slot. Empty if that slot is not chosen yet.
     Entries(Vec<Arc<Entry<V>>>),
-    /// Too old: the log has them.
+    /// The entries are no longer cached, and must be read from the log.
     InLog,
 }
 
 impl<V: Value> Learner<V> {
-    /// A learner that knows everything up to `chosen` to be chosen, and has handed it on.
+    /// Creates a learner that has already delivered all slots up to `chosen`.
     pub(super) fn new(chosen: Slot) -> Learner<V> {
         Learner {
             chosen,
@@ -121,7 +125,7 @@ impl<V: Value> Learner<V> {
         }
     }
 
-    /// A snapshot holds everything up to `slot`, which is above the chosen prefix.
+    /// Skips ahead to an installed snapshot that ends at `slot`, which is above the chosen prefix.
     pub(super) fn install(&mut self, slot: Slot) {
         let next = slot.next();
         self.chosen = slot;
@@ -133,17 +137,17 @@ impl<V: Value> Learner<V> {
         self.tail_bytes = 0;
     }
 
-    /// The end of the chosen prefix.
+    /// Returns the last slot of the chosen prefix.
     pub fn chosen(&self) -> Slot {
         self.chosen
     }
 
-    /// The peer to ask for what is missing, if anything is.
+    /// Returns the peer to fetch from, if this node is missing chosen slots.
     pub(super) fn behind(&self) -> Option<NodeId> {
         self.rumour.filter(|(slot, _)| *slot > self.chosen).map(|(_, from)| from)
     }
 
-    /// The highest slot that is chosen here, or that a peer reported as chosen.
+    /// Returns the highest slot known to be chosen, either locally or from a peer's report.
     pub(super) fn newest_chosen(&self) -> Slot {
         self.rumour.map_or(self.chosen, |(slot, _)| slot.max(self.chosen))
     }
@@ -152,13 +156,14 @@ impl<V: Value> Learner<V> {
         slot > self.chosen && slot.0 - self.chosen.0 <= window * AHEAD_WINDOWS_MAX
     }
 
-    /// Whether the configuration of this slot is known. It may still be among what is to come for
-    /// slots beyond, and votes that are a quorum of an older one are none.
+    /// Returns whether the configuration of `slot` is known. Beyond the window, an entry that this
+    /// node has not seen yet may change the configuration, so a quorum of the old acceptors proves
+    /// nothing.
     fn is_governed(&self, slot: Slot, window: u64) -> bool {
         slot.0.saturating_sub(self.chosen.0) <= window
     }
 
-    /// Hears proposals, so that their values are at hand once they are chosen.
+    /// Stores proposals, so that their values are available once they are chosen.
     pub(super) fn on_proposals(
         &mut self,
         ballot: Ballot,
@@ -176,7 +181,7 @@ impl<V: Value> Learner<V> {
                 if let Some((_, old)) = self.proposals.insert(slot, (ballot, Arc::clone(entry))) {
                     self.proposal_bytes -= old.weight();
                 }
-                // Votes come on other connections than proposals, and may have been faster.
+                // Votes and proposals use different connections, so the votes may have come first.
                 let tally = self.tallies.get(slot).filter(|tally| {
                     tally.ballot <= ballot && self.is_governed(slot, configurations.window())
                 });
@@ -188,7 +193,7 @@ impl<V: Value> Learner<V> {
         }
     }
 
-    /// Counts the votes of one acceptor, in this life of its log.
+    /// Counts one acceptor's votes for the slots `first..=last`.
     pub(super) fn on_votes(
         &mut self,
         (from, generation): (NodeId, VoterGeneration),
@@ -211,7 +216,7 @@ impl<V: Value> Learner<V> {
                 if tally.is_quorum(governing) {
                     match is_governed {
                         true => self.decide(slot, ballot, from),
-                        // An acceptor that voted may know.
+                        // The configuration is unknown, but the voter may know the chosen value.
                         false => self.hear(from, slot),
                     }
                 }
@@ -220,14 +225,14 @@ impl<V: Value> Learner<V> {
         }
     }
 
-    /// Votes of this acceptor that are counted already count no more.
+    /// Removes the votes of `acceptor` from all tallies.
     pub(super) fn disown(&mut self, acceptor: NodeId) {
         for tally in self.tallies.values_mut() {
             tally.voters.retain(|(voter, _)| *voter != acceptor);
         }
     }
 
-    /// A leader says that everything up to `up_to` is chosen.
+    /// Handles a leader's report that all slots up to `up_to` are chosen.
     pub(super) fn on_chosen(&mut self, from: NodeId, ballot: Ballot, up_to: Slot) {
         if up_to <= self.chosen {
             return;
@@ -246,21 +251,21 @@ impl<V: Value> Learner<V> {
         }
     }
 
-    /// A peer reports that slots up to `chosen` are chosen.
+    /// Records a peer's report that the slots up to `chosen` are chosen.
     pub(super) fn hear(&mut self, from: NodeId, chosen: Slot) {
         if chosen > self.chosen && self.rumour.is_none_or(|(known, _)| known <= chosen) {
             self.rumour = Some((chosen, from));
         }
     }
 
-    /// Drops the latest report of a chosen slot, so that another peer may be asked.
+    /// Drops the latest report of a chosen slot, so that another peer can be selected for fetching.
     pub(super) fn forget_rumour(&mut self) {
         self.rumour = None;
     }
 
-    /// A peer sent chosen entries. Those that go on from the chosen prefix are handed on before the
-    /// current step ends, so all of them are taken; what lies behind a gap only as far as anything
-    /// else.
+    /// Stores chosen entries fetched from a peer. If they continue the chosen prefix, all are kept,
+    /// because they are delivered within the current step. Entries after a gap are subject to
+    /// `AHEAD_WINDOWS_MAX`.
     pub(super) fn on_fetched(&mut self, first: Slot, entries: &[Arc<Entry<V>>], window: u64) {
         let goes_on = first <= self.chosen.next();
         let mut slot = first;
@@ -281,7 +286,7 @@ impl<V: Value> Learner<V> {
         }
     }
 
-    /// The first slot whose entry is not known.
+    /// Returns the first slot whose chosen entry is not known.
     pub(super) fn first_missing(&self) -> Slot {
         let mut slot = self.chosen.next();
         while self.ahead.get(slot).is_some() {
@@ -290,7 +295,7 @@ impl<V: Value> Learner<V> {
         slot
     }
 
-    /// The next entry in order, if it is known. Each is handed out once.
+    /// Delivers the next chosen entry, if it is known. Each entry is returned only once.
     pub(super) fn next(&mut self) -> Option<(Slot, Arc<Entry<V>>)> {
         let slot = self.chosen.next();
         let entry = self.ahead.remove(slot)?;
@@ -308,7 +313,7 @@ impl<V: Value> Learner<V> {
         Some((slot, entry))
     }
 
-    /// Chosen entries from `first` on, as many as fit in one answer.
+    /// Returns the cached chosen entries starting at `first`, up to `FETCH_BYTES_MAX` bytes.
     pub(super) fn tail(&self, first: Slot) -> Tail<V> {
         let oldest = Slot(self.chosen.0 - self.tail.len() as u64).next();
         if first < oldest {
@@ -324,7 +329,7 @@ impl<V: Value> Learner<V> {
         Tail::Entries(entries.cloned().collect())
     }
 
-    /// How deep its queues are.
+    /// Returns the lengths and limits of the learner's queues.
     pub(super) fn depths(&self, window: usize) -> Vec<Depth> {
         let ahead = usize::try_from(AHEAD_WINDOWS_MAX).unwrap_or(usize::MAX).saturating_mul(window);
         vec![
@@ -336,7 +341,7 @@ impl<V: Value> Learner<V> {
         ]
     }
 
-    /// Panics when the learner broke a rule of its own.
+    /// Panics if an invariant of the learner is violated.
     pub(super) fn invariants(&self) {
         let firsts =
             [self.proposals.first_slot(), self.tallies.first_slot(), self.ahead.first_slot()];

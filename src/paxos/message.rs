@@ -1,15 +1,15 @@
-//! What nodes say to one another, and what a log slot can hold.
+//! The messages between nodes, and the contents of a log slot.
 //!
-//! There are two kinds of message, and the difference is the heart of the protocol's safety:
+//! There are two kinds of message, and the protocol's safety depends on the difference:
 //!
-//! * A [`Pledge`] reveals a promise or an acceptance. It may leave only once the record behind it
-//!   is durable; an acceptor that forgets after a crash what it pledged lets two values be chosen.
-//! * A [`Statement`] reveals nothing that a crash could take back. It may leave at once. `Prepare`
-//!   and `Accept` are statements: a restarted proposer has a new incarnation, hence only new
-//!   ballots, and a leader's own acceptance counts only through its own (durable) pledge.
+//! * A [`Pledge`] reports a promise or a vote. It may be sent only after its log record is durable.
+//!   If an acceptor forgot a pledge in a crash, two values could be chosen for one slot.
+//! * A [`Statement`] is any other message. A crash cannot invalidate it, so it may be sent
+//!   immediately. This includes `Prepare` and `Accept`, because a restarted proposer never reuses a
+//!   ballot, and a leader's own vote counts only through its own durable pledge.
 //!
-//! Names follow "Paxos Made Simple" and "Paxos Made Moderately Complex". These types are not the
-//! wire format: `wire` has its own, versioned ones.
+//! The names follow "Paxos Made Simple" and "Paxos Made Moderately Complex". These types are not
+//! the wire format; the `wire` module has separate, versioned types.
 
 use super::ballot::{Ballot, ClusterTime, NodeId, Slot, VoterGeneration};
 use super::configuration::{Configuration, ConfigurationNumber};
@@ -18,41 +18,44 @@ use std::fmt::Debug;
 use std::hash::Hash;
 use std::sync::Arc;
 
-/// A command of the replicated state machine, opaque to the protocol but for its size.
+/// A command for the replicated state machine. The protocol does not interpret its contents.
 pub trait Value: Clone + Eq + Hash + Debug {
-    /// Bytes that it takes in memory and on the wire; bounds batches, windows and caches.
+    /// Returns the command's size in bytes, which is used to limit batches, windows and caches.
     fn weight(&self) -> usize;
 
-    /// Which request it carries out, if it says so. Two commands of one request have the same
-    /// effect as one of them.
+    /// Returns the request that the command belongs to, if known. Applying two commands of the same
+    /// request has the same effect as applying one.
     fn request(&self) -> Option<RequestNumber> {
         None
     }
 
-    /// Whether it goes ahead of the commands that wait at the leader. Each node has only a few.
+    /// Returns whether the command skips ahead in the leader's queue. Each node has only a few
+    /// urgent commands.
     fn is_urgent(&self) -> bool {
         false
     }
 
-    /// Whether it takes so long to apply that the leader proposes only one such at a time. Asked
-    /// before [`Value::take_ticks_left`].
+    /// Returns whether the command is so expensive to apply that the leader proposes only one such
+    /// command at a time. Called before [`Value::take_ticks_left`].
     fn goes_alone(&self) -> bool {
         false
     }
 
-    /// Takes from the command for how many ticks its client still waits, if it says so. That is no
-    /// part of what is proposed.
+    /// Removes and returns the ticks left until the client's deadline, if the command has one. The
+    /// deadline is not part of the proposed value.
     fn take_ticks_left(&mut self) -> Option<u64> {
         None
     }
 
-    /// The command under a leader's mark, or the mark alone; none if commands have no marks.
+    /// Returns the command with a mark that identifies the proposing leader. Without a command,
+    /// returns a value that holds only the mark. Returns `None` if this type does not support
+    /// marks.
     fn marked(_command: Option<&Self>, _mark: Mark) -> Option<Self> {
         None
     }
 }
 
-/// A request as the state machine numbers it: the session, and the number in it.
+/// Identifies a request by its session and its sequence number within that session.
 pub type RequestNumber = (u64, u64);
 
 impl Value for u64 {
@@ -61,59 +64,59 @@ impl Value for u64 {
     }
 }
 
-/// Bytes counted for an entry on top of its command: stamp, slot, ballot and framing.
+/// The bytes that an entry adds to its command, for the timestamp, slot, ballot and framing.
 const ENTRY_OVERHEAD_BYTES: usize = 64;
 
-/// What a slot holds.
+/// The contents of a log slot.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Entry<V> {
-    /// The proposer's replicated time; zero says nothing.
+    /// The proposer's replicated time, or zero if the entry has no timestamp.
     pub stamp: ClusterTime,
-    /// What is to be done.
+    /// The action to apply.
     pub payload: Payload<V>,
 }
 
 /// What a node does when it applies a chosen slot.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Payload<V> {
-    /// Nothing: fills a gap, or marks that a new leader leads.
+    /// Does nothing. It fills a gap in the log, or marks the start of a new leader's term.
     Noop,
     /// A command for the replicated state machine, opaque to the protocol.
     Command(V),
-    /// The members from α slots further on.
+    /// A new configuration, which takes effect one proposal window (α slots) later.
     Configuration(Configuration),
-    /// Slots below this one may be forgotten: snapshots hold them.
+    /// Allows the log to drop the slots below this slot, because snapshots cover them.
     TruncationPoint(Slot),
 }
 
-/// A value accepted and under which ballot.
+/// A proposal that an acceptor has accepted.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Vote<V> {
-    /// Where.
+    /// The slot of the proposal.
     pub slot: Slot,
-    /// Under whose proposal.
+    /// The ballot of the proposal.
     pub ballot: Ballot,
-    /// What.
+    /// The accepted value.
     pub entry: Arc<Entry<V>>,
 }
 
-/// May leave only after its record is durable.
+/// A message that may be sent only after its log record is durable.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Pledge<V> {
-    /// Phase 1b: no proposal below `ballot` will be accepted any more, and this is what was
-    /// accepted.
+    /// Phase 1b: the acceptor promises to reject proposals below `ballot`, and reports its votes.
     ///
-    /// A long list of votes travels in parts, so that one frame stays bounded; the promise counts
-    /// once all parts of one ballot arrived.
+    /// A long list of votes is split into parts, to limit the frame size. The promise counts once
+    /// all of its parts have arrived.
     Promise {
-        /// The ballot of the `Prepare` answered.
+        /// The ballot of the `Prepare` request.
         ballot: Ballot,
-        /// This life of the acceptor's log.
+        /// The acceptor's voter generation, which identifies its log.
         generation: VoterGeneration,
-        /// The first slot that the acceptor does not know to be chosen. The candidate fetches them
-        /// and proposes nothing there.
+        /// The first slot that the acceptor does not know to be chosen. The candidate fetches the
+        /// earlier slots, and proposes nothing for them.
         first_unchosen: Slot,
-        /// Accepted values at or above both that slot and the slot asked for.
+        /// The votes from `first_unchosen` or the first requested slot onwards, whichever is
+        /// higher.
         votes: Vec<Vote<V>>,
         /// Which part this is, from 0.
         part: u32,
@@ -122,9 +125,9 @@ pub enum Pledge<V> {
     },
     /// Phase 2b: the proposals for the slots `first..=last` in `ballot` were accepted.
     Accepted {
-        /// The ballot of the `Accept` answered.
+        /// The ballot of the `Accept` request.
         ballot: Ballot,
-        /// This life of the acceptor's log.
+        /// The acceptor's voter generation, which identifies its log.
         generation: VoterGeneration,
         /// First slot of the batch.
         first: Slot,
@@ -133,7 +136,7 @@ pub enum Pledge<V> {
     },
 }
 
-/// How an acceptor's disk does.
+/// The health of an acceptor's disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum DiskHealth {
     /// Writes become durable in reasonable time.
@@ -141,11 +144,11 @@ pub enum DiskHealth {
     Healthy,
     /// A write has been under way for longer than an election timeout.
     Stalled,
-    /// There is no room; the acceptor keeps its promises but accepts nothing new.
+    /// The disk is full. The acceptor keeps its promises, but accepts no new proposals.
     Full,
 }
 
-/// May leave at once.
+/// A message that may be sent without waiting for the log.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Statement<V> {
     /// Phase 1a, for every slot from `first` on.
@@ -154,7 +157,7 @@ pub enum Statement<V> {
         ballot: Ballot,
         /// The newest configuration that the candidate knows.
         configuration: ConfigurationNumber,
-        /// The first slot that the candidate does not know chosen.
+        /// The first slot that the candidate does not know to be chosen.
         first: Slot,
     },
     /// Phase 2a for a batch of slots starting at `first`.
@@ -165,137 +168,140 @@ pub enum Statement<V> {
         configuration: ConfigurationNumber,
         /// The slot of the first entry.
         first: Slot,
-        /// One entry a slot, without gaps.
+        /// The entries for consecutive slots.
         entries: Vec<Arc<Entry<V>>>,
-        /// Everything up to here is chosen, as [`Statement::Chosen`].
+        /// The end of the chosen prefix, with the same meaning as in [`Statement::Chosen`].
         chosen: Slot,
     },
-    /// Phase 1 or 2 refused: the acceptor has promised `promised`.
+    /// Rejects a `Prepare` or an `Accept`, because the acceptor has promised a higher ballot.
     Refused {
-        /// The ballot that came too late.
+        /// The rejected ballot.
         ballot: Ballot,
-        /// What it was too late for.
+        /// The ballot that the acceptor has promised.
         promised: Ballot,
-        /// The ballot of the leader that the acceptor has, if it has one.
+        /// The ballot of the leader that the acceptor follows, if there is one.
         hears: Option<Ballot>,
     },
-    /// Every slot up to `chosen` is chosen. An acceptor that accepted a slot under this very ballot
-    /// holds its value.
+    /// Announces that every slot up to `chosen` is chosen. An acceptor that voted for such a slot
+    /// under exactly this ballot already holds the chosen value.
     Chosen {
         /// The leader's ballot.
         ballot: Ballot,
         /// The end of the chosen prefix.
         chosen: Slot,
     },
-    /// The leader leads; a node that agrees answers with the same round.
+    /// Asserts leadership. The receiver responds with a `HeartbeatAck` for the same round.
     Heartbeat {
         /// The leader's ballot.
         ballot: Ballot,
-        /// Counts within the ballot.
+        /// The heartbeat's sequence number within the ballot.
         round: u64,
         /// The end of the chosen prefix.
         chosen: Slot,
         /// The newest configuration that the leader knows.
         configuration: ConfigurationNumber,
     },
-    /// Answer to a heartbeat. Counts only if `promised` is not above the leader's ballot.
+    /// The response to a heartbeat. It counts only if `promised` is not above the leader's ballot.
     HeartbeatAck {
         /// The heartbeat's ballot.
         ballot: Ballot,
-        /// The heartbeat's round. With its top bit set, this is a question of a read instead.
+        /// The heartbeat's round. If the top bit is set, the message is a read request instead; see
+        /// `follower::direct_read`.
         round: u64,
-        /// This life of the acceptor's log; none if the node does not vote.
+        /// The sender's voter generation, or `None` if it does not vote.
         generation: Option<VoterGeneration>,
-        /// What the acceptor has promised, durable or not.
+        /// The sender's highest promise, which may not be durable yet.
         promised: Ballot,
-        /// The ballot of a live leader above this one, if the node has one. A client that follows
-        /// this leader gives the heartbeat's ballot.
+        /// The ballot of a live leader with a higher ballot, if the sender knows one. A member
+        /// without a role echoes the heartbeat's ballot here, to confirm that it follows.
         hears: Option<Ballot>,
-        /// How its disk does.
+        /// The health of the sender's disk.
         disk: DiskHealth,
-        /// The end of the chosen prefix that it knows.
+        /// The end of the sender's chosen prefix.
         chosen: Slot,
     },
-    /// Before a campaign: do you have a leader?
+    /// Sent before a campaign, to check whether the receiver still has a leader.
     PreVoteRequest {
-        /// Matches the report to the question.
+        /// Matches the response to the request.
         round: u64,
     },
-    /// Answer to [`Statement::PreVoteRequest`]. Promises nothing and expires.
+    /// The response to [`Statement::PreVoteRequest`]. It is not a promise, and is valid only for
+    /// its round.
     PreVoteAnswer {
-        /// The question's round.
+        /// The round of the request.
         round: u64,
-        /// The acceptor's life, if the node votes.
+        /// The sender's voter generation, or `None` if it does not vote.
         generation: Option<VoterGeneration>,
         /// The highest promise.
         promised: Ballot,
-        /// The ballot of the leader that it has, if one sent anything within its timeout.
+        /// The ballot of the sender's leader, unless that leader has timed out.
         hears: Option<Ballot>,
-        /// The end of the chosen prefix that it knows.
+        /// The end of the sender's chosen prefix.
         chosen: Slot,
     },
-    /// The leader asks this node to campaign at once. It does if enough acceptors answer its
-    /// pre-vote, even if they still have the leader.
+    /// Tells the receiver to take over from the leader. The receiver campaigns if enough acceptors
+    /// respond to its pre-vote, even if they still follow the leader.
     TransferLeadership {
-        /// The ballot that ends.
+        /// The ballot of the outgoing leader.
         ballot: Ballot,
     },
-    /// A member wants the leader to pass leadership on: to that node, or to the best-placed one.
+    /// Requests that the leader transfer leadership.
     RequestTransfer {
-        /// The requested successor.
+        /// The requested successor, or `None` to let the leader select the best one.
         to: Option<NodeId>,
     },
     /// Commands for the leader, from a node that does not lead.
     Forward {
-        /// Each to be proposed once.
+        /// The commands, each of which should be proposed once.
         commands: Vec<V>,
-        /// How many nodes passed it on so far; at most one may.
+        /// The number of nodes that have relayed the message; at most one.
         hops: u8,
     },
-    /// How far must a read that starts now wait?
+    /// Requests the read index: the slot that must be applied before a read that starts now is
+    /// served.
     ReadIndexRequest {
-        /// The node that reads.
+        /// The node that serves the read.
         origin: NodeId,
-        /// Matches the answer to the question, for the origin.
+        /// Lets the origin match the response to the request.
         token: u64,
-        /// How many nodes passed it on so far; at most one may.
+        /// The number of nodes that have relayed the message; at most one.
         hops: u8,
     },
-    /// A read that asked with this token may be served once `index` is applied.
+    /// The response to `ReadIndexRequest`.
     ReadIndex {
-        /// The node that reads.
+        /// The node that serves the read.
         origin: NodeId,
-        /// The question's token.
+        /// The token of the request.
         token: u64,
-        /// Apply this far first.
+        /// The slot that must be applied before the read is served.
         index: Slot,
     },
-    /// What is chosen from `first` on?
+    /// Requests the chosen entries starting at `first`.
     Fetch {
-        /// The first slot wanted.
+        /// The first requested slot.
         first: Slot,
     },
-    /// Chosen entries from `first` on, without gaps.
+    /// One chunk of the response to `Fetch`.
     Fetched {
         /// The slot of the first entry.
         first: Slot,
-        /// May be empty when the answering node knows no more.
+        /// The chosen entries for consecutive slots. Empty if the sender has none to send.
         entries: Vec<Arc<Entry<V>>>,
-        /// The end of the chosen prefix that the answering node knows.
+        /// The end of the sender's chosen prefix.
         chosen: Slot,
-        /// Slots below are in snapshots only.
+        /// The first slot in the sender's log. Earlier slots are available only in snapshots.
         truncation_point: Slot,
-        /// The next piece follows without being asked for.
+        /// Whether another chunk follows without a further request.
         more: bool,
     },
 }
 
-/// Anything a peer may say.
+/// Any Paxos message from a peer.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Message<V> {
-    /// Something durable at the sender.
+    /// A promise or a vote, which is durable at the sender.
     Pledge(Pledge<V>),
-    /// Something that needs no durability.
+    /// A message that does not depend on durable state.
     Statement(Statement<V>),
 }
 
@@ -312,14 +318,14 @@ impl<V> From<Statement<V>> for Message<V> {
 }
 
 impl<V> Entry<V> {
-    /// An entry that does nothing and says nothing about time.
+    /// Returns a no-op entry without a timestamp.
     pub fn noop() -> Entry<V> {
         Entry { stamp: ClusterTime(0), payload: Payload::Noop }
     }
 }
 
 impl<V: Value> Entry<V> {
-    /// Bytes that it takes, about.
+    /// Returns the entry's approximate size in bytes.
     pub fn weight(&self) -> usize {
         ENTRY_OVERHEAD_BYTES
             + match &self.payload {

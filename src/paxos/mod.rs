@@ -1,8 +1,9 @@
-//! The protocol: pure, single-threaded, and the same in production and in simulation.
+//! The Multi-Paxos protocol, as a deterministic, single-threaded state machine. The same code runs
+//! in production and in simulation.
 //!
-//! Nothing under this module knows what time it is, draws a random number from outside its own
-//! seeded state, touches a file or a socket, or iterates a hash map. What goes in is a message, a
-//! tick or a request; what comes out is an [`effects::Effects`].
+//! This module never reads a clock, uses unseeded randomness, accesses a file or socket, or
+//! iterates over a hash map. Its inputs are messages, timer ticks and requests. Its output is an
+//! [`effects::Effects`], which lists the I/O for the caller to perform.
 
 pub mod acceptor;
 pub mod ballot;

@@ -1,6 +1,8 @@
-//! What the driver observes and the protocol cannot: how long things take, which peers can be
-//! reached, how the disk does, how deep the queues are. All of it is about progress, and none of it
-//! about safety.
+//! Exchanges measurements between the protocol and the node's event loop (the driver).
+//!
+//! The driver reports latencies, peer reachability and disk health, which the protocol cannot
+//! observe itself, and reads the protocol's queue lengths. This affects only liveness, never
+//! safety.
 
 use super::acceptor::{Acceptor, open_votes_max};
 use super::ballot::NodeId;
@@ -13,7 +15,7 @@ use super::timing::{IdleWaits, Timing};
 use std::collections::BTreeSet;
 
 impl<V: Value> Replica<V> {
-    /// All queues of the core.
+    /// Returns the lengths and limits of all queues in the protocol.
     pub fn depths(&self) -> Vec<Depth> {
         let window = usize::try_from(self.configurations.window()).unwrap_or(usize::MAX);
         let mut depths = self.learner.depths(window);
@@ -26,12 +28,12 @@ impl<V: Value> Replica<V> {
         depths
     }
 
-    /// Waits that suit measured round trips and disk times.
+    /// Sets new timeouts, derived from measured round-trip and disk times.
     pub fn retime(&mut self, timing: Timing) {
         self.election.retime(timing);
     }
 
-    /// After so many ticks without progress the disk counts as hung.
+    /// Sets the number of ticks without progress after which the disk is considered hung.
     pub fn expect_syncs(&mut self, ticks: u32) {
         self.stalled_max = ticks;
     }
@@ -40,20 +42,20 @@ impl<V: Value> Replica<V> {
         self.lanes.idle_waits = Some(waits);
     }
 
-    /// If the driver has told none, they are the usual waits.
+    /// Returns the timeouts for idle links, or the regular timeouts if the driver has not set any.
     pub(super) fn idle_waits(&self) -> IdleWaits {
         let (election, hung) = (self.election.timing().election, self.stalled_max);
         self.lanes.idle_waits.unwrap_or(IdleWaits { election, hung })
     }
 
-    /// Whether a round trip to the acceptors is shorter than a sync.
+    /// Sets whether a round trip to the acceptors is faster than a disk sync.
     pub(crate) fn expect_short_links(&mut self, are_short: bool) {
         if let Some(proposer) = &mut self.proposer {
             proposer.are_links_short = are_short;
         }
     }
 
-    /// This node's link to the peer stands again.
+    /// Records that the connection to `peer` is up again.
     pub fn linked(&mut self, peer: NodeId) {
         self.unreachable.remove(&peer);
         self.catch_up.linked();
@@ -62,24 +64,24 @@ impl<V: Value> Replica<V> {
         if let Some(proposer) = &mut self.proposer {
             proposer.send_anew(peer);
             if let Some(leading) = proposer.leading_mut() {
-                // The peer may have started anew, over another log.
+                // The peer may have restarted with a different log.
                 leading.generations.remove(&peer);
             }
         }
     }
 
-    /// This node's link to the peer broke.
+    /// Records that the connection to `peer` is down.
     pub fn unlinked(&mut self, peer: NodeId) {
         self.unreachable.insert(peer);
     }
 
-    /// For these peers earlier messages still wait to be sent: to send them again would only make
-    /// the queue longer.
+    /// Sets the peers that still have messages in their send queues. Retransmitting to these peers
+    /// would only make the queues longer.
     pub fn backlog(&mut self, peers: BTreeSet<NodeId>) {
         self.backlogged = peers;
     }
 
-    /// Whether the disk has room.
+    /// Sets whether the disk is full.
     pub fn disk_full(&mut self, full: bool) {
         if full {
             self.disk = DiskHealth::Full;
@@ -88,7 +90,8 @@ impl<V: Value> Replica<V> {
         }
     }
 
-    /// There is evidence that a peer is dead: its connection was reset and a new one was refused.
+    /// Handles evidence that `peer` is dead: its connection was reset, and reconnecting was
+    /// refused.
     pub fn suspect(&mut self, peer: NodeId, effects: &mut Effects<V>) {
         let leading = self.proposer.as_mut().and_then(Proposer::leading_mut);
         if let Some(follower) = leading.and_then(|leading| leading.followers.get_mut(&peer)) {

@@ -1,8 +1,9 @@
-//! Where a role puts its messages, without knowing which other roles its node has.
+//! Routes the outgoing messages of a Paxos role, either to peers or to another role on this node.
 //!
-//! The roles share nothing but messages. A message to a role on the same node goes through here
-//! like any other: a statement is delivered before the current step ends, a pledge once the log is
-//! durable, for the leader's own acceptance may count no sooner than any other.
+//! Roles communicate only through messages, even within a node. A local *pledge* (a promise or a
+//! vote) is delivered once the log is durable, because the leader's own vote must be as durable as
+//! any other before it counts. Any other local message (a *statement*) is delivered before the
+//! current step ends.
 
 use super::ballot::NodeId;
 use super::depths::Depth;
@@ -11,16 +12,17 @@ use super::message::{Message, Pledge, Statement};
 use super::record::{LogPosition, Record};
 use std::collections::VecDeque;
 
-/// Pledges of a node to itself that wait for its disk. Several times what the longest promise and
-/// all batches in flight take; what comes then is lost, as on the network, and comes again.
+/// The maximum number of local pledges waiting for the disk. This is several times what the longest
+/// promise and all batches in flight need. Further pledges are dropped, and are recovered by
+/// retransmission like any lost message.
 const HELD_MAX: usize = 16 * 1024;
 
-/// Messages of a node to itself.
+/// The messages that a node sends to itself.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Loopback<V> {
-    /// To be delivered within the current step.
+    /// Messages to deliver within the current step.
     pub(super) now: VecDeque<Message<V>>,
-    /// To be delivered once the log is durable up to the position.
+    /// Pledges to deliver once the log is durable up to the given position.
     pub(super) held: VecDeque<(LogPosition, Pledge<V>)>,
 }
 
@@ -31,13 +33,13 @@ impl<V> Default for Loopback<V> {
 }
 
 impl<V> Loopback<V> {
-    /// How many pledges wait, and how many at most.
+    /// Returns the number of waiting pledges and its limit.
     pub(super) fn depth(&self) -> Depth {
         Depth::new("pledges to itself", self.held.len(), HELD_MAX)
     }
 }
 
-/// The way out of a role for the length of one call.
+/// Collects a role's output for the duration of one call.
 pub(crate) struct Outbox<'a, V> {
     pub(super) me: NodeId,
     pub(super) loopback: &'a mut Loopback<V>,
@@ -57,7 +59,7 @@ impl<V: Clone + PartialEq> Outbox<'_, V> {
         }
     }
 
-    /// One statement for many, so that its frame is built once.
+    /// Sends one statement to several nodes, so that its frame is encoded only once.
     pub(super) fn say_to_all(
         &mut self,
         to: impl IntoIterator<Item = NodeId>,
@@ -70,7 +72,7 @@ impl<V: Clone + PartialEq> Outbox<'_, V> {
         self.effects.say_to_all(peers, statement);
     }
 
-    /// One pledge for all nodes that count it.
+    /// Sends a pledge to the nodes in `to` once the log is durable.
     pub(super) fn pledge(&mut self, to: impl IntoIterator<Item = NodeId>, pledge: Pledge<V>) {
         let (peers, to_itself) = self.split(to);
         if to_itself {
@@ -86,7 +88,7 @@ impl<V: Clone + PartialEq> Outbox<'_, V> {
         self.effects.pledge(peers, pledge);
     }
 
-    /// The others among the hearers, and whether this node is one.
+    /// Returns the receivers other than this node, and whether this node is also a receiver.
     fn split(&self, to: impl IntoIterator<Item = NodeId>) -> (Vec<NodeId>, bool) {
         let mut peers: Vec<NodeId> = to.into_iter().collect();
         let mine = peers.iter().position(|peer| *peer == self.me);

@@ -1,12 +1,13 @@
-//! How many acceptors must agree: sizes for phase 1 (elections) and phase 2 (writes).
+//! Quorum sizes for phase 1 (elections) and phase 2 (writes).
 //!
-//! Any two quorums that must intersect do so by size alone: `phase1 + phase2 > acceptors` (Howard,
-//! Malkhi, Spiegelman, "Flexible Paxos", §4.1). A [`QuorumSystem`] that breaks this cannot be
-//! built, so no other code checks it again. Which acceptors exist is the configuration's business.
+//! Every phase-1 quorum must intersect every phase-2 quorum, which holds if
+//! `phase1 + phase2 > acceptors` (Howard, Malkhi, Spiegelman, "Flexible Paxos", §4.1). A
+//! [`QuorumSystem`] that violates this rule cannot be constructed, so no other code checks it. This
+//! module deals only with counts; the configuration lists the acceptors.
 
 use std::fmt;
 
-/// Quorum sizes over a fixed number of acceptors; intersection is checked when it is made.
+/// Quorum sizes for a fixed number of acceptors. The constructors check that the quorums intersect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct QuorumSystem {
     acceptors: u16,
@@ -14,7 +15,7 @@ pub struct QuorumSystem {
     phase2: u16,
 }
 
-/// Why sizes make no quorum system.
+/// The reason why quorum sizes are invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum QuorumError {
     /// There are no acceptors.
@@ -23,18 +24,18 @@ pub enum QuorumError {
     OutOfRange {
         /// How many acceptors there are.
         acceptors: u16,
-        /// The phase-1 size asked for.
+        /// The requested phase-1 size.
         phase1: u16,
-        /// The phase-2 size asked for.
+        /// The requested phase-2 size.
         phase2: u16,
     },
-    /// Two quorums could miss each other.
+    /// A phase-1 quorum and a phase-2 quorum might not intersect.
     Disjoint {
         /// How many acceptors there are.
         acceptors: u16,
-        /// The phase-1 size asked for.
+        /// The requested phase-1 size.
         phase1: u16,
-        /// The phase-2 size asked for.
+        /// The requested phase-2 size.
         phase2: u16,
     },
 }
@@ -62,16 +63,16 @@ impl fmt::Display for QuorumError {
 impl std::error::Error for QuorumError {}
 
 impl QuorumSystem {
-    /// More than half for both phases.
+    /// Creates a quorum system that requires a majority in both phases.
     pub fn majority(acceptors: u16) -> Result<QuorumSystem, QuorumError> {
         let half_and_one = acceptors / 2 + 1;
         QuorumSystem::flexible(acceptors, half_and_one, half_and_one)
     }
 
-    /// Sizes of one's own choice.
+    /// Creates a quorum system with custom sizes.
     ///
     /// # Errors
-    /// When there are no acceptors, a size is out of range, or the two need not intersect.
+    /// Fails if there are no acceptors, a size is out of range, or the quorums might not intersect.
     pub fn flexible(acceptors: u16, phase1: u16, phase2: u16) -> Result<QuorumSystem, QuorumError> {
         if acceptors == 0 {
             return Err(QuorumError::NoAcceptors);
@@ -86,28 +87,28 @@ impl QuorumSystem {
         Ok(QuorumSystem { acceptors, phase1, phase2 })
     }
 
-    /// How many acceptors vote.
+    /// Returns the number of acceptors.
     pub fn acceptors(self) -> usize {
         usize::from(self.acceptors)
     }
 
-    /// Promises needed to lead.
+    /// Returns the number of promises needed to become leader.
     pub fn phase1(self) -> usize {
         usize::from(self.phase1)
     }
 
-    /// Acceptances needed to choose.
+    /// Returns the number of votes needed to choose a value.
     pub fn phase2(self) -> usize {
         usize::from(self.phase2)
     }
 
-    /// Acceptors that must still follow a leader before its reads count: enough that no phase-1
-    /// quorum avoids them all, so no newer leader can be hidden.
+    /// Returns the number of acceptors that must acknowledge a leader to confirm a read. Any set of
+    /// this size intersects every phase-1 quorum, so it would reveal a newer leader.
     pub fn confirmation(self) -> usize {
         self.acceptors() - self.phase1() + 1
     }
 
-    /// Acceptors that a candidate wants to reach before it campaigns.
+    /// Returns the number of acceptors that a candidate must reach before it campaigns.
     pub fn campaign(self) -> usize {
         self.phase1().max(self.phase2())
     }
@@ -117,7 +118,8 @@ impl QuorumSystem {
 mod tests {
     use super::*;
 
-    /// Whether every `a`-subset meets every `b`-subset of `n` members, by trying them all.
+    /// Checks by brute force whether, among `n` members, every subset of size `a` intersects every
+    /// subset of size `b`.
     fn all_subsets_meet(n: u16, a: u16, b: u16) -> bool {
         let subsets = |size: u16| (0u32..1 << n).filter(move |s| s.count_ones() == u32::from(size));
         subsets(a).all(|x| subsets(b).all(|y| x & y != 0))

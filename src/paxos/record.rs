@@ -1,8 +1,8 @@
-//! What an acceptor and a learner must remember across a crash, and how memory is rebuilt from it.
+//! The log records of an acceptor and a learner, and how their state is recovered after a crash.
 //!
-//! The log is a sequence of [`Record`]s. Reading it from the start through [`Recovered::replay`]
-//! gives the state that the writer held when the last record was appended. Replay never guesses: a
-//! record that contradicts what came before it is an error, for no other program writes this log.
+//! The log is a sequence of [`Record`]s. Passing them in order to [`Recovered::replay`] restores
+//! the state that the node had when it appended the last record. Only the node writes its log, so a
+//! record that contradicts earlier records is an error, and replay does not try to repair it.
 
 use super::ballot::{Ballot, Slot, VoterGeneration};
 use super::checkpoint::{Checkpoint, add_chosen, drop_past};
@@ -13,86 +13,88 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-/// Position in the log of records: how many were appended before. Not a [`Slot`]: one slot may have
-/// several records, and a promise has none.
+/// A position in the log, counted in records. It differs from a [`Slot`]: one slot may have several
+/// records, and a promise record belongs to no slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub struct LogPosition(pub u64);
 
-/// One durable fact.
+/// A record in the write-ahead log.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Record<V> {
-    /// The first record of every log: where the cluster starts, and which voter this log is.
+    /// The first record of every log.
     Genesis {
-        /// Where the cluster starts.
+        /// The cluster's initial state.
         genesis: Genesis,
-        /// This life of the log; none for a node that does not vote.
+        /// The random ID under which this log's acceptor votes, or `None` if the node does not
+        /// vote.
         generation: Option<VoterGeneration>,
     },
     /// No proposal below this ballot will be accepted any more.
     Promised(Ballot),
-    /// A value was accepted; raises the promise to the vote's ballot as well.
+    /// A value was accepted. This also raises the promise to the vote's ballot.
     Accepted(Vote<V>),
-    /// A value that is chosen, learned from a peer rather than accepted.
+    /// A chosen value that this node learned from a peer without voting for it.
     Learned {
-        /// Where.
+        /// The slot of the value.
         slot: Slot,
-        /// What.
+        /// The chosen value.
         entry: Arc<Entry<V>>,
     },
-    /// Each slot up to here is chosen, and the newest record of each holds the chosen value.
+    /// All slots up to this slot are chosen. The newest record for each slot holds its chosen
+    /// value.
     Chosen(Slot),
-    /// Slots below this one are dropped; snapshots hold them.
+    /// The slots below this slot are dropped from the log, because snapshots cover them.
     TruncationPoint(Slot),
-    /// A snapshot of a peer was installed: everything up to its slot is chosen, and the log holds
-    /// nothing of that.
+    /// A peer's snapshot was installed. All slots that it covers are chosen, and are not in the
+    /// log.
     Installed(SnapshotPoint),
-    /// From here on this log is the memory of another voter: one that never pledged anything.
+    /// Starts a new voter generation: the acceptor has a new ID, and no earlier promises or votes.
     Voter(VoterGeneration),
-    /// This log turned out to be behind what its acceptor was seen to pledge: no promise and no
-    /// vote is given from it any more.
+    /// The log was found to lack a promise or vote that a peer had received. The acceptor no longer
+    /// promises or votes.
     Fenced,
 }
 
-/// What a node knows after reading its log.
+/// The state that a node recovers by replaying its log.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Recovered<V> {
-    /// Where the cluster starts, if this log ever did.
+    /// The cluster's initial state, or `None` if the log was never initialized.
     pub genesis: Option<Genesis>,
-    /// Which voter this log is, if any.
+    /// The random ID under which this log's acceptor votes, or `None` if the node does not vote.
     pub generation: Option<VoterGeneration>,
-    /// Whether that voter may vote no more.
+    /// Whether the acceptor is barred from voting because its log was rolled back.
     pub fenced: bool,
     /// The highest promise.
     pub promised: Ballot,
-    /// Everything up to here is chosen.
+    /// All slots up to and including this slot are chosen.
     pub chosen: Slot,
-    /// Slots below may be gone; snapshots hold them.
+    /// Slots below this slot are covered by snapshots, and may have been deleted from the log.
     pub truncation_point: Slot,
-    /// Whether the log's beginning is gone.
+    /// Whether the start of the log has been deleted, so that replay began at a checkpoint.
     pub is_cut: bool,
-    /// The last chosen slot of which the log does not hold the value; see [`Recovered::check`].
+    /// The last chosen slot whose value is missing from the log. See [`Recovered::check`].
     pub missing: Option<Slot>,
-    /// Accepted values of slots not known chosen.
+    /// The votes for slots that are not known to be chosen.
     pub votes: BTreeMap<Slot, Vote<V>>,
-    /// The configurations that govern slots above the chosen prefix, each with the first slot that
-    /// it governs, in order.
+    /// The configurations for the slots above the chosen prefix, in order, each with its first
+    /// slot.
     pub configurations: Vec<(Slot, Configuration)>,
     /// Values learned out of order, above the chosen prefix.
     pub learned: BTreeMap<Slot, Arc<Entry<V>>>,
-    /// Where the next record goes.
+    /// The position of the next record.
     pub end: LogPosition,
 }
 
-/// A log that says two things at once.
+/// An inconsistency found while replaying a log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ReplayError {
     /// A record came before the genesis.
     NoGenesis(LogPosition),
-    /// A second genesis.
+    /// The log has a second genesis record.
     GenesisTwice(LogPosition),
-    /// A vote below the promise that was already given.
+    /// A vote has a lower ballot than an earlier promise.
     VoteBelowPromise(LogPosition),
-    /// The chosen prefix covers a slot of which neither the log nor a snapshot holds the value.
+    /// The value of a chosen slot is neither in the log nor in a snapshot.
     ChosenWithoutValue(LogPosition, Slot),
 }
 
@@ -133,7 +135,7 @@ impl<V> Default for Recovered<V> {
 }
 
 impl<V> Recovered<V> {
-    /// What is known before the first record after a checkpoint, whose position is `end`.
+    /// Returns the state at `checkpoint`. `end` is the position of the first record after it.
     pub fn after(checkpoint: Checkpoint, end: LogPosition) -> Recovered<V> {
         let Checkpoint { genesis, generation, fenced, promised, chosen, .. } = checkpoint;
         Recovered {
@@ -150,12 +152,13 @@ impl<V> Recovered<V> {
         }
     }
 
-    /// The newest configuration that is known to be chosen; none if the log never began.
+    /// Returns the newest chosen configuration, or `None` if the log was never initialized.
     pub fn members(&self) -> Option<&Configuration> {
         self.configurations.last().map(|(_, newest)| newest)
     }
 
-    /// The slot at which that configuration was chosen; none if it is that of the genesis.
+    /// Returns the slot at which the newest configuration was chosen, or `None` for the initial
+    /// configuration.
     pub fn members_since(&self) -> Option<Slot> {
         let (first, newest) = self.configurations.last()?;
         let genesis = self.genesis.as_ref()?;
@@ -165,11 +168,11 @@ impl<V> Recovered<V> {
 }
 
 impl<V: Clone> Recovered<V> {
-    /// Checks what can be said only after the last record: no chosen value is missing but those
-    /// that a snapshot holds.
+    /// Checks that a snapshot covers every chosen value that is missing from the log. Call this
+    /// after replaying the last record.
     ///
     /// # Errors
-    /// When there is one; the log is damaged.
+    /// Fails if a value is missing from both, which means that the log is damaged.
     pub fn check(&self) -> Result<(), ReplayError> {
         match self.missing.filter(|slot| *slot >= self.truncation_point) {
             Some(slot) => Err(ReplayError::ChosenWithoutValue(self.end, slot)),
@@ -185,12 +188,11 @@ impl<V: Clone> Recovered<V> {
         }
     }
 
-    /// Takes in the next record of the log. Entries that are chosen leave memory here: they are
-    /// read from the log again, in order, to be applied.
+    /// Replays the next record. Chosen entries are not kept in memory; the node reads them from the
+    /// log again, in order, to apply them.
     ///
     /// # Errors
-    /// When the record contradicts those before it; the log is damaged or was written by a faulty
-    /// program.
+    /// Fails if the record contradicts earlier records, which indicates a damaged log or a bug.
     pub fn replay(&mut self, record: Record<V>) -> Result<(), ReplayError> {
         let at = self.end;
         match record {
@@ -224,7 +226,7 @@ impl<V: Clone> Recovered<V> {
                     let vote = self.votes.remove(&slot).map(|vote| vote.entry);
                     match self.learned.remove(&slot).or(vote) {
                         Some(entry) => self.choose(slot, &entry),
-                        // A later record may say that a snapshot holds it.
+                        // A later record may show that a snapshot covers the slot.
                         None if self.is_cut => self.missing = Some(slot),
                         None => return Err(ReplayError::ChosenWithoutValue(at, slot)),
                     }
@@ -245,7 +247,7 @@ impl<V: Clone> Recovered<V> {
             }
             Record::Voter(generation) => {
                 (self.generation, self.fenced) = (Some(generation), false);
-                // Those were another voter's, and this one may vote below them.
+                // The new generation is not bound by the old generation's promise and votes.
                 (self.promised, self.votes) = (Ballot::ZERO, BTreeMap::new());
             }
             Record::Fenced => self.fenced = true,

@@ -1,4 +1,4 @@
-//! One node's roles put together: what the driver and the model checker talk to.
+//! Combines a node's Paxos roles into the state machine that the event loop and model checker run.
 //!
 //! ```text
 //!   step(from, message) ─┐                        ┌─▶ records ──▶ log ──▶ persisted(position)
@@ -9,10 +9,10 @@
 //!                            └──────────────┘
 //! ```
 //!
-//! The roles are machines of their own that share nothing but messages; this file carries messages
-//! between them and keeps what belongs to the node: the configurations, the election timer, waiting
-//! reads. How each message is handled is in `dispatch`. Every entry point ends with
-//! [`Replica::invariants`], in release too.
+//! *Pledges* are promises and votes, and *statements* are all other messages. The roles communicate
+//! only through messages. This file routes them, and holds the node's configurations, election
+//! timer and waiting reads. The message handlers are in `dispatch`. Every entry point finishes by
+//! checking [`Replica::invariants`], even in release builds.
 
 use super::acceptor::Acceptor;
 use super::ballot::{Ballot, Incarnation, NodeId, Slot};
@@ -36,43 +36,43 @@ use super::timing::Timing;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// What a replica starts from.
+/// The parameters for creating a replica.
 #[derive(Debug, Clone)]
 pub struct Start<V> {
-    /// Which node this is.
+    /// This node's ID.
     pub id: NodeId,
-    /// Drawn at random for this run of the process.
+    /// A random ID generated at process start.
     pub incarnation: Incarnation,
-    /// Seeds jitter, nothing else.
+    /// The random seed, which is used only for jitter.
     pub seed: u64,
-    /// How long to wait for what, until measurements say otherwise.
+    /// The initial timeouts, which are later adjusted from measurements.
     pub timing: Timing,
-    /// What the log held.
+    /// The state recovered from the log.
     pub recovered: Recovered<V>,
 }
 
-/// What a replica says of itself.
+/// A summary of a replica's current state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Status {
-    /// Whether it leads, and under which ballot.
+    /// This node's ballot, if it is the leader.
     pub leading: Option<Ballot>,
-    /// Whether it tries to lead.
+    /// Whether this node is running a pre-vote or phase 1.
     pub campaigning: bool,
-    /// The leader it knows, itself included.
+    /// The known leader, which may be this node.
     pub leader: Option<NodeId>,
-    /// The highest ballot it knows.
+    /// The leader's ballot, or the highest known ballot if there is no leader.
     pub ballot: Ballot,
-    /// What its acceptor promised.
+    /// The acceptor's highest promise.
     pub promised: Ballot,
     /// The end of the chosen prefix.
     pub chosen: Slot,
-    /// Slots proposed and not known chosen.
+    /// The number of slots that are proposed but not yet known to be chosen.
     pub in_flight: usize,
-    /// Commands that wait for a place.
+    /// The number of commands waiting to be proposed.
     pub queued: usize,
-    /// How its disk does.
+    /// The health of this node's disk.
     pub disk: DiskHealth,
-    /// Whether its acceptor forgot what it pledged, and votes no more.
+    /// Whether the acceptor has stopped voting because its log lost a promise or a vote.
     pub fenced: bool,
 }
 
@@ -87,43 +87,43 @@ pub struct Replica<V> {
     pub(super) learner: Learner<V>,
     pub(super) election: Election,
     pub(super) reads: Reads,
-    /// See `direct_read`.
+    /// Whether follower reads may skip the heartbeat round. See `direct_read`.
     pub(super) has_direct_reads: bool,
-    /// See `two_votes`.
+    /// Whether the links have high latency. See `two_votes`.
     pub(super) are_lines_long: bool,
     pub(super) loopback: Loopback<V>,
     pub(super) catch_up: CatchUp,
     pub(super) disk: DiskHealth,
-    /// The acceptor forgot what it pledged.
+    /// Whether the acceptor has stopped voting because its log lost a promise or a vote.
     pub(super) fenced: bool,
-    /// The newest configuration that another node told of.
+    /// The newest configuration that any peer has reported.
     pub(super) newest_told: ConfigurationNumber,
     /// The first slot that the log holds.
     pub(super) truncation_point: Slot,
     pub(super) forwards: Vec<V>,
-    /// The ballot promised last, and to which candidate, while that is not durable.
+    /// The ballot and candidate of the latest promise, until that promise is durable.
     pub(super) promising: Option<(Ballot, NodeId)>,
-    /// The log's end when it was promised.
+    /// The end of the log when the latest promise was made.
     pub(super) promised_at: LogPosition,
     /// Peers for which earlier messages still wait to be sent.
     pub(super) backlogged: BTreeSet<NodeId>,
     /// Peers to which this node has no link.
     pub(super) unreachable: BTreeSet<NodeId>,
     pub(super) lanes: Lanes,
-    /// What became of the leadership transfers for which this node's disk or lanes were the reason.
+    /// The backoff for leadership transfers caused by this node's disk or network problems.
     pub(super) relief: Relief,
     pub(super) stamps: Stamps,
     pub(super) durable: LogPosition,
     awaited: LogPosition,
-    /// Ticks since the log last made progress while something waited for it.
+    /// Ticks for which a pending log sync has made no progress.
     pub(super) stalled: u32,
-    /// So many of these mean that the disk hangs.
+    /// The value of `stalled` at which the disk is considered hung.
     pub(super) stalled_max: u32,
 }
 
 impl<V: Value> Replica<V> {
-    /// A replica as its log left it, or nothing if the log never had a genesis: such a node takes
-    /// no part until it is given one.
+    /// Restores a replica from its log. Returns `None` if the log lacks the genesis record (the
+    /// cluster's initial state). Such a node cannot participate until it is initialized.
     pub fn new(start: Start<V>) -> Option<Replica<V>> {
         let recovered = start.recovered;
         let genesis = recovered.genesis.as_ref()?;
@@ -132,8 +132,7 @@ impl<V: Value> Replica<V> {
         let first = recovered.chosen.next();
         let proposes = |open: &Configuration| open.member(start.id)?.roles.proposer;
         let proposer = configurations.from(first).find_map(proposes);
-        // Whether its votes count, the other nodes decide: they know in which life of its log the
-        // configuration of a slot names this node.
+        // The configuration is not checked here. The receivers of a vote decide whether it counts.
         let generation = recovered.generation.filter(|_| !recovered.fenced);
         let highest = recovered.promised;
         let mut replica = Replica {
@@ -170,13 +169,13 @@ impl<V: Value> Replica<V> {
         Some(replica)
     }
 
-    /// A peer said something.
+    /// Handles a message from a peer.
     pub fn step(&mut self, from: NodeId, message: Message<V>, effects: &mut Effects<V>) {
         self.deliver(from, message, effects);
         self.settle(effects);
     }
 
-    /// The log is durable up to `position`.
+    /// Records that the log is durable up to `position`.
     pub fn persisted(&mut self, position: LogPosition, effects: &mut Effects<V>) {
         if position > self.durable {
             self.durable = position;
@@ -194,7 +193,7 @@ impl<V: Value> Replica<V> {
             }
             let (_, pledge) = self.loopback.held.pop_front().expect("the front is there");
             let (Pledge::Promise { ballot, .. } | Pledge::Accepted { ballot, .. }) = pledge;
-            // A follower's vote is sent as well, and recorded then.
+            // A follower also sends its vote to the leader, and the event is recorded then.
             if self.configurations.is_proposer(self.id, ballot.number.proposer()) {
                 effects.note(Note::of_own(&pledge));
             }
@@ -203,15 +202,15 @@ impl<V: Value> Replica<V> {
         self.settle(effects);
     }
 
-    /// Tries to lead, without a pre-vote.
+    /// Starts a campaign without a pre-vote.
     pub fn campaign(&mut self, effects: &mut Effects<V>) {
         self.start_campaign(effects);
         self.settle(effects);
     }
 
-    /// A client of this node wants a command chosen. It is proposed here, or on its way to the
-    /// leader after the next [`Replica::flush`], or rejected. It may get lost: the caller keeps the
-    /// request and proposes it again until it sees the outcome.
+    /// Submits a client's command. Unless it is rejected, the next [`Replica::flush`] proposes it
+    /// or forwards it to the leader. The command may be lost, so the caller must keep the request
+    /// and retry until it sees the result.
     pub fn propose(&mut self, token: Token, command: V, effects: &mut Effects<V>) {
         let mut out = Outbox { me: self.id, loopback: &mut self.loopback, effects: &mut *effects };
         match &mut self.proposer {
@@ -228,8 +227,7 @@ impl<V: Value> Replica<V> {
         }
     }
 
-    /// A client of this node wants to read what is true now. Like [`Replica::propose`], this may
-    /// get lost.
+    /// Starts a linearizable read. As with [`Replica::propose`], the request may be lost.
     pub fn read(&mut self, token: Token, effects: &mut Effects<V>) {
         let request = Statement::ReadIndexRequest { origin: self.id, token: token.0, hops: 0 };
         if self.proposer.as_ref().is_some_and(|p| !matches!(p.phase, Phase::Idle)) {
@@ -243,9 +241,8 @@ impl<V: Value> Replica<V> {
         }
     }
 
-    /// Sends what gathered during the steps before: runs of proposals, forwarded commands, a round
-    /// for waiting reads, news of what is chosen. The driver calls it once for each batch of
-    /// events.
+    /// Sends the buffered output: proposals, forwarded commands, heartbeats for waiting reads, and
+    /// `Chosen` messages. The event loop calls this once per batch of events.
     pub fn flush(&mut self, effects: &mut Effects<V>) {
         self.send_forwards(effects);
         let chosen = self.learner.chosen();
@@ -264,7 +261,7 @@ impl<V: Value> Replica<V> {
         self.announce_chosen(effects);
     }
 
-    /// One tick passed.
+    /// Advances time by one tick.
     pub fn tick(&mut self, effects: &mut Effects<V>) {
         if self.awaited > self.durable {
             self.stalled = self.stalled.saturating_add(1);
@@ -321,8 +318,8 @@ impl<V: Value> Replica<V> {
         }
         let timing = self.election.timing();
         let Some(proposer) = &mut self.proposer else {
-            // It cannot lead, but it has requests to pass on: an acceptor that has the leader may
-            // relay them until this node has it again.
+            // This node cannot lead, but it has requests to forward. The pre-vote finds an acceptor
+            // that can relay them while this node cannot reach the leader.
             if let Some(Call::PreVote(round)) = self.election.tick() {
                 effects.note(Note::PreVoting);
                 self.request_pre_votes(round, effects);
@@ -367,7 +364,7 @@ impl<V: Value> Replica<V> {
         self.election.forget_leader();
         self.reads.restart();
         if proposer.campaign(first, &self.configurations, &mut out).is_err() {
-            // Numbers are used up; COUNTER_JUMP_MAX makes this a matter of 2⁵⁷ elections.
+            // The ballots are exhausted. Given `COUNTER_JUMP_MAX`, that takes 2⁵⁷ elections.
             proposer.stop(None, &mut out);
         }
     }
@@ -389,8 +386,8 @@ impl<V: Value> Replica<V> {
             self.relief.leads_anew();
             self.heartbeat(effects);
         } else if let Some((source, last)) = missing_at {
-            // A lost question is repeated only by a node that knows it is behind, and the promise
-            // may be the only message that said so.
+            // Record that this node is behind, so that a lost fetch request is retried. The promise
+            // may be the only message that reports the missing slots.
             if self.learner.behind().is_none() {
                 self.learner.hear(source, last);
             }
@@ -417,13 +414,13 @@ impl<V: Value> Replica<V> {
         }
     }
 
-    /// Says to all nodes that take part that this one leads.
+    /// Sends a heartbeat to all members that have a role.
     pub(super) fn heartbeat(&mut self, effects: &mut Effects<V>) {
         self.heartbeat_to(self.configurations.participants().clone(), effects);
     }
 
-    /// Begins a round of heartbeats. Nodes that take part and do not get this one must have been
-    /// told what is chosen.
+    /// Starts a round of heartbeats. Any member with a role that is not in `to` must already have
+    /// been sent the current end of the chosen prefix.
     pub(super) fn heartbeat_to(&mut self, to: BTreeSet<NodeId>, effects: &mut Effects<V>) {
         let chosen = self.learner.chosen();
         let newest = self.configurations.newest();
@@ -455,7 +452,7 @@ impl<V: Value> Replica<V> {
         }
         self.reads.start(leading.round + 1, index);
         if leading.told < chosen {
-            // It takes the place of the news of what is chosen.
+            // Send to all members with a role, because this heartbeat replaces a `Chosen` message.
             self.heartbeat(effects);
         } else {
             // Only acceptors can confirm that no other node leads.
@@ -463,8 +460,8 @@ impl<V: Value> Replica<V> {
         }
     }
 
-    /// Tells all nodes that take part at once what became chosen, unless an `Accept` or a heartbeat
-    /// already did.
+    /// Announces newly chosen slots to all members that have a role, unless an `Accept` or a
+    /// heartbeat has already done so.
     pub(super) fn announce_chosen(&mut self, effects: &mut Effects<V>) {
         let chosen = self.learner.chosen();
         let Some(leading) = self.proposer.as_mut().and_then(Proposer::leading_mut) else { return };
@@ -477,7 +474,7 @@ impl<V: Value> Replica<V> {
         effects.say_to_all(participants.filter(|id| *id != self.id).collect(), statement);
     }
 
-    /// Delivers what the node said to itself, hands on what became chosen, and checks everything.
+    /// Delivers this node's messages to itself, outputs chosen entries, and checks the invariants.
     pub(super) fn settle(&mut self, effects: &mut Effects<V>) {
         loop {
             self.advance(effects);
@@ -521,11 +518,11 @@ impl<V: Value> Replica<V> {
         }
     }
 
-    /// Answers readers whose round is confirmed.
+    /// Responds to the waiting reads once enough acceptors have acknowledged their heartbeat round.
     pub(super) fn confirm_reads(&mut self, effects: &mut Effects<V>) {
         let Some(awaited) = self.reads.awaited() else { return };
         if self.is_changing() && !planted!(ReadsDuringChange) {
-            // Another leader may be elected by acceptors that this round does not ask.
+            // The new configuration's acceptors could elect a leader without this round noticing.
             return;
         }
         let governing = self.configurations.governing(self.learner.chosen().next());
@@ -548,19 +545,18 @@ impl<V: Value> Replica<V> {
         }
     }
 
-    /// Draws jitter from another seed from now on. How long a node waits is never a matter of
-    /// safety: with one seed for all, replicas that differ only in their future waits compare
-    /// equal.
+    /// Reseeds the jitter generator, which never affects safety. After reseeding with the same
+    /// value, replicas that differed only in their future random waits compare equal.
     pub fn reseed(&mut self, seed: u64) {
         self.election.reseed(seed);
     }
 
-    /// The configurations that this node knows.
+    /// Returns the configurations that this node knows.
     pub fn configurations(&self) -> &Configurations {
         &self.configurations
     }
 
-    /// What it is doing.
+    /// Returns a summary of the replica's current state.
     pub fn status(&self) -> Status {
         let proposer = self.proposer.as_ref();
         let leading = proposer.and_then(Proposer::leading);
@@ -582,7 +578,7 @@ impl<V: Value> Replica<V> {
         }
     }
 
-    /// Panics when the node broke a rule of its own. What peers say cannot cause that.
+    /// Panics if an internal invariant is violated. No message from a peer can cause this.
     pub fn invariants(&self) {
         let chosen = self.learner.chosen();
         self.learner.invariants();

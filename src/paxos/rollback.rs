@@ -1,23 +1,25 @@
-//! Rollback detection: finds an acceptor whose log is older than what it pledged.
+//! Rollback detection: finds an acceptor whose log has lost a *pledge* (a promise or a vote).
 //!
-//! An acceptor that loses a pledge lets two values be chosen ("Paxos Made Simple" §2.5), and cannot
-//! notice it alone: an old backup of its directory, or a disk that reported a sync which did not
-//! happen, looks like any other log. So each node keeps the highest pledge that it received from
-//! every acceptor, and sends it back when a link to that acceptor opens, among the first messages,
-//! and when the acceptor pledges under a new ballot.
+//! If an acceptor loses a pledge, two values can be chosen for one slot ("Paxos Made Simple" §2.5).
+//! The acceptor cannot detect this alone: a log restored from an old backup, or from a disk that
+//! ignored a sync, looks valid. Each node therefore remembers the highest pledge that it has
+//! received from every acceptor. It reports that pledge back to the acceptor when they connect, and
+//! when the acceptor pledges under a new ballot.
 //!
-//! Only durable pledges are sent. A pledge that any node received was therefore made in this life
-//! of the acceptor's process, or was in its log when this life began, however late, reordered or
-//! repeated the check arrives. If neither holds, the log was rolled back: the acceptor is
-//! **fenced**, durably, and never votes again under this voter generation. The other roles of its
-//! node continue, because what the log calls chosen is chosen. A campaign or leadership that may
-//! rest on this acceptor's promise ends, and its votes that this node counted are withdrawn; votes
-//! that other nodes counted cannot be.
+//! Pledges are sent only once they are durable. So a reported pledge must either come from the
+//! acceptor's current process, or have been in the log when that process started. This holds even
+//! if the report is delayed, reordered or duplicated. If neither is true, the log was rolled back,
+//! and the acceptor is durably **fenced**: it never votes again under its current voter generation
+//! (the random ID of its log).
 //!
-//! Limits: a rollback stays unnoticed when all nodes that received the pledge are gone or started
-//! over, and an acceptor may vote before a node that knows better has reached it. An acceptor whose
-//! log is complete must never be fenced. The cost is one message for each new link and for each
-//! acceptor in an election.
+//! The node's other roles continue, because the slots that its log records as chosen are still
+//! chosen. The node stops campaigning or leading, since that may depend on its own acceptor's
+//! promise. It also discards its own votes from its tallies, but cannot withdraw the votes that
+//! other nodes have counted.
+//!
+//! A rollback goes undetected if all nodes that received the pledge are down or have restarted. An
+//! acceptor may also vote before a report reaches it. An acceptor with a complete log must never be
+//! fenced. The check costs one message per new connection, and one per acceptor in each election.
 
 use super::ballot::{Ballot, NodeId, Slot, VoterGeneration};
 use super::effects::{Effects, Note, Offence, StepDown};
@@ -30,16 +32,16 @@ use std::collections::BTreeMap;
 /// The highest pledge that a node received from an acceptor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct HighestPledge {
-    /// In which life of the acceptor's log.
+    /// The acceptor's voter generation.
     pub generation: VoterGeneration,
-    /// Promised, or accepted under.
+    /// The ballot of the promise or vote.
     pub ballot: Ballot,
-    /// The highest slot accepted under that ballot; zero if it was only promised.
+    /// The highest slot accepted under that ballot, or zero for a promise.
     pub last: Slot,
 }
 
 impl HighestPledge {
-    /// What this pledge amounts to.
+    /// Extracts the generation, ballot and last slot of `pledge`.
     pub fn of<V>(pledge: &Pledge<V>) -> HighestPledge {
         match *pledge {
             Pledge::Promise { ballot, generation, .. } => {
@@ -51,28 +53,28 @@ impl HighestPledge {
         }
     }
 
-    /// The higher of the two, of one life of a log.
+    /// Returns the higher of two pledges of the same voter generation.
     pub fn max(self, other: HighestPledge) -> HighestPledge {
         if (other.ballot, other.last) > (self.ballot, self.last) { other } else { self }
     }
 }
 
-/// All that an acceptor can have pledged, as far as it remembers.
+/// A summary of the pledges that this node's acceptor may have made, for checking peers' reports.
 #[derive(Debug)]
 pub struct Memory {
     generation: Option<VoterGeneration>,
-    /// What the log held when this life of the process began.
+    /// The promise in the log at process start. `chosen` and `votes` are from the same time.
     promised: Ballot,
     chosen: Slot,
     votes: BTreeMap<Slot, Ballot>,
     since: Option<Since>,
 }
 
-/// What it pledged in this life of the process.
+/// A summary of the pledges made since the process started.
 #[derive(Debug, Clone, Copy)]
 struct Since {
-    /// The first ballot, below which an acceptor never pledges again, and the lowest slot accepted
-    /// under it.
+    /// The ballot of the first pledge, and the lowest slot accepted under it. No later pledge has a
+    /// lower ballot.
     first: (Ballot, Slot),
     highest: HighestPledge,
     /// The lowest slot accepted under the highest ballot.
@@ -80,7 +82,7 @@ struct Since {
 }
 
 impl Memory {
-    /// At the start of a process over this log.
+    /// Creates the summary from the log at process start.
     pub fn new<V>(recovered: &Recovered<V>) -> Memory {
         Memory {
             generation: recovered.generation,
@@ -91,12 +93,12 @@ impl Memory {
         }
     }
 
-    /// The log is another voter's memory from now on, which has nothing to forget.
+    /// Switches to a new voter generation, which has made no pledges yet.
     pub fn reborn(&mut self, generation: VoterGeneration) {
         (self.generation, self.since) = (Some(generation), None);
     }
 
-    /// The acceptor says this to others.
+    /// Records a pledge that the acceptor sends.
     pub fn pledged<V>(&mut self, pledge: &Pledge<V>) {
         let said = HighestPledge::of(pledge);
         let slot = match *pledge {
@@ -116,14 +118,15 @@ impl Memory {
         });
     }
 
-    /// Whether it may have pledged this. Of another life of the log it says nothing.
+    /// Returns whether the reported pledge is consistent with the acceptor's state. A pledge of
+    /// another voter generation cannot be checked, and always passes.
     pub fn bears_out(&self, seen: HighestPledge) -> bool {
         let is_ours = self.generation == Some(seen.generation);
         !is_ours || self.may_have_said(seen) || self.held(seen)
     }
 
-    /// Whether it may have been pledged in this life. Of ballots between the first and the highest,
-    /// and of slots in between, nothing is kept: those may.
+    /// Returns whether the current process may have made the pledge. Only the bounds of its ballots
+    /// and slots are stored, so any pledge between the bounds passes.
     fn may_have_said(&self, seen: HighestPledge) -> bool {
         self.since.is_some_and(|Since { first, highest, lowest }| {
             let is_promise = seen.last == Slot(0);
@@ -138,7 +141,8 @@ impl Memory {
         })
     }
 
-    /// Whether the log held it when this life began. Votes within the chosen prefix are not kept.
+    /// Returns whether the log held the pledge at process start. Votes within the chosen prefix are
+    /// not kept, so they are assumed to have existed.
     fn held(&self, seen: HighestPledge) -> bool {
         let voted = || self.votes.get(&seen.last).is_some_and(|ballot| *ballot >= seen.ballot);
         self.promised >= seen.ballot && (seen.last <= self.chosen || voted())
@@ -146,8 +150,8 @@ impl Memory {
 }
 
 impl<V: Value> Replica<V> {
-    /// A peer saw this node's acceptor pledge what it does not remember: it votes no more. Pledges
-    /// of it that wait for the log must be withheld.
+    /// Fences this node's acceptor, because peer `by` reported a pledge that the acceptor has lost.
+    /// The caller must discard any pledges that are still waiting for the log.
     pub fn fence(&mut self, by: NodeId, seen: HighestPledge, effects: &mut Effects<V>) {
         if self.acceptor.is_none() {
             return;
@@ -172,7 +176,8 @@ impl<V: Value> Replica<V> {
         self.settle(effects);
     }
 
-    /// Pledges are said to candidates, leaders and learners.
+    /// Validates a report. Only proposers and learners receive pledges, so only they may report
+    /// one.
     fn check_reporter(&self, by: NodeId, seen: HighestPledge) -> Result<(), Offence> {
         let roles = self.configurations.member(by).map(|member| member.roles);
         if !roles.is_some_and(|roles| roles.proposer.is_some() || roles.learner) {

@@ -1,13 +1,16 @@
-//! A map for the open slots, which each write enters and leaves several times on each node.
+//! A fast map keyed by log slot, for slots that are in flight. Every write passes through several
+//! of these maps on each node.
 //!
-//! Such slots nearly always follow each other, enter at the back and leave at the front, so their
-//! place follows from their number. Gaps take no memory. With them, a look-up is a binary search,
-//! and filling one moves the rows on its shorter side: at most a few windows (α).
+//! The slots are almost always consecutive, inserted at the back and removed from the front, so a
+//! slot's index can be computed from its number. Gaps use no memory. If there are gaps, a lookup
+//! falls back to binary search, and an insertion into a gap shifts the elements on the shorter
+//! side. That cost is bounded, because a map holds at most a few times the leader's proposal window
+//! (α).
 
 use super::ballot::Slot;
 use std::collections::{BTreeMap, VecDeque};
 
-/// Values in the order of their slots.
+/// A map from slots to values, ordered by slot.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct SlotMap<T>(VecDeque<(Slot, T)>);
 
@@ -20,7 +23,7 @@ impl<T> SlotMap<T> {
         self.0.len()
     }
 
-    /// Where the slot is, or else where it belongs.
+    /// Returns `Ok` with the index of `slot`, or `Err` with the index at which to insert it.
     #[inline]
     fn find(&self, slot: Slot) -> Result<usize, usize> {
         let distance = self.first_slot().and_then(|first| slot.0.checked_sub(first.0));
@@ -60,7 +63,7 @@ impl<T> SlotMap<T> {
         &mut self.0[at].1
     }
 
-    /// Gives the value that it replaces.
+    /// Inserts a value, and returns the slot's previous value.
     pub(crate) fn insert(&mut self, slot: Slot, value: T) -> Option<T> {
         match self.find(slot) {
             Ok(at) => return Some(std::mem::replace(&mut self.0[at].1, value)),
@@ -88,7 +91,7 @@ impl<T> SlotMap<T> {
         row.map(|(_, value)| value)
     }
 
-    /// Takes out the first value, unless its slot is above `last`.
+    /// Removes and returns the first value, unless its slot is above `last`.
     pub(crate) fn pop_up_to(&mut self, last: Slot) -> Option<T> {
         self.0.pop_front_if(|(slot, _)| *slot <= last).map(|(_, value)| value)
     }

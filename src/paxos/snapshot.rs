@@ -1,5 +1,5 @@
-//! What the protocol knows of a snapshot: where it stands in the log, and which configurations
-//! govern the slots after it. What it holds of the store is no business of the protocol.
+//! The snapshot metadata that the protocol needs: the snapshot's last slot, and the configurations
+//! for the slots after it. The protocol never reads a snapshot's data.
 
 use super::ballot::Slot;
 use super::configuration::Configuration;
@@ -9,7 +9,7 @@ use super::configuration::Configuration;
 pub struct SnapshotPoint {
     /// The last slot that the snapshot includes.
     pub slot: Slot,
-    /// The configurations that govern later slots, each with the first slot that it governs, in
-    /// order. One that is chosen and does not govern yet is among them.
+    /// The configurations for later slots, in order, each with the first slot to which it applies.
+    /// This includes a configuration that is chosen but not yet in effect.
     pub configurations: Vec<(Slot, Configuration)>,
 }

@@ -1,68 +1,69 @@
-//! Time as the core sees it: ticks, and a seeded source of jitter.
+//! Timeouts, jitter and backoff for the Paxos core, all measured in ticks.
 //!
-//! The core never reads a clock. Its driver calls `Replica::tick` at a fixed pace and hands in a
-//! new [`Timing`] whenever measured round trips and disk times suggest one.
+//! The core never reads a clock. The node's event loop calls `Replica::tick` at a fixed rate, and
+//! supplies a new [`Timing`] when the measured round-trip and disk times change.
 
-/// How long to wait for what, in ticks.
+/// The protocol's timeouts, in ticks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Timing {
-    /// A leader speaks at least this often.
+    /// The interval between a leader's heartbeats.
     pub heartbeat: u32,
-    /// Silence of this length means that a leader is gone; also how long a leader survives without
-    /// a quorum.
+    /// The election timeout. A leader that is silent for this long is considered dead, and a leader
+    /// that has no quorum for this long steps down.
     pub election: u32,
-    /// How long a phase 1 or a pre-vote may take before it is given up, and the pace of
-    /// repetitions.
+    /// The timeout for phase 1 and pre-votes, which is also the base interval for retries.
     pub request: u32,
 }
 
-/// The waits that would suit lines without queues, in ticks. Full lines are judged by these: their
-/// queues delay heartbeats, and so lengthen the [`Timing`] many times.
+/// The timeouts that would apply if the links were idle, in ticks. They are used to assess
+/// saturated links, where queueing delays heartbeats and makes the regular [`Timing`] many times
+/// longer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct IdleWaits {
-    /// As [`Timing::election`].
+    /// The value of [`Timing::election`] for idle links.
     pub(crate) election: u32,
-    /// After this the disk counts as hung.
+    /// The time without progress after which the disk is considered hung.
     pub(crate) hung: u32,
 }
 
-/// Ticks between two heartbeats for a client: a second. A new leader makes itself known to clients
-/// at once, so these only show that it lives, and the leader which clients do.
+/// The heartbeat interval for clients (members without a role), in ticks: one second. A new leader
+/// announces itself to clients immediately, so these heartbeats only show each side that the other
+/// is alive.
 pub(super) const CLIENT_HEARTBEAT: u32 = 100;
 
 impl Timing {
-    /// A client that follows gets one heartbeat in so many.
+    /// Returns n such that a client that follows the leader receives every nth heartbeat.
     pub(super) fn heartbeats_per_client(&self) -> u32 {
         CLIENT_HEARTBEAT.div_ceil(self.heartbeat)
     }
 
-    /// The silence after which a client gives its leader up. One of its heartbeats may be lost, and
-    /// the next one as late as for any other node.
+    /// Returns the ticks of silence after which a client considers its leader dead. This allows for
+    /// one lost heartbeat, and for the next heartbeat being an election timeout late.
     pub(super) fn client_silence(&self) -> u32 {
         let between = self.heartbeats_per_client().saturating_mul(self.heartbeat);
         between.saturating_mul(2).saturating_add(self.election)
     }
 
-    /// Panics on a timing under which no leader could stay: heartbeats slower than half the
-    /// election timeout.
+    /// Panics if the timeouts cannot sustain a leader: if one is zero, or if the heartbeat interval
+    /// exceeds half the election timeout.
     pub(super) fn check(&self) {
         assert!(self.heartbeat >= 1 && self.request >= 1, "a wait of no ticks never ends");
         assert!(self.election >= 2 * self.heartbeat, "a leader would be lost between heartbeats");
     }
 }
 
-/// Random numbers for jitter alone (SplitMix64, Steele, Lea, Flood, OOPSLA 2014). Never for
-/// identities.
+/// A random number generator for jitter (SplitMix64; Steele, Lea, Flood, OOPSLA 2014). It must not
+/// be used to generate IDs.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Jitter(u64);
 
 impl Jitter {
-    /// The same seed gives the same numbers.
+    /// Creates a generator. The same seed gives the same sequence.
     pub fn new(seed: u64) -> Jitter {
         Jitter(seed)
     }
 
-    /// Evenly spread over `0..=bound`, but for a bias below 2⁻³².
+    /// Returns a number in `0..=bound`, uniformly distributed except for a bias below 2⁻³².
     pub fn up_to(&mut self, bound: u32) -> u32 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut mixed = self.0;
@@ -76,21 +77,21 @@ impl Jitter {
     }
 }
 
-/// Waits that grow: doubled after each failure up to a limit, drawn evenly from zero to the bound
-/// ("full jitter"), so that rivals which failed together do not fail together again.
+/// Exponential backoff with full jitter. Each wait is random, up to a bound that doubles with each
+/// failure until it reaches a cap. This keeps competing candidates from colliding again.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Backoff {
     failures: u32,
 }
 
-/// Doublings after which a wait no longer grows: 16 times the base,
+/// The maximum number of doublings, which gives 16 times the base wait.
 const DOUBLINGS_MAX: u32 = 4;
 
-/// if that is no longer than this, in ticks: what the least request timeout grows to. A base that
-/// is longer already leaves time for several round trips, and only a few doublings are due.
+/// The cap on the wait, in ticks. It is about what the shortest request timeout reaches after all
+/// doublings. A longer base wait already covers several round trips, so it needs fewer doublings.
 const WAIT_MAX: u32 = 200;
 
-/// Doublings that are due in any case.
+/// The number of doublings that are allowed even if the wait exceeds `WAIT_MAX`.
 const DOUBLINGS_MIN: u32 = 2;
 
 impl Backoff {
@@ -98,7 +99,7 @@ impl Backoff {
         Backoff { failures: 0 }
     }
 
-    /// The wait after one more failure, at least one tick.
+    /// Records a failure and returns the time to wait, which is at least one tick.
     pub(super) fn fail(&mut self, base: u32, jitter: &mut Jitter) -> u32 {
         let most = base.saturating_mul(1 << DOUBLINGS_MIN).max(WAIT_MAX);
         let bound = base.saturating_mul(1 << self.failures.min(DOUBLINGS_MAX)).min(most);
@@ -106,7 +107,7 @@ impl Backoff {
         jitter.up_to(bound).max(1)
     }
 
-    /// Failures in a row.
+    /// Returns the number of consecutive failures.
     pub(super) fn failures(&self) -> u32 {
         self.failures
     }

@@ -1,5 +1,5 @@
-//! Going on from a snapshot instead of entries: the log forgets what a snapshot holds, and a node
-//! that lacks entries which no log holds any more installs a snapshot of a peer.
+//! Log truncation and snapshot installation. The log drops the entries that a snapshot covers. A
+//! node that needs entries which its peers have dropped installs a peer's snapshot instead.
 
 use super::ballot::{NodeId, Slot};
 use super::effects::{Effects, StepDown};
@@ -9,17 +9,16 @@ use super::replica::Replica;
 use super::snapshot::SnapshotPoint;
 
 impl<V: Value> Replica<V> {
-    /// Where a snapshot of all that is chosen stands.
+    /// Returns the metadata for a snapshot of the whole chosen prefix.
     pub fn snapshot_point(&self) -> SnapshotPoint {
         let slot = self.learner.chosen();
         SnapshotPoint { slot, configurations: self.configurations.after(slot) }
     }
 
-    /// A durable snapshot on this node includes everything up to `slot`: its log may drop the
-    /// entries.
+    /// Allows the log to drop the entries up to `slot`, which a durable local snapshot must cover.
     ///
     /// # Panics
-    /// When the slot is not known to be chosen.
+    /// Panics if the slot is not known to be chosen.
     pub fn truncate(&mut self, slot: Slot, effects: &mut Effects<V>) {
         assert!(slot <= self.learner.chosen(), "a snapshot of slot {slot}, which is not chosen");
         if slot.next() > self.truncation_point {
@@ -28,26 +27,26 @@ impl<V: Value> Replica<V> {
         }
     }
 
-    /// The first slot that this node's log holds; snapshots include those below.
+    /// Returns the first slot in this node's log. Snapshots cover the earlier slots.
     pub fn truncation_point(&self) -> Slot {
         self.truncation_point
     }
 
-    /// The peer to get a snapshot from, while this node lacks entries that a peer no longer has in
-    /// its log.
+    /// Returns the peer to request a snapshot from, if that peer has truncated entries that this
+    /// node needs.
     pub fn needs_snapshot(&self) -> Option<NodeId> {
         let (from, truncation_point) = self.catch_up.truncated?;
         (self.learner.chosen().next() < truncation_point).then_some(from)
     }
 
-    /// Goes on from a snapshot, which must be durable on this node. Answers whether it did: one
-    /// that includes no more than this node knows is of no use.
+    /// Installs a snapshot, which must already be durable on this node. Returns false and does
+    /// nothing if the snapshot does not extend the chosen prefix.
     pub fn install(&mut self, point: SnapshotPoint, effects: &mut Effects<V>) -> bool {
         if point.slot <= self.learner.chosen() && !planted!(StaleSnapshotInstalled) {
             return false;
         }
         if self.is_leading() {
-            // The cluster went on without this node.
+            // The cluster has chosen entries without this leader, so it must have a newer one.
             self.step_down(StepDown::Superseded, effects);
         }
         self.learner.install(point.slot);

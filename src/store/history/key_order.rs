@@ -1,49 +1,55 @@
-//! The changes of the history in the order of their keys, block by block. A watch that catches up
-//! makes one search in each block, and does not look at the changes of other keys.
+//! An index that sorts each block of the history by key. With it, a watch that is catching up needs
+//! one search per block, and skips the changes to other keys.
 //!
-//! Watches build it as they read, so writes pay nothing, and neither does a watch that reads alone.
-//! It takes two bytes for each change, and is no replicated state.
+//! Watches build the index lazily, once a block is read more than once. It therefore costs nothing
+//! for writes or for a single watch. It takes two bytes per change, and is not replicated.
+//!
+//! Work is measured in *looks*. One look is the cost of examining one change. A *miss* is an
+//! examined change that does not match the watch.
 
 use super::History;
 use crate::store::range::KeyRange;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// Changes of one block. In a longer one an insertion would move too many places.
+/// The number of changes in a block. With larger blocks, an insertion would shift too many
+/// elements.
 const BLOCK_CHANGES: usize = 32 * 1024;
 
-/// One binary search in a block, in looks at a change.
+/// The cost of one binary search in a block, in looks.
 const SEARCH_LOOKS: usize = BLOCK_CHANGES.ilog2() as usize + 1;
 
-/// A reader asks for help after so many changes of other keys.
+/// A reader consults the index after this many misses.
 const MISSES_MIN: usize = 64;
 
-/// Going through so many places of a block counts as one look at a change.
+/// Scanning this many index entries counts as one look.
 const PLACES_PER_LOOK: usize = 16;
 
 const WORD_BITS: usize = u64::BITS as usize;
 
-/// Changes have numbers here which, unlike their indexes, outlast a compaction.
+/// The index. It identifies changes by sequence numbers, which stay the same when the history is
+/// compacted.
 #[derive(Debug, Default)]
 pub(crate) struct KeyOrder {
-    /// By the number of their first change.
+    /// The blocks, keyed by the sequence number of their first change.
     blocks: BTreeMap<usize, Block>,
-    /// A revision, and the number of its first change.
+    /// A revision and the sequence number of its first change, which tie the numbers to the
+    /// history.
     anchor: (u64, usize),
 }
 
 #[derive(Debug, Default)]
 struct Block {
-    /// The places in the block that are sorted.
+    /// The range of offsets within the block that have been indexed.
     covered: Range<usize>,
-    /// The same places, in the order of their keys.
+    /// The offsets in `covered`, sorted by the keys of their changes.
     sorted: Vec<u16>,
-    /// Changes that readers have looked at in vain.
+    /// The total misses of all readers in this block.
     misses: usize,
 }
 
 impl KeyOrder {
-    /// Forgets the blocks that are compacted, and returns the number of the oldest change.
+    /// Drops the compacted blocks, and returns the sequence number of the oldest change.
     fn follow(&mut self, history: &History) -> usize {
         let (revision, number) = self.anchor;
         let oldest = number.checked_sub(history.index_of(revision));
@@ -68,8 +74,8 @@ impl Block {
         }
     }
 
-    /// From the second reading on, sorts for as long as the reader has looked in vain. Returns the
-    /// looks of that.
+    /// Indexes a few more changes, once the block has been scanned more than once. Spends as much
+    /// work as the reader has just spent on misses, and returns that work in looks.
     fn grow<'a>(&mut self, key_at: impl Fn(u16) -> Option<&'a [u8]>) -> usize {
         self.misses += MISSES_MIN;
         if self.misses <= BLOCK_CHANGES {
@@ -85,15 +91,15 @@ impl Block {
     }
 }
 
-/// The use of the order for one page of events.
+/// The state of the index lookups for one page of watch events.
 pub(in crate::store) struct Search<'a> {
     order: &'a mut KeyOrder,
     history: &'a History,
     keys: &'a KeyRange,
-    /// The number of the oldest change, once it was needed.
+    /// The sequence number of the oldest change, computed on first use.
     oldest: Option<usize>,
     misses: usize,
-    /// The indexes that were searched last, and a bit for each one that has one of the keys.
+    /// The history indexes that the last search covered. `found` has a bit set for each match.
     searched: Range<usize>,
     found: Vec<u64>,
 }
@@ -107,8 +113,7 @@ impl<'a> Search<'a> {
         Search { order, history, keys, oldest: None, misses: 0, searched: 0..0, found: Vec::new() }
     }
 
-    /// The change at `index` has none of the keys. Returns the next index that may have one, and
-    /// the looks that it took to find it.
+    /// Handles a miss at `index`. Returns the next index that may match, and the work in looks.
     pub(in crate::store) fn after_miss(&mut self, index: usize) -> (usize, usize) {
         self.misses += 1;
         let is_due = !self.searched.contains(&index) && self.misses.is_multiple_of(MISSES_MIN);
@@ -126,7 +131,8 @@ impl<'a> Search<'a> {
         (self.searched.end, looks)
     }
 
-    /// Searches the block from this index on, or else sorts some more of it. Returns the looks.
+    /// Searches the block starting at `index`. If that part is not indexed yet, extends the index
+    /// instead. Returns the work in looks.
     fn search(&mut self, index: usize) -> usize {
         let (history, keys) = (self.history, self.keys);
         let oldest = *self.oldest.get_or_insert_with(|| self.order.follow(history));

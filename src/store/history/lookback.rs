@@ -1,38 +1,39 @@
-//! What `history` asks for and gets: past changes with their users and ages, page by page.
+//! The request and response types of the `history` command, which pages through past changes.
 
 use crate::paxos::ballot::ClusterTime;
 use crate::store::range::{Item, KeyRange, Position};
 use bytes::Bytes;
 use std::sync::Arc;
 
-/// Asks for one page of past changes.
+/// A request for one page of past changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Lookback {
-    /// Whose changes.
+    /// The keys whose changes to return.
     pub keys: KeyRange,
-    /// Where to begin; none for the oldest change that is kept.
+    /// The position to start at, or `None` for the oldest retained change.
     pub from: Option<Position>,
-    /// The last revision; none for the newest, with all that was acknowledged before.
+    /// The last revision to include. `None` means the newest revision, which includes every write
+    /// acknowledged before the request.
     pub last: Option<u64>,
-    /// No changes that are older.
+    /// Excludes changes that are older than this many milliseconds.
     pub since_millis: Option<u64>,
-    /// Only the changes of this user.
+    /// Includes only the changes made by this user.
     pub user: Option<String>,
-    /// With the values that were written.
+    /// Whether to include the values that were written.
     pub values: bool,
-    /// With the values that were replaced.
+    /// Whether to include the values that were replaced.
     pub previous_values: bool,
 }
 
 impl Lookback {
-    /// All changes of these keys that are kept, without values.
+    /// Creates a request for all retained changes to `keys`, without values.
     pub fn new(keys: KeyRange) -> Lookback {
         let (from, last, since_millis, user) = (None, None, None, None);
         Lookback { keys, from, last, since_millis, user, values: false, previous_values: false }
     }
 
-    /// Asks for the page after this one; none after the last.
+    /// Returns the request for the page after `page`, or `None` if that was the last page.
     pub fn after(&self, page: &Changes) -> Option<Lookback> {
         Some(Lookback {
             from: Some(page.next?),
@@ -51,15 +52,18 @@ pub struct Change {
     pub key: Bytes,
     /// The revision of the change. The changes of one transaction share it.
     pub revision: u64,
-    /// How long ago it was at least: the cluster does not count the time of outages.
+    /// The age of the change. This is a lower bound, because the cluster's clock stops during
+    /// outages.
     pub age_millis: u64,
-    /// The client that made it; empty where a lease ran out, and for imported keys.
+    /// The user who made the change. Empty for a lease expiry and for imported keys.
     pub user: Arc<str>,
-    /// The login name that a program on a node's host has claimed. Nothing has verified it.
+    /// The unverified login name reported by a client on a node's host.
     pub login: Option<String>,
-    /// What the key held afterwards; none if it was deleted. Its value is empty unless asked for.
+    /// The key's state after the change, or `None` if it was deleted. The value is empty unless
+    /// requested.
     pub item: Option<Item>,
-    /// The same for what it held before.
+    /// The key's state before the change, or `None` if it did not exist. The value is empty unless
+    /// requested.
     pub previous: Option<Item>,
 }
 
@@ -71,35 +75,37 @@ impl Change {
     }
 }
 
-/// The answer to a [`Lookback`].
+/// The response to a [`Lookback`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Changes {
-    /// In order. There may be none, and more on the next page.
+    /// The changes, oldest first. A page may be empty even if later pages have changes.
     pub changes: Vec<Change>,
-    /// Where the next page begins; none after the last.
+    /// The start of the next page, or `None` if this is the last page.
     pub next: Option<Position>,
-    /// The last revision of all pages.
+    /// The last revision that the whole query covers.
     pub last: u64,
-    /// The first revision whose changes are kept, of any key.
+    /// The first revision whose changes the store retains, across all keys.
     pub first: u64,
-    /// The age of the oldest change that is kept.
+    /// The age of the oldest retained change.
     pub first_age_millis: u64,
-    /// The memory that further changes may take before the beginning of this page is compacted.
+    /// The number of bytes by which the history can grow before the start of this page is
+    /// compacted.
     pub room: u64,
-    /// The same for further changes and further data together, for data comes first.
+    /// Like `room`, but for the combined growth of history and data. The history is also compacted
+    /// when data needs its memory.
     pub store_room: u64,
 }
 
-/// What the node that answers knows beside its store.
+/// Values that the responding node supplies, because they are not part of the store.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Present {
-    /// Replicated time, run on by the node's clock.
+    /// The current replicated time, extrapolated with the node's clock.
     pub(crate) time: ClusterTime,
-    /// The memory that the history may take.
+    /// The memory limit of the history.
     pub(crate) bytes_max: u64,
-    /// The memory that the data leaves.
+    /// The part of the store's memory limit that data does not use.
     pub(crate) free_bytes: u64,
-    /// The memory that its engine adds to each row.
+    /// The storage engine's memory overhead per row.
     pub(crate) row_overhead: u64,
 }

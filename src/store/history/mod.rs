@@ -1,8 +1,9 @@
-//! The history: every change of a key since the last compaction, in order.
+//! The history: every change to a key since the last compaction, in order.
 //!
-//! It is one list that is only appended to. A change shares its rows with the keys and with other
-//! changes, so a write costs one append. The list is replicated state and lies in snapshots; it
-//! begins with the first change under cluster version 4. See `docs/decisions/0023-history.md`.
+//! The history is a single append-only list. A change shares its rows (the encoded values) with the
+//! key space and with other changes, so a write costs only one append. The list is replicated
+//! state, and is included in snapshots. Recording starts when the cluster reaches version 4. See
+//! `docs/decisions/0023-history.md`.
 
 pub(crate) mod key_order;
 pub mod lookback;
@@ -18,27 +19,27 @@ use bytes::BufMut;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// Changes in one piece of the list. A write copies one piece while a view shares it.
+/// The number of changes in a chunk of the list. A write copies one chunk if a reader shares it.
 const CHUNK_CHANGES: usize = 128;
 
-/// Memory of a change beside its key and the replaced row: its place in the list, and what the
-/// allocator adds to both.
+/// The memory that a change uses in addition to its key and the replaced row: its list element and
+/// the allocator's overhead.
 pub(crate) const CHANGE_OVERHEAD: u64 = 128;
 
-/// Pieces that one step frees: less than a millisecond of work.
+/// The maximum number of chunks freed in one step, which takes less than a millisecond.
 pub(super) const CHUNKS_FREED_MAX: usize = 32;
 
-/// After so much new history, twice as much of the compacted one is freed. So it never piles up,
-/// not even while a node replays its log and has no ticks.
+/// Each time the history grows by this many bytes, twice as much compacted history is freed. This
+/// keeps garbage from accumulating even during log replay, when no periodic cleanup runs.
 const FREED_AFTER_BYTES: u64 = 64 << 10;
 
-/// Marks the row of a change that has a login name.
+/// The flag in an encoded change that indicates a login name.
 const HAS_LOGIN: u8 = 2;
 
-/// A compaction for memory frees one part in so many of the limit.
+/// When the history exceeds its memory limit, compaction frees `1 / FREED_PART` of the limit.
 pub(crate) const FREED_PART: u64 = 8;
 
-/// Whether a store with these bounds can be read at the revision.
+/// Checks that `revision` is within the readable range `oldest..=newest`.
 pub(super) fn check_revision(revision: u64, oldest: u64, newest: u64) -> Result<(), Refusal> {
     if revision < oldest {
         Err(Refusal::Compacted { oldest })
@@ -55,12 +56,12 @@ pub(crate) struct KeyChange {
     pub(crate) revision: u64,
     pub(crate) time: ClusterTime,
     pub(crate) key: Arc<[u8]>,
-    /// The client that asked; empty where a lease ran out.
+    /// The user who made the change. Empty for a lease expiry.
     pub(crate) user: Arc<str>,
-    /// The login name that it has claimed, from cluster version 5 on.
+    /// The client's unverified login name. Recorded at cluster version 5 and later.
     pub(crate) login: Option<LoginName>,
     pub(crate) before: Option<Row>,
-    /// None for a deletion.
+    /// The new row, or `None` for a deletion.
     pub(crate) after: Option<Row>,
 }
 
@@ -70,29 +71,30 @@ impl KeyChange {
     }
 }
 
-/// A change, and the bytes of all that this list took in before it.
+/// The cumulative size of all earlier changes, and the change itself.
 type Counted = (u64, KeyChange);
 
-/// The changes since the last compaction. A clone is cheap, and never changes.
+/// The changes since the last compaction. A clone is cheap, and is unaffected by later writes.
 #[derive(Debug, Clone)]
 pub(crate) struct History {
     chunks: Arc<VecDeque<Arc<Vec<Counted>>>>,
-    /// Changes at the front that are compacted, and how many of them hold no memory any more.
+    /// The number of compacted changes at the front. The first `freed` of them no longer hold
+    /// memory.
     compacted: usize,
     freed: usize,
-    /// Changes in `chunks`.
+    /// The number of changes in `chunks`, including compacted changes.
     length: usize,
     bytes_taken_in: u64,
-    /// Memory of the changes that were added since compacted ones were freed for them.
+    /// The memory added since `push` last freed compacted changes.
     unpaid: u64,
     /// The oldest revision that can be read.
     oldest: u64,
-    /// The first revision whose changes are kept: `oldest`, or the next.
+    /// The first revision whose changes are retained, which is `oldest` or `oldest + 1`.
     first: u64,
 }
 
 impl History {
-    /// Nothing is known of the changes up to this revision.
+    /// Creates an empty history that starts after `revision`.
     pub(crate) fn after(revision: u64) -> History {
         History {
             chunks: Arc::default(),
@@ -106,12 +108,12 @@ impl History {
         }
     }
 
-    /// The oldest revision that can be read.
+    /// Returns the oldest revision that can be read.
     pub(crate) fn oldest(&self) -> u64 {
         self.oldest
     }
 
-    /// The first revision whose changes are kept.
+    /// Returns the first revision whose changes are retained.
     pub(crate) fn first(&self) -> u64 {
         self.first
     }
@@ -129,15 +131,15 @@ impl History {
         self.counted(index).map(|(_, change)| change)
     }
 
-    /// The changes from this index on.
+    /// Returns the changes starting at `index`.
     pub(crate) fn from(&self, index: usize) -> impl Iterator<Item = &KeyChange> {
         (index..).map_while(|index| self.get(index))
     }
 
-    /// The first index at which `is_before` no longer holds.
+    /// Returns the first index for which `is_before` is false.
     pub(crate) fn partition(&self, is_before: impl Fn(usize, &KeyChange) -> bool) -> usize {
         let holds = |index| self.get(index).is_some_and(|change| is_before(index, change));
-        // From the end, in doubling steps: most questions are about the last few changes.
+        // Search backwards in doubling steps, because most queries are for recent changes.
         let (mut low, mut high, mut step) = (0, self.len(), 1);
         while low < high {
             let at = high.saturating_sub(step).max(low.midpoint(high));
@@ -147,17 +149,18 @@ impl History {
         low
     }
 
-    /// The index of the first change at this revision or a later one.
+    /// Returns the index of the first change at or after `revision`.
     pub(crate) fn index_of(&self, revision: u64) -> usize {
         self.partition(|_, change| change.revision < revision)
     }
 
-    /// Bytes of the keys and of the replaced rows from this index on.
+    /// Returns the total size of the keys and replaced rows from `index` onwards.
     pub(crate) fn bytes_from(&self, index: usize) -> u64 {
         self.counted(index).map_or(0, |(before, _)| self.bytes_taken_in - before)
     }
 
-    /// Memory of the changes from this index on; equal at equal slots on every node.
+    /// Returns the memory used by the changes from `index` onwards. All nodes compute the same
+    /// value at the same slot.
     pub(crate) fn memory_from(&self, index: usize) -> u64 {
         self.bytes_from(index) + self.len().saturating_sub(index) as u64 * CHANGE_OVERHEAD
     }
@@ -187,15 +190,16 @@ impl History {
         }
     }
 
-    /// Drops the changes before revision `first`, in a store at `revision`. Their memory is freed
-    /// later.
+    /// Drops the changes before revision `first`. `revision` is the store's current revision. The
+    /// memory is freed later.
     pub(super) fn compact(&mut self, first: u64, revision: u64) {
         self.first = self.first.max(first.min(revision.saturating_add(1)));
         self.oldest = self.oldest.max(first.min(revision));
         self.compacted += self.index_of(self.first + u64::from(planted!(CompactsTooMuch)));
     }
 
-    /// The first revision to keep, if the changes take more than so much memory.
+    /// If the history uses more than `bytes_max`, returns the first revision that compaction should
+    /// keep.
     pub(crate) fn first_within(&self, bytes_max: u64) -> Option<u64> {
         if self.memory_from(0) <= bytes_max {
             return None;
@@ -204,13 +208,13 @@ impl History {
         let fits = self.memory_from(newest) <= bytes_max;
         let goal = bytes_max - bytes_max / FREED_PART;
         let over = self.partition(|index, _| self.memory_from(index) > goal);
-        // The newest revision stays if it fits at all.
+        // Keep the newest revision, unless it exceeds the limit on its own.
         let last_dropped = self.get(over.checked_sub(1)?)?.revision;
         Some(last_dropped + u64::from(over <= newest || !fits))
     }
 
-    /// A copy that keeps little alive of the changes before revision `first`, in a store at
-    /// `revision`.
+    /// Returns a copy that is compacted to revision `first`, and so pins little memory of older
+    /// changes. `revision` is the store's current revision.
     pub(super) fn since(&self, first: u64, revision: u64) -> History {
         let mut rest = self.clone();
         rest.compact(first, revision);
@@ -223,7 +227,7 @@ impl History {
         rest
     }
 
-    /// Memory that compacted changes still hold.
+    /// Returns the memory that compacted changes still hold.
     pub(crate) fn garbage(&self) -> u64 {
         let taken_in_before = |at: usize| {
             let counted =
@@ -234,12 +238,13 @@ impl History {
         bytes + (self.compacted - self.freed) as u64 * CHANGE_OVERHEAD
     }
 
-    /// Whether compacted changes still hold memory.
+    /// Returns whether compacted changes still hold memory.
     pub(crate) fn has_garbage(&self) -> bool {
         self.freed < self.compacted
     }
 
-    /// Frees some of them: so many whole pieces, and the rest if that is less than one.
+    /// Frees up to `chunks_max` chunks of compacted changes. If less than a chunk remains, frees
+    /// that too.
     pub(super) fn free(&mut self, chunks_max: usize) {
         let whole = (self.compacted / CHUNK_CHANGES).min(chunks_max);
         if whole > 0 {
@@ -259,8 +264,8 @@ impl History {
         self.freed = 0;
     }
 
-    /// Appends row `index` of a snapshot: the bounds, and then one for each change. False if there
-    /// is no such row. All numbers are big-endian.
+    /// Appends snapshot row `index` to `out`, or returns false if there is no such row. Row 0 holds
+    /// the revision bounds, and each later row holds one change. All numbers are big-endian.
     ///
     /// ```text
     /// bounds   oldest u64 | first u64
@@ -268,7 +273,8 @@ impl History {
     ///          | user | key | the replaced row, if there was one
     /// ```
     ///
-    /// With [`HAS_LOGIN`] added to "is a put", a length u8 and a login name come before the user.
+    /// If [`HAS_LOGIN`] is set in the "is a put" byte, a `u8` length and a login name precede the
+    /// user.
     pub(crate) fn encode_row(&self, index: usize, out: &mut Vec<u8>) -> bool {
         let Some(at) = index.checked_sub(1) else {
             out.put_u64(self.oldest);
@@ -293,7 +299,7 @@ impl History {
     }
 }
 
-/// Reads the rows of [`History::encode_row`] back. They are not trusted.
+/// Decodes and validates the rows written by [`History::encode_row`].
 #[derive(Debug, Default)]
 pub(crate) struct HistoryLoader {
     bounds: Option<(u64, u64)>,
@@ -306,7 +312,8 @@ fn number<const N: usize>(row: &mut &[u8]) -> Option<[u8; N]> {
 }
 
 impl HistoryLoader {
-    /// Takes in the next row, or only checks it. None if it is not one.
+    /// Validates the next row, and stores it if `is_kept` is true. Returns `None` if the row is
+    /// invalid.
     pub(crate) fn add(&mut self, mut row: &[u8], is_kept: bool) -> Option<()> {
         let [first, second] = [number(&mut row)?, number(&mut row)?].map(u64::from_be_bytes);
         if self.bounds.is_none() {
@@ -338,7 +345,8 @@ impl HistoryLoader {
         Some(())
     }
 
-    /// Links each change to the row that it wrote, which a later change replaced or `keys` has.
+    /// Builds the history. A snapshot omits each change's new row, so this takes it from the next
+    /// change to the same key, or from `keys` if there is no later change.
     pub(crate) fn finish(
         mut self,
         keys: &impl ReadEngine,

@@ -1,4 +1,4 @@
-//! Reads one page of past changes.
+//! Reads one page of past changes for the `history` command.
 
 use super::lookback::{Change, Changes, Lookback, Present};
 use super::{FREED_PART, History, KeyChange};
@@ -10,17 +10,20 @@ use crate::store::tenant::Tenant;
 use bytes::Bytes;
 use std::sync::Arc;
 
-/// A page ends with so many changes, or so many bytes; with one more it still fits into a frame.
+/// A page ends once it has this many changes or bytes. A page that exceeds the byte limit by one
+/// change still fits in a frame.
 const PAGE_CHANGES: usize = 1024;
 const PAGE_BYTES: usize = 256 << 10;
 
-/// Changes that one page looks at: about a millisecond. Fewer if the keys are long.
+/// The maximum number of changes examined for one page, which takes about a millisecond. Long keys
+/// reduce the number.
 const PAGE_LOOKS: usize = 64 * 1024;
 
-/// Making a [`Change`], in looks at one.
+/// Building a [`Change`] costs as much as examining this many changes.
 const CHANGE_WORK: usize = 8;
 
-/// Room is told in so many steps of the limit, so it does not show the size of others' changes.
+/// Free space is reported in steps of `1 / ROOM_STEPS` of the history's limit, so that it does not
+/// reveal the size of other users' changes.
 const ROOM_STEPS: u64 = 64;
 
 impl Change {
@@ -41,13 +44,14 @@ impl Change {
     }
 }
 
-/// In milliseconds.
+/// Returns the age of `change` in milliseconds.
 fn age(change: &KeyChange, now: ClusterTime) -> u64 {
     now.0.saturating_sub(change.time.0) / 1_000_000
 }
 
 impl History {
-    /// One page, in a store at `revision`. It is of no use once `allows` has refused some work.
+    /// Returns one page of changes. `revision` is the store's current revision. If `allows` returns
+    /// false, the page is incomplete and must be discarded.
     pub(crate) fn look_back(
         &self,
         asked: &Lookback,
@@ -93,7 +97,8 @@ impl History {
         Ok(Changes { changes, next, last, first: self.first, first_age_millis, room, store_room })
     }
 
-    /// A compaction for memory begins at the limit, and goes on until a part of it is free.
+    /// Returns how many bytes the history can grow before the change at `index` is compacted.
+    /// Compaction starts at `bytes_max`, and frees `1 / FREED_PART` of that limit.
     fn room_from(&self, index: usize, bytes_max: u64) -> u64 {
         let goal = bytes_max - bytes_max / FREED_PART;
         let until_one_begins = bytes_max.saturating_sub(self.memory_from(0));

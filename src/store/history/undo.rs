@@ -1,7 +1,7 @@
-//! The plan of an undo: which keys get which values back, and the transactions that write them.
+//! Plans an undo: determines which values to restore, and builds the transactions that write them.
 //!
-//! It makes no requests itself; `recipes::undo` and the simulator do. What must never happen: a
-//! key is written that has changed since the plan saw it, or that has a lease.
+//! This module sends no requests; `recipes::undo` and the simulator do that. An undo must never
+//! write a key that has a lease, or that has changed since the plan read it.
 
 use super::CHANGE_OVERHEAD;
 use super::lookback::{Change, Changes, Lookback};
@@ -12,13 +12,14 @@ use crate::store::txn::{Attach, Compare, Op, OpResult, TXN_OPERATIONS_MAX, Txn};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// A row in the history beside its value: its revisions, its version and its lease.
+/// The size of a history row without its value: two revisions, a version and a lease ID.
 const ROW_BYTES: usize = 32;
 
-/// A key of the plan beside its name and its value, about as a line of an export.
+/// The size counted for each key in addition to its name and value. It is roughly the overhead of a
+/// line in an export.
 const KEY_OVERHEAD_BYTES: usize = 64;
 
-/// What is to be undone.
+/// The changes to undo.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Goal {
     /// The changes of this revision.
@@ -27,47 +28,48 @@ pub enum Goal {
     To(u64),
 }
 
-/// What an undo does with a key.
+/// The action that an undo takes for a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// It gets its old value.
+    /// Restore the key's old value.
     Restore,
-    /// It did not exist.
+    /// Delete the key, because it did not exist before.
     Delete,
-    /// It is as wanted already.
+    /// Do nothing, because the key is already in the target state.
     Done,
-    /// It has a lease, or had one.
+    /// Skip the key, because it has or had a lease.
     Leased,
-    /// It was changed after the revision that is undone.
+    /// Skip the key, because it changed again after the revision that is being undone.
     Changed,
 }
 
-/// One key of a plan.
+/// The plan for one key.
 #[derive(Debug, Clone)]
 pub struct Step {
-    /// What it is to hold; none for nothing.
+    /// The state to restore, or `None` if the key should not exist.
     pub wanted: Option<Item>,
-    /// The revision of what it holds, and the length of that value.
+    /// The key's current revision and value length, or `None` if it does not exist.
     pub present: Option<(u64, usize)>,
-    /// What follows from the two.
+    /// The action to take.
     pub verdict: Verdict,
 }
 
-/// The plan, while it is read and afterwards.
+/// An undo plan, which is built incrementally from pages of the history.
 #[derive(Debug)]
 pub struct Undo {
     goal: Goal,
     read: Option<Lookback>,
     steps: BTreeMap<Bytes, Step>,
     bytes: usize,
-    /// The room of the first page, and its room in the store.
+    /// The first page's `room` and `store_room`: how much may be written before that page is
+    /// compacted.
     room: Option<(u64, u64)>,
     /// The user and the login name of the first change.
     author: Option<(String, Option<String>)>,
 }
 
 impl Undo {
-    /// A plan for the keys under `prefix`, of which nothing is read yet.
+    /// Creates an empty plan for the keys under `prefix`.
     pub fn new(goal: Goal, prefix: Bytes) -> Undo {
         let mut read = Lookback::new(KeyRange::Prefix(prefix));
         (read.values, read.previous_values) = (true, true);
@@ -78,12 +80,12 @@ impl Undo {
         Undo { goal, read: Some(read), steps: BTreeMap::new(), bytes: 0, room: None, author: None }
     }
 
-    /// The next page to ask for; none once the plan is whole.
+    /// Returns the next history request to send, or `None` once the plan is complete.
     pub fn read(&self) -> Option<&Lookback> {
         self.read.as_ref()
     }
 
-    /// Takes in the answer to [`Undo::read`].
+    /// Adds the response to the request from [`Undo::read`].
     pub fn take(&mut self, page: Changes) {
         let Some(read) = self.read.take() else { return };
         self.room.get_or_insert((page.room, page.store_room));
@@ -97,7 +99,8 @@ impl Undo {
         }
     }
 
-    /// Of the narrowest range that holds all keys of the plan.
+    /// Returns a request for the changes after `revision`, in the narrowest range that covers the
+    /// plan.
     fn later_changes(&self, revision: u64) -> Option<Lookback> {
         let (first, last) = (self.steps.keys().next()?, self.steps.keys().next_back()?);
         let shared = first.iter().zip(last).take_while(|(one, other)| one == other).count();
@@ -113,7 +116,7 @@ impl Undo {
         self.author.get_or_insert_with(|| (user.to_string(), login));
         let is_later = matches!(self.goal, Goal::Revision(undone) if revision > undone);
         if !is_later && !self.steps.contains_key(&key) {
-            // A page is freed once nothing points into it.
+            // Copy the key and value, so that they do not keep the whole page in memory.
             let key = Bytes::copy_from_slice(&key);
             let own = |it: Item| Item { key: key.clone(), value: it.value.to_vec().into(), ..it };
             let step = Step { wanted: previous.map(own), present: None, verdict: Verdict::Done };
@@ -133,12 +136,12 @@ impl Undo {
         };
     }
 
-    /// The keys that it concerns.
+    /// Returns the plan for each affected key.
     pub fn steps(&self) -> &BTreeMap<Bytes, Step> {
         &self.steps
     }
 
-    /// The size of the plan so far.
+    /// Returns the plan's current size in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -151,7 +154,7 @@ impl Undo {
         self.steps.iter().filter(|(_, it)| matches!(it.verdict, Verdict::Restore | Verdict::Delete))
     }
 
-    /// Whether its own writes could push the changes that it undoes out of the history.
+    /// Returns whether the undo's own writes could cause the undone changes to be compacted.
     pub(crate) fn may_compact_its_source(&self) -> bool {
         let memory = |(key, step): (&Bytes, &Step)| {
             let row = step.present.map_or(0, |(_, bytes)| bytes + ROW_BYTES);
@@ -166,11 +169,11 @@ impl Undo {
         history > room || history + self.writes().map(data).sum::<u64>() > store_room
     }
 
-    /// The keys to write, as many in each part as fit into one transaction.
+    /// Splits the keys to write into parts that each fit in one transaction.
     pub fn parts(&self) -> Vec<Part> {
         let (mut parts, mut bytes) = (Vec::<Part>::new(), 0);
         for (key, step) in self.writes() {
-            // The key stands in its compare and in both branches, and a put counts it twice.
+            // The key appears in the comparison and in both branches, and a put counts it twice.
             let more = 4 * key.len() + step.wanted.as_ref().map_or(0, |it| it.value.len());
             let fits = |it: &Part| it.0.len() < TXN_OPERATIONS_MAX && bytes + more <= TXN_BYTES_MAX;
             if !parts.last().is_some_and(fits) {
@@ -189,7 +192,7 @@ impl Undo {
 pub struct Part(pub Vec<(Bytes, Step)>);
 
 impl Part {
-    /// Writes all its keys if none has changed; otherwise it reads them.
+    /// Builds a transaction that writes all keys if none has changed, and reads them otherwise.
     pub fn txn(&self) -> Txn {
         let compare = |(key, step): &(Bytes, Step)| match step.present {
             Some((revision, _)) => Compare::revision(key, revision),
@@ -220,7 +223,8 @@ impl Part {
         }
     }
 
-    /// Takes out the keys that a transaction which did not succeed has found changed.
+    /// Removes and returns the keys that have changed, according to the results of a failed
+    /// transaction.
     pub fn remove_changed(&mut self, results: &[OpResult]) -> Vec<Bytes> {
         let mut revisions = results.iter().map(|result| match result {
             OpResult::Get(found) => found.items.first().map(|item| item.revision),

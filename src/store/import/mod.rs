@@ -1,5 +1,5 @@
-//! Keys from another store, which keep their revisions, versions and leases, and the steps around
-//! them.
+//! The requests that import keys from another store (the *source*), preserving their revisions,
+//! versions and leases.
 
 pub(super) mod steps;
 
@@ -9,20 +9,21 @@ use super::versions::{IMPORT_SOURCES_VERSION, IMPORT_STEPS_VERSION};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 
-/// Revisions and versions stay below this, so that JSON's numbers hold them.
+/// The upper bound on imported revisions and versions, so that JSON numbers represent them exactly.
 pub(super) const NUMBER_MAX: u64 = 1 << 52;
 
-/// One part of an import. Each makes a revision, and ends the history.
+/// One batch of imported keys. Each batch creates a revision and clears the history.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct Imported {
-    /// The other store's revision. This one continues from there, unless it is further.
+    /// The source's revision. This store's revision is raised to at least this value.
     pub revision: u64,
-    /// The store must have no keys.
+    /// Whether this is the first batch, which requires the store to have no keys.
     pub is_first: bool,
-    /// The leases of the keys, and perhaps others, with their seconds. Each gets its whole time.
+    /// Lease IDs with their TTLs in seconds, including every lease that `items` uses. Each lease
+    /// starts with its full TTL.
     pub leases: Vec<(LeaseId, u64)>,
-    /// In order. None of them may exist.
+    /// The keys, in ascending order. None of them may already exist.
     pub items: Vec<Item>,
 }
 
@@ -42,44 +43,45 @@ impl Imported {
     }
 }
 
-/// What an import asks beside writing keys.
+/// A step of an import other than writing keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ImportStep {
-    /// Tell how much memory keys with these totals would take, and how much is free.
+    /// Reports how much memory an import of this size needs, and how much is free.
     Check(ImportSize),
-    /// Drop the record of an earlier import of this prefix.
+    /// Deletes the completion records of earlier imports under this prefix.
     Begin(Bytes),
-    /// Continue above the revision of the other store, and make its leases, which have no holder.
-    /// The history stays. Nothing changes if one of the ids is in use.
+    /// Raises the revision above the source's revision, and creates the source's leases without a
+    /// holder. The history is kept. Nothing changes if any of the lease IDs is in use.
     Adopt {
-        /// The other store's.
+        /// The source's revision.
         revision: u64,
-        /// With their seconds.
+        /// The lease IDs with their TTLs in seconds.
         leases: Vec<(LeaseId, u64)>,
     },
-    /// Record that all keys of this prefix are there. The record ends when the prefix is deleted
-    /// as a whole, or an import into the empty store begins. It does not count while all keys are
-    /// gone.
+    /// Records that all keys under this prefix have been imported. This completion record is
+    /// deleted when the whole prefix is deleted, or when an import into an empty store begins. It
+    /// is ignored while all keys under the prefix are gone.
     Complete(Bytes),
-    /// Tell whether that is recorded for this prefix, or for any.
+    /// Reports whether this prefix has a completion record. `None` matches any prefix.
     Find(Option<Bytes>),
-    /// Like `Complete`, and record where the other store is serving.
+    /// Like `Complete`, but also records the source's addresses.
     CompleteFrom {
-        /// As in `Complete`.
+        /// The prefix whose keys have been imported.
         prefix: Bytes,
-        /// Its addresses, no longer than a key. The store does not read them.
+        /// The source's addresses, limited to the maximum key length. The store does not parse
+        /// them.
         source: Bytes,
     },
-    /// Tell the source of each record that `Find` finds.
+    /// Like `Find`, but returns the source addresses in each matching record.
     FindSources(Option<Bytes>),
 }
 
-/// The totals of an import.
+/// The total size of an import.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ImportSize {
     pub(crate) keys: u64,
-    /// Their memory beside what the engine adds to each.
+    /// The memory that the keys need, excluding the storage engine's overhead per row.
     pub(crate) bytes: u64,
 }
 

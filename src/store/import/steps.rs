@@ -1,4 +1,4 @@
-//! What the steps of an import do to the store.
+//! Applies the steps of an import to the store, and tracks which imports are complete.
 
 use super::{ImportSize, ImportStep, NUMBER_MAX};
 use crate::store::digest::Digest;
@@ -12,7 +12,7 @@ use bytes::Bytes;
 use std::ops::Bound;
 
 impl ImportSize {
-    /// `has_new_lease` if no key before it had its lease.
+    /// Adds `item` to the totals. `has_new_lease` is true if it is the first key with its lease.
     pub(crate) fn add(&mut self, item: &Item, has_new_lease: bool) {
         self.keys += 1;
         self.bytes += (item.key.len() + KEY_VALUE_BYTES + item.value.len()) as u64
@@ -54,15 +54,17 @@ fn keys_under(rows: &impl ReadEngine, prefix: &[u8]) -> u64 {
     rows.count_between(Space::Keys, prefix, KeyRange::Prefix(prefix).end().as_deref())
 }
 
-/// Its row holds the number of keys that were imported, and then the source.
+/// Returns the key of the record that marks the import of `prefix` as complete. The record holds
+/// the number of imported keys, followed by the addresses of the source store.
 fn record_key(prefix: &[u8]) -> Bytes {
     [&IMPORTED_KEY[..], prefix].concat().into()
 }
 
-/// Sources in one answer: a megabyte at most.
+/// The maximum number of sources in a response, which limits it to a megabyte.
 const SOURCES_MAX: usize = 256;
 
-/// The source of each complete import of this prefix, or of any; empty where none is recorded.
+/// Returns the source addresses of each completed import of `prefix`, or of any prefix if it is
+/// `None`. An element is empty if the import recorded no addresses.
 pub(in crate::store) fn sources(rows: &impl ReadEngine, prefix: Option<&[u8]>) -> Vec<Bytes> {
     let start = record_key(prefix.unwrap_or_default());
     let fits = |key: &[u8]| if prefix.is_some() { key == start } else { key.starts_with(&start) };
@@ -103,8 +105,8 @@ impl<E: Engine> Writer<'_, E> {
         self.put(Space::Meta, &record_key(prefix), &row);
     }
 
-    /// Drops the records of imports under this prefix. Else a rehearsal whose keys were deleted
-    /// would count for the real move.
+    /// Deletes the completion records under `prefix`. Otherwise, a trial import whose keys were
+    /// deleted could be mistaken for the real migration.
     pub(in crate::store) fn drop_import_records(&mut self, prefix: &[u8]) {
         let records = KeyRange::Prefix(record_key(prefix));
         self.drain(Space::Meta, &records, |writer, key, _| writer.delete(Space::Meta, key));

@@ -1,19 +1,20 @@
-//! What requests and responses say of the leases of tenants.
+//! Types for finding and counting leases by tenant. A tenant is an authenticated user, or a user on
+//! whose behalf a sidecar sends requests.
 
-/// Which leases are wanted.
+/// The criteria for selecting leases.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LeaseFilter {
-    /// A tenant, or a certificate with all its users.
+    /// The tenant that holds the leases. A sidecar's certificate name matches all of its users.
     pub(crate) user: Option<String>,
     pub(crate) ttl_seconds: Option<u64>,
-    /// Also those that have keys.
+    /// Whether to include leases that have keys attached.
     pub(crate) with_keys: bool,
 }
 
-/// A certificate, the user that it speaks for, and the number of their leases.
+/// A tenant's certificate name, its sidecar user (if it has one), and its number of leases.
 pub(crate) type LeaseCount = (String, Option<String>, u64);
 
-/// About its bytes in an answer.
+/// Returns the approximate size of a `LeaseCount` in a response.
 pub(in crate::store) fn bytes_of((certificate, user, _): &LeaseCount) -> usize {
     size_of::<LeaseCount>() + certificate.len() + user.as_ref().map_or(0, String::len)
 }

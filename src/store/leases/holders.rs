@@ -1,18 +1,24 @@
-//! Who was granted a lease, and who may use it.
+//! Lease holders and lease permissions.
 //!
-//! A client may renew a lease, attach keys to it and revoke it if it may write all its keys. That
-//! is judged by counts, so it costs the same for any lease. From cluster version 5 on a lease also
-//! records its holder:
+//! A client may renew a lease, attach keys to it and revoke it if the client may write all of the
+//! lease's keys. The check counts the keys in ranges instead of reading them, so its cost does not
+//! depend on the lease's size. At cluster version 5 and later, a lease also records its *holder*,
+//! the client to which it was granted:
 //!
-//! * The holder may always renew it and attach keys.
-//! * While it has no keys, it is open only to the holder and to clients that may write all that the
-//!   holder may.
+//! * The holder may always renew the lease and attach keys to it.
+//! * A lease without keys may be used only by its holder, and by clients whose write permissions
+//!   include all of the holder's.
+//!
+//! The holder's row has the following key and value. Each `start` and `end` pair is a key range
+//! that the holder may write.
 //!
 //! ```text
 //! 4 | id    ends when empty u8 | replicated time u64 | user | start | end | start | end | …
 //! ```
-//! Names and keys follow their length, a u32. An empty end stands for none. From cluster version 6
-//! on, [`HAS_LOGIN`] in the first byte says that the user of a sidecar follows the user.
+//!
+//! Names and keys are prefixed with their length as a `u32`. An empty `end` means that the range is
+//! unbounded. At cluster version 6 and later, [`HAS_LOGIN`] in the first byte indicates that `user`
+//! is a sidecar, and is followed by the name of the sidecar's user.
 
 use super::scope::{LoginName, Requester, Scope};
 use super::{ATTACHED, HOLDER, NOTE, SECOND, key_count, lease, row_key};
@@ -26,30 +32,31 @@ use crate::store::tenant::Tenant;
 use bytes::{BufMut, Bytes};
 use std::collections::BTreeSet;
 
-/// Memory that a holder's row takes beside the name and the ranges in it.
+/// The memory that a holder's row uses in addition to its names and key ranges.
 const ROW_MEMORY: u64 = 170;
 
-/// Marks the row of a holder that is a user of a sidecar.
+/// The flag that indicates that the holder is a user of a sidecar.
 const HAS_LOGIN: u8 = 2;
 
-/// Room for a program's name, a process id and a host's name.
+/// The maximum length of a holder's note: enough for a program name, a process ID and a host name.
 pub(crate) const NOTE_BYTES_MAX: usize = 200;
 
-/// The most memory that a note takes.
+/// The maximum memory that a holder's note uses.
 pub(crate) const NOTE_MEMORY: u64 = ROW_MEMORY + NOTE_BYTES_MAX as u64;
 
-/// Who was granted a lease.
+/// The client to which a lease was granted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LeaseHolder {
-    /// Since the grant, in the cluster's time, which leaves out outages.
+    /// The time since the lease was granted, excluding cluster outages.
     pub age_seconds: u64,
-    /// The user, as the node knew it. None unless the client that asks may read all keys of the
-    /// lease; for a lease without keys, unless it is an admin.
+    /// The holder's user name, as authenticated by the node. It is shown only to admins and, if the
+    /// lease has keys, to clients that may read all of them.
     pub user: Option<String>,
-    /// What the holder said of itself, which nothing has checked. It takes the same rights.
+    /// The holder's unverified description of itself. It is shown to the same clients as `user`.
     pub note: Option<String>,
-    /// The user of a sidecar, if `user` is that sidecar's certificate. Frames have no room for it.
+    /// The sidecar's user, if `user` is a sidecar's certificate. The frame format has no field for
+    /// it.
     pub(crate) login: Option<String>,
 }
 
@@ -58,35 +65,37 @@ impl LeaseHolder {
         Some(Tenant::from_names(self.user.as_ref()?, self.login.as_deref()))
     }
 
-    /// About its bytes in an answer.
+    /// Returns the approximate size of this holder in a response.
     pub(crate) fn bytes(&self) -> usize {
         let texts = self.user.iter().chain(&self.note).chain(&self.login);
         size_of::<LeaseHolder>() + texts.map(String::len).sum::<usize>()
     }
 }
 
-/// What a client is told about the holders of leases.
+/// How much a client may see about lease holders.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) enum Insight {
-    /// Its program knows no holders.
+    /// The client's release does not support holders.
     #[default]
     Nothing,
-    /// Their names, for leases whose keys it may read; without a scope it may read all keys.
+    /// The client sees a holder's name if it may read all keys of the lease. The scope is the set
+    /// of readable keys, and `None` means all keys.
     Reader(Option<Scope>),
     Admin,
 }
 
 impl Insight {
-    /// The rows that it takes to tell of one holder.
+    /// Returns the work, in rows read, of reporting one holder.
     pub(crate) fn work(&self) -> u64 {
         let Insight::Reader(Some(scope)) = self else { return 1 };
         1 + scope.spans().len() as u64
     }
 }
 
-/// A holder's row.
+/// A decoded holder row.
 struct HolderRow<'a> {
-    /// `put --ttl` made the lease for one key.
+    /// Whether `put --ttl` created the lease for one key. Such a lease is removed once it has no
+    /// keys.
     ends_when_empty: bool,
     granted: ClusterTime,
     user: &'a [u8],
@@ -110,7 +119,7 @@ impl<'a> HolderRow<'a> {
         Some(HolderRow { ends_when_empty, granted, user, login, spans: row })
     }
 
-    /// Whether the scope has all keys that the holder may write.
+    /// Returns whether `scope` includes all keys that the holder may write.
     fn is_within(&self, scope: &Scope) -> bool {
         let mut rest = self.spans;
         let mut spans = std::iter::from_fn(|| Some((take(&mut rest)?, take(&mut rest)?)));
@@ -141,7 +150,7 @@ pub(super) fn encode(
     row
 }
 
-/// Memory that the holder's row of a lease takes.
+/// Returns the memory that a holder row for this client uses.
 pub(crate) fn memory_of(holder: &Requester) -> u64 {
     let spans = holder.scope.iter().flat_map(Scope::spans);
     let bytes = spans.map(|(start, end)| 8 + start.len() + end.as_ref().map_or(0, |end| end.len()));
@@ -149,7 +158,7 @@ pub(crate) fn memory_of(holder: &Requester) -> u64 {
     ROW_MEMORY + (holder.user.len() + login + bytes.sum::<usize>()) as u64
 }
 
-/// What `look` makes of a lease's holder; none if it records none.
+/// Calls `look` with the lease's holder row. Returns `None` if no holder is recorded.
 fn look_at<T>(
     rows: &impl ReadEngine,
     id: LeaseId,
@@ -158,7 +167,8 @@ fn look_at<T>(
     rows.peek(Space::Meta, &row_key(HOLDER, id, &[]), |row| HolderRow::decode(row).map(look))?
 }
 
-/// A lease that a put made has a note only if it has taken over that of another.
+/// Returns whether a put created this lease to take over a lock's key from another lease. That is
+/// the only case in which a lease created by a put has a note.
 pub(crate) fn is_carried_over(rows: &impl ReadEngine, id: LeaseId) -> bool {
     look_at(rows, id, |holder| holder.ends_when_empty) == Some(true)
         && rows.peek(Space::Meta, &row_key(NOTE, id, &[]), |_| ()).is_some()
@@ -180,12 +190,12 @@ pub(super) fn tenant_of(rows: &impl ReadEngine, id: LeaseId) -> Option<Tenant> {
     look_at(rows, id, |it| Tenant::from_names(&String::from_utf8_lossy(it.user), it.login))
 }
 
-/// When the lease was granted, if to this user.
+/// Returns when the lease was granted, provided that `user` is its holder.
 pub(super) fn granted_to(rows: &impl ReadEngine, id: LeaseId, user: &str) -> Option<ClusterTime> {
     look_at(rows, id, |holder| (holder.user == user.as_bytes()).then_some(holder.granted))?
 }
 
-/// The holder of a lease, as far as this client may know it.
+/// Returns the lease's holder, with only the details that `insight` allows the client to see.
 pub(in crate::store) fn shown(
     rows: &impl ReadEngine,
     id: LeaseId,
@@ -211,21 +221,21 @@ pub(in crate::store) fn shown(
     })
 }
 
-/// What a client wants of a lease.
+/// The action that a client wants to perform on a lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Use {
-    /// Or attach a key to it.
+    /// Renew the lease, or attach a key to it.
     Renew,
     Revoke,
 }
 
-/// Whether the client has the right to a lease that exists.
+/// Returns whether the client has permission for the action `to`. The lease must exist.
 pub(crate) fn may_use(rows: &impl ReadEngine, id: LeaseId, client: &Requester, to: Use) -> bool {
     let Some(scope) = &client.scope else { return true };
     if planted!(LargeLeaseNotRenewed) && to == Use::Renew && key_count(rows, id) > LARGE_WORK {
         return false;
     }
-    // The users of a sidecar share its name, and differ in their login names and rights.
+    // All users of a sidecar share its user name, so their permissions must be compared too.
     let is_holder = look_at(rows, id, |holder| {
         holder.user == client.user.as_bytes() && (client.login.is_none() || holder.is_within(scope))
     }) == Some(true);
@@ -240,7 +250,7 @@ pub(crate) fn may_use(rows: &impl ReadEngine, id: LeaseId, client: &Requester, t
     has_all(rows, id, keys, scope)
 }
 
-/// Whether all keys of a lease, of which it has so many, are in the scope.
+/// Returns whether `scope` contains all keys of the lease. `keys` is the lease's number of keys.
 fn has_all(rows: &impl ReadEngine, id: LeaseId, keys: u64, scope: &Scope) -> bool {
     let before = |key: &[u8]| rows.count_before(Space::Meta, &row_key(ATTACHED, id, key));
     let within = scope.spans().iter().map(|(start, end)| {
@@ -249,7 +259,7 @@ fn has_all(rows: &impl ReadEngine, id: LeaseId, keys: u64, scope: &Scope) -> boo
     within.sum::<u64>() == keys
 }
 
-/// The leases that a request renews, revokes or attaches keys to, in any of its branches.
+/// Returns the leases that a request renews, revokes or attaches keys to, in any of its branches.
 pub(crate) fn used_by(request: &Request) -> BTreeSet<LeaseId> {
     let mut leases = BTreeSet::new();
     request.parts(&mut |part| {
@@ -260,8 +270,8 @@ pub(crate) fn used_by(request: &Request) -> BTreeSet<LeaseId> {
     leases
 }
 
-/// Refuses a request that uses a lease without the right to it. One that does not exist passes: the
-/// branch that names it may not be taken.
+/// Rejects a request that uses a lease without permission. A lease that does not exist passes the
+/// check, because the transaction branch that uses it may not be executed.
 pub(in crate::store) fn check_leases(
     rows: &impl ReadEngine,
     request: &Request,

@@ -1,17 +1,18 @@
-//! Finds the id of a lease whose client names none.
+//! Allocates a lease ID when the client does not specify one.
 //!
-//! Clients may have taken any number of the next ids for themselves. The counts in the tree skip
-//! such a run in a few steps.
+//! IDs are allocated sequentially, but clients may already have chosen a long run of the next IDs.
+//! The storage engine counts the rows in a range quickly, so an exponential search skips such a run
+//! in a few steps.
 
-/// The first id from `first` on that no lease has. `taken` counts the leases among so many ids
-/// from one on.
+/// Returns the first unused ID at or after `first`. `taken(start, n)` must return the number of
+/// used IDs in `start..start + n`.
 pub(super) fn first_free(mut first: u64, taken: impl Fn(u64, u64) -> u64) -> u64 {
     let mut ids = 1;
     while taken(first, ids) == ids {
         first += ids;
         ids *= 2;
     }
-    // One of these ids is free.
+    // The range `first..first + ids` contains a free ID. Find it by bisection.
     while ids > 1 {
         ids /= 2;
         if taken(first, ids) == ids {

@@ -1,18 +1,21 @@
-//! Leases: keys that end together, unless a client keeps renewing them.
+//! Leases. When a lease expires, all keys attached to it are deleted together. A client keeps a
+//! lease alive by renewing it.
 //!
-//! Leases run on *lease time*: replicated time, in which a gap between two stamps counts as
-//! [`GAP_MAX`] at most. So a lease never ends early, an election does not reset it, and an outage
-//! takes little from it.
+//! Leases are measured in *lease time*. This is the replicated time from the timestamps of log
+//! entries, except that a gap between two timestamps counts as at most [`GAP_MAX`]. A lease
+//! therefore never expires early, is not reset by an election, and loses little time in an outage.
 //!
-//! Their rows lie in the meta space, and sort before its others:
+//! Lease rows are stored in `Space::Meta`, and sort before its other rows. `due` is the lease time
+//! at which a lease expires.
 //!
 //! ```text
-//! 1 | due u64 | id      nothing             in the order in which leases end
-//! 2 | id                seconds u64 | due u64
-//! 3 | id | key          nothing             the keys of each lease
-//! 4 | id                see `holders`       from cluster version 5 on
-//! 5 | id                the holder's note, if it has one
-//! "leases"              count | next id | skipped time | how many ran out
+//! key                   value
+//! 1 | due u64 | id      empty (indexes the leases by expiry)
+//! 2 | id                TTL in seconds u64 | due u64
+//! 3 | id | key          empty (lists the keys of each lease)
+//! 4 | id                the holder (see `holders`); cluster version 5 and later
+//! 5 | id                the holder's description of itself, if it gave one
+//! "leases"              count | last allocated id | skipped time | expired count
 //! ```
 
 pub(crate) mod filter;
@@ -37,16 +40,16 @@ use std::ops::Bound;
 
 const SECOND: u64 = 1_000_000_000;
 
-/// The most that one gap between two stamps takes from a lease, in nanoseconds.
+/// The maximum time that one gap between timestamps counts against a lease, in nanoseconds.
 pub(crate) const GAP_MAX: u64 = 2 * SECOND;
 
-/// A shorter lease gets so many seconds: one outage could take all of them.
+/// The minimum TTL. Shorter TTLs are raised to it, because a single outage could use them up.
 pub(crate) const TTL_SECONDS_MIN: u64 = 2;
 
-/// The longest lease, as in etcd: its nanoseconds fit into 63 bits.
+/// The maximum TTL, as in etcd. In nanoseconds, it fits in 63 bits.
 pub(crate) const TTL_SECONDS_MAX: u64 = 9_000_000_000;
 
-/// One slot ends no more leases once it has changed so many rows: about two milliseconds of work.
+/// A slot stops expiring leases once it has changed this many rows, which takes about 2 ms.
 const ROWS_ENDED_MAX: usize = 2048;
 
 const DUE: u8 = 1;
@@ -57,30 +60,31 @@ const NOTE: u8 = 5;
 
 pub(super) const TOTALS_KEY: Bytes = Bytes::from_static(b"leases");
 
-/// Memory that the rows of a lease take, and that of an attached key beside the key's own bytes.
+/// The memory used by a lease's rows, and by each attachment in addition to the key's own bytes.
 pub(crate) const LEASE_MEMORY: u64 = 320;
 pub(crate) const ATTACHED_MEMORY: u64 = 150;
 
-/// What is known of a lease.
+/// Information about a lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LeaseInfo {
-    /// Its id.
+    /// The lease's ID.
     pub id: LeaseId,
-    /// What a renewal gives it.
+    /// The time to live, to which each renewal resets the lease.
     pub ttl_seconds: u64,
-    /// What it has left, rounded down.
+    /// The time until the lease expires, rounded down.
     pub remaining_seconds: u64,
-    /// Its keys, if they were asked for.
+    /// The attached keys, if they were requested.
     pub keys: Vec<Bytes>,
-    /// Whether it has more keys than fit into an answer.
+    /// Whether the lease has more keys than fit in the response.
     pub more_keys: bool,
-    /// Who was granted it; none if that was before cluster version 5.
+    /// The client to which the lease was granted. `None` for leases granted before cluster version
+    /// 5.
     pub holder: Option<LeaseHolder>,
 }
 
 impl LeaseInfo {
-    /// Just granted or renewed.
+    /// Returns the information for a lease that has just been granted or renewed.
     pub(crate) fn fresh(id: LeaseId, ttl_seconds: u64) -> LeaseInfo {
         let ttl_seconds = ttl_seconds.max(TTL_SECONDS_MIN);
         let (remaining_seconds, keys) = (ttl_seconds, Vec::new());
@@ -88,23 +92,25 @@ impl LeaseInfo {
     }
 }
 
-/// Leases that one node renews in one slot. It has no session and no outcome.
+/// A batch of lease renewals that one node proposes as one entry. Unlike a client command, it has
+/// no session and no stored outcome.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Renewal {
-    /// The node's incarnation, and its number for this batch.
+    /// Identifies the batch by the node's incarnation (a random ID of its process) and a batch
+    /// number.
     pub(crate) batch: (u64, u64),
     pub(crate) leases: Vec<LeaseId>,
 }
 
-/// The sums over all leases.
+/// Counters that cover all leases.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct LeaseTotals {
     pub(crate) count: u64,
-    /// The last id that the cluster picked.
+    /// The last lease ID that the cluster allocated.
     last_id: u64,
-    /// Replicated time that did not count for leases.
+    /// The replicated time that has been excluded from lease time.
     skipped: u64,
-    /// Leases that ran out.
+    /// The number of leases that have expired.
     pub(crate) expired: u64,
 }
 
@@ -120,13 +126,13 @@ impl LeaseTotals {
         [self.count, self.last_id, self.skipped, self.expired].map(u64::to_be_bytes).concat().into()
     }
 
-    /// Lease time at this replicated time.
+    /// Converts replicated time to lease time.
     pub(super) fn time(self, time: ClusterTime) -> u64 {
         time.0.saturating_sub(self.skipped)
     }
 }
 
-/// Whether a row of the meta space can be read; none if it is no row of leases.
+/// Returns whether a lease row is well formed, or `None` if `key` does not belong to a lease row.
 pub(super) fn has_layout(key: &[u8], value: &[u8]) -> Option<bool> {
     match key.first() {
         Some(&DUE) => Some(key.len() == 17 && value.is_empty()),
@@ -151,26 +157,26 @@ fn decode_due(key: &[u8]) -> Option<(u64, LeaseId)> {
     Some((due, LeaseId(id.cast_signed())))
 }
 
-/// The lease time at which the next lease ends.
+/// Returns the lease time at which the next lease expires.
 pub(super) fn next_due(engine: &impl ReadEngine) -> Option<u64> {
     engine.peek_first(Space::Meta, decode_due).flatten().map(|(due, _)| due)
 }
 
-/// The lease's seconds, and the lease time at which it ends.
+/// Returns a lease's TTL in seconds, and the lease time at which it expires.
 pub(super) fn lease(engine: &impl ReadEngine, id: LeaseId) -> Option<(u64, u64)> {
     engine.peek(Space::Meta, &row_key(LEASE, id, &[]), decode_pair)
 }
 
-/// What is known of a lease, but for its keys.
+/// Returns a lease's information, without its keys and holder.
 pub(super) fn info(engine: &impl ReadEngine, id: LeaseId, now: ClusterTime) -> Option<LeaseInfo> {
     let (seconds, due) = lease(engine, id)?;
     let remaining_seconds = due.saturating_sub(LeaseTotals::of(engine).time(now)) / SECOND;
     Some(LeaseInfo { remaining_seconds, ..LeaseInfo::fresh(id, seconds) })
 }
 
-/// What follows `prefix` in the keys of the meta space that have it.
+/// Returns the keys in `Space::Meta` that start with `prefix`, with the prefix removed.
 fn under(engine: &impl ReadEngine, prefix: Bytes) -> impl Iterator<Item = Bytes> {
-    // In pages, because a range borrows the key at which it begins.
+    // Read in pages, because a range iterator borrows its start key.
     const PAGE_ROWS: usize = 256;
     let (start, length) = (prefix.clone(), prefix.len());
     let page = move |from: Bound<&[u8]>| -> Vec<Bytes> {
@@ -184,15 +190,16 @@ fn under(engine: &impl ReadEngine, prefix: Bytes) -> impl Iterator<Item = Bytes>
     pages.flatten().map(move |key| key.slice(length..))
 }
 
-/// All leases.
+/// Returns the IDs of all leases.
 pub(super) fn all(engine: &impl ReadEngine) -> impl Iterator<Item = LeaseId> {
     let ids = under(engine, Bytes::from_static(&[LEASE]));
     ids.map(|id| LeaseId(super::rows::decode_number(&id).cast_signed()))
 }
 
-/// The seconds that most of the first leases without keys have.
+/// Samples the leases with the lowest IDs, and returns the most common TTL among those without
+/// keys.
 pub(super) fn common_empty_ttl(engine: &impl ReadEngine) -> Option<u64> {
-    // Each refused write looks at them.
+    // The sample is small, because this runs for each rejected write.
     const LOOKED_AT_MAX: usize = 64;
     let (mut counts, mut left) = (BTreeMap::<u64, usize>::new(), LOOKED_AT_MAX);
     each_after(engine, None, |id, seconds| {
@@ -205,7 +212,7 @@ pub(super) fn common_empty_ttl(engine: &impl ReadEngine) -> Option<u64> {
     counts.into_iter().max_by_key(|(_, count)| *count).map(|(seconds, _)| seconds)
 }
 
-/// Shows `visit` the leases after this one with their seconds, until it answers false.
+/// Calls `visit` with the ID and TTL of each lease that follows `after`, until it returns false.
 fn each_after(
     engine: &impl ReadEngine,
     after: Option<LeaseId>,
@@ -218,19 +225,20 @@ fn each_after(
     });
 }
 
-/// The keys of a lease, in order.
+/// Returns the keys attached to a lease, in order.
 pub(super) fn keys(engine: &impl ReadEngine, id: LeaseId) -> impl Iterator<Item = Bytes> {
     under(engine, row_key(ATTACHED, id, &[]))
 }
 
-/// How many keys a lease has.
+/// Returns the number of keys attached to a lease.
 pub(super) fn key_count(engine: &impl ReadEngine, id: LeaseId) -> u64 {
     let start = row_key(ATTACHED, id, &[]);
     let end = KeyRange::Prefix(&start).end().expect("its first byte can be raised");
     engine.count_between(Space::Meta, &start, Some(&end))
 }
 
-/// The work of ending all leases that are due at this lease time, counted up to [`LARGE_WORK`].
+/// Returns the work needed to expire all leases that are due at lease time `now`. Counting stops
+/// above [`LARGE_WORK`].
 pub(super) fn work_due(engine: &impl ReadEngine, now: u64) -> u64 {
     let mut work = 0;
     engine.scan(Space::Meta, Bound::Unbounded, |key, _| {
@@ -242,7 +250,7 @@ pub(super) fn work_due(engine: &impl ReadEngine, now: u64) -> u64 {
 }
 
 impl<E: Engine> Writer<'_, E> {
-    /// Replicated time goes on to this stamp.
+    /// Advances replicated time to `stamp`.
     pub(super) fn pass_time(&mut self, stamp: ClusterTime) {
         let gap = stamp.0.saturating_sub(self.meta.time.0);
         if self.leases.count > 0 && !planted!(OutageUsesLeases) {
@@ -259,7 +267,7 @@ impl<E: Engine> Writer<'_, E> {
         self.peek(Space::Meta, &row_key(LEASE, id, &[]), decode_pair)
     }
 
-    /// Ends some of the leases whose time has come, each of them whole.
+    /// Expires overdue leases, up to the limit per slot. A lease is never split across slots.
     pub(super) fn expire_leases(&mut self) {
         let now = self.lease_time();
         if self.leases.count == 0 || next_due(self).is_none_or(|due| due > now) {
@@ -275,8 +283,8 @@ impl<E: Engine> Writer<'_, E> {
         }
     }
 
-    /// Whether the lease exists. One that is due ends first: it is never said to be gone while its
-    /// keys can be read.
+    /// Returns whether the lease exists. An overdue lease is expired first, so that a lease is
+    /// never reported as gone while its keys are still readable.
     pub(super) fn lives(&mut self, id: LeaseId) -> bool {
         let Some((_, due)) = self.lease(id) else { return false };
         if due > self.lease_time() {
@@ -288,7 +296,7 @@ impl<E: Engine> Writer<'_, E> {
         false
     }
 
-    /// Its keys go in one revision.
+    /// Removes a lease, and deletes all of its keys in one revision.
     fn end_lease(&mut self, id: LeaseId, due: u64) {
         let prefix = row_key(ATTACHED, id, &[]);
         let revision = self.meta.revision + 1;
@@ -319,7 +327,7 @@ impl<E: Engine> Writer<'_, E> {
         self.put(Space::Meta, &due_key(due, id), &[]);
     }
 
-    /// A new lease, under this id or one that the cluster picks.
+    /// Creates a lease with the given ID, or allocates an ID if `id` is `None`.
     pub(super) fn grant(&mut self, id: Option<LeaseId>, seconds: u64) -> Result<LeaseId, Refusal> {
         let id = match id {
             Some(id) if self.lives(id) => return Err(Refusal::LeaseExists),
@@ -338,13 +346,14 @@ impl<E: Engine> Writer<'_, E> {
         Ok(id)
     }
 
-    /// Records the command's client as the holder of a new lease, from cluster version 5 on.
+    /// Records the command's client as the holder of a new lease, at cluster version 5 and later.
     pub(super) fn record_holder(&mut self, id: LeaseId, note: &str) {
         self.write_holder(id, self.meta.time, note.as_bytes(), false);
     }
 
-    /// The same for the lease that a put makes for its key. The key of a lock that its holder moves
-    /// from the lease that it `had` keeps that lease's time and note.
+    /// Records the holder of a lease that a put created for `key`. `had` is the key's previous
+    /// lease. If a lock's holder is moving the lock's key to the new lease, the previous lease's
+    /// grant time and note are carried over.
     pub(super) fn record_holder_of_key(&mut self, id: LeaseId, key: &[u8], had: Option<LeaseId>) {
         let of_lock = had.filter(|had| lock_of(key).is_some_and(|(_, named)| named == *had));
         let kept = of_lock.and_then(|had| {
@@ -370,7 +379,8 @@ impl<E: Engine> Writer<'_, E> {
         }
     }
 
-    /// After a command: ends the leases that a put made for its key, and that have no key left.
+    /// Removes the leases that were created by a put and have lost their last key. Runs after each
+    /// command.
     pub(super) fn end_emptied_leases(&mut self) {
         while let Some(id) = self.left_leases.pop_first() {
             if holders::ends_when_empty(self, id)
@@ -388,7 +398,7 @@ impl<E: Engine> Writer<'_, E> {
         Ok(self.meta.revision)
     }
 
-    /// Gives each of these leases its whole time again, unless it has ended.
+    /// Resets each lease to its full TTL, unless it has already expired.
     pub(super) fn renew(&mut self, leases: &[LeaseId]) {
         for id in leases {
             if self.lives(*id) && !planted!(RenewalIgnored) {
@@ -404,8 +414,8 @@ impl<E: Engine> Writer<'_, E> {
         }
     }
 
-    /// After a restore or a recovery: holders may have renewed in writes that are lost, and ids may
-    /// have been given out there.
+    /// Resets all leases to their full TTL and skips ahead in the lease IDs, after a restore or a
+    /// recovery. The lost writes may have included renewals and grants.
     pub(super) fn restart_leases(&mut self) {
         self.leases.last_id = self.leases.last_id.max(self.meta.revision);
         for id in all(self).collect::<Vec<_>>() {
@@ -413,7 +423,7 @@ impl<E: Engine> Writer<'_, E> {
         }
     }
 
-    /// The key moves from one lease to another.
+    /// Detaches `key` from lease `from`, and attaches it to lease `to`.
     pub(super) fn attach(&mut self, key: &[u8], from: Option<LeaseId>, to: Option<LeaseId>) {
         if from == to {
             return;

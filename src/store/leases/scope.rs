@@ -1,13 +1,13 @@
-//! Sets of keys, such as those that a client may write.
+//! Sets of key ranges, such as the keys that a client may write, and the identity of a client.
 
 use crate::store::range::{KeyRange, is_before};
 use bytes::Bytes;
 use std::sync::Arc;
 
-/// The first key of a range, and the first one after it unless it has no end.
+/// A key range with an inclusive start and an exclusive end. An end of `None` is unbounded.
 pub(crate) type Span = (Bytes, Option<Bytes>);
 
-/// Ranges of keys, in order. None is empty, and no two overlap or touch.
+/// A set of keys, stored as sorted, non-empty ranges that neither overlap nor touch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Scope(Arc<[Span]>);
 
@@ -35,7 +35,7 @@ impl Scope {
         &self.0
     }
 
-    /// The last span that begins at this key or before it.
+    /// Returns the last span that starts at or before `key`.
     fn span_at(&self, key: &[u8]) -> Option<&Span> {
         self.0[..self.0.partition_point(|(start, _)| **start <= *key)].last()
     }
@@ -44,7 +44,7 @@ impl Scope {
         self.span_at(key).is_some_and(|(_, end)| is_before(key, end.as_deref()))
     }
 
-    /// Whether it has every key from `start` up to `end`.
+    /// Returns whether the set contains every key in `start..end`.
     pub(crate) fn covers(&self, start: &[u8], end: Option<&[u8]>) -> bool {
         self.span_at(start).is_some_and(|(_, own_end)| match own_end {
             Some(own_end) => end.is_some_and(|end| *end <= **own_end),
@@ -53,25 +53,26 @@ impl Scope {
     }
 }
 
-/// The client of a request, as far as the store needs to know it.
+/// The identity and write permissions of the client that sent a request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Requester {
     pub(crate) user: Arc<str>,
-    /// The keys that it may write; none if it may write all.
+    /// The keys that the client may write, or `None` if it may write all keys.
     pub(crate) scope: Option<Scope>,
     pub(crate) login: Option<LoginName>,
 }
 
-/// The longest login name; useradd allows half of it, and directories add a domain.
+/// The maximum length of a login name. It is twice the limit of `useradd`, because directory
+/// services append a domain.
 pub(crate) const LOGIN_BYTES_MAX: usize = 64;
 
-/// What a program on a node's host says that its person is called. It is shown, and never trusted.
-/// One pointer, for each change in the history has room for it.
+/// The login name that a client on a node's host reports for its user. It is displayed, but never
+/// trusted. The type is a single pointer, because every change in the history has a field for it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct LoginName(Arc<Box<str>>);
 
 impl LoginName {
-    /// None unless it is short text.
+    /// Returns `None` if `bytes` is empty, too long, or not UTF-8.
     pub(crate) fn new(bytes: &[u8]) -> Option<LoginName> {
         let text = str::from_utf8(bytes).ok()?;
         (1..=LOGIN_BYTES_MAX).contains(&text.len()).then(|| LoginName(Arc::new(text.into())))

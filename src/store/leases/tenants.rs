@@ -1,4 +1,5 @@
-//! The leases of each tenant.
+//! Finds and counts leases by tenant. A tenant is an authenticated user, or a user on whose behalf
+//! a sidecar sends requests.
 
 use super::filter::{LeaseCount, LeaseFilter, bytes_of};
 use super::holders::tenant_of;
@@ -10,10 +11,11 @@ use crate::store::range::LeaseId;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// Few, so that they are still empty when they are revoked.
+/// The page size. It is small, so that leases found to have no keys are unlikely to gain any before
+/// the caller revokes them.
 const PAGE_LEASES: usize = 256;
 
-/// The next few leases that pass the filter; none if there are no more.
+/// Returns the next page of leases that match `filter`. An empty page means that there are no more.
 pub(in crate::store) fn find(
     rows: &impl ReadEngine,
     filter: &LeaseFilter,
@@ -34,7 +36,7 @@ pub(in crate::store) fn find(
     found
 }
 
-/// The tenants with the most leases, as many as fit into an answer.
+/// Returns the number of leases per tenant, highest first, truncated to fit in a response.
 pub(in crate::store) fn count(rows: &impl ReadEngine, meter: &Meter<'_>) -> Vec<LeaseCount> {
     let mut counts = BTreeMap::new();
     each_after(rows, None, |id, _| {

@@ -1,8 +1,9 @@
-//! An outcome as rows keep it and as nodes send it: a kind and one number.
+//! The compact encoding of a command's outcome, for storage and for messages: a kind and one
+//! number.
 //!
-//! Below cluster version 5 there are only the kinds of the first release. A transaction and a new
-//! lease then share the kind of a put, and refusals that of a trust bundle, so reading such a code
-//! takes the request that it belongs to.
+//! Before cluster version 5, only the kinds of the first release may be used. Transactions and
+//! lease grants are then encoded as `WRITTEN`, and refusals as `BUNDLE_EPOCH`. Decoding these codes
+//! requires the original request.
 
 use super::{Budget, Outcome, Refusal, TxnOutcome};
 use crate::store::command::SessionId;
@@ -10,7 +11,7 @@ use crate::store::range::LeaseId;
 use crate::store::request::Request;
 use crate::store::versions::BUDGET_VERSION;
 
-// Stored and sent: a number once given keeps its meaning.
+// These values are stored and sent to peers, so they must never change.
 const SESSION_OPENED: u8 = 0;
 const SESSION_CLOSED: u8 = 1;
 const WRITTEN: u8 = 2;
@@ -27,13 +28,14 @@ const BUNDLE_EPOCH: u8 = 12;
 const REQUEST_IDS_FULL: u8 = 13;
 const TXN: u8 = 14;
 const GRANTED: u8 = 15;
-/// Refusals have the kinds after this one.
+/// The offset that is added to the kind of a refusal.
 const REFUSED: u8 = 32;
 
-/// Below cluster version 5 a refusal's kind stands above its number. Revisions stay below 2⁵³.
+/// Before cluster version 5, a refusal's kind is packed into the top byte of the number. That byte
+/// is free because revisions stay below 2⁵³.
 const REFUSAL_SHIFT: u32 = 56;
 
-/// The two numbers of an outcome.
+/// An encoded outcome.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OutcomeCode {
     pub(crate) kind: u8,
@@ -41,13 +43,13 @@ pub struct OutcomeCode {
 }
 
 impl OutcomeCode {
-    /// None if no outcome has these numbers.
+    /// Returns the code, or `None` if it does not represent a valid outcome.
     pub(crate) fn new(kind: u8, number: u64) -> Option<OutcomeCode> {
         let code = OutcomeCode { kind, number };
         code.outcome().map(|_| code)
     }
 
-    /// The code that all programs of this cluster version read.
+    /// Encodes `outcome` in a form that every node at `cluster_version` can decode.
     pub(crate) fn of(outcome: Outcome, cluster_version: u16) -> OutcomeCode {
         let has_own_kinds = cluster_version >= BUDGET_VERSION;
         let own = |kind| if has_own_kinds { kind } else { WRITTEN };
@@ -77,7 +79,7 @@ impl OutcomeCode {
         OutcomeCode { kind, number }
     }
 
-    /// The outcome of a client's request, or of another operation.
+    /// Decodes the outcome. `request` is the client's request, or `None` for any other operation.
     pub(crate) fn read(self, request: Option<&Request>) -> Outcome {
         let shared = match (self.kind, request) {
             (WRITTEN, Some(Request::Txn { .. } | Request::DeleteRange(_))) => {
@@ -117,7 +119,7 @@ impl OutcomeCode {
 }
 
 impl Refusal {
-    /// Its kind and its number. A kind keeps its meaning.
+    /// Returns the refusal's kind and number. The kinds must never change.
     pub(crate) fn numbers(self) -> (u8, u64) {
         match self {
             Refusal::Compacted { oldest } => (1, oldest),
@@ -151,7 +153,7 @@ impl Refusal {
         })
     }
 
-    /// Both numbers in one, as cluster version 4 has them.
+    /// Packs the kind and the number into one `u64`, which is the format of cluster version 4.
     pub(crate) fn packed(self) -> u64 {
         let (kind, number) = self.numbers();
         u64::from(kind) << REFUSAL_SHIFT | number.min((1 << REFUSAL_SHIFT) - 1)

@@ -1,11 +1,11 @@
-//! What became of a command. The node that answers makes the client's response from it.
+//! The outcome of applying a command, from which a node builds the response to the client.
 
 pub mod code;
 
 use super::command::SessionId;
 use super::range::LeaseId;
 
-/// What became of a command.
+/// The result of applying a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Outcome {
@@ -13,19 +13,19 @@ pub enum Outcome {
     SessionOpened(SessionId),
     /// The session is closed.
     SessionClosed,
-    /// The change is made.
+    /// The write was applied.
     Written {
-        /// The revision that this change made.
+        /// The revision that the write created.
         revision: u64,
     },
-    /// The key is gone.
+    /// The key was deleted.
     Deleted {
-        /// The revision that this change made.
+        /// The revision that the deletion created.
         revision: u64,
     },
     /// A transaction, or the deletion of a range, was applied.
     Txn(TxnOutcome),
-    /// The lease exists.
+    /// The lease was granted.
     Granted(LeaseId),
     /// The store refused the request.
     Refused(Refusal),
@@ -33,65 +33,67 @@ pub enum Outcome {
     NotFound,
     /// The condition did not hold; nothing changed.
     ConditionFailed {
-        /// At which revision the key was last changed; none if it does not exist.
+        /// The revision of the key's last change, or `None` if the key does not exist.
         revision: Option<u64>,
     },
-    /// Not executed: no such session, or it expired, or it is another principal's.
+    /// Not executed: the session does not exist, has expired, or belongs to another principal.
     SessionUnknown,
-    /// Not executed now: its outcome was acknowledged before and is forgotten.
+    /// Not executed: the session has already acknowledged this sequence number, so its outcome is
+    /// no longer stored.
     SequenceAcknowledged,
-    /// Not executed: a whole window ahead of what the session acknowledged.
-    /// Acknowledge, and send it again under the same sequence number.
+    /// Not executed: the sequence number is too far ahead of the session's acknowledgements. The
+    /// sender must acknowledge earlier outcomes, and retry with the same sequence number.
     WindowFull,
-    /// Not executed: its request id was used before, and for another operation.
+    /// Not executed: the request ID was already used for a different operation.
     RequestIdReused,
-    /// The cluster version is this now.
+    /// The cluster version after a request to raise it.
     ClusterVersion(u16),
-    /// The bundle was published; it says that this is its epoch.
+    /// The trust bundle was published with this unverified epoch.
     BundleEpoch(u64),
-    /// Not executed: its request id is new, and the store keeps as many as it can.
+    /// Not executed: the request ID is new, and the table of request IDs is full.
     RequestIdsFull,
 }
 
-/// Nothing was changed.
+/// The reason why the store rejected a request. A rejected request changes nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Refusal {
-    /// The history no longer reaches back that far.
+    /// The requested revision has been compacted.
     Compacted {
         /// The first revision for which the request would work.
         oldest: u64,
     },
-    /// The store has not reached the revision.
+    /// The store has not reached the requested revision.
     Future {
         /// The store's revision.
         newest: u64,
     },
-    /// The lease does not exist, or has ended.
+    /// The lease does not exist, or has expired or been revoked.
     NoLease,
-    /// The id of a new lease is in use.
+    /// The ID requested for a new lease is already in use.
     LeaseExists,
-    /// A put keeps the value or the lease of a key that does not exist.
+    /// A put tried to keep a key's current value or lease, but the key does not exist.
     NoKey,
-    /// The request id names a client's session that has ended.
+    /// The request ID refers to a client session that no longer exists.
     NoSession,
-    /// The request needs a newer cluster version than this one.
+    /// The request needs a newer cluster version. The field is the current version.
     Version(u16),
     /// The transaction would cost more than this budget allows.
     OverBudget(Budget),
-    /// The lease has keys that the client may not write, or has none and is another user's.
+    /// The lease has keys that the client may not write, or it has no keys and belongs to another
+    /// user.
     ForeignLease(LeaseId),
 }
 
-/// A limit on what one transaction may cost.
+/// A limit on the cost of one transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Budget {
-    /// The keys in the ranges of its compares.
+    /// The number of keys that the comparisons cover.
     ComparedRows,
-    /// The bytes of the values that its compares look at.
+    /// The number of value bytes that the comparisons examine.
     ComparedBytes,
-    /// The bytes of the values that its puts keep.
+    /// The total size of the values copied by puts that keep a key's current value.
     KeptBytes,
 }
 
@@ -101,12 +103,13 @@ impl From<Refusal> for Outcome {
     }
 }
 
-/// All that is kept of a transaction. Its results are computed from the history.
+/// The stored outcome of a transaction. The results of its operations are computed from the
+/// history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TxnOutcome {
-    /// The store's revision after it.
+    /// The store's revision after the transaction.
     pub(crate) revision: u64,
     pub(crate) succeeded: bool,
-    /// Whether it made that revision.
+    /// Whether the transaction changed any key, and so created `revision`.
     pub(crate) wrote: bool,
 }

@@ -1,6 +1,7 @@
-//! The bytes of the keys and values under some prefixes, for quotas.
+//! Tracks the total size of the keys and values under each prefix that has a quota.
 //!
-//! Each node counts for its own settings, so no outcome of a slot may depend on these totals.
+//! Each node takes the prefixes from its own settings. The totals may therefore differ between
+//! nodes, and must never affect the outcome of a log entry.
 
 use super::engine::{ReadEngine, Row, Space};
 use super::rows::split_key_value;
@@ -9,15 +10,16 @@ use std::iter::successors;
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// Rows that one step counts: about a millisecond.
+/// The number of rows scanned in one step, which takes about a millisecond.
 const STEP_ROWS: usize = 16 * 1024;
 
-/// What a row counts.
+/// Returns the size that a row counts against a quota: its key plus its value.
 pub(super) fn size(key: &[u8], row: &[u8]) -> u64 {
     (key.len() + split_key_value(row).1.len()) as u64
 }
 
-/// Prefixes in order, each with the index of the longest other one that it begins with.
+/// A sorted list of prefixes. Each has the index of its parent, the longest other prefix that it
+/// starts with.
 #[derive(Debug, Default)]
 pub(crate) struct Prefixes(Vec<(Vec<u8>, Option<usize>)>);
 
@@ -35,7 +37,8 @@ impl Prefixes {
         &self.0[index].0
     }
 
-    /// The indexes of those that the key begins with, the longest first; by a binary search.
+    /// Returns the indexes of the prefixes that `key` starts with, longest first. Uses a binary
+    /// search.
     pub(crate) fn covering(&self, key: &[u8]) -> impl Iterator<Item = usize> {
         let nearest = self.0.partition_point(|(prefix, _)| **prefix <= *key).checked_sub(1);
         successors(nearest, |at| self.0[*at].1)
@@ -46,7 +49,7 @@ impl Prefixes {
 #[derive(Debug, Clone)]
 struct Total {
     bytes: u64,
-    /// The keys from this one on are not counted yet.
+    /// The key at which the initial scan resumes, or `None` once the scan is complete.
     rest: Option<Vec<u8>>,
 }
 
@@ -64,7 +67,7 @@ impl PrefixTotals {
         !self.totals.is_empty()
     }
 
-    /// None while it is being counted.
+    /// Returns the total for `prefix`, or `None` if it is not tracked or is still being scanned.
     pub(crate) fn bytes(&self, prefix: &[u8]) -> Option<u64> {
         self.find(prefix).filter(|total| total.rest.is_none()).map(|total| total.bytes)
     }
@@ -100,7 +103,7 @@ impl PrefixTotals {
         }
     }
 
-    /// Takes in the changes of a slot.
+    /// Updates the totals with the changes of one slot.
     pub(super) fn add(&mut self, changes: &[ChangedKey]) {
         for (key, [before, after]) in changes {
             let size = |row: &Option<Row>| row.as_ref().map_or(0, |row| size(key, row));

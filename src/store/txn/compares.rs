@@ -1,8 +1,9 @@
-//! Judges all compares of a transaction, nested ones too, in one pass over the keys.
+//! Evaluates all comparisons of a transaction, including nested ones, in one scan of the keys.
 //!
-//! A transaction may hold tens of thousands of compares whose ranges overlap. The pass keeps those
-//! that cover the present key sorted by their targets, so a key costs a few searches however many
-//! they are, and a compare that fails leaves the pass.
+//! A transaction may have tens of thousands of comparisons with overlapping ranges. The scan keeps
+//! the comparisons that cover the current key sorted by their target values. Each key then costs
+//! only a few lookups, regardless of the number of comparisons. A comparison is removed as soon as
+//! it fails.
 
 use super::{Compare, Op, Relation, Target, Txn};
 use crate::store::cost::{Meter, work_of_row};
@@ -11,26 +12,27 @@ use crate::store::rows::split_key_value;
 use std::cmp::{Ordering, Reverse};
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
-/// The keys that compares are judged on.
+/// The state of the keys against which comparisons are evaluated.
 pub(in crate::store) trait Keys {
-    /// What `look` makes of the row of one key.
+    /// Calls `look` with the row of `key`, and returns the result.
     fn row<T>(&self, key: &[u8], look: impl FnOnce(&[u8]) -> T) -> Option<T>;
 
-    /// Shows `visit` the keys from `start` on with their rows, in order, until it answers false.
-    /// Keys that do not exist in this state may be shown without a row.
+    /// Calls `visit` with each key and its row, in order from `start`, until it returns false. Keys
+    /// that do not exist in this state may be visited with a row of `None`.
     fn rows_from(&self, start: &[u8], visit: impl FnMut(&[u8], Option<&[u8]>) -> bool);
 }
 
-/// The way that a transaction takes.
+/// The branches selected in a transaction and in its nested transactions.
 #[derive(Debug, PartialEq, Eq)]
 pub(in crate::store) struct Path {
     pub(in crate::store) succeeded: bool,
-    /// One for each transaction in the branch that is taken.
+    /// The path of each nested transaction in the selected branch.
     pub(in crate::store) nested: Vec<Path>,
 }
 
 impl Txn {
-    /// All its compares: its own, then those in `then`, then those in `otherwise`.
+    /// Returns the transaction's own comparisons, followed by those nested in `then` and in
+    /// `otherwise`.
     pub(in crate::store) fn all_compares(&self) -> Vec<&Compare> {
         fn collect<'a>(txn: &'a Txn, all: &mut Vec<&'a Compare>) {
             all.extend(&txn.compares);
@@ -60,7 +62,7 @@ fn nested(branch: &[Op]) -> impl Iterator<Item = &Txn> {
         .filter_map(|operation| if let Op::Txn(txn) = operation { Some(txn) } else { None })
 }
 
-/// A target, or the same field of a row.
+/// An operand of a comparison: the target value, or the corresponding field of a row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Measure<'a> {
     Number(i128),
@@ -78,7 +80,7 @@ impl Target {
         }
     }
 
-    /// The field of a row that it is compared with.
+    /// Returns the field of `row` that this target is compared with.
     fn field_of<'r>(&self, row: &'r [u8]) -> Measure<'r> {
         let (numbers, value) = split_key_value(row);
         Measure::Number(match self {
@@ -106,7 +108,7 @@ impl Compare {
         !matches!(self.target, Target::Value(_)) && self.holds_of(Measure::Number(0))
     }
 
-    /// Compares of one group look at the same field, by the same relation.
+    /// Returns the comparison's group. Comparisons in a group have the same field and relation.
     fn group(&self) -> (u8, u8) {
         let field = match self.target {
             Target::Revision(_) => 0,
@@ -119,7 +121,7 @@ impl Compare {
     }
 }
 
-/// Whether each compare holds.
+/// Returns the result of each comparison.
 fn verdicts(compares: &[&Compare], keys: &impl Keys, meter: &Meter<'_>) -> Vec<bool> {
     let mut pass = Pass {
         compares,
@@ -162,19 +164,20 @@ fn verdicts(compares: &[&Compare], keys: &impl Keys, meter: &Meter<'_>) -> Vec<b
 struct Pass<'a> {
     compares: &'a [&'a Compare],
     verdicts: Vec<bool>,
-    /// Those that have not met a key yet, the first one last.
+    /// The comparisons that the scan has not reached yet, in descending order of their start keys.
     ahead: Vec<usize>,
-    /// Those that cover the present key and have held so far, by group and target. No set is empty.
+    /// The comparisons that cover the current key and have not failed, by group and target. No set
+    /// is empty.
     open: BTreeMap<(u8, u8), BTreeSet<(Measure<'a>, usize)>>,
-    /// The ends of those that were opened.
+    /// The end keys of the comparisons that the scan has reached, smallest first.
     ends: BinaryHeap<Reverse<(Vec<u8>, usize)>>,
-    /// The longest value that a compare had so far.
+    /// The length of the longest target value seen so far.
     value_bytes: usize,
 }
 
 impl Pass<'_> {
-    /// Takes in the next key. Answers whether the one after it may matter; if not, every compare
-    /// that is left begins after this key.
+    /// Evaluates the open comparisons for the next key. Returns false if the scan can skip ahead,
+    /// because all remaining comparisons start after this key.
     fn visit(&mut self, key: &[u8], row: Option<&[u8]>) -> bool {
         while let Some(Reverse((_, at))) = self.ends.peek().filter(|it| *it.0.0 <= *key) {
             self.close(*at);
@@ -221,8 +224,8 @@ impl Pass<'_> {
         }
     }
 
-    /// A compare of the group that does not hold of this row. If there is one, it is that with the
-    /// lowest target, with the highest, or with the row's own value.
+    /// Returns a comparison in `group` that fails for `row`. It is enough to check the lowest
+    /// target, the highest target, and a target equal to the row's field.
     fn failing(&self, group: &BTreeSet<(Measure<'_>, usize)>, row: &[u8]) -> Option<usize> {
         let any = self.compares[group.first()?.1];
         let field = any.target.field_of(row);
@@ -245,7 +248,8 @@ mod tests {
     use rand::{RngExt, SeedableRng, rngs::StdRng};
     use std::sync::Arc;
 
-    /// Keys without a row exist only in a later state.
+    /// A set of keys for tests. A key without a row stands for a key that is created at a later
+    /// revision.
     struct Model(BTreeMap<Vec<u8>, Option<Arc<[u8]>>>);
 
     impl Keys for Model {

@@ -1,7 +1,8 @@
-//! Transactions as types: compares, two branches of operations, and their results.
+//! Transaction types: comparisons, two branches of operations, and their results.
 //!
-//! The model is etcd's. All compares, those of nested transactions too, are judged on the state
-//! before the transaction. Reads see its earlier writes. All writes share one revision.
+//! The semantics match etcd's. All comparisons, including nested ones, are evaluated against the
+//! state before the transaction. A read sees the transaction's earlier writes. All writes share one
+//! revision.
 
 pub(super) mod compares;
 
@@ -10,37 +11,38 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-/// Compares, or operations in one branch. A nested transaction has this many less the longest list
-/// of its parent, as in etcd.
+/// The maximum length of a transaction's list of comparisons, and of each branch. As in etcd, a
+/// nested transaction's limit is its parent's limit minus the length of the parent's longest list.
 pub(crate) const TXN_OPERATIONS_MAX: usize = 128;
 
-/// Levels of transactions within each other. Decoders and the store recurse.
+/// The maximum nesting depth of transactions. It bounds the recursion in the decoders and the
+/// store.
 pub(crate) const TXN_DEPTH_MAX: usize = 16;
 
-/// If all compares hold, `then` is executed, and else `otherwise`.
+/// A transaction. It executes `then` if all comparisons succeed, and `otherwise` if any fails.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Txn {
-    /// What must hold.
+    /// The comparisons that select the branch.
     pub compares: Vec<Compare>,
-    /// The operations if it does.
+    /// The operations to execute if all comparisons succeed.
     pub then: Vec<Op>,
-    /// The operations if it does not.
+    /// The operations to execute if any comparison fails.
     pub otherwise: Vec<Op>,
 }
 
-/// Holds if it holds of every key in the range. A missing key has all numbers 0, and no compare of
-/// its value holds.
+/// A comparison, which succeeds if it is true for every key in the range. For a missing key, all
+/// numeric fields are 0, and any comparison of the value fails.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Compare {
-    /// The keys.
+    /// The keys to compare.
     pub keys: KeyRange,
-    /// How their field must relate to the target.
+    /// The comparison operator.
     pub relation: Relation,
-    /// The field, and what it is compared with.
+    /// The field to compare, and the value to compare it with.
     pub target: Target,
 }
 
-/// How a key's field relates to a given one.
+/// A comparison operator, with the key's field on the left and the target value on the right.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Relation {
     /// `=`
@@ -53,7 +55,7 @@ pub enum Relation {
     Greater,
 }
 
-/// A field of a key, and what it is compared with.
+/// A field of a key, and the value to compare it with.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Target {
     /// [`Item::revision`].
@@ -64,21 +66,21 @@ pub enum Target {
     Version(u64),
     /// The value.
     Value(Bytes),
-    /// The lease; 0 for none.
+    /// The ID of the key's lease, which is 0 if the key has no lease.
     Lease(LeaseId),
 }
 
-/// Which lease a key ends with.
+/// The lease to which a put attaches its key. The key is deleted when that lease expires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Attach {
-    /// None.
+    /// No lease.
     #[default]
     None,
-    /// This one, which must exist.
+    /// An existing lease.
     Lease(LeaseId),
-    /// A new one of so many seconds.
+    /// A new lease with this time to live, in seconds.
     Ttl(u64),
-    /// The one that it has; the key must exist.
+    /// The key's current lease. The key must exist.
     Keep,
 }
 
@@ -89,18 +91,18 @@ pub enum Op {
     Put {
         /// The key.
         key: Bytes,
-        /// Its value; none keeps the value, and the key must exist.
+        /// The new value. `None` keeps the current value, in which case the key must exist.
         value: Option<Bytes>,
-        /// Its lease.
+        /// The lease to attach the key to.
         lease: Attach,
-        /// Whether the result has what the key held before.
+        /// Whether the result includes the key's previous state.
         previous: bool,
     },
     /// Removes keys.
     Delete {
-        /// Which.
+        /// The keys to remove.
         keys: KeyRange,
-        /// Whether the result has what they held.
+        /// Whether the result includes the removed keys and values.
         previous: bool,
     },
     /// Reads keys.
@@ -109,46 +111,46 @@ pub enum Op {
     Txn(Txn),
 }
 
-/// What a transaction did.
+/// The result of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TxnResult {
-    /// Whether the compares held.
+    /// Whether all comparisons succeeded.
     pub succeeded: bool,
-    /// The store's revision after it.
+    /// The store's revision after the transaction.
     pub revision: u64,
-    /// One for each operation of the branch. None if the transaction was applied, but the history
-    /// that they are computed from is compacted.
+    /// The result of each operation in the executed branch. `None` if the transaction was applied,
+    /// but the history needed to compute the results has been compacted.
     pub results: Option<Vec<OpResult>>,
 }
 
-/// What one operation did.
+/// The result of one operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OpResult {
-    /// Of [`Op::Put`].
+    /// The result of [`Op::Put`].
     Put {
-        /// What the key held, if that was asked for.
+        /// The key's previous state, if it was requested and the key existed.
         previous: Option<Item>,
     },
-    /// Of [`Op::Delete`].
+    /// The result of [`Op::Delete`].
     Delete {
-        /// How many keys it removed.
+        /// The number of keys removed.
         count: u64,
-        /// What they held, if that was asked for, and as far as it fits into an answer.
+        /// The removed keys and values, if they were requested. Truncated to fit in the response.
         previous: Vec<Item>,
     },
-    /// Of [`Op::Get`].
+    /// The result of [`Op::Get`].
     Get(Items),
-    /// Of [`Op::Txn`].
+    /// The result of [`Op::Txn`].
     Txn {
-        /// Whether its compares held.
+        /// Whether all comparisons of the nested transaction succeeded.
         succeeded: bool,
-        /// One for each operation of its branch.
+        /// The result of each operation in the executed branch.
         results: Vec<OpResult>,
     },
 }
 
-/// Why a transaction is refused, whatever the store holds.
+/// The reason why a transaction is invalid, regardless of the stored data.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum TxnError {
     TooManyOperations,
@@ -162,22 +164,23 @@ impl Compare {
         Compare { keys: KeyRange::key(key), relation: Relation::Equal, target }
     }
 
-    /// The key does not exist.
+    /// Requires that the key does not exist.
     pub fn absent(key: impl AsRef<[u8]>) -> Compare {
         Compare::of(key, Target::CreateRevision(0))
     }
 
-    /// The key was last changed at this revision.
+    /// Requires that the key was last changed at `revision`.
     pub fn revision(key: impl AsRef<[u8]>, revision: u64) -> Compare {
         Compare::of(key, Target::Revision(revision))
     }
 
-    /// The key was created at this revision. For a lock's key that is its token.
+    /// Requires that the key was created at `revision`. For a lock's key, this is the fencing
+    /// token.
     pub fn create_revision(key: impl AsRef<[u8]>, revision: u64) -> Compare {
         Compare::of(key, Target::CreateRevision(revision))
     }
 
-    /// The key holds this value.
+    /// Requires that the key has this value.
     pub fn value(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Compare {
         Compare::of(key, Target::Value(Bytes::copy_from_slice(value.as_ref())))
     }
@@ -189,7 +192,7 @@ impl Op {
         Op::put_with(key, value, Attach::None)
     }
 
-    /// Writes a key that ends with a lease.
+    /// Writes a key, and attaches it to a lease.
     pub fn put_with(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>, lease: Attach) -> Op {
         let [key, value] = [key.as_ref(), value.as_ref()].map(Bytes::copy_from_slice);
         Op::Put { key, value: Some(value), lease, previous: false }
@@ -206,11 +209,12 @@ impl Op {
     }
 }
 
-/// What a branch may write, whichever way its nested transactions take.
+/// The keys that a branch may write, across all branches of its nested transactions.
 #[derive(Default)]
 struct Writes<'a> {
     puts: BTreeSet<&'a Bytes>,
-    /// Ranges that do not overlap, by their start. None stands for no end.
+    /// The deleted ranges, which do not overlap, as a map from start to end. `None` is an unbounded
+    /// end.
     deletes: BTreeMap<&'a [u8], Option<Vec<u8>>>,
 }
 
@@ -226,7 +230,8 @@ impl<'a> Writes<'a> {
         first.copied().filter(|key| is_before(key, end))
     }
 
-    /// Adds the writes of the next operation, in time that depends on their number alone.
+    /// Adds the writes of the next operation, and fails if they conflict with earlier writes. The
+    /// cost depends only on the size of `next`.
     fn add(&mut self, next: Writes<'a>) -> Result<(), TxnError> {
         let mut puts = next.puts.iter().copied();
         let twice = puts.find(|key| self.puts.contains(key) || self.deletes(key)).or_else(|| {
@@ -245,7 +250,7 @@ impl<'a> Writes<'a> {
         other.deletes.into_iter().for_each(|(start, end)| self.delete(start, end));
     }
 
-    /// Adds a range, and merges it with those that it overlaps.
+    /// Adds a deleted range, merging it with any overlapping ranges.
     fn delete(&mut self, mut start: &'a [u8], mut end: Option<Vec<u8>>) {
         if !is_before(start, end.as_deref()) {
             return;
@@ -265,7 +270,7 @@ impl<'a> Writes<'a> {
 }
 
 impl Txn {
-    /// Operations without a condition.
+    /// Creates a transaction that executes `operations` unconditionally.
     pub fn of(operations: Vec<Op>) -> Txn {
         Txn { then: operations, ..Txn::default() }
     }
@@ -274,7 +279,7 @@ impl Txn {
         if succeeded { &self.then } else { &self.otherwise }
     }
 
-    /// Whether any of its branches writes.
+    /// Returns whether any branch contains a write.
     pub(crate) fn may_write(&self) -> bool {
         self.then.iter().chain(&self.otherwise).any(|operation| match operation {
             Op::Put { .. } | Op::Delete { .. } => true,
@@ -283,7 +288,7 @@ impl Txn {
         })
     }
 
-    /// Refuses one that is too long or too deep, or that could change a key twice.
+    /// Rejects a transaction that is too long, is nested too deeply, or could change a key twice.
     pub(crate) fn check(&self) -> Result<(), TxnError> {
         self.writes(TXN_OPERATIONS_MAX, TXN_DEPTH_MAX).map(drop)
     }
@@ -339,7 +344,7 @@ mod tests {
         }
     }
 
-    /// The log's decoder uses the check, so it must never change its verdict.
+    /// The log decoder calls `check`, so the set of transactions that it accepts must never change.
     #[test]
     fn merged_ranges_give_the_verdict_of_each_pair() {
         let keys = ["a", "b", "b/", "b/x", "c", "d"];

@@ -1,43 +1,45 @@
-//! Keys and bytes for each next part of the names under a prefix.
+//! Reports the number and size of the keys under a prefix, grouped by their next path component.
 //!
-//! What must never happen: a figure depends on a key that the client may not read.
+//! No reported figure may depend on a key that the client is not allowed to read.
 
 mod scan;
 
 use bytes::Bytes;
 use std::cmp::Reverse;
 
-/// Parts in an answer: several screens, and less than a mebibyte with the longest keys.
+/// The maximum number of groups in a response. They fill several screens, and take less than 1 MiB
+/// even with the longest keys.
 const PARTS_MAX: usize = 200;
 
-/// What the keys under a prefix take.
+/// The space used by the keys under a prefix.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Usage {
     pub(crate) revision: u64,
-    /// Under the name of the prefix.
+    /// The totals for the whole prefix. Its `name` is the prefix.
     pub(crate) total: UsagePart,
-    /// The largest ones, by their bytes.
+    /// The largest groups, by size.
     pub(crate) parts: Vec<UsagePart>,
 }
 
-/// The keys under a name that ends with a slash, or else one key.
+/// The usage of one group: all keys under `name` if it ends with a slash, or else a single key.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct UsagePart {
     pub(crate) name: Bytes,
     pub(crate) keys: u64,
-    /// Of keys and values.
+    /// The total size of the keys and values.
     pub(crate) bytes: u64,
 }
 
 impl Usage {
-    /// About its bytes in an answer.
+    /// Returns the approximate size of this report in a response.
     pub(super) fn bytes(&self) -> usize {
         self.parts.iter().map(|part| size_of::<UsagePart>() + part.name.len()).sum()
     }
 
-    /// Keys come in order, so those of one part follow each other.
+    /// Adds a key to its group. Keys must be added in order, so that each group's keys are
+    /// consecutive.
     fn add(&mut self, key: &[u8], bytes: usize) {
-        // A slash right after the prefix ends no part, or `/a/` and `/b/` would be one.
+        // Ignore a slash directly after the prefix, or `/a/` and `/b/` would both be in group `/`.
         let slash = (self.total.name.len() + 1..key.len()).find(|at| key[*at] == b'/');
         let name = slash.map_or(key, |at| &key[..=at]);
         if self.parts.last().is_none_or(|last| last.name != name) {

@@ -1,4 +1,4 @@
-//! Goes through the keys that a client may read.
+//! Computes a usage report by scanning the keys that the client may read.
 
 use super::{Usage, UsagePart};
 use crate::store::cost::{Meter, work_of_row};
@@ -12,7 +12,7 @@ use bytes::Bytes;
 use std::ops::Bound;
 
 impl<S: ReadEngine> View<S> {
-    /// It is of no use once the meter has stopped.
+    /// Returns the usage under `prefix`. If `meter` cancels the scan, the result must be discarded.
     pub(in crate::store) fn usage(
         &self,
         prefix: &Bytes,

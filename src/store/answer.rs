@@ -1,7 +1,9 @@
-//! Answers reads from a view, and computes the results of a transaction that was applied.
+//! Serves reads from a view (an immutable state of the store), and computes the results of applied
+//! transactions.
 //!
-//! The log keeps only the outcome of each transaction. The node that answers goes back to the
-//! revision before it, judges the compares there, and steps through the changes that it made.
+//! Applying a transaction records only a short outcome, without the results of its operations. To
+//! compute those, the responding node goes back to the revision before the transaction, evaluates
+//! the comparisons there, and steps through the transaction's changes in the history.
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
@@ -25,51 +27,54 @@ use super::txn::{Op, OpResult, Txn, TxnResult};
 use super::versions::{BUDGET_VERSION, HISTORY_VERSION};
 use super::view::{KeyValue, View};
 
-/// Bytes of the keys and values in one answer. With one more value it still fits into a frame.
+/// The maximum size of the keys and values in a response. A response that exceeds it by one value
+/// still fits in a frame.
 pub(crate) const ANSWER_BYTES_MAX: usize = 4 << 20;
 
-/// Leases in one answer: a quarter of its bytes.
+/// The maximum number of leases in a response. They take a quarter of its maximum size.
 const LEASES_LISTED_MAX: usize = 100_000;
 
-/// Bytes of the holders in a list of leases; further leases are listed without theirs.
+/// The maximum size of the holder details in a list of leases. Further leases are listed without
+/// their holders.
 const HOLDERS_BYTES_MAX: usize = ANSWER_BYTES_MAX / 4;
 
-/// A request for a node with a store.
+/// A query for a node that stores data.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Question {
     pub(crate) request: Request,
     pub(crate) purpose: Purpose,
     pub(crate) requester: Requester,
     pub(crate) insight: Insight,
-    /// Filled in by the node that answers, for a question about the history or an import.
+    /// The responding node's time and memory figures, which it fills in for history and import
+    /// queries.
     pub(crate) present: Present,
 }
 
-/// What is wanted of the request in a question.
+/// Specifies what a query should compute for its request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// Its response: it is a read, a watch or a renewal.
+    /// Return the response to a read, a watch or a lease renewal.
     Respond,
-    /// Its results: it is a write that was applied.
+    /// Return the results of a write that has already been applied.
     Results(TxnOutcome),
-    /// Whether it may go through the log. The id is the one that the store would keep.
+    /// Check whether a write may be proposed. `request_id` is in the form that the store records.
     Check { request_id: Option<String> },
 }
 
-/// What a store says to a question.
+/// The store's reply to a query.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Answer {
-    /// The response.
+    /// The request succeeded.
     Response(Response),
-    /// Why there is none.
+    /// The request was rejected.
     Refused(Refusal),
-    /// The request that was checked may go through the log.
+    /// The checked write may be proposed.
     Passed {
-        /// The store's.
+        /// The cluster version of the responding store.
         cluster_version: u16,
     },
-    /// A checked write has no room, for this reason. From cluster version 6 on.
+    /// There is no space for the checked write, for the given reason. Requires cluster version 6.
     NoSpace(String),
 }
 
@@ -93,7 +98,7 @@ impl Question {
         if let Purpose::Results(outcome) = self.purpose { Some(outcome) } else { None }
     }
 
-    /// The lowest and the highest revision that it names, if it names any.
+    /// Returns the lowest and highest revision that the query refers to, if it refers to any.
     pub(crate) fn revisions(&self) -> Option<(u64, u64)> {
         let mut both = self.applied().map(|outcome| (outcome.revision, outcome.revision));
         self.request.parts(&mut |part| {
@@ -107,7 +112,7 @@ impl Question {
 }
 
 impl<S: ReadEngine> View<S> {
-    /// None if the meter stopped the work.
+    /// Executes a query. Returns `None` if `meter` cancelled the work.
     pub(crate) fn answer(&self, question: &Question, meter: &Meter<'_>) -> Option<Answer> {
         let answer = match &question.purpose {
             _ if !meter.allows(1 + question.request.part_count()) => return None,
@@ -123,9 +128,12 @@ impl<S: ReadEngine> View<S> {
         (!meter.has_stopped()).then_some(answer)
     }
 
-    /// Below cluster version 5, refuses what a store would refuse from then on. A repetition is
-    /// not held to the budgets. It needs its rights all the same: its id may expire before it is
-    /// applied, and it would then be executed.
+    /// Checks a write's lease permissions and cost limits before it is proposed. At cluster version
+    /// 5 and later, the store checks these when it applies the write instead.
+    ///
+    /// A retry of an applied write is exempt from the cost limits. It still needs the permissions,
+    /// because its request ID may expire before the retry is applied, and it would then be
+    /// executed.
     fn check(&self, question: &Question, request_id: Option<&str>) -> Result<(), Refusal> {
         if self.cluster_version() >= BUDGET_VERSION {
             return Ok(());
@@ -181,7 +189,7 @@ impl<S: ReadEngine> View<S> {
                 Ok(Response::Usage(Box::new(self.usage(prefix, &question.insight, meter))))
             }
             Request::ImportStep(step) => self.import_step(step, question.present),
-            // Their answers are made elsewhere; only a faulty peer asks for one here.
+            // These requests are handled elsewhere. Only a faulty peer sends one here.
             Request::Put { .. }
             | Request::Delete { .. }
             | Request::Watch(_)
@@ -243,7 +251,7 @@ impl<S: ReadEngine> View<S> {
         }
     }
 
-    /// What is known of a lease, but for its keys and its holder.
+    /// Returns a lease's details, without its keys and holder.
     pub(crate) fn lease(&self, id: LeaseId) -> Option<LeaseInfo> {
         leases::info(self.rows(), id, self.time())
     }
@@ -252,18 +260,18 @@ impl<S: ReadEngine> View<S> {
         holders::shown(self.rows(), id, self.time(), insight)
     }
 
-    /// Whether `lock --at-least` has made this lease, to keep its key.
+    /// Returns whether `lock --at-least` created this lease to keep a lock's key alive.
     pub(crate) fn is_carried_over(&self, id: LeaseId) -> bool {
         holders::is_carried_over(self.rows(), id)
     }
 
-    /// The lease of a key.
+    /// Returns the lease to which `key` is attached.
     pub(crate) fn lease_of(&self, key: &[u8]) -> Option<LeaseId> {
         let (read, mut room) = (RangeRead::new(KeyRange::key(key)), ANSWER_BYTES_MAX);
         Past::at(self, self.revision(), &Meter::endless()).read(&read, &mut room).items.pop()?.lease
     }
 
-    /// Every lease, with its keys.
+    /// Returns every lease with its keys.
     pub(crate) fn leases_with_keys(
         &self,
     ) -> impl Iterator<Item = (LeaseInfo, impl Iterator<Item = bytes::Bytes>)> {
@@ -271,7 +279,8 @@ impl<S: ReadEngine> View<S> {
         leases::all(self.rows()).filter_map(with_keys)
     }
 
-    /// The next keys under a prefix, as many as fit into an answer, at any cluster version.
+    /// Returns the next keys under `prefix`, as many as fit in a response. Works at any cluster
+    /// version.
     pub(crate) fn page(&self, prefix: &[u8], after: Option<bytes::Bytes>) -> Items {
         let (read, mut room) = (RangeRead::new(KeyRange::prefix(prefix)), ANSWER_BYTES_MAX);
         Past::at(self, self.revision(), &Meter::endless())
@@ -335,14 +344,15 @@ impl<S: ReadEngine> View<S> {
     }
 }
 
-/// Goes through a transaction again, without changing anything.
+/// Replays a transaction to compute its results, without changing the store.
 struct Replay<'a, S> {
     view: &'a View<S>,
     meter: &'a Meter<'a>,
     before: Past<'a, S>,
     now: Past<'a, S>,
     room: usize,
-    /// If it made no revision, the next one is another's.
+    /// Whether the transaction created a revision. If not, the next revision belongs to another
+    /// write.
     wrote: bool,
 }
 
@@ -364,7 +374,7 @@ impl<'a, S: ReadEngine> Replay<'a, S> {
         operations.take_while(|_| meter.allows(1)).map(|it| self.result(it, paths)).collect()
     }
 
-    /// The row that a change replaced, if there is room for it.
+    /// Returns the item that `change` replaced, unless the response is full.
     fn replaced(&mut self, change: &KeyChange) -> Option<Item> {
         let item = Item::of_shared(&change.key, change.before.as_ref().filter(|_| self.room > 0)?);
         self.room = self.room.saturating_sub(item.bytes());

@@ -1,13 +1,15 @@
-//! The trust bundles that were published.
+//! Stores the published trust bundles, which are signed lists of the keys that the cluster trusts.
 //!
-//! A root key is replaced by a bundle that both root keys sign, and the next one may be signed by
-//! the new key alone. So a node that goes on from a snapshot needs every bundle that it missed, and
-//! judges each by the one before, as it would have done with the entries of the log.
+//! To replace a root key, both the old and the new root key sign a bundle. Later bundles may be
+//! signed by the new key alone. A node that installs a snapshot therefore needs the bundles that it
+//! missed, so that it can verify each one against its predecessor, as it would when applying the
+//! log.
 //!
-//! **Bundles and the cluster version.** Below [`BUNDLES_VERSION`] the rows hold the last bundle
-//! only, because programs that know no more run beside newer ones, and their stores have to stay
-//! equal. The log has no end then, and every start applies all of it; so the store remembers the
-//! bundles beside its rows, and writes them when the version is raised.
+//! **Older cluster versions.** Before [`BUNDLES_VERSION`], the store's rows hold only the latest
+//! bundle, because they must stay identical to the rows on nodes that run older releases. At those
+//! versions the log is never truncated, and a node replays all of it at startup. The store
+//! therefore keeps the bundles in memory, and writes them to rows when the cluster version is
+//! raised.
 
 use super::engine::{Change, Engine, ReadEngine, Space};
 use super::outcome::Outcome;
@@ -19,16 +21,17 @@ use bytes::Bytes;
 use std::collections::VecDeque;
 use std::ops::Bound;
 
-/// How many bundles are kept. Those that replace a root key go last: see [`place_to_drop`]. A
-/// rotation of the root key publishes two of them, so these reach back over a hundred rotations.
+/// The maximum number of stored bundles. Bundles that replace a root key are evicted last; see
+/// [`place_to_drop`]. Each root key rotation publishes two such bundles, so the limit covers more
+/// than a hundred rotations.
 pub const BUNDLES_MAX: usize = 256;
 
-/// How a line of a bundle begins that names a root key.
+/// The prefix of a line in a bundle that lists a root key.
 const ROOT_LINE: &[u8] = b"authority root ";
 
-/// Which of these bundles, the oldest first, makes room for a new one: the oldest that names at
-/// most one root key. Each bundle is complete in itself, so a node needs no earlier ones except
-/// those that lead from its root key to the next.
+/// Returns the index of the bundle to evict from `kept`, which is ordered oldest first. This is the
+/// oldest bundle with at most one root key. Bundles are self-contained, so a node needs an old
+/// bundle only if it links one root key to the next.
 pub fn place_to_drop(mut kept: impl Iterator<Item = Bytes>) -> usize {
     let roots = |signed: &[u8]| {
         signed.split(|byte| *byte == b'\n').filter(|line| line.starts_with(ROOT_LINE)).count()
@@ -36,7 +39,7 @@ pub fn place_to_drop(mut kept: impl Iterator<Item = Bytes>) -> usize {
     kept.position(|signed| roots(&signed) < 2).unwrap_or(0)
 }
 
-/// Bundles that are in no row, the oldest first, each with the slot that published it.
+/// The bundles published before `BUNDLES_VERSION`, oldest first, each with its slot.
 #[derive(Debug, Clone, Default)]
 pub(super) struct EarlyBundles(VecDeque<(Slot, Bytes)>);
 
@@ -57,13 +60,13 @@ fn signed_in<K>((_, row): &(K, Bytes)) -> Bytes {
     decode_bundle(row.clone()).1
 }
 
-/// The bundles in these rows, the oldest first, each with the epoch that it claims.
+/// Returns the stored bundles, oldest first, each with its unverified epoch.
 pub fn published(rows: &impl ReadEngine) -> Vec<(u64, Bytes)> {
     rows.range(Space::Bundles, Bound::Unbounded).map(|(_, row)| decode_bundle(row)).collect()
 }
 
-/// Rows for these bundles, for a snapshot of a node without a store. They are numbered, since the
-/// slots are not known.
+/// Builds the bundle rows for the snapshot of a node that stores no data. The bundles' slots are
+/// unknown, so the rows are numbered sequentially.
 pub fn rows_of(bundles: &[(u64, Bytes)]) -> Vec<Change> {
     let row = |(number, (epoch, signed)): (u64, &(u64, Bytes))| {
         let (key, value) = (number_key(number), Some(encode_bundle(*epoch, signed)));
@@ -93,7 +96,7 @@ impl<E: Engine> Writer<'_, E> {
         }
     }
 
-    /// The cluster version is [`BUNDLES_VERSION`] from now on.
+    /// Writes the in-memory bundles to rows when the cluster version reaches [`BUNDLES_VERSION`].
     pub(super) fn begin_to_keep_bundles(&mut self) {
         for (slot, row) in std::mem::take(&mut self.early_bundles.0) {
             self.put(Space::Bundles, &number_key(slot.0), &row);

@@ -1,4 +1,4 @@
-//! The limits of commands, the names of sessions, and the conditions of writes.
+//! Size limits for commands, session IDs, and the conditions of conditional writes.
 
 use bytes::Bytes;
 use std::fmt;
@@ -6,46 +6,50 @@ use std::fmt;
 #[doc(hidden)]
 pub use crate::released::store_command::*;
 
-/// The longest key, in bytes. Keys are compared along every path of the tree and repeated in
-/// listings; a path of 4 KiB is as long as a file system allows.
+/// The maximum key length in bytes. Keys are compared in every lookup and repeated in listings, so
+/// they are limited to 4 KiB, like a file system path.
 pub const KEY_BYTES_MAX: usize = 4 * 1024;
 
-/// The longest value below cluster version 4, in bytes. One value travels in one frame and one log
-/// record, and what shares the connection or the disk waits for it meanwhile: 1 MiB takes about a
-/// millisecond.
+/// The maximum value size in bytes before cluster version 4. A value is sent as one frame and
+/// written as one log record, which blocks the connection or the disk for about 1 ms per MiB.
 pub const VALUE_BYTES_MAX: usize = 1024 * 1024;
 
-/// The longest value from cluster version 4 on, as in etcd: Kubernetes stores objects above 1 MiB.
+/// The maximum value size at cluster version 4 and later. It matches etcd's limit, because
+/// Kubernetes stores objects larger than 1 MiB.
 pub(crate) const LARGE_VALUE_BYTES_MAX: usize = 1536 * 1024;
 
-/// The longest name of a principal, in bytes: a user name and a host name, with room.
+/// The maximum length of a principal's name in bytes, which is ample for a user and a host name.
 pub const PRINCIPAL_BYTES_MAX: usize = 256;
 
-/// The longest request id, in bytes: a UUID or a short sentence. It is kept with the outcome.
+/// The maximum length of a request ID in bytes, enough for a UUID or a short sentence. The ID is
+/// stored with the request's outcome.
 pub const REQUEST_ID_BYTES_MAX: usize = 128;
 
-/// The longest request id as a command carries it, in bytes: a person's name, a separator and their
-/// id. The node that accepts the request adds the name, so that two people may use one id.
+/// The maximum length of a scoped request ID: a user name, a separator and the user's request ID.
+/// The node that receives a request adds the user name, so that the IDs of different users cannot
+/// collide.
 pub const SCOPED_ID_BYTES_MAX: usize = PRINCIPAL_BYTES_MAX + 1 + REQUEST_ID_BYTES_MAX;
 
-/// How far a session's sequence numbers may run ahead of what it acknowledged, hence how many
-/// outcomes are kept for it. One node's session carries all plain ssh requests of that node: 8,192
-/// is a quarter of a second at 33,000 a second, longer than a change of leader, and about 1 MB.
+/// How far a session's sequence numbers may run ahead of its acknowledgements. This also limits the
+/// number of outcomes stored for the session.
+///
+/// All plain `ssh` requests to a node share one session. At 33,000 requests per second, the window
+/// lasts a quarter of a second, which is longer than a leader change. It takes about 1 MB.
 pub const SESSION_WINDOW: usize = 8192;
 
-/// A client's session, named after the slot in which it was opened.
+/// The ID of a session, which is the log slot in which the session was opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct SessionId(pub u64);
 
 impl SessionId {
-    /// "No session": what a command that opens one carries. Slot 0 is the genesis and opens none.
+    /// The placeholder in a command that opens a session. No session is ever opened in slot 0.
     pub const NONE: SessionId = SessionId(0);
 }
 
-/// What must hold of the key for a change to happen.
+/// A condition that the key must meet for a write to take effect.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Condition {
-    /// Nothing.
+    /// The write is unconditional.
     Always,
     /// The key does not exist.
     Absent,
@@ -56,25 +60,26 @@ pub enum Condition {
 }
 
 impl Condition {
-    /// A key that does not exist was last changed at revision 0, as lists and answers number them.
+    /// Returns the condition that the key was last changed at `revision`. As in responses, revision
+    /// 0 means that the key does not exist.
     pub(crate) fn unchanged_since(revision: u64) -> Condition {
         if revision == 0 { Condition::Absent } else { Condition::Revision(revision) }
     }
 }
 
-/// Why a command may not enter the log.
+/// A length violation that prevents a command from being proposed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LimitError {
-    /// A part of it is too long.
+    /// A field of the command is too long.
     TooLong {
-        /// Which part.
+        /// The name of the field.
         what: &'static str,
-        /// How many bytes it has.
+        /// The field's length in bytes.
         bytes: usize,
-        /// How many it may have.
+        /// The maximum length in bytes.
         bytes_max: usize,
     },
-    /// A key without a byte.
+    /// The key is empty.
     EmptyKey,
 }
 

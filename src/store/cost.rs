@@ -1,8 +1,11 @@
-//! What requests cost, in rows and bytes and never in time, for all nodes must count alike.
+//! Estimates and limits the cost of requests. Costs are measured in rows and bytes, never in time,
+//! because all nodes must compute the same result.
 //!
-//! The unit of *work* is one row that is visited or changed, or [`BYTES_PER_UNIT`] bytes that are
-//! copied or compared. The counts in the tree give the rows of a range before any is read, so the
-//! cost of a transaction is known in advance.
+//! One unit of *work* is one row visited or changed, or [`BYTES_PER_UNIT`] bytes copied or
+//! compared. The storage engine can count the rows in a range without reading them, so the cost of
+//! a transaction is known in advance.
+//!
+//! A *kept value* is the existing value of a key that a put rewrites without supplying a new value.
 
 use super::engine::{ReadEngine, Space};
 use super::import::ImportStep;
@@ -13,39 +16,40 @@ use super::request::Request;
 use super::txn::{Op, Target, Txn};
 use std::cell::Cell;
 
-/// Keys in the ranges of all compares of a transaction, a key once for each compare. One compare
-/// can so cover a million keys, which takes a tenth of a second.
+/// The maximum number of keys that a transaction's comparisons may cover, counting a key once per
+/// comparison. A single comparison can cover a million keys, which takes a tenth of a second.
 pub const COMPARED_ROWS_MAX: u64 = 1 << 20;
 
-/// Bytes that these compares may look at: the length of a compare's value for each of its keys.
-/// About as much time as the rows take.
+/// The maximum number of bytes that a transaction may compare. Each comparison counts the length of
+/// its value once per key. The limit allows about as much time as `COMPARED_ROWS_MAX`.
 pub const COMPARED_BYTES_MAX: u64 = 256 << 20;
 
-/// Bytes of the values that the puts of a transaction keep. Each is copied while the history holds
-/// the old row, so this is what one slot may add to the memory beyond its own bytes.
+/// The maximum total size of a transaction's kept values. Each kept value is copied, and the
+/// history retains the original, so this limits the memory that an entry can add beyond its own
+/// size.
 pub const KEPT_BYTES_MAX: u64 = 64 << 20;
 
-/// Copying so many bytes takes about as long as changing a row.
+/// Copying this many bytes takes about as long as changing one row.
 pub(crate) const BYTES_PER_UNIT: u64 = 1024;
 
-/// A slot or a write of more work is *large*: several milliseconds. Estimates may stop counting
-/// here.
+/// An entry or a write that needs more work than this is *large*, and takes several milliseconds.
+/// Estimates may stop counting at this value.
 pub const LARGE_WORK: u64 = 4096;
 
-/// A [`Meter`] asks whether to stop once in so many units: a few times in a millisecond.
+/// A [`Meter`] checks for cancellation after this many units of work: a few times per millisecond.
 const WORK_BETWEEN_LOOKS: u64 = 1024;
 
-/// The work of one row of so many bytes.
+/// Returns the work for one row of the given size.
 pub(super) fn work_of_row(bytes: usize) -> u64 {
     1 + bytes as u64 / BYTES_PER_UNIT
 }
 
-/// How many keys a range has, without a look at them.
+/// Returns the number of keys in a range, without reading them.
 pub(super) fn count_keys(rows: &impl ReadEngine, keys: &KeyRange) -> u64 {
     rows.count_between(Space::Keys, keys.start(), keys.end().as_deref())
 }
 
-/// What a transaction may cost in one state of the store, whichever branches it takes.
+/// An upper bound on a transaction's cost in the store's current state, covering all branches.
 #[derive(Debug, Default)]
 struct TxnCost {
     compared_rows: u64,
@@ -81,7 +85,7 @@ fn kept_bytes(rows: &impl ReadEngine, key: &[u8]) -> u64 {
     rows.peek(Space::Keys, key, value_bytes).unwrap_or(0)
 }
 
-/// Refuses a transaction that may cost more than a budget allows.
+/// Rejects a transaction that could exceed one of the cost limits.
 pub(super) fn check_budgets(txn: &Txn, rows: &impl ReadEngine) -> Result<(), Refusal> {
     let mut cost = TxnCost::default();
     cost.add(txn, rows);
@@ -96,7 +100,7 @@ pub(super) fn check_budgets(txn: &Txn, rows: &impl ReadEngine) -> Result<(), Ref
 }
 
 impl Txn {
-    /// Whether some state of the store could take it over a budget.
+    /// Returns whether the transaction could exceed a cost limit in any state of the store.
     pub(crate) fn may_exceed_budgets(&self) -> bool {
         let has_range = self.compares.iter().any(|it| !matches!(it.keys, KeyRange::Key(_)));
         has_range
@@ -107,7 +111,7 @@ impl Txn {
             })
     }
 
-    /// Its compares and operations, those of nested transactions too.
+    /// Returns the number of comparisons and operations, including those of nested transactions.
     pub(crate) fn part_count(&self) -> u64 {
         let operations = self.then.iter().chain(&self.otherwise);
         let count =
@@ -115,7 +119,8 @@ impl Txn {
         self.compares.len() as u64 + operations.map(count).sum::<u64>()
     }
 
-    /// The work that depends on what the store holds. Without a store, see [`Request::work`].
+    /// Returns the work that depends on the stored data. Without `rows` it is a guess, as in
+    /// [`Request::work`].
     fn work_in<R: ReadEngine>(&self, rows: Option<&R>) -> u64 {
         let compared = self.compares.iter().map(|compare| {
             let bytes = if let Target::Value(value) = &compare.target { value.len() } else { 0 };
@@ -133,10 +138,10 @@ impl Txn {
     }
 }
 
-/// What a node without a store assumes of a range, a kept value or a lease.
+/// The work that a node without data assumes for a range, a kept value or a lease revocation.
 const UNKNOWN_WORK: u64 = LARGE_WORK / 4;
 
-/// What is assumed of a transaction with ranges or kept values, and too many parts to look at them.
+/// The work assumed for a transaction that has ranges or kept values, but is too long to estimate.
 const UNCOUNTED_WORK: u64 = COMPARED_ROWS_MAX;
 
 fn range_work<R: ReadEngine>(rows: Option<&R>, keys: &KeyRange) -> u64 {
@@ -147,7 +152,8 @@ fn range_work<R: ReadEngine>(rows: Option<&R>, keys: &KeyRange) -> u64 {
 }
 
 impl Request {
-    /// The compares, operations or keys that it carries; none for a request of one.
+    /// Returns the number of comparisons, operations, keys or leases in a compound request, or 0
+    /// for a simple request.
     pub(crate) fn part_count(&self) -> u64 {
         match self {
             Request::Txn { txn, .. } => txn.part_count(),
@@ -157,8 +163,8 @@ impl Request {
         }
     }
 
-    /// About the work of applying this write beyond that of a plain put. It is found in less than
-    /// [`LARGE_WORK`] steps. Without a store it is a guess.
+    /// Estimates how much more work this write needs than a plain put. Estimating takes fewer than
+    /// [`LARGE_WORK`] steps. Without `rows`, the result is a guess.
     pub(crate) fn work<R: ReadEngine>(&self, rows: Option<&R>) -> u64 {
         let parts = self.part_count();
         parts
@@ -176,12 +182,13 @@ impl Request {
     }
 }
 
-/// Counts work, and ends it when its owner says so. What was computed by then is wrong.
+/// Counts the work of a computation, and lets the caller cancel it. The result of a cancelled
+/// computation is invalid.
 pub(crate) struct Meter<'a> {
     work: Cell<u64>,
     next_look: Cell<u64>,
     has_stopped: Cell<bool>,
-    /// Is given the work so far.
+    /// Receives the total work so far, and returns whether to cancel.
     must_stop: &'a dyn Fn(u64) -> bool,
 }
 
@@ -191,12 +198,12 @@ impl<'a> Meter<'a> {
         Meter { work: Cell::new(0), next_look, has_stopped: Cell::new(false), must_stop }
     }
 
-    /// One that only counts.
+    /// Returns a meter that counts work but never cancels.
     pub(crate) fn endless() -> Meter<'static> {
         Meter::new(&|_| false)
     }
 
-    /// Counts work that is about to be done, and says whether it may be.
+    /// Counts work that is about to be done. Returns false if the computation must stop.
     pub(crate) fn allows(&self, work: u64) -> bool {
         if self.has_stopped.get() {
             return false;

@@ -1,9 +1,11 @@
-//! A rolling digest: of everything that was applied, and of single operations.
+//! Rolling digests of the store's applied changes, of its rows, and of single operations.
 //!
-//! The former is compared between nodes at equal slots, to find memory that flipped and programs
-//! that differ; it is no defence against a forger. It covers what the engine was told to change,
-//! not what was asked, so that two programs that understand one command differently show it at
-//! once. One multiplication takes in eight bytes.
+//! Nodes compare the digest of applied changes at the same slot, to detect memory corruption and
+//! releases that behave differently. It covers the changes sent to the storage engine rather than
+//! the commands, so it diverges as soon as two nodes interpret a command differently.
+//!
+//! The hash is not cryptographic, and does not protect against forgery. It costs one multiplication
+//! per eight bytes.
 
 use super::command::Condition;
 use super::engine::Space;
@@ -15,19 +17,18 @@ use super::txn::{Attach, Op, Target, Txn};
 /// An odd constant with no pattern in its bits: 2⁶⁴ divided by the golden ratio.
 const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// The digest so far, to be continued.
+/// The state of a rolling digest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Digest(pub u64);
 
 impl Digest {
     pub(super) fn word(&mut self, word: u64) {
-        // The rotation brings the product's high bits, where all input bits meet, back to the low
-        // end.
+        // The product's high bits depend on all input bits, so rotate them to the low end.
         self.0 = (self.0 ^ word).wrapping_mul(MULTIPLIER).rotate_left(29);
     }
 
     pub(super) fn bytes(&mut self, bytes: &[u8]) {
-        // The length first: otherwise two rows could share their bytes out differently.
+        // Hash the length first, so that moving bytes between adjacent fields changes the digest.
         self.word(bytes.len() as u64);
         let (words, rest) = bytes.as_chunks::<8>();
         for word in words {
@@ -59,7 +60,7 @@ impl Digest {
 
     pub(super) fn attach(&mut self, lease: Attach) {
         match lease {
-            // As in the releases without leases.
+            // Add nothing, to match the digests of releases that had no leases.
             Attach::None => {}
             Attach::Lease(id) => self.words([1, id.0.cast_unsigned()]),
             Attach::Ttl(seconds) => self.words([2, seconds]),
@@ -72,7 +73,8 @@ impl Digest {
         self.bytes(&keys.end().unwrap_or_default());
     }
 
-    /// All that decides what it writes. Its reads are answered as they are asked each time.
+    /// Hashes everything that determines a transaction's writes. The parameters of its reads are
+    /// omitted, because reads are evaluated again for each retry.
     pub(super) fn txn(&mut self, txn: &Txn) {
         self.words([txn.compares.len(), txn.then.len(), txn.otherwise.len()].map(|n| n as u64 + 1));
         for compare in &txn.compares {
@@ -119,39 +121,42 @@ impl Digest {
     }
 }
 
-/// A digest of the rows themselves, whichever way they came to be. Nodes compare it when they have
-/// taken a snapshot, and so find memory that flipped in rows which no slot changes any more.
+/// A digest of the store's current rows, independent of the changes that produced them. Nodes
+/// compare it after taking a snapshot, to detect memory corruption in rows that are no longer being
+/// written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RowsDigest(Digest);
 
 impl Default for RowsDigest {
     fn default() -> RowsDigest {
-        // Not 0, which would swallow the number of the first space.
+        // Start at 1, because hashing the first space's number (0) would leave a zero state
+        // unchanged.
         RowsDigest(Digest(1))
     }
 }
 
 impl RowsDigest {
-    /// Takes in the next row, as one piece of bytes that says where its key ends.
+    /// Adds the next row. The encoding of `row` must show where its key ends.
     pub fn add(&mut self, space: Space, row: &[u8]) {
         self.0.word(space as u64);
         self.0.bytes(row);
     }
 
-    /// Takes in the next row of the history, which follows all spaces.
+    /// Adds the next row of the history. History rows come after all other rows.
     pub(crate) fn add_history(&mut self, row: &[u8]) {
         self.0.word(Space::COUNT as u64);
         self.0.bytes(row);
     }
 
-    /// The digest of all rows so far.
+    /// Returns the digest of the rows added so far.
     pub fn value(self) -> u64 {
         self.0.0
     }
 }
 
-/// Tells operations apart that came under one request id. It is kept in rows, so it may never
-/// change. Every number below is part of it; none is 0, which an empty digest would swallow.
+/// Returns an operation's digest, which detects a request ID that is reused for a different
+/// operation. The digest is stored, so this function and its tags must never change. A leading tag
+/// of 0 has no effect on the digest, so all tags except that of `RefuseId` are non-zero.
 pub(super) fn operation_digest(operation: &Operation) -> u64 {
     let mut digest = Digest(0);
     match operation {
@@ -241,7 +246,7 @@ mod tests {
         }
     }
 
-    /// Rows keep it, and nodes of different versions must decide alike.
+    /// Operation digests are stored, and nodes of different releases must compute the same value.
     #[test]
     fn the_digest_of_an_operation_is_fixed() {
         let operation = put("key", "a longer value", Condition::Revision(7));

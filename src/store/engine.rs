@@ -1,42 +1,41 @@
-//! What the store needs of whatever holds its data: ordered spaces, atomic batches, cheap
-//! snapshots.
+//! The storage engine interface: ordered maps (*spaces*), atomic batches and cheap snapshots.
 //!
-//! An engine knows nothing of sessions or revisions. It must be deterministic, which ordered maps
-//! are, and it must keep a batch whole: either all of its changes and its slot are there, or
-//! nothing of it. An engine in memory is rebuilt from a snapshot and the log; one on disk opens
-//! where [`Engine::applied`] says.
+//! An engine stores *rows*, which are pairs of byte strings, and knows nothing about sessions or
+//! revisions. It must be deterministic, and must commit a batch's changes and slot atomically.
+//! After a restart, an in-memory engine is rebuilt from a snapshot and the log, while an on-disk
+//! engine resumes from [`Engine::applied`].
 
 use crate::paxos::ballot::Slot;
 use bytes::Bytes;
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// The value of a row, in memory that the history may share.
+/// The value of a row. It is reference-counted, so that the history of changes can share it.
 pub type Row = Arc<[u8]>;
 
-/// An ordered map of its own from bytes to bytes. The numbers are for engines that keep all in one
-/// map, and for snapshots: they never change.
+/// Identifies one of the engine's ordered maps. The numbers must never change, because they are
+/// used in snapshots and by engines that keep all spaces in one map.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Space {
-    /// How far the store is, and from cluster version 4 on the leases.
+    /// Metadata such as the applied slot. At cluster version 4 and later, it also holds the leases.
     Meta = 0,
-    /// What clients put: key to its newest version.
+    /// Maps each client key to its newest version.
     Keys = 1,
-    /// Session to what is known of it.
+    /// Maps a session ID to the session's state.
     Sessions = 2,
-    /// Session and sequence number to the outcome.
+    /// Maps a session ID and a sequence number to the command's outcome.
     Outcomes = 3,
-    /// Nonce and principal to the session that was opened with them.
+    /// Maps a nonce and a principal to the session that was opened with them.
     Nonces = 4,
-    /// Time of expiry and session to nothing.
+    /// Indexes the sessions by expiry time. The values are empty.
     Expiries = 5,
-    /// Principal and request id to the slot and the outcome.
+    /// Maps a user's request ID to the outcome and the digest of the request.
     Requests = 6,
-    /// Slot, and from cluster version 2 on time, to the row of [`Space::Requests`] that was made
-    /// then.
+    /// Indexes [`Space::Requests`] by the slot in which each request was applied. At cluster
+    /// version 2 and later, the key also includes the time.
     RequestAges = 7,
-    /// Slot to the trust bundle that was published then, from cluster version 3 on.
+    /// Maps a slot to the trust bundle published in it. Used at cluster version 3 and later.
     Bundles = 8,
 }
 
@@ -44,7 +43,7 @@ impl Space {
     /// How many spaces there are; they are numbered from 0.
     pub const COUNT: usize = 9;
 
-    /// All of them, in the order of their numbers.
+    /// All spaces, in numerical order.
     pub const ALL: [Space; Space::COUNT] = [
         Space::Meta,
         Space::Keys,
@@ -58,69 +57,69 @@ impl Space {
     ];
 }
 
-/// One change to one space.
+/// A change to one row.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
-    /// Where.
+    /// The space that contains the row.
     pub space: Space,
-    /// Which row.
+    /// The row's key.
     pub key: Bytes,
-    /// What it holds from now on; none if it goes.
+    /// The row's new value, or `None` to delete the row.
     pub value: Option<Bytes>,
 }
 
-/// All that one slot changes. Later changes of a row replace earlier ones.
+/// All changes made by one log slot. Later changes to a row override earlier ones.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Batch {
-    /// The slot.
+    /// The slot that was applied.
     pub applied: Slot,
-    /// Its changes, in order.
+    /// The changes, in order.
     pub changes: Vec<Change>,
 }
 
-/// Something that can be read: an engine, or a snapshot of one.
+/// Read access to an engine or to one of its snapshots.
 pub trait ReadEngine {
-    /// The value of one row.
+    /// Returns the value of a row.
     fn get(&self, space: Space, key: &[u8]) -> Option<Bytes>;
 
-    /// What `look` makes of the value of one row. Cheaper than [`ReadEngine::get`], for nothing
-    /// keeps the row.
+    /// Calls `look` with the value of a row, and returns the result. This is cheaper than
+    /// [`ReadEngine::get`], because the value is only borrowed.
     fn peek<T>(&self, space: Space, key: &[u8], look: impl FnOnce(&[u8]) -> T) -> Option<T>;
 
-    /// What `look` makes of the smallest key.
+    /// Calls `look` with the smallest key, and returns the result.
     fn peek_first<T>(&self, space: Space, look: impl FnOnce(&[u8]) -> T) -> Option<T>;
 
-    /// What `look` makes of the smallest key from `from` on.
+    /// Calls `look` with the smallest key at or after `from`, and returns the result.
     fn peek_from<T>(&self, space: Space, from: &[u8], look: impl FnOnce(&[u8]) -> T) -> Option<T> {
         self.keys(space, Bound::Included(from)).next().map(|key| look(&key))
     }
 
-    /// The rows from `from` on, in the order of their keys.
+    /// Returns the rows starting at `from`, in key order.
     fn range(&self, space: Space, from: Bound<&[u8]>) -> impl Iterator<Item = (Bytes, Bytes)> + '_;
 
-    /// The same without the values.
+    /// Returns the keys starting at `from`, in order.
     fn keys(&self, space: Space, from: Bound<&[u8]>) -> impl Iterator<Item = Bytes> + '_ {
         self.range(space, from).map(|(key, _)| key)
     }
 
-    /// The value of one row, without a copy where the engine can.
+    /// Returns the value of a row, without copying it if the engine supports that.
     fn shared(&self, space: Space, key: &[u8]) -> Option<Row> {
         self.peek(space, key, |row| row.into())
     }
 
-    /// How many rows come before this key.
+    /// Returns the number of rows before `key`.
     fn count_before(&self, space: Space, key: &[u8]) -> u64 {
         self.range(space, Bound::Unbounded).take_while(|(row, _)| **row < *key).count() as u64
     }
 
-    /// How many rows there are from `start` up to `end`, or to the last one.
+    /// Returns the number of rows in `start..end`. If `end` is `None`, counts through the last row.
     fn count_between(&self, space: Space, start: &[u8], end: Option<&[u8]>) -> u64 {
         let keys = self.keys(space, Bound::Included(start));
         keys.take_while(|key| end.is_none_or(|end| **key < *end)).count() as u64
     }
 
-    /// Shows `visit` the rows from `from` on, in order, until it answers false. Cheaper than
-    /// [`ReadEngine::range`], for nothing keeps a row that `visit` does not.
+    /// Calls `visit` for each row starting at `from`, in order, until it returns false. This is
+    /// cheaper than [`ReadEngine::range`], because the rows are only borrowed.
     fn scan(&self, space: Space, from: Bound<&[u8]>, mut visit: impl FnMut(&[u8], &Row) -> bool) {
         self.range(space, from).all(|(key, row)| visit(&key, &Row::from(&*row)));
     }
@@ -128,39 +127,39 @@ pub trait ReadEngine {
 
 /// Holds the store's data.
 pub trait Engine: ReadEngine {
-    /// Memory that a row takes beside its key and its value, in bytes.
+    /// The memory that a row uses in addition to its key and value, in bytes.
     const ROW_OVERHEAD: u64;
 
-    /// Whether it takes the changes of a slot one by one, by [`Engine::write`] and
-    /// [`Engine::write_key`], before an empty batch ends the slot. Only an engine that is lost with
-    /// its process may do so.
+    /// Whether the engine receives a slot's changes one at a time, through [`Engine::write`] and
+    /// [`Engine::write_key`], followed by an empty batch that completes the slot. This is not
+    /// atomic, so it is allowed only for engines whose data does not survive a crash.
     const WRITES_IN_PLACE: bool = false;
 
-    /// What the data was at one moment: does not change, takes no copy of it, and holds up no
-    /// writer.
+    /// An immutable, point-in-time view of the data. It must not copy the data or block writers.
     type Snapshot: ReadEngine + Clone + Send + Sync + 'static;
 
-    /// The slot of the last batch; 0 before the first.
+    /// Returns the slot of the last batch, or 0 before the first batch.
     fn applied(&self) -> Slot;
 
-    /// How many bytes the keys and the values of all rows have. Equal engines answer the same.
+    /// Returns the total size of all keys and values. Engines with the same rows return the same
+    /// size.
     fn bytes(&self) -> u64;
 
-    /// How many rows there are.
+    /// Returns the number of rows.
     fn count(&self) -> u64;
 
-    /// How many bytes the keys and the values of one space have.
+    /// Returns the total size of the keys and values in one space.
     fn bytes_of(&self, space: Space) -> u64 {
         self.range(space, Bound::Unbounded)
             .map(|(key, value)| (key.len() + value.len()) as u64)
             .sum()
     }
 
-    /// A hint that these rows are needed next. It changes nothing.
+    /// Hints that these rows will be accessed soon. This does not change any data.
     fn prefetch(&self, _space: Space, _keys: &[&[u8]]) {}
 
-    /// Makes all changes of the batch, or, if the process ends meanwhile, none. Keys and values may
-    /// share memory with larger buffers: an engine that keeps them copies them.
+    /// Applies the batch atomically, even across a crash. Keys and values may be slices of larger
+    /// buffers, so an engine must copy those that it keeps.
     fn commit(&mut self, batch: Batch);
 
     /// Changes one row, or deletes it.
@@ -169,8 +168,8 @@ pub trait Engine: ReadEngine {
         self.commit(Batch { applied: self.applied(), changes: vec![Change { space, key, value }] });
     }
 
-    /// Gives a key of [`Space::Keys`] the row that `make` makes of its present one, and returns
-    /// both rows.
+    /// Replaces a row of [`Space::Keys`] with the result of calling `make` on its current value.
+    /// Returns the old and the new value.
     fn write_key(
         &mut self,
         key: &[u8],
@@ -182,6 +181,6 @@ pub trait Engine: ReadEngine {
         (before, after)
     }
 
-    /// The data as it is now.
+    /// Returns a snapshot of the current data.
     fn snapshot(&self) -> Self::Snapshot;
 }

@@ -1,4 +1,6 @@
-//! What a watch asks for and gets: the changes of some keys, from a place in the history on.
+//! Watch requests and responses, and the code that reads a page of watch events from the history.
+//!
+//! Work is measured in *looks*. One look is the cost of examining one change in the history.
 
 use super::engine::Row;
 use super::history::key_order::{KeyOrder, Search};
@@ -13,43 +15,44 @@ use std::sync::Arc;
 
 pub use super::range::Position;
 
-/// A page ends after the revision with which it has so many events, or so many bytes.
+/// Once a page has this many events or bytes, it ends at the next revision boundary.
 const PAGE_EVENTS: usize = 1024;
 const PAGE_BYTES: usize = 256 << 10;
 
-/// A revision is cut once its page has so many bytes, so that a page fits into a frame.
+/// At this size, a page ends even in the middle of a revision, so that it fits in a frame.
 const PAGE_BYTES_MAX: usize = 2 << 20;
 
-/// Changes that one page looks at: a fraction of a millisecond. Fewer if the keys are long.
+/// The maximum number of looks per page, which take a fraction of a millisecond. A change with a
+/// long key counts as several looks.
 const PAGE_CHANGES_MAX: usize = 16 * 1024;
 
-/// Comparing or sending so many bytes counts as one look at a change.
+/// Comparing or sending this many bytes counts as one look.
 const LOOK_BYTES: usize = 256;
 
-/// Making an event, and a binary search, in looks at a change.
+/// The costs of building an event and of a binary search, in looks.
 const EVENT_WORK: usize = 8;
 const SEARCH_LOOKS: usize = 32;
 
-/// A shorter run of changes is read faster than it is searched.
+/// The minimum length of a sorted run. Scanning a shorter run is faster than searching it.
 const RUN_CHANGES_MIN: u64 = 64;
 
-/// What a comparison with this key costs at most, in looks at a change.
+/// Returns the maximum cost of a comparison with `key`, in looks.
 pub(crate) fn key_work(key: &[u8]) -> usize {
     1 + key.len() / LOOK_BYTES
 }
 
-/// Asks for the next events of a watch, and waits for them.
+/// A long-poll request for the next events of a watch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Poll {
-    /// Names the watch at a node: a random number.
+    /// A random ID that identifies the watch on a node.
     pub watcher: u64,
-    /// What it follows.
+    /// The keys to watch.
     pub keys: KeyRange,
-    /// Where it is.
+    /// The position in the history at which to resume.
     pub from: Position,
-    /// Whether events have what their key held before.
+    /// Whether events include the key's previous value.
     pub previous: bool,
-    /// After this long without an event, the answer is only how far the watch has come.
+    /// How long to wait for an event. After that, the response reports only the watch's position.
     pub wait_millis: u64,
 }
 
@@ -61,11 +64,11 @@ pub struct Event {
     pub key: Bytes,
     /// The revision of the change. The changes of one transaction share it.
     pub revision: u64,
-    /// What the key holds since; none if it was deleted.
+    /// The key's new state, or `None` if it was deleted.
     pub item: Option<Item>,
-    /// What it held before, if that was asked for and it existed.
+    /// The key's previous state, if it was requested and the key existed.
     pub previous: Option<Item>,
-    /// The client that made the change; empty where a lease ran out, and for the first keys.
+    /// The user who made the change. Empty for a lease expiry, and for a watch's initial listing.
     pub user: Arc<str>,
 }
 
@@ -82,7 +85,7 @@ impl Event {
         }
     }
 
-    /// The put that wrote this item, as far as the item tells.
+    /// Reconstructs the put event for `item`, without the user or the previous value.
     pub(crate) fn put(item: Item) -> Event {
         let (key, revision) = (item.key.clone(), item.revision);
         Event { key, revision, item: Some(item), previous: None, user: Arc::default() }
@@ -95,26 +98,26 @@ impl Event {
     }
 }
 
-/// The answer to a [`Poll`].
+/// The response to a [`Poll`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Events {
     /// All events from the poll's position up to `next`, in order.
     pub events: Vec<Event>,
-    /// Where to go on.
+    /// The position at which the next poll should resume.
     pub next: Position,
 }
 
-/// Long runs of changes of one revision whose keys ascend, as those of a deleted range or lease do.
-/// A watch finds its keys in them by a binary search.
+/// An index of long runs of changes that share a revision and have ascending keys. Deleting a range
+/// or revoking a lease produces such a run. A watch finds its keys in a run by binary search.
 #[derive(Debug, Default)]
 pub(crate) struct SortedRuns {
     runs: VecDeque<Range<Position>>,
-    /// Where the newest run began, which may still be short.
+    /// The start of the newest run, which may still be too short to be in `runs`.
     start: Position,
 }
 
 impl SortedRuns {
-    /// Takes in the next change, and whether it continues the run of the one before.
+    /// Records the next change. `ascends` is true if the change continues the current run.
     pub(crate) fn note(&mut self, at: Position, ascends: bool) {
         if !ascends {
             self.start = at;
@@ -135,7 +138,7 @@ impl SortedRuns {
     }
 }
 
-/// Which page of events is wanted.
+/// The parameters for reading a page of events.
 pub(crate) struct Reading<'a> {
     pub(crate) keys: &'a KeyRange,
     pub(crate) previous: bool,
@@ -145,7 +148,7 @@ pub(crate) struct Reading<'a> {
 }
 
 impl History {
-    /// The index of the first change from this position on.
+    /// Returns the index of the first change at or after `position`.
     pub(crate) fn index_at(&self, position: Position) -> usize {
         let offset = usize::try_from(position.offset).unwrap_or(usize::MAX);
         let start = self.index_of(position.revision);
@@ -157,13 +160,13 @@ impl History {
         }
     }
 
-    /// The reverse of [`History::index_at`].
+    /// Converts an index to a position. This is the inverse of [`History::index_at`].
     fn position_of(&self, index: usize) -> Option<Position> {
         let revision = self.get(index)?.revision;
         Some(Position { revision, offset: (index - self.index_of(revision)) as u64 })
     }
 
-    /// One page of events, and its work in looks at a change.
+    /// Returns one page of events, and the work that it took in looks.
     pub(crate) fn events(
         &self,
         reading: &Reading<'_>,
@@ -214,7 +217,8 @@ impl History {
         Ok((Events { events, next }, work))
     }
 
-    /// The next index that may have one of the keys, in a sorted run whose first change has none.
+    /// Returns the next index that may match `keys`, given a sorted run whose first change does
+    /// not.
     fn skip_sorted(&self, run: Range<usize>, keys: &KeyRange) -> usize {
         let is_before = |change: &KeyChange| *change.key < **keys.start();
         if !self.get(run.start).is_some_and(is_before) {
@@ -223,7 +227,8 @@ impl History {
         self.partition(|index, change| index <= run.start || (index < run.end && is_before(change)))
     }
 
-    /// Frees some changes of a clone that is not read any more. False if none is left.
+    /// Frees part of a history clone that is no longer in use. Returns whether more remains to be
+    /// freed.
     pub(crate) fn free_some(&mut self) -> bool {
         self.compact(u64::MAX - 1, u64::MAX - 1);
         self.free(CHUNKS_FREED_MAX);

@@ -1,4 +1,4 @@
-//! What each request does to the keys.
+//! Executes write requests against the store's keys.
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
@@ -21,8 +21,9 @@ use super::versions::BUDGET_VERSION;
 use super::writer::Writer;
 use bytes::Bytes;
 
-/// Adds what tells writes apart that came under one request id. Digests are kept in rows, so they
-/// may never change. The first word is 3 or 4 here, and from 7 on for new writes.
+/// Adds a write to `digest`, which detects a request ID that is reused for a different write.
+/// Digests are stored, so this encoding must never change. The leading tag is 3, 4, or at least 7,
+/// because `operation_digest` uses the other tags.
 pub(super) fn digest(request: &Request, digest: &mut Digest) {
     match request {
         Request::Put { key, value, condition, lease } => {
@@ -86,8 +87,8 @@ impl<E: Engine> Writer<'_, E> {
         outcome
     }
 
-    /// Ends the leases that a transaction names and that are due. From cluster version 5 on, then
-    /// refuses a request beyond a budget or the rights of its client.
+    /// Expires any overdue leases that the request uses. At cluster version 5 and later, also
+    /// rejects a request that exceeds a cost limit or uses a lease without permission.
     fn admit(&mut self, request: &Request) -> Result<(), Refusal> {
         let restricted = self.requester.filter(|client| client.scope.is_some());
         if matches!(request, Request::Txn { .. }) || restricted.is_some() {
@@ -162,7 +163,7 @@ impl<E: Engine> Writer<'_, E> {
         note: &str,
     ) -> Result<TxnOutcome, Refusal> {
         let id = contender.lease();
-        // A key that has outlived a lease of this id would pass for the contender's own.
+        // A key left over from an earlier lease with this ID would be mistaken for the contender's.
         if self.lives(id) || self.peek(Space::Keys, contender.key(), |_| ()).is_some() {
             return Err(Refusal::LeaseExists);
         }
@@ -195,7 +196,7 @@ impl<E: Engine> Writer<'_, E> {
         }
         self.meta.keys += part.items.len() as u64;
         self.meta.revision = part.revision.max(self.meta.revision + 1);
-        // These rows have older revisions, so no event and no read of the past could show them.
+        // Clear the history, which cannot represent rows that are added with older revisions.
         self.compact(u64::MAX);
         Outcome::Written { revision: self.meta.revision }
     }
@@ -216,7 +217,7 @@ impl<E: Engine> Writer<'_, E> {
         Outcome::Written { revision: self.meta.revision }
     }
 
-    /// Writes a key at the present revision.
+    /// Writes a key at the current revision.
     fn store_row(&mut self, key: &[u8], value: &[u8], attach: Attach) {
         let (mod_revision, mut had) = (self.meta.revision, None);
         let mut lease = match attach {
@@ -250,7 +251,8 @@ impl<E: Engine> Writer<'_, E> {
         self.delete(Space::Keys, key);
     }
 
-    /// The revisions that the key has now, if the condition holds of it.
+    /// Checks `condition` against the key. On success, returns the key's metadata if the key
+    /// exists.
     fn check(&self, key: &[u8], condition: &Condition) -> Result<Option<Revisions>, Outcome> {
         let look = |row: &[u8]| {
             let (revisions, value) = split_key_value(row);
@@ -272,7 +274,8 @@ impl<E: Engine> Writer<'_, E> {
         Outcome::Deleted { revision: self.meta.revision }
     }
 
-    /// Judges all compares, checks the operations on the path that is taken, and then writes.
+    /// Executes a transaction: evaluates all comparisons, validates the selected operations, and
+    /// writes.
     fn txn(&mut self, txn: &Txn) -> Result<TxnOutcome, Refusal> {
         let (meter, mut path) = (Meter::endless(), Vec::new());
         let taken = txn.judge(self, &meter);
@@ -316,7 +319,7 @@ impl<E: Engine> Writer<'_, E> {
     }
 }
 
-/// Adds the operations of the branch that is taken, with those of nested transactions.
+/// Collects the operations of the selected branch, including those of nested transactions.
 fn add_operations<'t>(txn: &'t Txn, taken: &Path, operations: &mut Vec<&'t Op>) {
     let mut paths = taken.nested.iter();
     for operation in txn.branch(taken.succeeded) {
@@ -330,8 +333,7 @@ fn add_operations<'t>(txn: &'t Txn, taken: &Path, operations: &mut Vec<&'t Op>) 
     }
 }
 
-/// Whether the condition holds of what the key holds now. Revision 0 is that of a key that does not
-/// exist.
+/// Returns whether the key's current state meets `condition`. A missing key has revision 0.
 fn holds(condition: &Condition, current: Option<(Revisions, &[u8])>) -> bool {
     match condition {
         Condition::Always => true,
@@ -344,7 +346,7 @@ fn holds(condition: &Condition, current: Option<(Revisions, &[u8])>) -> bool {
     }
 }
 
-/// Whether the condition of a deletion, or the compares of a transaction, hold now.
+/// Returns whether a deletion's condition, or a transaction's comparisons, would succeed now.
 pub(super) fn would_succeed(rows: &impl ReadEngine, request: &Request) -> bool {
     if let Request::Delete { key, condition } = request {
         return rows.peek(Space::Keys, key, |row| holds(condition, Some(split_key_value(row))))

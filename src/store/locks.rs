@@ -1,19 +1,22 @@
-//! Locks, semaphores and elections, as keys and transactions. The layout is etcd's.
+//! Locks, semaphores and elections, built from keys and transactions with the same layout as in
+//! etcd.
 //!
-//! Each contender puts the key `NAME/<lease in hex>` under its lease, and they are served in the
-//! order in which their keys were created. The key's create revision is the fencing token. A
-//! contender holds the lock only once a read has shown its own key among the first.
+//! Each client that wants a lock (a *contender*) creates the key `NAME/<lease in hex>`, attached to
+//! its lease. Contenders are served in the order in which their keys were created, and a key's
+//! create revision is the fencing token. A contender holds the lock only after a read has shown
+//! that its own key is at the front of this queue.
 
 use super::parts::{Part, put_parts};
 use super::range::{Item, Items, KeyRange, LeaseId, RangeRead, SortBy};
 use super::txn::{Attach, Compare, Op, OpResult, TXN_OPERATIONS_MAX, Txn, TxnResult};
 use bytes::Bytes;
 
-/// The most holders of a semaphore: each contender reads as many keys.
+/// The maximum number of holders of a semaphore. Each contender reads one key per holder.
 pub(crate) const HOLDERS_MAX: u64 = 1024;
 
-/// Milliseconds for which a holder may treat its lease as valid, counted on its own clock from when
-/// it *sent* the grant or its last successful renewal. One percent allows for unequal clock rates.
+/// Returns the milliseconds for which a holder may treat its lease as valid. The holder measures
+/// this on its own clock, from when it *sent* the grant or the last successful renewal. A margin of
+/// 1% allows for clock drift.
 pub fn trusted_millis(ttl_seconds: u64) -> u64 {
     ttl_seconds.saturating_mul(if planted!(HolderTrustsTooLong) { 1_900 } else { 990 })
 }
@@ -26,38 +29,39 @@ pub struct Contender {
     value: Bytes,
     lease: LeaseId,
     holders: u64,
-    /// The create revision of its key, once that is known.
+    /// The create revision of the contender's key, once it is known.
     token: Option<u64>,
-    /// Hold while the keys that it last waited for are there.
+    /// Comparisons that succeed as long as the keys last seen ahead of this contender still exist.
     still_waits: Vec<Compare>,
 }
 
-/// Where a contender stands.
+/// A contender's status in the queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Standing {
-    /// It holds the lock, under this token.
+    /// The contender holds the lock, with this fencing token.
     Holds(u64),
-    /// It waits for a change of these keys, or of its own.
+    /// The contender must wait for a change to these keys or to its own key.
     Waits(KeyRange),
-    /// It has to look again.
+    /// The result was inconclusive, so the contender must read the queue again.
     Unknown,
-    /// Its key is gone.
+    /// The contender's key has been deleted.
     Gone,
 }
 
-/// What all keys of this lock start with.
+/// Returns the prefix of all keys of the lock `name`.
 pub(crate) fn lock_prefix(name: &[u8]) -> Bytes {
     [name, b"/"].concat().into()
 }
 
-/// The lock and the lease that a key names, if it has the form of a contender's key.
+/// Parses a contender's key into the lock name and the lease ID.
 pub(crate) fn lock_of(key: &[u8]) -> Option<(&[u8], LeaseId)> {
     let slash = key.iter().rposition(|byte| *byte == b'/')?;
     let lease = i64::from_str_radix(std::str::from_utf8(&key[slash + 1..]).ok()?, 16).ok()?;
     Some((&key[..slash], LeaseId(lease)))
 }
 
-/// How many of the first contenders hold a lock, by their values in the order of their creation.
+/// Returns how many contenders at the front of the queue hold the lock, given the values of their
+/// keys in creation order.
 pub(crate) fn holder_count<'a>(values: impl IntoIterator<Item = &'a Bytes>) -> usize {
     let mut values = values.into_iter();
     let Some(first) = values.next() else { return 0 };
@@ -66,14 +70,14 @@ pub(crate) fn holder_count<'a>(values: impl IntoIterator<Item = &'a Bytes>) -> u
     1 + values.take(room as usize - 1).take_while(|value| *value == first).count()
 }
 
-/// Reads the key of the holder or leader.
+/// Builds a read for the key of the lock's holder or the election's leader.
 pub(crate) fn first_of(name: &[u8]) -> RangeRead {
     let all = RangeRead::new(KeyRange::Prefix(lock_prefix(name)));
     RangeRead { sort_by: SortBy::CreateRevision, limit: Some(1), ..all }
 }
 
 impl Contender {
-    /// For a lock or an election. Its key holds `value`.
+    /// Creates a contender for a lock or an election. `value` is stored in its key.
     pub fn new(name: &[u8], lease: LeaseId, value: Bytes) -> Contender {
         let (prefix, sign) = (lock_prefix(name), if lease.0 < 0 { "-" } else { "" });
         let key = [&prefix, format!("{sign}{:x}", lease.0.unsigned_abs()).as_bytes()].concat();
@@ -88,13 +92,14 @@ impl Contender {
         }
     }
 
-    /// For a semaphore with so many holders. Its key holds that number.
+    /// Creates a contender for a semaphore that admits `holders` holders. That number is stored in
+    /// its key.
     pub fn among(name: &[u8], lease: LeaseId, holders: u64) -> Contender {
         let value = if holders > 1 { holders.to_string().into() } else { Bytes::new() };
         Contender { holders, ..Contender::new(name, lease, value) }
     }
 
-    /// Its key.
+    /// Returns the contender's key.
     pub fn key(&self) -> &Bytes {
         &self.key
     }
@@ -103,12 +108,13 @@ impl Contender {
         self.lease
     }
 
-    /// The lock's name, the lease, the value and the number of holders.
+    /// Returns the lock name, the lease, the value and the maximum number of holders.
     pub(crate) fn fields(&self) -> (Bytes, LeaseId, Bytes, u64) {
         (self.prefix.slice(..self.prefix.len() - 1), self.lease, self.value.clone(), self.holders)
     }
 
-    /// The reverse. None if no lock has so many holders.
+    /// Rebuilds a contender from the result of `fields`. Returns `None` if `holders` is out of
+    /// range.
     pub(crate) fn from_fields(
         name: &[u8],
         lease: LeaseId,
@@ -120,7 +126,8 @@ impl Contender {
             .then(|| Contender { holders, ..Contender::new(name, lease, value) })
     }
 
-    /// All that it touches when it joins under a new lease of so many seconds.
+    /// Calls `visit` for everything that the contender accesses when it joins with a new lease
+    /// whose TTL is `seconds`.
     pub(super) fn parts<'a>(&'a self, seconds: u64, visit: &mut impl FnMut(Part<'a>)) {
         put_parts(&self.key, &self.value, Attach::Ttl(seconds), visit);
         visit(Part::Writes(KeyRange::Key(&self.key)));
@@ -138,33 +145,35 @@ impl Contender {
         vec![Op::get(&self.key), Op::Get(before)]
     }
 
-    /// Joins the queue, unless it has before, and looks at it.
+    /// Builds a transaction that joins the queue, if the contender is not in it yet, and reads the
+    /// queue.
     pub fn join(&self) -> Txn {
         let put = Op::put_with(&self.key, &self.value, Attach::Lease(self.lease));
         let then = [vec![put], self.reads()].concat();
         Txn { compares: vec![Compare::absent(&self.key)], then, otherwise: self.reads() }
     }
 
-    /// Looks at the queue.
+    /// Builds a transaction that reads the queue.
     pub fn look(&self) -> Txn {
         Txn::of(self.reads())
     }
 
-    /// Gives its key another lease, so that it keeps its place for so many seconds without the
-    /// contender.
+    /// Builds a transaction that moves the contender's key to a new lease. The key then keeps its
+    /// position for `seconds`, even if the contender exits.
     pub(crate) fn stay(&self, seconds: u64) -> Txn {
         let put = Op::put_with(&self.key, &self.value, Attach::Ttl(seconds));
         let is_own = Compare::create_revision(&self.key, self.token.unwrap_or(u64::MAX));
         Txn { compares: vec![is_own], ..Txn::of(vec![put]) }
     }
 
-    /// Leaves the queue, if it still waits. Another request under the same lease may have been told
-    /// meanwhile that it holds the lock.
+    /// Builds a transaction that leaves the queue, but only if the contender is still waiting.
+    /// Another request with the same lease may have acquired the lock in the meantime.
     pub(crate) fn leave(&self) -> Txn {
         Txn { compares: self.still_waits.clone(), ..Txn::of(vec![Op::delete(&self.key)]) }
     }
 
-    /// Takes in the result of [`Contender::join`] or [`Contender::look`].
+    /// Determines the contender's status from the result of [`Contender::join`] or
+    /// [`Contender::look`].
     pub fn judge(&mut self, result: &TxnResult) -> Standing {
         let Some([.., OpResult::Get(own), OpResult::Get(Items { items, .. })]) =
             result.results.as_deref()

@@ -1,4 +1,4 @@
-//! The store: applies chosen slots, one after the other.
+//! The replicated state machine, which applies chosen log entries in slot order.
 
 use super::bundles::{EarlyBundles, published};
 use super::command::SessionId;
@@ -34,7 +34,7 @@ use bytes::Bytes;
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// What belongs to the clients and the trust of one cluster, and not to its data.
+/// The spaces for sessions, request IDs and trust bundles, which a new cluster does not inherit.
 const OF_ONE_CLUSTER: [Space; 7] = [
     Space::Sessions,
     Space::Outcomes,
@@ -45,13 +45,13 @@ const OF_ONE_CLUSTER: [Space; 7] = [
     Space::Bundles,
 ];
 
-/// Room for changed keys that is kept from slot to slot: a transaction's worth.
+/// The capacity of `changed_keys` that is retained between slots: enough for one transaction.
 const CHANGED_KEYS_KEPT: usize = 128;
 
-/// The shortest row of an outcome: session, sequence, kind and number.
+/// The minimum size of an outcome row: session ID, sequence number, kind and number.
 const OUTCOME_ROW_BYTES_MIN: u64 = 25;
 
-/// What a slot holds for the store.
+/// The decoded contents of a log entry.
 #[derive(Debug, Default)]
 pub(crate) struct Contents {
     pub(crate) mark: Option<Mark>,
@@ -60,7 +60,7 @@ pub(crate) struct Contents {
     pub(crate) renewal: Option<Renewal>,
 }
 
-/// The replicated state, in an engine.
+/// The replicated state, held in a storage engine.
 #[derive(Debug)]
 pub struct Store<E> {
     engine: E,
@@ -69,21 +69,21 @@ pub struct Store<E> {
     history: History,
     order: Order,
     early_bundles: EarlyBundles,
-    /// Empty between slots.
+    /// A buffer for the keys that the current slot changes. It is empty between slots.
     changed_keys: Vec<ChangedKey>,
     history_limit: Option<HistoryLimit>,
-    /// Of the slots that this value has applied; not replicated.
+    /// The total work of the slots that this instance has applied. Not replicated.
     work: u64,
-    /// Not replicated either.
+    /// The bytes used under each prefix that has a quota. Not replicated.
     totals: PrefixTotals,
     sessions: SessionCounts,
 }
 
 impl<E: Engine> Store<E> {
-    /// Goes on where the engine is, without the history that led there.
+    /// Opens a store at the engine's current state, with an empty history.
     ///
     /// # Panics
-    /// When the engine holds something that no store wrote.
+    /// Panics if the engine holds invalid rows.
     pub fn new(engine: E) -> Store<E> {
         let row = engine.get(Space::Meta, &META_KEY);
         let meta = row.map_or_else(Meta::default, |row| Meta::decode(&row));
@@ -112,10 +112,10 @@ impl<E: Engine> Store<E> {
         }
     }
 
-    /// Goes on from rows that a snapshot held, each of which [`has_layout`].
+    /// Opens a store from the rows of a snapshot. Each row must have passed [`has_layout`].
     ///
     /// # Errors
-    /// Why they are not those of a store at the engine's slot.
+    /// Fails if the metadata row is missing, invalid, or does not match the engine's slot.
     pub fn load(engine: E) -> Result<Store<E>, &'static str> {
         let row = engine.get(Space::Meta, &META_KEY).ok_or("no row says how far the store is")?;
         if !has_layout(Space::Meta, &META_KEY, &row) {
@@ -127,19 +127,19 @@ impl<E: Engine> Store<E> {
         Ok(Store::new(engine))
     }
 
-    /// The same store with the history that a snapshot held.
+    /// Returns the store with the history loaded from a snapshot.
     pub(crate) fn with_history(self, rows: HistoryLoader) -> Result<Store<E>, &'static str> {
         Ok(Store { history: rows.finish(&self.engine, self.meta.revision)?, ..self })
     }
 
-    /// The same store over other rows of the same slot; for tests that damage them.
+    /// Replaces the engine with another at the same slot. Tests use this to corrupt rows.
     #[must_use]
     pub fn with_rows(self, engine: E) -> Store<E> {
         Store { history: self.history, ..Store::new(engine) }
     }
 
-    /// The store with which another cluster begins, at this version or a later one. Keys keep their
-    /// revisions, and revisions go on; sessions, outcomes, request ids and trust bundles end.
+    /// Prepares the store for a new cluster with at least the given version. Keys and revisions are
+    /// preserved. Sessions, outcomes, request IDs and trust bundles are deleted.
     #[must_use]
     pub fn begin_anew(self, cluster_version: u16) -> Store<E> {
         let Store { mut engine, mut meta, .. } = self;
@@ -160,8 +160,7 @@ impl<E: Engine> Store<E> {
         Store::new(engine)
     }
 
-    /// The same store, whose revisions continue from this one unless they are higher already. Every
-    /// lease has its whole time again.
+    /// Raises the store's revision to at least `revision`, and resets every lease to its full TTL.
     #[must_use]
     pub(crate) fn continue_at_revision(self, revision: u64) -> Store<E> {
         let Store { mut engine, mut meta, leases, mut early_bundles, mut changed_keys, .. } = self;
@@ -176,28 +175,28 @@ impl<E: Engine> Store<E> {
         Store::new(engine)
     }
 
-    /// The last slot that was applied; 0 before the first.
+    /// Returns the last applied slot, or 0 if no slot has been applied.
     pub fn applied(&self) -> Slot {
         self.meta.applied
     }
 
-    /// How many changes to keys were made since genesis.
+    /// Returns the current revision, which increases with every write that changes keys.
     pub fn revision(&self) -> u64 {
         self.meta.revision
     }
 
-    /// The version that the cluster is at.
+    /// Returns the cluster version.
     pub fn cluster_version(&self) -> u16 {
         self.meta.cluster_version
     }
 
-    /// The trust bundle that was published last, and the epoch that it claims. It was not verified.
+    /// Returns the most recently published trust bundle and its epoch. Neither has been verified.
     pub fn bundle(&self) -> Option<(u64, Bytes)> {
         self.engine.get(Space::Meta, &BUNDLE_KEY).map(decode_bundle)
     }
 
-    /// The trust bundles that were published, the oldest first, each with the epoch that it claims:
-    /// at most [`BUNDLES_MAX`](super::bundles::BUNDLES_MAX). None was verified.
+    /// Returns up to [`BUNDLES_MAX`](super::bundles::BUNDLES_MAX) published trust bundles with
+    /// their epochs, oldest first. They have not been verified.
     pub fn bundles(&self) -> Vec<(u64, Bytes)> {
         if self.meta.cluster_version < BUNDLES_VERSION {
             self.early_bundles.published()
@@ -206,24 +205,24 @@ impl<E: Engine> Store<E> {
         }
     }
 
-    /// How many bytes the keys and the values of all rows have; equal at equal slots on every node.
+    /// Returns the total size of all rows. All nodes return the same value at the same slot.
     pub fn bytes(&self) -> u64 {
         self.engine.bytes()
     }
 
-    /// Memory that all rows take, in bytes.
+    /// Returns the memory used by all rows, in bytes.
     pub fn memory(&self) -> u64 {
         self.engine.bytes() + self.engine.count() * E::ROW_OVERHEAD
     }
 
-    /// How many request ids there are, and the memory that they take in bytes.
+    /// Returns the number of stored request IDs, and their memory use in bytes.
     pub fn request_ids(&self) -> (u64, u64) {
         let spaces = [Space::Requests, Space::RequestAges];
         let memory = |space| self.engine.bytes_of(space) + self.meta.requests * E::ROW_OVERHEAD;
         (self.meta.requests, spaces.into_iter().map(memory).sum())
     }
 
-    /// How many request ids a certificate has, with all its users.
+    /// Returns the number of request IDs stored for a certificate, across all of its users.
     pub(crate) fn request_ids_of(&self, certificate: &str) -> u64 {
         let [start, end] = [b'\n', b'\n' + 1].map(|end| [certificate.as_bytes(), &[end]].concat());
         self.engine.count_between(Space::Requests, &start, Some(&end))
@@ -233,20 +232,21 @@ impl<E: Engine> Store<E> {
         sessions::is_short_of_sessions(&self.meta)
     }
 
-    /// Whether this id asks for a session that its client will not get.
+    /// Returns whether this request ID would open a session, but its client is at the session
+    /// limit.
     pub(crate) fn denies_session(&self, id: &str) -> bool {
         ClientSequence::of(id, self.meta.cluster_version).is_some_and(|it| it.sequence == 0)
             && !sessions::has_room_for_session(&self.sessions, &self.meta, id)
     }
 
-    /// The bytes of a key and its value, and the revision that created it.
+    /// Returns the combined size of a key and its value, and the key's create revision.
     pub(crate) fn size_and_origin(&self, key: &[u8]) -> Option<(u64, u64)> {
         self.engine.peek(Space::Keys, key, |row| {
             (prefixes::size(key, row), split_key_value(row).0.create_revision)
         })
     }
 
-    /// Keeps the totals of these prefixes from now on, and takes a step in counting new ones.
+    /// Sets the prefixes whose sizes are tracked, and continues the initial scan of new prefixes.
     pub(crate) fn count_prefixes(&mut self, prefixes: &Arc<Prefixes>) {
         self.totals.follow(prefixes, &self.engine);
     }
@@ -255,21 +255,23 @@ impl<E: Engine> Store<E> {
         &self.totals
     }
 
-    /// Whether this request id needs no room: a command had it, or it names a client's session.
+    /// Returns whether this request ID needs no new row, because it is already stored or belongs to
+    /// a client's session.
     pub(crate) fn has_request_id(&self, id: &str) -> bool {
         let in_session = ClientSequence::of(id, self.meta.cluster_version);
         in_session.is_some_and(|numbers| numbers.sequence > 0)
             || self.engine.peek(Space::Requests, request_key(id), |_| ()).is_some()
     }
 
-    /// Whether a request id will have been kept for as long as promised at this time.
+    /// Returns whether any request ID is past its guaranteed retention period at time `now`.
     pub(crate) fn has_old_request_ids(&self, now: ClusterTime) -> bool {
         let oldest = self.engine.range(Space::RequestAges, Bound::Unbounded).next();
         self.meta.cluster_version >= TIMED_IDS_VERSION
             && oldest.is_some_and(|(age, _)| is_old_id(&self.engine, &age, now))
     }
 
-    /// Whether anything waits to expire. A request id is old long before its session ends.
+    /// Returns whether any session has yet to expire. Request IDs need no separate check, because
+    /// their retention period is much shorter than a session's.
     pub(crate) fn has_sessions(&self) -> bool {
         self.meta.sessions > 0
     }
@@ -278,7 +280,7 @@ impl<E: Engine> Store<E> {
         &self.history
     }
 
-    /// The changes that its history has of later revisions, without previous rows.
+    /// Returns the retained changes after `revision`, without previous values.
     pub fn changes_after(&self, revision: u64) -> impl Iterator<Item = Event> {
         let changes = self.history.from(self.history.index_of(revision + 1));
         changes.map(|change| Event::of(change, false))
@@ -293,48 +295,48 @@ impl<E: Engine> Store<E> {
         self.leases
     }
 
-    /// What is known of a lease, but for its keys.
+    /// Returns a lease's information, without its keys and holder.
     pub fn lease(&self, id: LeaseId) -> Option<LeaseInfo> {
         leases::info(&self.engine, id, self.meta.time)
     }
 
-    /// The time to live that most of the oldest leases without keys have, in seconds.
+    /// Returns the most common TTL, in seconds, in a sample of the leases without keys.
     pub(crate) fn ttl_of_empty_leases(&self) -> Option<u64> {
         leases::common_empty_ttl(&self.engine)
     }
 
-    /// Whether the lease exists, and the client may renew it.
+    /// Returns whether the client may renew the lease, or `None` if the lease does not exist.
     pub(crate) fn may_renew(&self, id: LeaseId, client: &Requester) -> Option<bool> {
         leases::lease(&self.engine, id)
             .map(|_| holders::may_use(&self.engine, id, client, Use::Renew))
     }
 
-    /// The limit to which each slot compacts the history, once an entry has named one.
+    /// Returns the history's memory limit, if a log entry has set one.
     pub(crate) fn history_limit(&self) -> Option<HistoryLimit> {
         self.history_limit
     }
 
-    /// Whether the next slot begins with a compaction.
+    /// Returns whether the history exceeds its limit, so that the next slot will compact it.
     pub(crate) fn is_history_over_limit(&self) -> bool {
         self.history_limit.is_some_and(|limit| self.history.memory_from(0) > limit.bytes)
     }
 
-    /// Memory that the history takes, with what is compacted and not freed yet.
+    /// Returns the history's memory use, including compacted changes that are not freed yet.
     pub fn history_memory(&self) -> u64 {
         self.history.memory_from(0) + self.history.garbage()
     }
 
-    /// The work of all slots that were applied since it was loaded: see [`super::cost`].
+    /// Returns the work of all slots applied since the store was loaded. See [`super::cost`].
     pub fn work(&self) -> u64 {
         self.work
     }
 
-    /// About the work of a write, if it were applied now.
+    /// Estimates the work of applying `request` now.
     pub(crate) fn work_of(&self, request: &Request) -> u64 {
         request.work(Some(&self.engine))
     }
 
-    /// Whether the next slot may take more than [`LARGE_WORK`]. Finding out takes less.
+    /// Returns whether the next slot may need more than [`LARGE_WORK`]. This check needs less.
     pub(crate) fn is_large(&self, stamp: ClusterTime, contents: &Contents) -> bool {
         let now = stamp.max(self.meta.time);
         let command = contents.command.as_ref();
@@ -355,14 +357,14 @@ impl<E: Engine> Store<E> {
         work > LARGE_WORK
     }
 
-    /// At most how many outcomes the sessions keep, and the memory that they take in bytes.
+    /// Returns upper bounds on the number of stored outcomes and on their memory use in bytes.
     pub(crate) fn outcomes(&self) -> (u64, u64) {
         let bytes = self.engine.bytes_of(Space::Outcomes);
         let count = bytes / OUTCOME_ROW_BYTES_MIN;
         (count, bytes + count * E::ROW_OVERHEAD)
     }
 
-    /// Whether a write with this id was applied, as far as the store remembers.
+    /// Returns whether the store has a record of applying a write with this request ID.
     pub(crate) fn was_used(&self, scoped_id: &str) -> bool {
         sessions::was_used(&self.engine, scoped_id)
     }
@@ -371,13 +373,13 @@ impl<E: Engine> Store<E> {
         super::keys::would_succeed(&self.engine, request)
     }
 
-    /// Whether the key exists and ends with a lease.
+    /// Returns whether the key exists and is attached to a lease.
     pub(crate) fn has_lease(&self, key: &[u8]) -> bool {
         self.engine.peek(Space::Keys, key, |row| split_key_value(row).0.lease.is_some())
             == Some(true)
     }
 
-    /// A copy that shares all memory with this store, to apply a slot while this one is read.
+    /// Returns a copy-on-write clone, which can apply a slot while this store serves reads.
     pub(crate) fn fork(&self) -> Store<E>
     where
         E: Clone,
@@ -393,52 +395,52 @@ impl<E: Engine> Store<E> {
         }
     }
 
-    /// Whether a slot with this stamp would end a lease.
+    /// Returns whether an entry with this timestamp would expire a lease.
     pub(crate) fn has_lease_due(&self, stamp: ClusterTime) -> bool {
         self.leases.count > 0
             && leases::next_due(&self.engine).is_some_and(|due| due <= self.leases.time(stamp))
     }
 
-    /// The latest leader that the log has named.
+    /// Returns the tracker of the latest leader term in the applied log.
     pub(crate) fn order(&self) -> Order {
         self.order
     }
 
-    /// Memory that a key with this value takes, in bytes.
+    /// Returns the memory that a key with this value would use, in bytes.
     pub fn memory_of(key: &[u8], value: &[u8]) -> u64 {
         (key.len() + KEY_VALUE_BYTES + value.len()) as u64 + E::ROW_OVERHEAD
     }
 
-    /// How much more memory the store takes once the key has this value; 0 if it takes less, or the
-    /// same.
+    /// Returns how much the memory use would grow if `key` were set to `value`, or 0 if it would
+    /// not grow.
     pub fn growth(&self, key: &[u8], value: &[u8]) -> u64 {
         let before = self.engine.peek(Space::Keys, key, <[u8]>::len);
         let before = before.map_or(0, |row| (key.len() + row) as u64 + E::ROW_OVERHEAD);
         Self::memory_of(key, value).saturating_sub(before)
     }
 
-    /// A hint that these keys are written next.
+    /// Hints that these keys will be written soon.
     pub fn prefetch(&self, keys: &[&[u8]]) {
         self.engine.prefetch(Space::Keys, keys);
     }
 
-    /// The largest stamp so far.
+    /// Returns the replicated time, which is the highest timestamp applied so far.
     pub fn time(&self) -> ClusterTime {
         self.meta.time
     }
 
-    /// Covers everything that was ever applied; equal at equal slots on every node.
+    /// Returns the digest of all applied changes. All nodes return the same value at the same slot.
     pub fn digest(&self) -> u64 {
         self.meta.digest
     }
 
-    /// The session that this principal opened under this nonce, if it is still open.
+    /// Returns the session that `principal` opened with `nonce`, if it is still open.
     pub fn session_of(&self, principal: &str, nonce: u128) -> Option<SessionId> {
         let row = self.engine.get(Space::Nonces, &nonce_key(nonce, principal))?;
         Some(SessionId(decode_number(&row)))
     }
 
-    /// What became of a command of this principal's session, while that is remembered.
+    /// Returns the outcome of a command in this principal's session, if it is still stored.
     pub(crate) fn kept_outcome(
         &self,
         principal: &str,
@@ -450,16 +452,16 @@ impl<E: Engine> Store<E> {
         self.engine.peek(Space::Outcomes, &pair(id.0, sequence), decode_outcome)
     }
 
-    /// The state as it is now.
+    /// Returns an immutable view of the current state.
     pub fn view(&self) -> View<E::Snapshot> {
         View::new(self.engine.snapshot(), self.meta, self.history.clone())
     }
 
-    /// Applies the next slot. Time passes in one without a command too. A void command has no
-    /// outcome.
+    /// Applies the next slot, and returns the outcome of its command. A slot without a command
+    /// still advances time. A stale leader's command is skipped and has no outcome; see `order`.
     ///
     /// # Panics
-    /// When the slot is not the next one.
+    /// Panics if `slot` is not the next slot.
     pub(crate) fn apply_slot(
         &mut self,
         slot: Slot,
@@ -468,7 +470,7 @@ impl<E: Engine> Store<E> {
     ) -> Option<Outcome> {
         let (mark, command, upkeep) = (contents.mark, contents.command.as_ref(), contents.upkeep);
         assert_eq!(slot, self.meta.applied.next(), "slots are applied in order and without gaps");
-        // Not at the end of the slot before: watches and answers need its changes.
+        // Compact only now, so that watches and responses could read the previous slot's changes.
         let limit = self.history_limit.filter(|_| !planted!(HistoryUnbounded));
         if let Some(first) = limit.and_then(|limit| self.history.first_within(limit.bytes)) {
             self.history.compact(first, self.meta.revision);
@@ -499,7 +501,7 @@ impl<E: Engine> Store<E> {
         // Time passes before the command runs: a command for a session that has just expired fails.
         writer.expire_sessions();
         writer.expire_request_ids();
-        // Never void: a recovery has no leader to mark it, and the others do no harm late.
+        // Never skip maintenance: recovery entries have no leader, and the rest are safe when late.
         if let Some(upkeep) = upkeep {
             writer.keep_up(upkeep);
         }

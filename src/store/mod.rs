@@ -1,17 +1,16 @@
-//! The replicated state machine: what every node with a store computes from the chosen log.
+//! The replicated state machine: the key-value store that every learner computes from the log.
 //!
-//! [`Store::apply`](machine::Store::apply) takes the chosen slots in order and is a function of
-//! nothing else: no clock (time comes with the entries), no randomness, no order of a hash map. Two
-//! stores that applied the same slots are equal, byte for byte, and
-//! [`digest`](machine::Store::digest) shows it when they are not.
+//! [`Store::apply`](machine::Store::apply) takes the chosen entries in slot order, and depends on
+//! nothing else. It takes the time from the entries, and uses no randomness or hash map ordering.
+//! Two stores that have applied the same slots are therefore identical, and comparing their
+//! [`digest`](machine::Store::digest) detects any divergence.
 //!
-//! Everything replicated is in the [`Engine`](engine::Engine), under spaces of its own: keys,
-//! sessions, outcomes, request ids, time, leases and trust bundles. Only the `history` of the keys
-//! lies beside it.
+//! The [`Engine`](engine::Engine) holds the replicated state: keys, sessions, command outcomes,
+//! request IDs, time, leases and trust bundles. Only the `history` of changes is stored separately.
 //!
-//! A [`request`] is executed by `keys`, `txn` and [`leases`], or answered from a view by `answer`.
-//! [`cost`] counts that work, and bounds it. [`events`] are what watches get, and [`locks`] are
-//! made of transactions.
+//! A [`request`] that writes is executed by the `keys`, `txn` and [`leases`] modules. The `answer`
+//! module serves reads from an immutable view. [`cost`] measures and limits this work, [`events`]
+//! produces watch events, and [`locks`] builds locks from transactions.
 
 pub mod answer;
 pub mod bundles;

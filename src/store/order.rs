@@ -1,28 +1,32 @@
-//! What an old leader left behind does not come back.
+//! Prevents an old leader's leftover proposals from taking effect late.
 //!
-//! A leader may die with proposals that only it holds. Later leaders may never use those slots
-//! before phase 1 finds the old votes, so the old commands are chosen after newer ones, and long
-//! after their clients gave up. From cluster version 4 on an entry names the leader that proposed
-//! it first. It is *void* if an earlier slot names a later leader: its command and its stamp change
-//! nothing. An entry without a mark is older than all marks.
+//! A leader may crash with proposals that no other node has. If later leaders do not use those
+//! slots, a future phase 1 can recover the old proposals. They are then chosen after newer
+//! commands, long after their clients have given up.
 //!
-//! An unsafe recovery ends the order. It takes over votes that may name configurations which no
-//! survivor knows, and all later leaders would count as earlier ones.
+//! At cluster version 4 and later, each entry therefore has a *mark* with the term of the leader
+//! that originally proposed it. An entry is *void* if an earlier slot is marked with a later term.
+//! The command and the timestamp of a void entry are ignored. An unmarked entry counts as older
+//! than any marked entry.
+//!
+//! Unsafe recovery resets the latest term. Terms are ordered by configuration number first, and
+//! recovered votes may be marked with configurations that no survivor knows. Without the reset, all
+//! future leaders would appear older than those marks.
 
 use super::upkeep::Upkeep;
 use crate::paxos::ballot::Slot;
 use crate::paxos::proposer::mark::{Leadership, Mark};
 
-/// What the slots so far say about one more.
+/// Whether an entry takes effect, given the entries before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Counts,
     Void,
-    /// That depends on slots that the node has not seen.
+    /// The result depends on slots that this node has not seen.
     Unknown,
 }
 
-/// The latest leader that the log has named.
+/// Tracks the latest leader term that has appeared in the log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Order {
     latest: Option<Leadership>,
@@ -31,23 +35,24 @@ pub(crate) struct Order {
 }
 
 impl Order {
-    /// As a store keeps it.
+    /// Restores the tracker from the term saved in the store.
     pub(super) fn of(latest: Option<Leadership>) -> Order {
         Order { latest, unseen: None }
     }
 
-    /// For a node that continues from the head of a snapshot, which holds no mark. It knows again
-    /// from the first entry whose leader had applied the snapshot's slot.
+    /// Creates the tracker for a node that has only the header of the snapshot at `slot`, which
+    /// contains no mark. Results remain unknown until an entry arrives whose leader had applied
+    /// `slot`.
     pub(crate) fn after_unseen(slot: Slot) -> Order {
         Order { latest: None, unseen: Some(slot) }
     }
 
-    /// None before the first mark.
+    /// Returns the latest term, or `None` before the first marked entry.
     pub(crate) fn latest(&self) -> Option<Leadership> {
         self.latest
     }
 
-    /// Takes in the next slot.
+    /// Records the next entry, and returns whether it takes effect.
     pub(crate) fn judge(&mut self, mark: Option<Mark>, upkeep: Option<Upkeep>) -> Verdict {
         if matches!(upkeep, Some(Upkeep::RevisionJump(_))) {
             *self = Order::default();

@@ -1,4 +1,5 @@
-//! The parts of a request: all that it may touch, with their sizes and limits.
+//! Breaks a request down into *parts*: the keys, values and leases that it may access. Permission
+//! checks and size limits are based on these parts.
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
@@ -6,7 +7,8 @@ use super::command::{KEY_BYTES_MAX, LimitError};
 use super::range::{At, KeyRange, LeaseId};
 use super::txn::{Attach, Op, Target, Txn};
 
-/// What each part of a request counts beside its bytes, so that their number is bounded too.
+/// A fixed size added for each part, so that a request's size limit also bounds its number of
+/// parts.
 pub(super) const PART_BYTES: usize = 16;
 
 pub(super) fn limit(what: &'static str, bytes: usize, bytes_max: usize) -> Result<(), LimitError> {
@@ -63,28 +65,29 @@ pub(super) fn txn_parts<'a>(txn: &'a Txn, visit: &mut impl FnMut(Part<'a>)) {
     }
 }
 
-/// See [`Request::parts`](super::request::Request::parts).
+/// One access that a request may make. See [`Request::parts`](super::request::Request::parts).
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Part<'a> {
     Reads(KeyRange<&'a [u8]>),
     Writes(KeyRange<&'a [u8]>),
-    /// A key and its new value; they count against the store's limit.
+    /// A key and its new value, which count against the store's size limit.
     Adds(&'a [u8], &'a [u8]),
-    /// A value that a condition holds.
+    /// The value against which a condition compares a key.
     Compares(&'a [u8]),
-    /// The key after which a read begins.
+    /// The key after which a read starts, or another string that has the same length limit as a
+    /// key.
     After(&'a [u8]),
     /// The store must have reached this revision.
     Revision(u64),
-    /// A new lease of so many seconds.
+    /// Creates a lease with this TTL in seconds.
     Grants(u64),
-    /// Renews it, revokes it or attaches a key to it.
+    /// Renews or revokes this lease, or attaches a key to it.
     UsesLease(LeaseId),
     ReadsLeases,
-    /// Looks for leases of any user, to count or to revoke them.
+    /// Searches the leases of all users, to count or revoke them.
     PrunesLeases,
     Compacts,
-    /// Sets revisions.
+    /// Imports data, which may set revisions explicitly.
     Imports,
 }
 

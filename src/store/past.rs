@@ -1,8 +1,8 @@
-//! Reads ranges of the keys as they were at a place in the history.
+//! Reads key ranges as they were at an earlier point in the history.
 //!
-//! The keys hold the newest rows. One that was changed since that place is passed over, and the
-//! first change since then has the row that it replaced. So a read costs one look at each later
-//! change, and needs no index by key.
+//! The storage engine holds only the newest row of each key. If a key has changed since the
+//! requested point, the read skips that row, and takes the old row from the key's first later
+//! change in the history. A read therefore scans all later changes, but needs no per-key index.
 
 use super::cost::{Meter, work_of_row};
 use super::engine::{ReadEngine, Row, Space};
@@ -17,30 +17,32 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
-/// A [`Selection`] is cut down after so many more keys than it kept the last time, or so many bytes
-/// of their names.
+/// A [`Selection`] is trimmed again once it has doubled and grown by this many extra items, or has
+/// gained this many bytes of keys.
 const SPARE_ITEMS: usize = 64;
 const SPARE_KEY_BYTES: usize = 4 << 20;
 
-/// The keys at a revision, and with the first changes of the next one.
+/// The state of the keys at a past revision. `step` advances it through the next revision's
+/// changes.
 pub(super) struct Past<'a, S> {
     view: &'a View<S>,
     meter: &'a Meter<'a>,
     revision: u64,
-    /// The first change that has not happened yet.
+    /// The history index of the first change that this state does not include.
     index: usize,
-    /// The keys that the next revision has changed so far.
+    /// The keys written by the changes that `step` has included so far.
     changed: BTreeSet<&'a [u8]>,
 }
 
 impl<'a, S: ReadEngine> Past<'a, S> {
-    /// The history must have all changes after `revision`.
+    /// Returns the state at `revision`. The history must contain all later changes.
     pub(super) fn at(view: &'a View<S>, revision: u64, meter: &'a Meter<'a>) -> Past<'a, S> {
         let index = view.history().index_of(revision.saturating_add(1));
         Past { view, meter, revision, index, changed: BTreeSet::new() }
     }
 
-    /// Lets the next change of the next revision happen, if it fits.
+    /// Includes and returns the next change, if it belongs to the next revision and satisfies
+    /// `fits`.
     pub(super) fn step(&mut self, fits: impl Fn(&KeyChange) -> bool) -> Option<&'a KeyChange> {
         let next = self.view.history().get(self.index);
         let change = next.filter(|change| change.revision == self.revision + 1 && fits(change))?;
@@ -54,13 +56,14 @@ impl<'a, S: ReadEngine> Past<'a, S> {
         Some(change)
     }
 
-    /// Whether this row had been written by now.
+    /// Returns whether `row` had already been written in this state.
     fn has(&self, key: &[u8], row: &[u8]) -> bool {
         let written = split_key_value(row).0.mod_revision;
         written <= self.revision || (written == self.revision + 1 && self.changed.contains(key))
     }
 
-    /// Reads with no more than `room` bytes, but for one key, and takes them from it.
+    /// Executes `read`, and subtracts the result's size from the byte budget `room`. The result may
+    /// exceed the budget by one key.
     pub(super) fn read(&self, read: &RangeRead, room: &mut usize) -> Items {
         let count = self.count(read);
         if read.detail == Detail::Count {
@@ -88,18 +91,18 @@ impl<'a, S: ReadEngine> Past<'a, S> {
         Items { items, count, more }
     }
 
-    /// The row that the key of a later change has now, if this change is the one that replaces it.
+    /// Returns the row that `change` replaced, if that row belongs to this state.
     fn replaced(&self, change: &'a KeyChange) -> Option<&'a Row> {
         change.before.as_ref().filter(|row| self.has(&change.key, row))
     }
 
-    /// The changes that have not happened yet.
+    /// Returns the changes that come after this state.
     fn changes_to_come(&self) -> impl Iterator<Item = &'a KeyChange> {
         let changes = self.view.history().from(self.index);
         changes.take_while(|change| self.meter.allows(work_of_row(change.key.len())))
     }
 
-    /// Those of the keys that are read.
+    /// Returns the later changes to the keys that `read` covers.
     fn later(&self, read: &RangeRead) -> impl Iterator<Item = &'a KeyChange> {
         let is_after = |key: &[u8]| read.after.as_ref().is_none_or(|after| *key > **after);
         let is_read = move |key: &[u8]| read.keys.contains(key) && is_after(key);
@@ -115,7 +118,8 @@ impl<'a, S: ReadEngine> Past<'a, S> {
         (now + deleted).saturating_sub(created)
     }
 
-    /// The keys in these ranges, for compares. The history is read once for all of them.
+    /// Returns the keys in `ranges`, for evaluating comparisons. Scans the history once for all
+    /// ranges.
     pub(super) fn within<'r>(
         &self,
         ranges: impl ExactSizeIterator<Item = &'r KeyRange>,
@@ -131,10 +135,10 @@ impl<'a, S: ReadEngine> Past<'a, S> {
     }
 }
 
-/// Some keys of a [`Past`], in order.
+/// Ordered access to selected key ranges of a [`Past`].
 pub(super) struct PastKeys<'a, S> {
     past: &'a Past<'a, S>,
-    /// The rows that later changes replaced, by their keys.
+    /// The rows that later changes replaced, sorted by key.
     replaced: Vec<(&'a [u8], &'a [u8])>,
 }
 
@@ -161,16 +165,17 @@ impl<S: ReadEngine> Keys for PastKeys<'_, S> {
     }
 }
 
-/// The first keys of a read, in its order. It holds little more than fits into the answer, however
-/// many keys it is offered.
+/// Collects the first results of a read in the requested sort order. It holds little more than fits
+/// in the response, no matter how many keys are offered to it.
 struct Selection<'a> {
     read: &'a RangeRead,
     limit: usize,
     room: usize,
     items: Vec<Item>,
-    /// What the items take in an answer.
+    /// The size of `items` in a response.
     bytes: usize,
-    /// How many were kept at the last cut, and the bytes of the keys that came since.
+    /// The number of items left by the last `cut`. `new_key_bytes` counts the keys added since
+    /// then.
     kept: usize,
     new_key_bytes: usize,
     /// Whether more keys were offered than fit.
@@ -192,7 +197,7 @@ impl<'a> Selection<'a> {
         item.bytes() - if self.read.detail == Detail::Keys { item.value.len() } else { 0 }
     }
 
-    /// Whether no key after those offered so far can be in the answer.
+    /// Returns whether the scan can stop, because no later key can be part of the response.
     fn is_complete(&self) -> bool {
         self.more && self.read.sort_by == SortBy::Key && !self.read.descending
     }
@@ -231,7 +236,7 @@ impl<'a> Selection<'a> {
         self.items.truncate(self.kept);
     }
 
-    /// The items, and whether there are more. Takes their bytes from `room`.
+    /// Returns the items and whether any were left out. Subtracts their size from `room`.
     fn finish(mut self, room: &mut usize) -> (Vec<Item>, bool) {
         self.cut();
         *room = room.saturating_sub(self.bytes);
@@ -250,7 +255,7 @@ fn start(read: &RangeRead) -> Bound<&[u8]> {
     }
 }
 
-/// How many keys the range has in the newest state.
+/// Returns the number of keys in the read's range at the newest revision.
 fn count_now(view: &View<impl ReadEngine>, read: &RangeRead) -> u64 {
     let before = |key: &[u8]| view.rows().count_before(Space::Keys, key);
     let skipped = match start(read) {
@@ -260,7 +265,7 @@ fn count_now(view: &View<impl ReadEngine>, read: &RangeRead) -> u64 {
     read.keys.end().map_or(view.count(), |end| before(&end)).saturating_sub(skipped)
 }
 
-/// Sorts keys that are in order as the read asks.
+/// Sorts `items`, which must be in key order, into the order that `read` requests.
 pub(crate) fn sort(items: &mut [Item], read: &RangeRead) {
     items.sort_by(|one, other| order_in(read, one, other));
 }

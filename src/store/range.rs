@@ -1,39 +1,39 @@
-//! Ranges of keys, how they are read, and what a read returns.
+//! Key ranges, the options for reading them, and the results of reads.
 
 use bytes::Bytes;
 use std::fmt;
 
-/// Names a lease. The cluster picks positive numbers, and a client may choose any but 0.
+/// The ID of a lease. The cluster allocates positive IDs, and a client may choose any ID except 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LeaseId(pub i64);
 
-/// Sixteen hexadecimal digits, as etcd's tools write it.
+/// Formats the ID as sixteen hexadecimal digits, as etcd's tools do.
 impl fmt::Display for LeaseId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:016x}", self.0)
     }
 }
 
-/// Some keys, compared byte by byte.
+/// A range of keys. Keys are ordered bytewise.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KeyRange<B = Bytes> {
-    /// This key alone.
+    /// A single key.
     Key(B),
-    /// All keys that start like this; all keys if it is empty.
+    /// All keys with this prefix. An empty prefix matches every key.
     Prefix(B),
-    /// From the first key up to the second, without it.
+    /// The keys from the first (inclusive) to the second (exclusive).
     Between(B, B),
-    /// This key and all after it.
+    /// This key and all keys after it.
     From(B),
 }
 
 impl KeyRange {
-    /// This key alone.
+    /// Returns the range that contains only `key`.
     pub fn key(key: impl AsRef<[u8]>) -> KeyRange {
         KeyRange::Key(Bytes::copy_from_slice(key.as_ref()))
     }
 
-    /// All keys that start with `prefix`.
+    /// Returns the range of all keys that start with `prefix`.
     pub fn prefix(prefix: impl AsRef<[u8]>) -> KeyRange {
         KeyRange::Prefix(Bytes::copy_from_slice(prefix.as_ref()))
     }
@@ -49,7 +49,7 @@ impl KeyRange {
 }
 
 impl<B: AsRef<[u8]>> KeyRange<B> {
-    /// No key of the range comes before this one.
+    /// Returns the inclusive lower bound.
     pub(crate) fn start(&self) -> &B {
         match self {
             KeyRange::Key(start)
@@ -59,7 +59,7 @@ impl<B: AsRef<[u8]>> KeyRange<B> {
         }
     }
 
-    /// The first key after the range; none if it has no end.
+    /// Returns the exclusive upper bound, or `None` if the range is unbounded.
     pub(crate) fn end(&self) -> Option<Vec<u8>> {
         match self {
             KeyRange::Key(key) => Some([key.as_ref(), &[0]].concat()),
@@ -74,7 +74,7 @@ impl<B: AsRef<[u8]>> KeyRange<B> {
         }
     }
 
-    /// Whether the key is in the range.
+    /// Returns whether `key` is in the range.
     pub fn contains(&self, key: &[u8]) -> bool {
         match self {
             KeyRange::Key(only) => key == only.as_ref(),
@@ -84,7 +84,7 @@ impl<B: AsRef<[u8]>> KeyRange<B> {
         }
     }
 
-    /// A prefix that all keys of the range have.
+    /// Returns a prefix that all keys in the range share.
     pub(crate) fn common_prefix(&self) -> &[u8] {
         let start = self.start().as_ref();
         if matches!(self, KeyRange::Key(_) | KeyRange::Prefix(_)) {
@@ -100,59 +100,59 @@ impl<B: AsRef<[u8]>> KeyRange<B> {
     }
 }
 
-/// Whether the key comes before the end of a range. None stands for no end.
+/// Returns whether `key` is below the upper bound `end`. `None` means unbounded.
 pub(super) fn is_before(key: &[u8], end: Option<&[u8]>) -> bool {
     end.is_none_or(|end| key < end)
 }
 
-/// What a key holds.
+/// A key's value and metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyValue {
-    /// The bytes that were put.
+    /// The value.
     pub value: Bytes,
-    /// The revision at which the key came to be; a key that was deleted starts again.
+    /// The revision at which the key was created. Deleting and recreating the key resets it.
     pub create_revision: u64,
-    /// The revision at which it was last put.
+    /// The revision at which the key was last written.
     pub mod_revision: u64,
-    /// How often it was put since it came to be, from 1.
+    /// The number of writes to the key since it was created, starting at 1.
     pub version: u64,
 }
 
-/// A key with all that is stored about it.
+/// A key with its value and metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Item {
     /// The key.
     pub key: Bytes,
-    /// Its value; empty where only keys were asked for.
+    /// The value. Empty if only keys were requested.
     pub value: Bytes,
-    /// The revision of its last change.
+    /// The revision at which the key was last written.
     pub revision: u64,
-    /// The revision at which it was created.
+    /// The revision at which the key was created.
     pub create_revision: u64,
-    /// How often it was put since then, from 1.
+    /// The number of writes to the key since it was created, starting at 1.
     pub version: u64,
-    /// The lease that it ends with.
+    /// The lease to which the key is attached.
     pub lease: Option<LeaseId>,
 }
 
 impl Item {
-    /// About the bytes that it takes in an answer.
+    /// Returns the item's approximate size in a response.
     pub(crate) fn bytes(&self) -> usize {
         const NUMBERS_BYTES: usize = 48;
         self.key.len() + self.value.len() + NUMBERS_BYTES
     }
 }
 
-/// How much a read tells of each key.
+/// How much data a read returns for each key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Detail {
-    /// Everything.
+    /// The key, its metadata and its value.
     #[default]
     Values,
-    /// All but the value.
+    /// The key and its metadata, without the value.
     Keys,
-    /// Nothing: keys are only counted.
+    /// Only the number of keys.
     Count,
 }
 
@@ -162,7 +162,7 @@ impl Detail {
     }
 }
 
-/// What a read sorts by. Ties are in the order of their keys.
+/// The field by which a read sorts its results. Ties are ordered by key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum SortBy {
     /// The key.
@@ -178,35 +178,35 @@ pub enum SortBy {
     Value,
 }
 
-/// A read of some keys: they are filtered, then sorted, then limited.
+/// A read of a key range. The keys are filtered, then sorted, and then cut off at the limit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RangeRead {
-    /// Which.
+    /// The range to read.
     pub keys: KeyRange,
-    /// Only those after this one.
+    /// If set, only keys after this key are read.
     pub after: Option<Bytes>,
-    /// As they were at this revision; none for the newest.
+    /// The revision to read at, or `None` for the newest.
     pub revision: Option<u64>,
-    /// At most so many.
+    /// The maximum number of keys to return.
     pub limit: Option<u64>,
-    /// How much of each.
+    /// How much data to return for each key.
     pub detail: Detail,
-    /// In which order.
+    /// The field to sort by.
     pub sort_by: SortBy,
-    /// The highest first.
+    /// Whether to sort in descending order.
     pub descending: bool,
-    /// Only keys that were created at these revisions, both included.
+    /// Selects only keys that were created within this inclusive range of revisions.
     pub created: (u64, u64),
-    /// Only keys that were last changed at these revisions, both included.
+    /// Selects only keys that were last changed within this inclusive range of revisions.
     pub changed: (u64, u64),
 }
 
-/// A filter that lets every revision pass.
+/// A filter that matches every revision.
 pub(crate) const ANY_REVISION: (u64, u64) = (0, u64::MAX);
 
 impl RangeRead {
-    /// All of these keys as they are now, in order, with their values.
+    /// Creates a read of the current keys and values in the range, in key order.
     pub fn new(keys: KeyRange) -> RangeRead {
         RangeRead {
             keys,
@@ -222,41 +222,42 @@ impl RangeRead {
     }
 }
 
-/// What a [`RangeRead`] found.
+/// The result of a [`RangeRead`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct Items {
     /// The keys.
     pub items: Vec<Item>,
-    /// How many keys the range has, whatever the filters and the limit.
+    /// The number of keys in the range, ignoring the filters and the limit.
     pub count: u64,
-    /// Whether the limit, or that of an answer's size, left some out.
+    /// Whether keys were omitted because of the read's limit or the maximum response size.
     pub more: bool,
 }
 
-/// At which revision keys are read.
+/// The revision at which to read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum At {
-    /// The newest that the node has.
+    /// The node's newest revision.
     #[default]
     Newest,
-    /// The same, after the node has caught up if it is below this one.
+    /// The node's newest revision, after waiting for the node to reach at least this revision.
     AtLeast(u64),
-    /// This one.
+    /// Exactly this revision.
     Revision(u64),
 }
 
-/// A place in the history. It means the same on every node.
+/// A position in the history of changes. It is valid on every node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Position {
-    /// The first revision that is not wholly behind it.
+    /// The first revision that has not been read completely.
     pub revision: u64,
-    /// How many changes of that revision are; 0 unless a large one was cut.
+    /// The number of that revision's changes already read. It is 0 unless a large revision was
+    /// split across pages.
     pub offset: u64,
 }
 
 impl Position {
-    /// Before all changes of this revision.
+    /// Returns the position just before the first change of `revision`.
     pub fn at(revision: u64) -> Position {
         Position { revision, offset: 0 }
     }

@@ -1,8 +1,8 @@
-//! What clients ask of the data, and what they get. Words, frames and HTTP all translate to
-//! [`Request`], and the store executes it.
+//! Client requests and their responses. Command-line arguments, binary frames and HTTP requests are
+//! all converted to a [`Request`], which the store executes.
 //!
-//! All that other code may know of a request stands in [`Request::facts`] and [`Request::parts`].
-//! Those matches have no default arm, so a new request does not compile until both are stated.
+//! Other code inspects requests only through [`Request::facts`] and [`Request::parts`]. Both match
+//! exhaustively, so a new variant does not compile until both handle it.
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
@@ -30,13 +30,13 @@ pub use super::usage::Usage;
 
 pub(crate) use super::parts::Part;
 
-/// Bytes of the keys and values of a transaction: the longest value, and room for keys.
+/// The maximum size of a transaction's keys and values: the largest value plus space for keys.
 pub(crate) const TXN_BYTES_MAX: usize = LARGE_VALUE_BYTES_MAX + (64 << 10);
 
-/// Bytes of a put with the value that it compares, as they could be in the first release.
+/// The maximum size of a put, including the value in its condition, as in the first release.
 const PUT_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX + 2 * KEY_BYTES_MAX;
 
-/// A request about keys.
+/// A client's request to the key-value store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Request {
@@ -46,9 +46,9 @@ pub enum Request {
         key: Bytes,
         /// Its new value.
         value: Bytes,
-        /// What must hold of the key.
+        /// The condition that the key must meet.
         condition: Condition,
-        /// The lease that the key ends with.
+        /// The lease to attach the key to.
         lease: Attach,
     },
     /// Read a value.
@@ -57,162 +57,162 @@ pub enum Request {
         key: Bytes,
         /// How fresh the value must be.
         consistency: Consistency,
-        /// At which revision.
+        /// The revision to read at.
         at: At,
     },
     /// Remove a key.
     Delete {
         /// The key to remove.
         key: Bytes,
-        /// What must hold of the key.
+        /// The condition that the key must meet.
         condition: Condition,
     },
     /// Read many keys.
     List(Scan),
     /// Remove all keys of a range, in one revision.
     DeleteRange(KeyRange),
-    /// Compare, and then write and read.
+    /// Execute a transaction.
     Txn {
         /// The transaction.
         txn: Arc<Txn>,
-        /// How fresh the store must be, if it only reads.
+        /// How fresh the data must be, if the transaction is read-only.
         consistency: Consistency,
     },
     /// Wait for the next events of a watch.
     Watch(Poll),
-    /// Make a lease.
+    /// Create a lease.
     GrantLease {
-        /// Its id; without one the cluster picks it.
+        /// The lease's ID, or `None` to let the cluster allocate one.
         id: Option<LeaseId>,
-        /// How long it lasts without a renewal.
+        /// How long the lease lasts without a renewal.
         ttl_seconds: u64,
-        /// What the client says of itself; empty for nothing. It is kept from cluster version 5 on,
-        /// and a repetition may have another.
+        /// The client's description of itself, which may be empty. It is stored at cluster version
+        /// 5 and later. A retry may use a different note.
         note: String,
     },
-    /// Give a lease its whole time again.
+    /// Reset a lease to its full time to live.
     RenewLease(LeaseId),
-    /// End a lease, and remove its keys.
+    /// Revoke a lease, and remove its keys.
     RevokeLease(LeaseId),
-    /// Tell of a lease.
+    /// Get information about a lease.
     ShowLease {
-        /// Which.
+        /// The lease's ID.
         id: LeaseId,
-        /// With its keys.
+        /// Whether to list the attached keys.
         keys: bool,
     },
-    /// Tell of all leases.
+    /// List all leases.
     ListLeases,
-    /// Tell of the next leases that have this time to live and no key.
+    /// List the next page of leases that have the given time to live and no keys.
     FindEmptyLeases {
-        /// What a renewal gives them.
+        /// The time to live with which the leases were granted.
         ttl_seconds: u64,
-        /// The last one that was found before.
+        /// The last lease of the previous page.
         after: Option<LeaseId>,
     },
-    /// The same for any filter.
+    /// List the next page of leases that match a filter, starting after the given lease.
     FindLeases(Box<LeaseFilter>, Option<LeaseId>),
-    /// Count the leases of each tenant, in any store.
+    /// Count the leases of each user. Any node's local data may be used.
     CountLeases,
-    /// Sum up the keys under this prefix that the client may read.
+    /// Report the number and size of the keys under this prefix that the client may read.
     Usage(Bytes),
-    /// Tell of past changes.
+    /// List past changes.
     History(Box<Lookback>),
     /// Drop the history before this revision.
     Compact(u64),
-    /// Make a revision without a change if the history ends at the newest one, as in a new store.
-    /// An empty etcd is at revision 1, and its newest revision can always be watched.
+    /// Create an empty revision if the newest revision has no history, as in a new store. This
+    /// emulates etcd, which starts at revision 1 and can always watch its newest revision.
     Begin,
-    /// Add keys of another store, with their revisions.
+    /// Import keys from another store, preserving their revisions.
     Import(Arc<Imported>),
-    /// Another step of an import.
+    /// Perform an import step other than writing keys.
     ImportStep(ImportStep),
-    /// Make the lease of a contender and join the queue of its lock, both or neither. The response
-    /// is that to [`Contender::join`].
+    /// Atomically create a lease and join the queue of a lock. The response is the result of the
+    /// [`Contender::join`] transaction.
     Contend {
-        /// Its lease and its key must not exist.
+        /// The entry to add to the queue. Its lease and its key must not exist yet.
         contender: Box<Contender>,
-        /// As for [`Request::GrantLease`].
+        /// The lease's time to live, as in [`Request::GrantLease`].
         ttl_seconds: u64,
-        /// The same.
+        /// The client's description of itself, which may be empty.
         note: String,
     },
 }
 
-/// What a request gets that succeeds.
+/// The response to a successful request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Response {
-    /// The change is made.
+    /// The write was applied.
     Written {
-        /// The store's revision with the change in it.
+        /// The store's revision after the write.
         revision: u64,
     },
-    /// What the key holds.
+    /// The key's value and metadata.
     Value(KeyValue),
-    /// The key does not exist; clients get a failure for it.
+    /// The key does not exist. Clients receive this as an error.
     Missing,
-    /// Keys in order.
+    /// A page of keys, in order.
     Listed(Page),
-    /// How many keys there are.
+    /// The result of counting keys.
     Counted {
-        /// Their number.
+        /// The number of keys.
         count: u64,
         /// The revision at which they were counted.
         revision: u64,
     },
-    /// A range is removed.
+    /// A range of keys was deleted.
     Deleted {
-        /// How many keys it had; none if the history no longer tells.
+        /// The number of deleted keys, or `None` if the deletion is no longer in the history.
         count: Option<u64>,
         /// The store's revision afterwards.
         revision: u64,
     },
-    /// What a transaction did.
+    /// The result of a transaction.
     Txn(TxnResult),
     /// The next events of a watch.
     Events(Events),
     /// Past changes.
     Changes(Changes),
-    /// What some keys take.
+    /// The space used by the keys under a prefix.
     Usage(Box<Usage>),
-    /// Certificates, the users that they speak for, and the numbers of their leases.
+    /// The number of leases for each certificate and sidecar user.
     LeaseCounts(Vec<LeaseCount>),
     /// One lease.
     Lease(LeaseInfo),
-    /// All leases.
+    /// A list of leases.
     Leases {
-        /// As many as fit into an answer.
+        /// As many leases as fit in the response.
         leases: Vec<LeaseInfo>,
-        /// How many there are.
+        /// The total number of leases in the store.
         count: u64,
     },
     /// Whether an import fits into the store.
     ImportRoom {
-        /// The memory that it would take.
+        /// The memory that the import needs.
         needed_bytes: u64,
-        /// The memory that the data leaves at the node that answers.
+        /// The memory available for more data on the responding node.
         free_bytes: u64,
-        /// The store's.
+        /// The cluster version.
         cluster_version: u16,
     },
     /// The imports that are complete.
     ImportSources {
-        /// Where the source of each was serving; empty if that is not recorded.
+        /// The source addresses of each import. An element is empty if none were recorded.
         sources: Vec<Bytes>,
-        /// The store's.
+        /// The store's current revision.
         revision: u64,
     },
     /// Whether an import is complete.
     ImportFound {
-        /// It is.
+        /// True if a completed import was found.
         is_complete: bool,
-        /// The store's.
+        /// The store's current revision.
         revision: u64,
     },
 }
 
-/// About the bytes of their keys and values.
+/// Returns the approximate size of the keys and values in `results`.
 pub(crate) fn bytes_of_results(results: &[OpResult]) -> usize {
     let of = |result: &OpResult| match result {
         OpResult::Put { previous } => previous.iter().map(Item::bytes).sum(),
@@ -224,7 +224,7 @@ pub(crate) fn bytes_of_results(results: &[OpResult]) -> usize {
 }
 
 impl Response {
-    /// About the bytes of its keys and values.
+    /// Returns the approximate size of the response's keys and values.
     pub(crate) fn bytes(&self) -> usize {
         let of_record = |record: &Record| {
             PART_BYTES + record.key.len() + record.value.as_ref().map_or(0, Bytes::len)
@@ -257,13 +257,13 @@ impl Response {
 
 macro_rules! kinds {
     ($($kind:ident),*) => {
-        /// A verb about keys. Each interface has one exhaustive match over it. The last ones are
-        /// made of several requests.
+        /// A client command that works on keys. Each client interface matches on it exhaustively.
+        /// Some commands, such as `Lock` and `Export`, consist of several requests.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub(crate) enum Kind { $($kind),* }
 
         impl Kind {
-            /// All of them, in the order of help.
+            /// All commands, in the order of the help text.
             pub(crate) const ALL: &[Kind] = &[$(Kind::$kind),*];
         }
     };
@@ -274,26 +274,26 @@ kinds!(
     Export, Import
 );
 
-/// The key of a request that names none.
+/// The placeholder key for requests that have no key.
 static NO_KEY: Bytes = Bytes::new();
 
 impl Request {
-    /// A transaction that sees all writes before it.
+    /// Creates a linearizable transaction request.
     pub fn txn(txn: Txn) -> Request {
         Request::Txn { txn: Arc::new(txn), consistency: Consistency::Linearizable }
     }
 
-    /// A lease whose id the cluster picks, without a note.
+    /// Creates a request for a lease with an automatically allocated ID and no note.
     pub fn grant(ttl_seconds: u64) -> Request {
         Request::GrantLease { id: None, ttl_seconds, note: String::new() }
     }
 
-    /// The lease of a contender, and its place in the queue.
+    /// Creates a request that grants the contender's lease and joins the lock's queue.
     pub fn contend(contender: Contender, ttl_seconds: u64, note: &str) -> Request {
         Request::Contend { contender: Box::new(contender), ttl_seconds, note: note.to_owned() }
     }
 
-    /// The note of a grant; empty for all other requests.
+    /// Returns the note of a request that grants a lease, or an empty string for other requests.
     pub(crate) fn note(&self) -> &str {
         if let Request::GrantLease { note, .. } | Request::Contend { note, .. } = self {
             note
@@ -302,19 +302,19 @@ impl Request {
         }
     }
 
-    /// Whether only programs that know tenants can read it, whatever the cluster version is.
+    /// Returns whether only releases with tenant support can decode this, at any cluster version.
     pub(crate) fn is_about_tenants(&self) -> bool {
         matches!(self, Request::FindLeases(..) | Request::CountLeases | Request::Usage(_))
     }
 
-    /// Makes it a request that programs of cluster version 4 can read.
+    /// Removes the note, which releases that support only cluster version 4 cannot decode.
     pub(crate) fn drop_note(&mut self) {
         if let Request::GrantLease { note, .. } = self {
             note.clear();
         }
     }
 
-    /// Which verb the request belongs to, and which way it takes.
+    /// Returns the command that the request belongs to, and how the request is executed.
     pub(crate) fn facts(&self) -> Facts<'_> {
         const NEW: u16 = HISTORY_VERSION;
         let written = Effect::Write { respond: Some(|revision| Response::Written { revision }) };
@@ -355,7 +355,7 @@ impl Request {
             | Request::FindEmptyLeases { .. }
             | Request::FindLeases(..) => (Kind::Lease, NEW, &NO_KEY, Effect::Query(fresh)),
             Request::History(asked) => {
-                // Any store that has the last revision gives the same page.
+                // Every node that has reached revision `last` returns the same page.
                 let consistency = if asked.last.is_some() { Consistency::Local } else { fresh };
                 (Kind::History, NEW, asked.keys.start(), Effect::Query(consistency))
             }
@@ -372,8 +372,8 @@ impl Request {
         Facts { kind, cluster_version, key, effect }
     }
 
-    /// Calls `visit` with everything that the request may touch, in both branches of a transaction.
-    /// Rights, limits and admission follow from these parts.
+    /// Calls `visit` with everything that the request may access, in both branches of a
+    /// transaction. Permission checks, size limits and admission control are based on these parts.
     pub(crate) fn parts<'a>(&'a self, visit: &mut impl FnMut(Part<'a>)) {
         let mut write = |key: &'a Bytes, condition: &'a Condition| {
             visit(Part::Writes(KeyRange::Key(key)));
@@ -412,7 +412,7 @@ impl Request {
                 );
                 asked.user.iter().for_each(|user| visit(Part::After(user.as_bytes())));
             }
-            // The store leaves out what the client may not read.
+            // No read permission is needed, because the store omits the unreadable keys.
             Request::Usage(prefix) => visit(Part::After(prefix)),
             Request::Compact(_) => visit(Part::Compacts),
             Request::Begin => {}
@@ -428,14 +428,14 @@ impl Request {
         }
     }
 
-    /// Whether it makes a lease, renews or revokes one, or attaches a key to one.
+    /// Returns whether the request grants, renews or revokes a lease, or attaches a key to one.
     pub(crate) fn is_about_leases(&self) -> bool {
         let mut is_about = false;
         self.parts(&mut |part| is_about |= matches!(part, Part::Grants(_) | Part::UsesLease(_)));
         is_about
     }
 
-    /// The response to a transaction, unless its results must be computed from the history.
+    /// Builds a transaction's response, or returns `None` if the results require the history.
     pub(crate) fn response_to(&self, outcome: TxnOutcome) -> Option<Response> {
         let TxnOutcome { revision, succeeded, .. } = outcome;
         let Request::Txn { txn, .. } = self else { return None };
@@ -447,14 +447,14 @@ impl Request {
         Some(Response::Txn(TxnResult { succeeded, revision, results }))
     }
 
-    /// Bytes of its keys and values.
+    /// Returns the total size of the request's keys and values.
     pub(crate) fn bytes(&self) -> usize {
         let mut bytes = 0;
         self.parts(&mut |part| bytes += part.bytes());
         bytes
     }
 
-    /// Checks the length of each key and value, and of all together.
+    /// Checks the length of each key and value, and the total size of the request.
     pub(crate) fn check_lengths(&self, value_bytes_max: usize) -> Result<(), LimitError> {
         let (mut bytes, mut checked) = (0, Ok(()));
         self.parts(&mut |part| {
@@ -470,34 +470,34 @@ impl Request {
     }
 }
 
-/// See [`Request::facts`].
+/// The properties of a request. See [`Request::facts`].
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Facts<'a> {
     pub(crate) kind: Kind,
-    /// The first cluster version at which all nodes know the request.
+    /// The first cluster version at which all nodes support the request.
     pub(crate) cluster_version: u16,
-    /// The key or the prefix that messages name; empty if there is none.
+    /// The key or prefix to show in messages. Empty if the request has none.
     pub(crate) key: &'a Bytes,
     pub(crate) effect: Effect<'a>,
 }
 
-/// The way that a request takes.
+/// How a request is executed.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Effect<'a> {
-    /// Goes through the log, and can be repeated only under a request id.
+    /// The request goes through the log, and is safe to retry only with a request ID.
     Write {
-        /// Makes the response from the number in the outcome; none if that takes more.
+        /// Builds the response from the outcome's revision. `None` if the response needs more data.
         respond: Option<fn(u64) -> Response>,
     },
-    /// Is answered from what its key holds now.
+    /// The request is served from the current value of one key.
     Read(Consistency),
-    /// Is answered page by page, from one view of the store.
+    /// The request is served page by page, from one view of the store.
     Stream(&'a Scan),
-    /// Is answered from one view and its history.
+    /// The request is served from one view of the store and its history.
     Query(Consistency),
-    /// Waits for changes.
+    /// The request waits for changes.
     Watch(&'a Poll),
-    /// Goes through the log with others of its kind, and does no harm twice.
+    /// The renewal goes through the log in a batch with other renewals, and is safe to repeat.
     Renew(LeaseId),
 }
 
@@ -506,53 +506,53 @@ impl<'a> Facts<'a> {
         matches!(self.effect, Effect::Write { .. })
     }
 
-    /// The keys that it streams.
+    /// Returns the parameters of the scan, if the request streams keys.
     pub(crate) fn scan(&self) -> Option<&'a Scan> {
         let Effect::Stream(scan) = self.effect else { return None };
         Some(scan)
     }
 }
 
-/// Which keys to read, in order.
+/// The parameters for listing keys in order.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct Scan {
-    /// What they start with; empty for all.
+    /// The prefix of the keys. An empty prefix matches every key.
     pub prefix: Bytes,
-    /// Only keys after this one.
+    /// If set, only keys after this key are listed.
     pub after: Option<Bytes>,
-    /// At most so many; none for all.
+    /// The maximum number of keys, or `None` for no limit.
     pub limit: Option<u64>,
-    /// How much of each.
+    /// How much data to return for each key.
     pub detail: Detail,
-    /// How fresh they must be.
+    /// How fresh the data must be.
     pub consistency: Consistency,
-    /// At which revision.
+    /// The revision to read at.
     pub at: At,
 }
 
-/// Which reads will do.
+/// The consistency level of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Consistency {
-    /// What this node has applied, without a question to another.
+    /// Reads this node's state without contacting other nodes. The result may be stale.
     Local,
-    /// At least everything acknowledged before the request arrived.
+    /// Sees every write that was acknowledged before the request arrived.
     #[default]
     Linearizable,
 }
 
-/// A key with what is stored under it.
+/// A key with its value and metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
     /// The key.
     pub key: Bytes,
-    /// The value; none where only keys were asked for.
+    /// The value, or `None` if only keys were requested.
     pub value: Option<Bytes>,
-    /// When it was last changed; what `--if-revision` compares.
+    /// The revision of the key's last change, which `--if-revision` compares against.
     pub revision: u64,
-    /// When it came into being.
+    /// The revision at which the key was created.
     pub create_revision: u64,
-    /// How often it was written since; 1 at first.
+    /// The number of writes to the key since it was created, starting at 1.
     pub version: u64,
 }
 
@@ -562,7 +562,7 @@ impl Record {
         Record { key, value: has_value.then_some(value), revision, create_revision, version }
     }
 
-    /// As the store keeps it.
+    /// Creates a record from a key and its stored value.
     pub fn new(key: Bytes, stored: KeyValue) -> Record {
         Record {
             key,
@@ -585,13 +585,13 @@ impl From<Record> for KeyValue {
     }
 }
 
-/// Keys in order.
+/// A page of keys, in order.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Page {
-    /// The store's revision at which all of them were read.
+    /// The revision at which the keys were read.
     pub revision: u64,
     /// The keys.
     pub items: Vec<Record>,
-    /// Whether a limit cut the list; the last item's key is where to go on.
+    /// Whether a limit truncated the list. To continue, list the keys after the last item.
     pub more: bool,
 }

@@ -1,8 +1,8 @@
-//! Layout of the rows that the store keeps in its engine.
+//! The binary layout of the rows that the store keeps in its storage engine.
 //!
-//! Numbers are big-endian, so that rows sort as the numbers do. The rows are written by this module
-//! alone; one that cannot be read means that the engine returned something else than it was given,
-//! and the store cannot go on.
+//! Numbers are big-endian, so that keys sort numerically. Only this module encodes these rows. A
+//! row that cannot be decoded therefore means that the engine has corrupted it, and the store
+//! panics.
 
 use super::command::SessionId;
 use super::engine::ReadEngine;
@@ -19,49 +19,52 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// The layout of all rows together, kept in the meta row. A program that finds another one must
-/// convert.
+/// The version of the row format, stored in the meta row. Rows of another version must be
+/// converted.
 const ROWS_VERSION: u8 = 1;
 
-/// The key of the row that changes with every slot, in the meta space.
+/// The key of the meta row, which changes with every slot. It is in `Space::Meta`, like the keys
+/// below.
 pub(super) const META_KEY: Bytes = Bytes::from_static(b"meta");
 
-/// The key of the published trust bundle, in the meta space.
+/// The key of the most recently published trust bundle.
 pub(super) const BUNDLE_KEY: Bytes = Bytes::from_static(b"bundle");
 
-/// The key of the time from which on rows say when a request id was used, in the meta space.
+/// The key of the time at which the store began to timestamp request IDs.
 pub(super) const IDS_TIMED_KEY: Bytes = Bytes::from_static(b"ids timed");
 
-/// The key of the latest leader that an entry named, in the meta space; from cluster version 4 on.
+/// The key of the latest leader term seen in the log. Used at cluster version 4 and later.
 pub(super) const LEADERSHIP_KEY: Bytes = Bytes::from_static(b"leadership");
 
-/// The key of the history's limit and of its node, in the meta space; from cluster version 5 on.
+/// The key of the history's memory limit and the node that set it. Used at cluster version 5 and
+/// later.
 pub(super) const HISTORY_LIMIT_KEY: Bytes = Bytes::from_static(b"history limit");
 
-/// Stands before the prefix of a complete import, in the meta space; from cluster version 5 on.
+/// The key prefix of the records of completed imports. The imported prefix follows it. Used at
+/// cluster version 5 and later.
 pub(super) const IMPORTED_KEY: Bytes = Bytes::from_static(b"imported ");
 
-/// Bytes of the row of the latest leader: configuration, proposal number, incarnation.
+/// The size of an encoded leader term: configuration number, proposal number and incarnation.
 const LEADERSHIP_BYTES: usize = 3 * 8;
 
-/// Bytes of the meta row: the version, seven numbers, the cluster version.
+/// The size of the meta row: the format version, seven numbers and the cluster version.
 const META_BYTES: usize = 1 + 7 * 8 + 2;
 
-/// Bytes of a key's row before the value: three numbers.
+/// The size of the header before a key's value: create revision, modification revision and version.
 pub(super) const KEY_VALUE_BYTES: usize = 3 * 8;
 
-/// In a key's version: eight bytes with the id of its lease follow.
+/// A flag in the header's version field, which indicates that an 8-byte lease ID follows.
 const HAS_LEASE: u64 = 1 << 63;
 
-/// Bytes of an outcome: its kind and a number.
+/// The size of an encoded outcome: its kind and a number.
 const OUTCOME_BYTES: usize = 1 + 8;
 
-/// A row or key with a principal's name. One of a usual length takes no allocation.
+/// A buffer for a row or key that contains a principal's name. Typical names need no allocation.
 pub(super) type Named = SmallVec<[u8; 96]>;
 
 const DAMAGED: &str = "the engine returned a row that the store did not write";
 
-/// How far the store is, and the sums that it would otherwise have to count.
+/// The store's progress, and cached totals that would otherwise require a scan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Meta {
     pub applied: Slot,
@@ -84,7 +87,7 @@ impl Default for Meta {
             keys: 0,
             sessions: 0,
             requests: 0,
-            // What every cluster is formed at.
+            // Every cluster starts at version 1.
             cluster_version: 1,
         }
     }
@@ -116,8 +119,8 @@ impl Meta {
     }
 }
 
-/// Whether a row that came from a file or a peer can be read back here. A store panics over one
-/// that cannot, for its engine never changes rows; so rows from elsewhere are checked first.
+/// Returns whether a row is well formed. The store trusts its engine and panics on malformed rows,
+/// so rows from a file or a peer must pass this check first.
 pub fn has_layout(space: Space, key: &[u8], value: &[u8]) -> bool {
     let is_outcome = |row: &[u8]| {
         let row = <[u8; OUTCOME_BYTES]>::try_from(row);
@@ -140,7 +143,7 @@ pub fn has_layout(space: Space, key: &[u8], value: &[u8]) -> bool {
             let principal = value.get(2 * 8 + 16..);
             key.len() == 8 && principal.is_some_and(|name| std::str::from_utf8(name).is_ok())
         }
-        // In a client's session the digest of the write follows.
+        // In a client's session, the outcome is followed by the digest of the write.
         Space::Outcomes if value.len() == OUTCOME_BYTES + 8 => {
             key.len() == 2 * 8 && is_outcome(&value[..OUTCOME_BYTES])
         }
@@ -153,7 +156,7 @@ pub fn has_layout(space: Space, key: &[u8], value: &[u8]) -> bool {
     }
 }
 
-/// Fills the start of a row.
+/// Writes `numbers` to the start of `row`.
 #[inline]
 fn put_numbers<const N: usize>(numbers: [u64; N], row: &mut [u8]) {
     let words = &mut row.as_chunks_mut().0[..N];
@@ -162,7 +165,7 @@ fn put_numbers<const N: usize>(numbers: [u64; N], row: &mut [u8]) {
     }
 }
 
-/// Reads a row from its start.
+/// A cursor that decodes a row's fields in order.
 struct Row<'a>(&'a [u8]);
 
 impl Row<'_> {
@@ -216,7 +219,7 @@ pub(super) fn decode_bundle(row: Bytes) -> (u64, Bytes) {
 pub(super) fn encode_key_value(numbers: Revisions, value: &[u8]) -> Arc<[u8]> {
     let Revisions { create_revision, mod_revision, version, lease } = numbers;
     let lease_bytes = lease.map_or(0, |_| 8);
-    // Made in its final place: an iterator of known length takes one allocation.
+    // Build the row inside the `Arc`. Collecting an iterator of known length allocates only once.
     let length = KEY_VALUE_BYTES + lease_bytes + value.len();
     let mut whole: Arc<[u8]> = std::iter::repeat_n(0, length).collect();
     let row = Arc::get_mut(&mut whole).expect("it is new");
@@ -228,7 +231,7 @@ pub(super) fn encode_key_value(numbers: Revisions, value: &[u8]) -> Arc<[u8]> {
     whole
 }
 
-/// The numbers of a key's row.
+/// The metadata in a key's row.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Revisions {
     pub create_revision: u64,
@@ -237,7 +240,7 @@ pub(super) struct Revisions {
     pub lease: Option<LeaseId>,
 }
 
-/// A key's row: its numbers, and the value.
+/// Splits a key's row into its metadata and its value.
 pub(super) fn split_key_value(row: &[u8]) -> (Revisions, &[u8]) {
     let mut row = Row(row);
     let (create_revision, mod_revision, version) = (row.u64(), row.u64(), row.u64());
@@ -267,12 +270,12 @@ impl Item {
     }
 }
 
-/// What is known of an open session. In its row the name of its principal follows.
+/// The state of an open session. Its row holds these fields, followed by the principal's name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Session {
-    /// When it ends unless it is used before.
+    /// The time at which the session expires, unless it is used before then.
     pub expires: ClusterTime,
-    /// Outcomes below this sequence number are gone.
+    /// The outcomes below this sequence number have been deleted.
     pub acknowledged_below: u64,
     pub nonce: u128,
 }
@@ -285,14 +288,14 @@ impl Session {
         row
     }
 
-    /// The session, and the name of its principal.
+    /// Returns the session and the name of its principal.
     pub(super) fn decode(row: &[u8]) -> (Session, &[u8]) {
         let mut row = Row(row);
         let (expires, acknowledged_below) = (ClusterTime(row.u64()), row.u64());
         (Session { expires, acknowledged_below, nonce: u128::from_be_bytes(row.array()) }, row.0)
     }
 
-    /// The session, if it is this principal's.
+    /// Decodes the session if it belongs to `principal`.
     pub(super) fn of(principal: &str, row: &[u8]) -> Option<Session> {
         let (session, owner) = Session::decode(row);
         (owner == principal.as_bytes()).then_some(session)
@@ -311,7 +314,7 @@ pub(super) fn decode_number(row: &[u8]) -> u64 {
     Row(row).u64()
 }
 
-/// Two numbers one after the other: session and sequence, time and session, or slot and time.
+/// Encodes two numbers, such as a session ID and a sequence number, or a time and a session ID.
 #[inline]
 pub(super) fn pair(first: u64, second: u64) -> [u8; 16] {
     (u128::from(first) << 64 | u128::from(second)).to_be_bytes()
@@ -328,19 +331,19 @@ pub(super) fn nonce_key(nonce: u128, principal: impl AsRef<[u8]>) -> Named {
     key
 }
 
-/// The id alone: a retry may come through another node, whose session has another principal. Whose
-/// id it is, is part of the id.
+/// Returns the key for a request ID, which already includes the user's name. The key omits the
+/// session's principal, because a retry may arrive through another node's session.
 pub(super) fn request_key(request_id: &str) -> &[u8] {
     request_id.as_bytes()
 }
 
-/// When a request id was used, by its key in the space of ages: the slot, and from the cluster
-/// version on at which ids are timed also the time. None for a key of the slot alone.
+/// Returns when a request ID was used, given its key in `Space::RequestAges`. Returns `None` for a
+/// key written at cluster version 1, which holds only a slot.
 pub(super) fn decode_request_time(age: &[u8]) -> Option<ClusterTime> {
     (age.len() > size_of::<u64>()).then(|| ClusterTime(decode_pair(age).1))
 }
 
-/// The outcome as its kind and one number.
+/// Encodes an outcome as its kind and one number.
 pub(super) fn encode_outcome(OutcomeCode { kind, number }: OutcomeCode) -> [u8; OUTCOME_BYTES] {
     let mut row = [kind; OUTCOME_BYTES];
     put_numbers([number], &mut row[1..]);
@@ -351,7 +354,7 @@ pub(super) fn decode_outcome(row: &[u8]) -> OutcomeCode {
     Row(row).outcome()
 }
 
-/// What a request id was used for, and what became of it.
+/// The operation and the outcome that are stored for a request ID.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct NamedRequest {
     /// The digest of the operation.
@@ -375,7 +378,7 @@ impl NamedRequest {
     }
 }
 
-/// How many sessions each principal has. It follows from the rows, and is not stored.
+/// The number of sessions of each principal. It is derived from the rows, and is not stored.
 #[derive(Debug, Clone, Default)]
 pub(super) struct SessionCounts(BTreeMap<Vec<u8>, u64>);
 

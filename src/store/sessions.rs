@@ -1,29 +1,32 @@
-//! Sessions: what makes a command that is proposed twice execute once.
+//! Sessions and request IDs, which ensure that a command executes once even if it is proposed
+//! twice.
 //!
-//! A session keeps the outcome of each command until the client acknowledges it, so that a
-//! duplicate finds the outcome instead of executing. Outcomes it may no longer keep are therefore
-//! refused, never executed: below what was acknowledged, or under a session that is not there. A
-//! request id does the same for a retry by hand, which comes under another session, for as long as
-//! the table of request ids remembers it. A person may give one id to two different requests, which
-//! no client does with its sequence numbers; the second is refused, because the first one's outcome
-//! would be a lie about it.
+//! **Sessions.** A session stores the outcome of each command until its owner acknowledges it. A
+//! duplicate gets the stored outcome instead of being executed. If the outcome may already have
+//! been deleted, because the sequence number was acknowledged or the session is gone, the command
+//! is rejected.
 //!
-//! Everything ends by rules that all nodes share: sessions by replicated time, and by age when
-//! there are too many; request ids by replicated time as well.
+//! **Request IDs.** A request ID deduplicates retries that arrive in a different session, such as a
+//! manual retry, for as long as the ID is stored. A user may reuse an ID for a different request by
+//! mistake. That request is rejected, because the stored outcome does not apply to it.
 //!
-//! **Sessions of clients.** A client that writes much names a session of its own in its request
-//! ids: see [`ClientSequence`]. Such an id takes no room once the client has acknowledged it.
+//! **Expiry.** All nodes expire sessions and request IDs identically, by replicated time. If there
+//! are too many sessions, the one that has been idle longest is closed.
 //!
-//! **Request ids and the cluster version.** At cluster version 1 the store drops an id as soon as
-//! [`REQUEST_IDS_MAX`] newer ones exist. Under load that takes seconds, and a retry that comes
-//! later is executed again. From [`TIMED_IDS_VERSION`] on the store keeps every id for
-//! [`REQUEST_ID_KEPT_MIN`], and refuses new ids while [`REQUEST_IDS_FULL`] exist. Programs that
-//! know only version 1 run beside newer ones until the version is raised, and their stores have to
-//! stay equal: so the rule of version 1 stays, row for row.
+//! **Client sessions.** Sessions normally belong to nodes. A client that writes often can have its
+//! own session, which it identifies in its request IDs; see [`ClientSequence`]. Such an ID uses no
+//! space once the client has acknowledged it.
 //!
-//! Rows of version 1 do not say when an id was used. Once the version is raised, these ids count as
-//! used at the time of the raise. That keeps them longer than necessary, never shorter, and the
-//! slot that raises the version writes one row and not 65,536.
+//! **Cluster versions.** At cluster version 1, the store drops a request ID as soon as
+//! [`REQUEST_IDS_MAX`] newer IDs exist. Under load that takes seconds, and a later retry is
+//! executed again. At [`TIMED_IDS_VERSION`] and later, the store keeps every ID for at least
+//! [`REQUEST_ID_KEPT_MIN`], and rejects new IDs while it holds [`REQUEST_IDS_FULL`] of them. The
+//! old rule must be preserved exactly, because until the version is raised, the store must stay
+//! identical to the stores of older releases.
+//!
+//! IDs stored at version 1 have no timestamp, and are treated as if they were used when the version
+//! was raised. This may keep them longer than necessary, but raising the version then writes one
+//! row instead of 65,536.
 
 use super::command::{SESSION_WINDOW, SessionId};
 use super::digest::operation_digest;
@@ -46,60 +49,62 @@ use crate::paxos::ballot::{ClusterTime, Slot};
 use bytes::Bytes;
 use std::ops::Bound;
 
-/// A session that was not used for this long ends, in nanoseconds of replicated time. A client that
-/// was cut off or stopped for a coffee still finds its outcomes; a client that is gone costs its
-/// memory no longer.
+/// The idle time after which a session expires, in nanoseconds of replicated time. It is long
+/// enough for a client to find its outcomes after a brief disconnection or pause, and limits how
+/// long a dead client uses memory.
 pub const SESSION_TTL: u64 = 10 * 60 * 1_000_000_000;
 
-/// How much of its time to live a session may have lost before use renews it: often enough to be
-/// exact within an eighth, seldom enough that a busy session's row of the expiry space does not
-/// move with each command.
+/// Using a session extends its expiry only if that adds at least this much time. The expiry is then
+/// accurate to an eighth of the TTL, and a busy session does not rewrite its expiry row for every
+/// command.
 const SESSION_RENEW_STEP: u64 = SESSION_TTL / 8;
 
-/// How many sessions may be open. A few hundred nodes and their applications stay far below; beyond
-/// it the one that was idle longest ends, so that a client which opens sessions without end harms
-/// idle ones first.
+/// The maximum number of open sessions, far more than a few hundred nodes and their applications
+/// need. At the limit, the session that has been idle longest is closed, so a client that leaks
+/// sessions affects idle sessions first.
 pub const SESSIONS_MAX: u64 = 4096;
 
-/// The youngest request ids, which are kept whatever their age, unless a node needs their memory.
-/// With a thousand such requests a minute they reach back an hour, far enough for most retries by
-/// hand.
+/// The number of most recent request IDs that are kept regardless of age, unless a node needs the
+/// memory. At a thousand IDs per minute they cover an hour, which is enough for most manual
+/// retries.
 pub const REQUEST_IDS_MAX: u64 = 65_536;
 
-/// How long after its arrival a node may propose a write that has a request id, in nanoseconds,
-/// whatever the timeout of the write. Several changes of leader fit into it.
+/// How long a node may keep proposing a write that has a request ID, in nanoseconds since the write
+/// arrived. This applies regardless of the write's timeout, and allows for several leader changes.
 pub const REQUEST_ID_PROPOSED_MAX: u64 = 60 * 1_000_000_000;
 
-/// How long a request id is kept at least, in nanoseconds of replicated time. It must be longer
-/// than [`REQUEST_ID_PROPOSED_MAX`]: a copy of the write that is proposed after its id was dropped
-/// would be executed again.
+/// The minimum retention period of a request ID, in nanoseconds of replicated time. It must exceed
+/// [`REQUEST_ID_PROPOSED_MAX`], because a duplicate proposed after its ID was dropped would be
+/// executed again.
 pub const REQUEST_ID_KEPT_MIN: u64 = 120 * 1_000_000_000;
 
 const _: () = assert!(REQUEST_ID_KEPT_MIN > REQUEST_ID_PROPOSED_MAX);
 
-/// How many request ids there may be. A write with another id is refused then, and not executed.
-/// Only clients that use more than 8,300 new ids a second, for two minutes, get there.
+/// The maximum number of stored request IDs. At the limit, writes with new IDs are rejected.
+/// Reaching it takes more than 8,300 new IDs per second for two minutes.
 pub const REQUEST_IDS_FULL: u64 = 1_000_000;
 
-/// How many request ids one slot drops. A slot adds one at most, so the table shrinks under load
-/// too, and no slot takes much longer than the others.
+/// The maximum number of request IDs that an ordinary slot drops. A slot adds at most one ID, so
+/// the table can shrink even under load, without making any slot slow.
 const IDS_DROPPED_MAX: u64 = 4;
 
-/// How many request ids a slot drops that was proposed for this: about a millisecond of work.
+/// The maximum number of request IDs that a dedicated cleanup entry drops: about 1 ms of work.
 const IDS_DROPPED_ON_REQUEST_MAX: usize = 1024;
 
-/// Clients open no session while so many are open, so that they end none of a node.
+/// Clients cannot open sessions once this many are open, so that they never evict a node's session.
 const CLIENT_SESSIONS_MAX: u64 = SESSIONS_MAX / 4 * 3;
 
-/// A request id of the form `session-NONCE-SEQUENCE-ACKNOWLEDGED`.
+/// A request ID of the form `session-NONCE-SEQUENCE-ACKNOWLEDGED`, which refers to a client
+/// session.
 ///
-/// Sequence 0 is an ordinary id whose write also opens the session. Below cluster version 4 all of
-/// them are ordinary ids, so a client need not know the version.
+/// Sequence 0 is treated as an ordinary request ID, and its write also opens the session. Before
+/// cluster version 4, all of these IDs are treated as ordinary, so a client need not know the
+/// version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ClientSequence {
     pub(crate) nonce: u128,
     pub(crate) sequence: u64,
-    /// The client will not ask again for anything below this sequence.
+    /// The client will not retry any request with a lower sequence number.
     pub(crate) acknowledged_below: u64,
 }
 
@@ -108,7 +113,7 @@ impl ClientSequence {
         format!("session-{:032x}-{}-{}", self.nonce, self.sequence, self.acknowledged_below)
     }
 
-    /// The numbers in an id as a client sent it.
+    /// Parses a request ID in the form that the client sent.
     pub(crate) fn parse(id: &str) -> Option<ClientSequence> {
         let (nonce, numbers) = id.strip_prefix("session-")?.split_at_checked(32)?;
         let (sequence, acknowledged) = numbers.strip_prefix('-')?.split_once('-')?;
@@ -119,15 +124,16 @@ impl ClientSequence {
         })
     }
 
-    /// The numbers in an id as a command carries it, if they count at this cluster version.
+    /// Parses a request ID that is prefixed with the user's name, as it is in a command. Returns
+    /// `None` if `cluster_version` does not support client sessions.
     pub(crate) fn of(scoped_id: &str, cluster_version: u16) -> Option<ClientSequence> {
         let (_, id) = scoped_id.split_once('\n').filter(|_| cluster_version >= HISTORY_VERSION)?;
         ClientSequence::parse(id)
     }
 }
 
-/// Whether a write with this id was applied, as far as the store remembers. From cluster version 4
-/// on.
+/// Returns whether the store has a record of applying a write with this request ID. Requires
+/// cluster version 4.
 pub(super) fn was_used(rows: &impl ReadEngine, scoped_id: &str) -> bool {
     let in_session = || {
         let ClientSequence { nonce, sequence, .. } =
@@ -139,13 +145,14 @@ pub(super) fn was_used(rows: &impl ReadEngine, scoped_id: &str) -> bool {
     rows.peek(Space::Requests, request_key(scoped_id), |_| ()).or_else(in_session).is_some()
 }
 
-/// Whether any certificate may have its share of the sessions.
+/// Returns whether so many sessions are open that some certificate may have reached its fair share.
 pub(super) fn is_short_of_sessions(meta: &Meta) -> bool {
     let free = CLIENT_SESSIONS_MAX.saturating_sub(meta.sessions);
     !Stake::alone(meta.sessions).is_below(Stake::USUAL_TIMES, free)
 }
 
-/// Whether the client of this id gets another session. Its write is executed in any case.
+/// Returns whether the client that owns this request ID may open another session. Its write is
+/// executed either way.
 pub(super) fn has_room_for_session(counts: &SessionCounts, meta: &Meta, scoped_id: &str) -> bool {
     let is_shared = meta.cluster_version >= TENANTS_VERSION;
     let held = if is_shared { counts.held_by(client_of(scoped_id)) } else { 0 };
@@ -153,12 +160,14 @@ pub(super) fn has_room_for_session(counts: &SessionCounts, meta: &Meta, scoped_i
     Stake::alone(held).is_below(Stake::USUAL_TIMES, free)
 }
 
-/// The principal of a client's own session. With the line feed, it is the name of no node.
+/// Returns the principal of a client session: the user's name followed by a newline. The newline
+/// keeps it distinct from every node name.
 fn client_of(scoped_id: &str) -> &str {
     &scoped_id[..=scoped_id.find('\n').unwrap_or_default()]
 }
 
-/// Whether a request id was kept for as long as promised, by its key in [`Space::RequestAges`].
+/// Returns whether a request ID is past its minimum retention period. `age` is its key in
+/// [`Space::RequestAges`].
 pub(super) fn is_old_id(engine: &impl ReadEngine, age: &Bytes, now: ClusterTime) -> bool {
     let used = decode_request_time(age).unwrap_or_else(|| {
         let raised = engine.get(Space::Meta, &IDS_TIMED_KEY);
@@ -169,7 +178,7 @@ pub(super) fn is_old_id(engine: &impl ReadEngine, age: &Bytes, now: ClusterTime)
 }
 
 impl<E: Engine> Writer<'_, E> {
-    /// Ends the sessions whose time has come.
+    /// Closes the sessions that have expired.
     pub(super) fn expire_sessions(&mut self) {
         let now = self.meta.time;
         let soonest = self.peek_first(Space::Expiries, decode_pair);
@@ -209,8 +218,8 @@ impl<E: Engine> Writer<'_, E> {
         Outcome::SessionOpened(id)
     }
 
-    /// Runs `execute` unless the command was executed before or may not be; keeps and returns the
-    /// outcome.
+    /// Runs `execute`, and stores and returns its outcome. A duplicate command gets the stored
+    /// outcome instead, and a command that cannot be deduplicated is rejected.
     pub(super) fn once(
         &mut self,
         slot: Slot,
@@ -229,7 +238,8 @@ impl<E: Engine> Writer<'_, E> {
         })
     }
 
-    /// `digest` is kept after the outcome, and tells a repetition from another write.
+    /// Deduplicates a command by its sequence number. If `digest` is given, it is stored with the
+    /// outcome, to distinguish a retry from a different write with the same number.
     fn once_in_session(
         &mut self,
         principal: &str,
@@ -255,7 +265,7 @@ impl<E: Engine> Writer<'_, E> {
             return Outcome::WindowFull;
         }
         let outcome = execute(self);
-        // A command that closed its session leaves nothing behind.
+        // A command that closed its session stores no outcome.
         if outcome != Outcome::SessionClosed && !planted!(OutcomeNotKept) {
             let outcome = OutcomeCode::of(outcome, self.meta.cluster_version);
             match digest.map(|operation| NamedRequest { operation, outcome }) {
@@ -286,7 +296,7 @@ impl<E: Engine> Writer<'_, E> {
         }
         let digest = operation_digest(&command.operation);
         let Some(id) = self.peek(Space::Nonces, &nonce_key(nonce, client), decode_number) else {
-            // It may have been executed before the cluster version was raised.
+            // The write may have run with an ordinary request ID before the version was raised.
             let first = self.peek(Space::Requests, request_id.as_bytes(), NamedRequest::decode);
             return match first {
                 Some(first) if first.operation == digest => {
@@ -323,7 +333,7 @@ impl<E: Engine> Writer<'_, E> {
                 Outcome::RequestIdReused
             };
         }
-        // Asked before it executes: the slot that raises the version follows the old rule.
+        // Check before executing, so that the command that raises the version follows the old rule.
         let is_timed = self.meta.cluster_version >= TIMED_IDS_VERSION;
         if is_timed && self.meta.requests >= REQUEST_IDS_FULL {
             return Outcome::RequestIdsFull;
@@ -345,7 +355,7 @@ impl<E: Engine> Writer<'_, E> {
         outcome
     }
 
-    /// Makes room for one more id, by the rule of cluster version 1.
+    /// Drops the oldest request ID if the table is full. This is the rule of cluster version 1.
     fn drop_oldest_id_if_full(&mut self) {
         if self.meta.requests >= REQUEST_IDS_MAX {
             let oldest = self.range(Space::RequestAges, Bound::Unbounded).next();
@@ -360,7 +370,8 @@ impl<E: Engine> Writer<'_, E> {
         self.meta.requests -= 1;
     }
 
-    /// Drops a few of the request ids that are neither among the youngest nor young.
+    /// Drops a few request IDs that are past their retention period, keeping the newest
+    /// `REQUEST_IDS_MAX`.
     pub(super) fn expire_request_ids(&mut self) {
         let surplus = self.meta.requests.saturating_sub(REQUEST_IDS_MAX);
         if surplus == 0 || self.meta.cluster_version < TIMED_IDS_VERSION {
@@ -369,7 +380,8 @@ impl<E: Engine> Writer<'_, E> {
         self.drop_oldest_ids(surplus.min(IDS_DROPPED_MAX) as usize);
     }
 
-    /// Drops request ids that were kept for as long as promised, even among the youngest.
+    /// Drops request IDs that are past their retention period, even among the newest
+    /// `REQUEST_IDS_MAX`.
     pub(super) fn drop_old_request_ids(&mut self) {
         if self.meta.cluster_version >= TIMED_IDS_VERSION {
             self.drop_oldest_ids(IDS_DROPPED_ON_REQUEST_MAX);
@@ -387,7 +399,7 @@ impl<E: Engine> Writer<'_, E> {
         }
     }
 
-    /// The cluster version is [`TIMED_IDS_VERSION`] from now on.
+    /// Records the time at which the cluster version reached [`TIMED_IDS_VERSION`].
     pub(super) fn begin_to_time_ids(&mut self) {
         self.put(Space::Meta, &IDS_TIMED_KEY, &number_key(self.meta.time.0));
     }
@@ -400,7 +412,7 @@ impl<E: Engine> Writer<'_, E> {
         ClusterTime(self.meta.time.0.saturating_add(SESSION_TTL))
     }
 
-    /// Renews the session and forgets the outcomes that the client has seen.
+    /// Extends the session's expiry, and deletes the acknowledged outcomes.
     fn use_session(
         &mut self,
         id: SessionId,
@@ -424,7 +436,7 @@ impl<E: Engine> Writer<'_, E> {
         }
     }
 
-    /// Forgets the session's outcomes with sequence numbers below `end`.
+    /// Deletes the session's outcomes with sequence numbers below `end`.
     fn forget_outcomes(&mut self, id: SessionId, end: u64) {
         let first = pair(id.0, 0);
         while let Some((session, sequence)) = self.peek_from(Space::Outcomes, &first, decode_pair)
@@ -434,15 +446,16 @@ impl<E: Engine> Writer<'_, E> {
         }
     }
 
-    /// The sequence numbers of the session's outcomes, but for the highest possible one.
+    /// Returns the sequence numbers of the session's stored outcomes, excluding `u64::MAX`.
     pub(super) fn sequences(&self, id: SessionId) -> Vec<u64> {
         let first = pair(id.0, 0);
         let keys = self.keys(Space::Outcomes, Bound::Included(&first)).map(|key| decode_pair(&key));
         keys.take_while(|key| *key < (id.0, u64::MAX)).map(|(_, sequence)| sequence).collect()
     }
 
-    /// Ends a session that is there, and forgets all it knew. `sequences` are those that it had
-    /// before the command: as in older programs, the digest counts a deletion for each.
+    /// Closes an open session and deletes its rows. `sequences` must list the outcomes that it had
+    /// before the current command. Each of them adds a deletion to the store's digest, which must
+    /// match that of older releases.
     pub(super) fn end_session(&mut self, id: SessionId, sequences: &[u64]) {
         let row = self.get(Space::Sessions, &session_key(id)).expect("only open sessions end");
         let (session, principal) = Session::decode(&row);

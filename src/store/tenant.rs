@@ -1,21 +1,22 @@
-//! The name under which a client shares a cluster with others.
+//! Tenants: the identities among which a cluster's shared resources are divided.
 
 use super::leases::scope::{LoginName, Requester};
 use std::fmt;
 use std::sync::Arc;
 
-/// The user of root and of the node's own account.
+/// The user name for local connections from root or from the node's own Unix account.
 pub(crate) const LOCAL: &str = "local";
 
-/// The users of a host's accounts begin with this.
+/// The prefix of the user names for other Unix accounts on a node's host.
 const ACCOUNT: &str = "unix:";
 
-/// A user, or a user of a sidecar. The second is written `via:CERTIFICATE/NAME`.
+/// An authenticated user, or a user on whose behalf a sidecar sends requests. A sidecar's user is
+/// displayed as `via:CERTIFICATE/NAME`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Tenant {
-    /// The user that has logged in at the node.
+    /// The user that authenticated to the node.
     pub(crate) certificate: Arc<str>,
-    /// The user that it speaks for. Any certificate may claim any name here.
+    /// The sidecar's user. The name is not verified: any certificate may claim any name.
     pub(crate) user: Option<LoginName>,
 }
 
@@ -24,13 +25,14 @@ impl Tenant {
         Tenant { certificate: name.into(), user: None }
     }
 
-    /// The login name of a program on a node's host is only shown, and makes no tenant.
+    /// Returns a client's tenant. For clients on a node's host, `login` is only informational and
+    /// is ignored.
     pub(crate) fn of(user: &Arc<str>, login: Option<&LoginName>) -> Tenant {
         let is_on_host = **user == *LOCAL || user.starts_with(ACCOUNT);
         Tenant { certificate: Arc::clone(user), user: login.filter(|_| !is_on_host).cloned() }
     }
 
-    /// As rows and messages hold it.
+    /// Builds a tenant from the two names stored in a row or a message.
     pub(crate) fn from_names(certificate: &str, user: Option<&str>) -> Tenant {
         Tenant {
             user: user.and_then(|it| LoginName::new(it.as_bytes())),
@@ -42,7 +44,7 @@ impl Tenant {
         (self.certificate.to_string(), self.user.as_ref().map(|it| it.as_str().to_owned()))
     }
 
-    /// Whether this is its whole name, or that of its certificate.
+    /// Returns whether `name` is this tenant's full name or its certificate's name.
     pub(crate) fn is_covered_by(&self, name: &str) -> bool {
         let user =
             || name.strip_prefix("via:")?.strip_prefix(&*self.certificate)?.strip_prefix('/');
@@ -50,7 +52,8 @@ impl Tenant {
             || self.user.as_ref().is_some_and(|it| user() == Some(it.as_str()))
     }
 
-    /// The same for a filter, which may also give the bare name of a sidecar's user.
+    /// Like `is_covered_by`, but also matches the bare name of a sidecar's user. Used for search
+    /// filters.
     pub(crate) fn is_found_by(&self, name: &str) -> bool {
         self.is_covered_by(name) || self.user.as_ref().is_some_and(|it| it.as_str() == name)
     }
@@ -62,7 +65,7 @@ impl Requester {
     }
 }
 
-/// Not escaped: a name may hold any character.
+/// Writes the name without escaping, although it may contain any character.
 impl fmt::Display for Tenant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.user {
@@ -79,24 +82,26 @@ impl Tenant {
     }
 }
 
-/// How much a tenant holds of a table that all stores share.
+/// A tenant's usage of a replicated table with limited capacity, such as the sessions.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Stake {
     pub(crate) own: u64,
-    /// With all other users of its certificate.
+    /// The combined usage of all tenants with the same certificate, including this tenant.
     pub(crate) of_certificate: u64,
 }
 
 impl Stake {
-    /// A tenant alone gets eight ninths of a table, and two get eight seventeenths each.
+    /// The usual `times` for `is_below`. It lets one tenant fill 8/9 of a table, or two tenants
+    /// 8/17 each.
     pub(crate) const USUAL_TIMES: u64 = 8;
 
     pub(crate) fn alone(own: u64) -> Stake {
         Stake { own, of_certificate: own }
     }
 
-    /// Whether the mean of both amounts is below so many times what is free. So those that hold
-    /// most stop first, and leave room for the next user and for the next certificate.
+    /// Returns whether the tenant may use more: the mean of `own` and `of_certificate` must be
+    /// below `times × free`. The heaviest users therefore reach their limit first, which leaves
+    /// capacity for other users and certificates.
     pub(crate) fn is_below(self, times: u64, free: u64) -> bool {
         self.own.midpoint(self.of_certificate) < free.saturating_mul(times)
     }

@@ -1,5 +1,5 @@
-//! Commands of the cluster itself, from cluster version 4 on. They have no session and no outcome,
-//! and applying one twice does no harm.
+//! Maintenance commands that the nodes themselves propose, at cluster version 4 and later. Unlike
+//! client commands, they have no session or outcome, and are safe to apply twice.
 
 use super::engine::{Engine, Space};
 use super::rows::{HISTORY_LIMIT_KEY, pair};
@@ -7,30 +7,32 @@ use super::versions::{BUDGET_VERSION, REVISION_JUMP_VERSION};
 use super::writer::Writer;
 use crate::paxos::ballot::NodeId;
 
-/// A command of the cluster itself.
+/// A maintenance command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Upkeep {
-    /// A store reports the cluster version to the nodes that have none.
+    /// Announces the cluster version to the nodes that store no data.
     Version(u16),
-    /// A node needs the memory of request ids that were kept for as long as promised.
+    /// Frees memory by dropping request IDs that are past their minimum retention period.
     DropRequestIds,
-    /// After an unsafe recovery: revisions continue from this one, unless they are higher already.
+    /// Raises the revision to at least this value, after an unsafe recovery.
     RevisionJump(u64),
-    /// The history is too old or too large: the changes before this revision are dropped.
+    /// Drops the changes before this revision, because the history is too old or too large.
     Compact(u64),
-    /// More leases are due than the slots so far could end.
+    /// Provides another slot for expiring leases, when more are overdue than earlier slots could
+    /// handle.
     EndLeases,
-    /// From cluster version 5 on: each slot first compacts the history to this limit.
+    /// Sets the memory limit to which the history is compacted before each slot. Requires cluster
+    /// version 5.
     HistoryLimit(HistoryLimit),
 }
 
-/// The smallest limit that the settings of any node with a store give the history.
+/// The history's memory limit, which is the lowest limit configured on any learner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct HistoryLimit {
-    /// Whose settings they are; it alone may raise the limit while it keeps a store.
+    /// The node that set the limit. While it remains a learner, only it may raise the limit.
     pub(crate) node: NodeId,
-    /// The memory that the history may take.
+    /// The limit in bytes.
     pub bytes: u64,
 }
 
@@ -45,7 +47,8 @@ impl<E: Engine> Writer<'_, E> {
             }
             Upkeep::DropRequestIds => self.drop_old_request_ids(),
             Upkeep::RevisionJump(_) if planted!(RevisionsRepeat) => {}
-            // A recovery without a store does not know the version; older programs skip this.
+            // Older releases skip this command. It can still appear in the log, because a recovery
+            // on a non-learner does not know the cluster version.
             Upkeep::RevisionJump(_) if self.meta.cluster_version < REVISION_JUMP_VERSION => {}
             Upkeep::RevisionJump(to) if to <= self.meta.revision => {}
             Upkeep::RevisionJump(to) => {

@@ -1,46 +1,48 @@
-//! The table of cluster versions: the first one at which each feature is on.
+//! The cluster version at which each feature is enabled.
 //!
-//! The cluster version is part of the replicated state. A number here never changes, and a new
-//! feature takes a new one; see `docs/internals/formats.md`.
+//! The cluster version is part of the replicated state. These numbers never change, and a new
+//! feature gets a new version. See `docs/internals/formats.md`.
 
-/// Request ids are kept by time.
+/// Request IDs are retained for a minimum time, rather than only up to a count.
 pub const TIMED_IDS_VERSION: u16 = 2;
 
-/// Nodes take snapshots, logs are truncated, and members change.
+/// Snapshots, log truncation and membership changes are enabled.
 pub const SNAPSHOTS_VERSION: u16 = 3;
 
-/// The store's rows hold all trust bundles.
+/// The store keeps earlier trust bundles as well as the latest one.
 pub const BUNDLES_VERSION: u16 = 3;
 
 /// The store has history, transactions and leases.
 pub(crate) const HISTORY_VERSION: u16 = 4;
 
-/// Entries name the ballot that first proposed them, and the leader keeps replicated time running.
+/// Entries record the ballot that first proposed them, and the leader advances replicated time even
+/// without writes.
 pub(crate) const COORDINATION_VERSION: u16 = 4;
 
-/// Revisions can jump.
+/// An unsafe recovery can raise the revision, so that the revisions of lost writes are not reused.
 pub(crate) const REVISION_JUMP_VERSION: u16 = 4;
 
-/// The store itself enforces the budgets, judges the right to a lease and bounds its history.
+/// The state machine enforces transaction cost limits, lease permissions and the history's size
+/// limit.
 pub(crate) const BUDGET_VERSION: u16 = 5;
 
-/// The log holds the steps of an import.
+/// The steps of an import are recorded in the log.
 pub(crate) const IMPORT_STEPS_VERSION: u16 = 5;
 
 /// Every node can read sparse segments of the log.
 pub(crate) const SPARSE_SEGMENTS_VERSION: u16 = 5;
 
-/// Nodes measure the lines between them, and tell the leader.
+/// Nodes measure the links between them, and report the results to the leader.
 pub(crate) const SITES_VERSION: u16 = 6;
 
-/// A lease records the user of a sidecar that was granted it.
+/// A lease granted through a sidecar records which of the sidecar's users requested it.
 pub(crate) const TENANTS_VERSION: u16 = 6;
 
-/// The record of an import says where its source was serving.
+/// The record of a completed import includes the addresses of the source store.
 pub(crate) const IMPORT_SOURCES_VERSION: u16 = 6;
 
-/// One command grants a lease and joins the queue of a lock under it.
+/// A single command can grant a lease and use it to join a lock's queue.
 pub(crate) const CONTEND_VERSION: u16 = 6;
 
-/// The highest of them.
+/// The highest cluster version that this release supports.
 pub(crate) const NEWEST: u16 = 6;

@@ -1,4 +1,4 @@
-//! The store as it was at one slot, for readers that do not wait for it.
+//! Point-in-time views of the store, which can be read while the store applies further entries.
 
 use super::engine::{ReadEngine, Space};
 use super::history::History;
@@ -10,8 +10,7 @@ use std::ops::Bound;
 
 pub use super::range::KeyValue;
 
-/// An immutable state of the store. Cheap to make and to clone, and as consistent as the slot it
-/// was made at.
+/// A consistent, immutable view of the store at one slot. It is cheap to create and to clone.
 #[derive(Debug, Clone)]
 pub struct View<S> {
     snapshot: S,
@@ -28,7 +27,8 @@ impl<S: ReadEngine> View<S> {
         &self.history
     }
 
-    /// The same keys, for a reader that may be slow and has no use for their history.
+    /// Returns a copy without the history, so that a slow reader does not keep the history in
+    /// memory.
     pub(crate) fn without_history(&self) -> View<S>
     where
         S: Clone,
@@ -36,7 +36,7 @@ impl<S: ReadEngine> View<S> {
         View::new(self.snapshot.clone(), self.meta, History::after(self.meta.revision))
     }
 
-    /// The same keys, with only the history that a read at this revision or a later one needs.
+    /// Returns a copy with only the history needed to read at `revision` or later.
     pub(crate) fn since(&self, revision: u64) -> View<S>
     where
         S: Clone,
@@ -56,17 +56,17 @@ impl<S: ReadEngine> View<S> {
         self.meta.cluster_version
     }
 
-    /// The rows, for a snapshot on disk.
+    /// Returns the raw rows, for example to write a snapshot to disk.
     pub fn rows(&self) -> &S {
         &self.snapshot
     }
 
-    /// What the key holds.
+    /// Returns the value and metadata of `key`.
     pub fn get(&self, key: &[u8]) -> Option<KeyValue> {
         self.snapshot.get(Space::Keys, key).map(decode_key_value)
     }
 
-    /// The keys that begin with `prefix` and come after `after`, in order, at most `limit` of them.
+    /// Returns up to `limit` keys that start with `prefix` and are greater than `after`, in order.
     pub fn list(
         &self,
         prefix: &[u8],
@@ -84,27 +84,27 @@ impl<S: ReadEngine> View<S> {
             .collect()
     }
 
-    /// How many changes to keys were made since genesis.
+    /// Returns the view's revision, which increases with every write that changes keys.
     pub fn revision(&self) -> u64 {
         self.meta.revision
     }
 
-    /// The last slot that this state includes.
+    /// Returns the last slot that this view includes.
     pub fn applied(&self) -> Slot {
         self.meta.applied
     }
 
-    /// The replicated time at that slot.
+    /// Returns the replicated time at the view's last slot.
     pub fn time(&self) -> ClusterTime {
         self.meta.time
     }
 
-    /// How many keys there are.
+    /// Returns the number of keys.
     pub fn count(&self) -> u64 {
         self.meta.keys
     }
 
-    /// How many sessions are open.
+    /// Returns the number of open sessions.
     pub fn sessions(&self) -> u64 {
         self.meta.sessions
     }

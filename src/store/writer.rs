@@ -1,7 +1,7 @@
-//! Makes the changes of one slot, and keeps the digest of them.
+//! Writes the changes of one log slot to the storage engine, and adds them to the store's digest.
 //!
-//! An engine that [writes in place](Engine::WRITES_IN_PLACE) gets each change at once. For any
-//! other the changes are collected in a draft, and committed as one batch.
+//! An engine that [writes in place](Engine::WRITES_IN_PLACE) receives each change immediately. For
+//! other engines, the changes are buffered and committed as one batch.
 
 use super::bundles::EarlyBundles;
 use super::cost::BYTES_PER_UNIT;
@@ -19,13 +19,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// Rows that are read at a time from a range which is being deleted.
+/// The number of rows read at a time while deleting a range.
 const DRAINED_ROWS: usize = 256;
 
-/// A key, the row that it had, and the row that it has now.
+/// A changed key, with its old row and its new row.
 pub(super) type ChangedKey = (Arc<[u8]>, [Option<Row>; 2]);
 
-/// An engine while a slot is applied to it. Reads see the changes so far.
+/// Wraps an engine while a slot is being applied. Reads see the changes made so far.
 pub(super) struct Writer<'a, E> {
     engine: &'a mut E,
     /// The changed rows of each space; empty for an engine that writes in place.
@@ -33,30 +33,30 @@ pub(super) struct Writer<'a, E> {
     digest: Digest,
     changed_rows: usize,
     changed_bytes: usize,
-    /// Work beside that of the changes.
+    /// The work spent on reads, in the units of the `cost` module.
     pub read_work: u64,
-    /// The client of the slot's command.
+    /// The client that sent the slot's command.
     pub requester: Option<&'a Requester>,
-    /// The leases that the command has taken keys from.
+    /// The leases from which the command has detached keys.
     pub left_leases: BTreeSet<LeaseId>,
     changed_keys: &'a mut Vec<ChangedKey>,
-    /// The sums as they will be.
+    /// The store's metadata, including the changes made so far.
     pub meta: Meta,
     pub leases: LeaseTotals,
     leases_before: LeaseTotals,
     /// The oldest revision that can be read.
     pub oldest: u64,
     edits: HistoryEdits,
-    /// Trust bundles that are in no row yet.
+    /// Trust bundles that are kept only in memory until the cluster version allows storing them.
     pub early_bundles: &'a mut EarlyBundles,
     pub sessions: &'a mut SessionCounts,
 }
 
-/// What a slot does to the history beside adding its changes of keys.
+/// The information, other than the changed keys, that is needed to update the history after a slot.
 #[derive(Debug, Default)]
 pub(super) struct HistoryEdits {
-    /// Revisions of leases that ran out, each with the number of keys changed by its end. The
-    /// other changes are the command's.
+    /// For each lease that expired in this slot, the length of `changed_keys` after the expiry, and
+    /// the expiry's revision. The remaining changes belong to the command.
     pub own_revisions: Vec<(usize, u64)>,
     /// The changes before this revision are dropped.
     pub keep_from: u64,
@@ -94,13 +94,13 @@ impl<'a, E: Engine> Writer<'a, E> {
         }
     }
 
-    /// Comes after the slot's time has passed, and before its first change.
+    /// Starts a slot. Call this after advancing the time, and before making any change.
     pub(super) fn begin(&mut self, slot: Slot) {
         self.meta.applied = slot;
         self.digest.words([slot.0, self.meta.time.0]);
     }
 
-    /// Calls `remove` for each row in a range, in order. It must delete the row.
+    /// Calls `remove` for each row in a range, in order. `remove` must delete the row.
     pub(super) fn drain(
         &mut self,
         space: Space,
@@ -122,12 +122,13 @@ impl<'a, E: Engine> Writer<'a, E> {
         }
     }
 
-    /// The client of the slot's command; a nameless one that may write all if the entry names none.
+    /// Returns the client that sent the slot's command. If the entry has no client, returns an
+    /// anonymous client that may write all keys.
     pub(super) fn requester(&self) -> Requester {
         self.requester.cloned().unwrap_or_default()
     }
 
-    /// The work of the slot so far.
+    /// Returns the work done for this slot so far.
     pub(super) fn work(&self) -> u64 {
         self.changed_rows as u64 + self.changed_bytes as u64 / BYTES_PER_UNIT + self.read_work
     }
@@ -136,12 +137,14 @@ impl<'a, E: Engine> Writer<'a, E> {
         self.changed_rows
     }
 
-    /// The keys that were changed so far belong to no client.
+    /// Attributes the key changes made so far to a lease expiry, rather than to the command's
+    /// client.
     pub(super) fn end_own_revision(&mut self) {
         self.edits.own_revisions.push((self.changed_keys.len(), self.meta.revision));
     }
 
-    /// Drops the history before this revision; with the next revision, all of it.
+    /// Drops the history before revision `keep_from`. A value above the current revision drops all
+    /// of it.
     pub(super) fn compact(&mut self, keep_from: u64) {
         let keep_from = keep_from.min(self.meta.revision.saturating_add(1));
         self.edits.keep_from = self.edits.keep_from.max(keep_from);
@@ -162,7 +165,7 @@ impl<'a, E: Engine> Writer<'a, E> {
         self.digest.change(space, key, value);
     }
 
-    /// For all spaces but that of the keys.
+    /// Writes a row. For `Space::Keys`, use `write_key` instead.
     pub(super) fn put(&mut self, space: Space, key: &[u8], value: &[u8]) {
         self.count_change(space, key, Some(value));
         self.write_row(space, key, Some(value));
@@ -176,8 +179,8 @@ impl<'a, E: Engine> Writer<'a, E> {
         self.write_row(space, key, None);
     }
 
-    /// Gives a key the row that `make` makes of its present one, and returns both rows.
-    /// [`Writer::key_written`] must follow.
+    /// Replaces a key's row with the result of calling `make` on its current row, and returns the
+    /// old and the new row. The caller must then call [`Writer::key_written`].
     pub(super) fn write_key(
         &mut self,
         key: &[u8],
@@ -198,14 +201,14 @@ impl<'a, E: Engine> Writer<'a, E> {
         self.changed_keys.push((key.into(), [before, Some(after)]));
     }
 
-    /// Ends a slot, and returns its sums.
+    /// Commits the slot, and returns the updated metadata, lease totals and history edits.
     pub(super) fn finish(mut self) -> ((Meta, LeaseTotals), HistoryEdits) {
         self.write_lease_totals();
         self.meta.digest = self.digest.0;
         self.commit()
     }
 
-    /// Ends changes between two slots, which are no part of the digest.
+    /// Commits changes made outside any slot. They are not included in the digest.
     pub(super) fn finish_between_slots(mut self) {
         self.write_lease_totals();
         self.commit();

@@ -1,4 +1,8 @@
-//! The client's identity, and what it may do. Checked before anything is proposed, read or shown.
+//! Authorizes client requests. Permissions (rights) are checked before anything is proposed, read
+//! or returned.
+//!
+//! A client is identified either by its SSH credentials or, on a local socket, by its Unix account.
+//! The permissions of Unix accounts come from `paxos_accounts` in the inventory.
 
 use crate::node::state::caller::Caller;
 use crate::store::leases::holders::Insight;
@@ -17,21 +21,22 @@ use crate::wire::words::recipe::Recipe;
 use crate::wire::words::verb::{SnapshotCommand, Verb};
 use std::sync::Arc;
 
-/// A client and its rights. When the last clone is dropped, the client counts as gone.
+/// A client's identity and permissions. Dropping the last clone marks the client as disconnected.
 #[derive(Debug, Clone)]
 pub struct Access {
     name: Arc<str>,
     grant: Grant,
     presence: Arc<Presence>,
-    /// The number of its account on this host, and what the inventory allows that.
+    /// For a local Unix account: its UID, and the permissions that the inventory grants it.
     account: Option<Arc<(u32, Allowance)>>,
 }
 
-/// What a local socket knows of its client.
+/// The identity of a client on a local socket.
 #[derive(Default)]
 pub(crate) struct LocalClient {
     pub(crate) login: Option<LoginName>,
-    /// None for root and the node's own account.
+    /// The UID and its permissions. `None` for root and the node's own account, which are
+    /// unrestricted.
     pub(crate) account: Option<(u32, Allowance)>,
 }
 
@@ -46,21 +51,24 @@ impl Drop for Presence {
 
 #[derive(Debug, Clone)]
 enum Grant {
-    /// On the machine itself, as root or as the node's owner: may read the node's files anyhow.
+    /// Full access, for root and the node's own account on this host. They could read the node's
+    /// files anyway.
     Everything,
-    /// As issued.
+    /// The permissions granted to the client's key or account.
     Rights(Rights),
-    /// Peers speak frames; as clients they may look at the cluster's state and no more.
+    /// For other nodes. They normally use the peer protocol; as clients they may only view the
+    /// cluster's status.
     Nothing,
 }
 
 impl Access {
-    /// The rights of the client at the other end.
+    /// Returns the access of an authenticated client.
     pub fn of(principal: &Principal) -> Access {
         Access::of_local(principal, LocalClient::default())
     }
 
-    /// The rights of a client that acts for a user: they can only be fewer than its own.
+    /// Returns the access of a client, such as a sidecar, that acts on behalf of `user`. Only
+    /// permissions that both of them have apply.
     pub(super) fn for_user(principal: &Principal, user: Delegation) -> Access {
         let mut principal = principal.clone();
         if let Principal::Person { rights, .. } = &mut principal {
@@ -73,7 +81,8 @@ impl Access {
         let (name, grant) = match principal {
             Principal::Local => (LOCAL.to_owned(), Grant::Everything),
             Principal::Node { id } => (format!("node:{}", id.0), Grant::Nothing),
-            // No other person can have this name, for theirs hold no colon.
+            // Add a prefix to distinguish this user from the built-in local identity. The result is
+            // unique, because user names cannot contain a colon.
             Principal::Person { name, rights, .. } if name == LOCAL => {
                 (format!("person:{name}"), Grant::Rights(rights.clone()))
             }
@@ -97,18 +106,22 @@ impl Access {
         self.account.is_some() || matches!(self.grant, Grant::Everything)
     }
 
-    /// An account without an entry may use a few verbs, by this list: some others check no right.
+    /// Checks whether a local Unix account may run a command. An account with no inventory entry is
+    /// limited to the allowlist below, because some other commands do no permission check of their
+    /// own.
     pub(super) fn allow_verb(&self, verb: &Verb) -> Result<(), Failure> {
         use Verb::{Data, Health, Help, Leader, Members, Probe, Status, Version};
         let Some((_, allowance)) = self.account.as_deref() else { return Ok(()) };
         let may_write = self.may(Rights::may_write_any);
         let right = match (allowance, verb) {
-            // It would take its turn, and read its input, before any key is judged.
+            // Reject early. Otherwise the import would take a permit and read its input before any
+            // key is checked.
             (_, Verb::Recipe(Recipe::Import { .. }, _)) if !may_write => "write",
             (Allowance::Rights(_), _)
             | (Allowance::Status, Status | Health | Probe(_) | Members | Leader)
             | (Allowance::Status, Version | Help(_))
-            // Each of their requests is refused, with the right that it needs.
+            // These commands are checked per request, which gives an error with the exact missing
+            // permission.
             | (_, Data(_) | Verb::Recipe(..)) => return Ok(()),
             (_, Verb::Snapshot(SnapshotCommand::Newest | SnapshotCommand::Check { .. })) => "read",
             (_, Verb::Snapshot(_)) => "backup",
@@ -120,13 +133,14 @@ impl Access {
         Err(self.refuse(message, self.hint(right, String::new())))
     }
 
-    /// The user for people.
+    /// Returns the client's name for use in messages.
     fn shown(&self) -> String {
         let login = self.caller().requester().login.as_ref();
         user_text(&self.name, login.map(LoginName::as_str))
     }
 
-    /// How to get a right: for an account the line in the inventory, and else `with_key`.
+    /// Returns a hint on how to obtain the permission `right`. A Unix account is given the line to
+    /// add to the inventory, and a client with its own key is given `with_key`.
     fn hint(&self, right: &str, with_key: String) -> String {
         let login = self.caller().requester().login.as_ref().map(LoginName::as_str);
         let Some((number, allowance)) = self.account.as_deref() else {
@@ -142,7 +156,8 @@ impl Access {
         )
     }
 
-    /// An account is another user at each host.
+    /// Adds a warning to a Unix account's `unknown_outcome` error. The account is a different user
+    /// on each host, so its request id does not deduplicate a retry on another host.
     pub(super) fn advised(&self, mut failure: Failure) -> Failure {
         if self.account.is_some() && failure.code == Code::UnknownOutcome {
             failure.hint += "; an account's request id holds on this host only";
@@ -150,7 +165,8 @@ impl Access {
         failure
     }
 
-    /// The name under which changes are proposed; sessions and request ids belong to it.
+    /// Returns the user name under which writes are proposed. Sessions and request ids are scoped
+    /// to this name.
     pub fn name(&self) -> &str {
         &self.name
     }
@@ -163,15 +179,16 @@ impl Access {
         &self.presence.0
     }
 
-    /// Refuses a request unless the client has the right to all that it may touch. The right to
-    /// a lease depends on its keys, so the store judges that.
+    /// Rejects a request unless the client has permission for everything that the request could
+    /// touch. Access to a particular lease depends on the lease's keys, so the store checks that
+    /// later.
     pub(super) fn allow(&self, request: &Request) -> Result<(), Failure> {
         if self.may(Rights::admin) {
             return Ok(());
         }
         let mut allowed = match request {
             Request::Usage(prefix) => self.check_usage(prefix),
-            // Even one without keys shows the revision.
+            // Even a transaction without keys reveals the store's revision.
             Request::Txn { .. } | Request::Begin | Request::ImportStep(_) => {
                 self.needs(Rights::may_read_any, "run transactions", "read")
             }
@@ -185,7 +202,8 @@ impl Access {
         allowed
     }
 
-    /// It takes the right to read some key under the prefix, whether that exists or not.
+    /// Checks a usage query. The client must be allowed to read at least one possible key under
+    /// `prefix`; the key need not exist.
     fn check_usage(&self, prefix: &[u8]) -> Result<(), Failure> {
         let is_under = |keys: &KeyRange| keys.start().starts_with(prefix);
         if self.may(|rights| rights.readable().iter().flatten().any(is_under)) {
@@ -234,7 +252,7 @@ impl Access {
         Err(self.refuse(format!("{} may not {what}", self.shown()), hint))
     }
 
-    /// Whether keys that the client may not read must be taken out of the answer.
+    /// Returns whether the response must be filtered to remove keys that the client may not read.
     pub(super) fn filters_answer(&self, request: &Request) -> bool {
         matches!(request, Request::ShowLease { keys: true, .. })
     }
@@ -249,14 +267,18 @@ impl Access {
         self.refuse(format!("{} may not {right} {what}", self.shown()), self.hint_for_keys(right))
     }
 
+    /// Checks that the client may read `key`.
+    ///
     /// # Errors
-    /// `denied`.
+    /// `denied` if the permission is missing.
     pub(crate) fn check_read(&self, key: &[u8]) -> Result<(), Failure> {
         if self.may_read(key) { Ok(()) } else { Err(self.denied("read", key)) }
     }
 
+    /// Checks that the client may read every key under `prefix`.
+    ///
     /// # Errors
-    /// `denied`, unless every key under the prefix may be read.
+    /// `denied` if the permission is missing.
     pub(crate) fn check_list(&self, prefix: &[u8]) -> Result<(), Failure> {
         if self.may(|rights| rights.may_list(prefix)) {
             return Ok(());
@@ -269,13 +291,15 @@ impl Access {
         Err(self.refuse(message, self.hint_for_keys("read")))
     }
 
-    /// Whether the key may be shown.
+    /// Returns whether the client may read `key`.
     pub fn may_read(&self, key: &[u8]) -> bool {
         self.may(|rights| rights.may_read(key))
     }
 
+    /// Checks that the client may write `key`.
+    ///
     /// # Errors
-    /// `denied`.
+    /// `denied` if the permission is missing.
     pub(crate) fn check_write(&self, key: &[u8]) -> Result<(), Failure> {
         if self.may(|rights| rights.may_write(key)) {
             Ok(())
@@ -284,8 +308,10 @@ impl Access {
         }
     }
 
+    /// Checks that the client is an admin. `what` describes the action for the error message.
+    ///
     /// # Errors
-    /// `denied`.
+    /// `denied` if the permission is missing.
     pub(crate) fn check_admin(&self, what: &str) -> Result<(), Failure> {
         if self.may(Rights::admin) {
             return Ok(());
@@ -299,7 +325,8 @@ impl Access {
         ))
     }
 
-    /// For a view that asks every second, so a refusal is not logged.
+    /// Checks that the client may see protocol events in `paxos top`. A denial is not logged,
+    /// because `top` refreshes every second.
     pub(super) fn see_protocol(&self) -> Result<(), Failure> {
         if self.may(Rights::admin) {
             return Ok(());
@@ -312,8 +339,9 @@ impl Access {
         ))
     }
 
-    /// The prefix that a view lists: the wanted one, or without one the first that the client may
-    /// list. A refusal is not logged either.
+    /// Returns the prefix that `paxos top` should list. This is `wanted` if the client may list it.
+    /// Otherwise, if `wanted` is empty, it is the client's first permitted prefix. A denial is not
+    /// logged.
     pub(super) fn prefix_to_see(&self, wanted: &[u8]) -> Result<Vec<u8>, Failure> {
         let allowed = match &self.grant {
             _ if self.may(|rights| rights.may_list(wanted)) => return Ok(wanted.to_vec()),

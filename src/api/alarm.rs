@@ -1,17 +1,19 @@
-//! One timer for all requests of a channel, to notice a driver that is stuck.
+//! A single timer for all requests on a client channel. It detects requests that the node's event
+//! loop (the driver) has failed to complete in time.
 //!
-//! The alarm is not moved when a request ends, so most requests never touch the timer.
+//! The timer is not rescheduled when a request completes, so most requests never touch it.
 
 use std::pin::Pin;
 use std::time::Instant;
 use tokio::time::Sleep;
 
-/// When the channel's task looks for overdue requests next.
+/// The next time at which the channel's task checks for overdue requests.
 #[derive(Default, Clone, Copy)]
 pub(super) struct Alarm(Option<Instant>);
 
 impl Alarm {
-    /// Makes it ring at `overdue` or earlier. Says whether it moved; the task must be woken then.
+    /// Ensures that the alarm fires no later than `overdue`. Returns true if the time changed, in
+    /// which case the caller must wake the channel's task.
     pub(super) fn bring_forward(&mut self, overdue: Instant) -> bool {
         let moves = self.0.is_none_or(|at| overdue < at);
         if moves {
@@ -20,7 +22,8 @@ impl Alarm {
         moves
     }
 
-    /// Gives the calls that are overdue, and is set for the first of the others.
+    /// Returns the overdue calls, and sets the alarm to the earliest deadline among the remaining
+    /// calls.
     pub(super) fn ring<T>(
         &mut self,
         now: Instant,
@@ -31,7 +34,8 @@ impl Alarm {
         late.into_iter().map(|(_, call)| call).collect()
     }
 
-    /// Sets the task's timer, and says whether to wait for it.
+    /// Sets `timer` to the alarm time. Returns false if no alarm is set and the timer should be
+    /// ignored.
     pub(super) fn arm(self, timer: Pin<&mut Sleep>) -> bool {
         if let Some(at) = self.0.filter(|at| timer.deadline().into_std() != *at) {
             timer.reset(at.into());

@@ -1,9 +1,10 @@
-//! Places for the connections of one listener.
+//! Limits the number of open connections on a listener. Each connection holds a permit, and the
+//! limit can be changed at run time.
 //!
-//! There is a limit, which can change while connections are open. At the limit a new connection
-//! gets the place of the one that has been idle for longest, and waits only if none is idle: so
-//! clients that hold connections and ask nothing keep no other client out. A connection can have a
-//! grace period before it counts as idle, because its client's request may be on the way.
+//! At the limit, a new connection evicts the connection that has been idle longest, and waits only
+//! if none is idle. Clients that hold idle connections therefore cannot lock others out. A
+//! connection can be given a grace period before it counts as idle, because a request may already
+//! be in flight.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,31 +17,33 @@ use tokio_util::sync::CancellationToken;
 #[derive(Debug)]
 pub struct Connections {
     state: Mutex<OpenConnections>,
-    /// Wakes the listener's task, which waits for a place or for the end of all connections.
+    /// Wakes the listener's task when it is waiting for a permit or for all connections to close.
     changed: Notify,
-    /// A new connection has begun to wait for a place.
+    /// Notified when a new connection starts waiting for a permit.
     crowded: Notify,
 }
 
 #[derive(Debug)]
 struct OpenConnections {
     max: usize,
-    /// Numbers arrivals and the beginnings of idle times, in their order.
+    /// A counter that assigns sequence numbers to new connections and to the starts of idle
+    /// periods.
     next: u64,
-    /// By the number of their arrival.
+    /// The open connections, keyed by sequence number.
     open: BTreeMap<u64, Open>,
-    /// Whether a new connection waits for a place.
+    /// Whether a new connection is waiting for a permit.
     is_crowded: bool,
 }
 
 #[derive(Debug)]
 struct Open {
-    /// When its grace period ends, and the number of that event. None while it is in use.
+    /// The end of the grace period, with a sequence number to break ties. `None` while the
+    /// connection is busy.
     idle_since: Option<(Instant, u64)>,
     lost: CancellationToken,
 }
 
-/// The place of one connection, which counts as in use at first. Dropping it gives the place back.
+/// The permit of one connection, released on drop. The connection starts out as busy.
 #[derive(Debug)]
 pub struct HttpPermit {
     connections: Arc<Connections>,
@@ -49,7 +52,7 @@ pub struct HttpPermit {
 }
 
 impl Connections {
-    /// Room for so many.
+    /// Creates a limiter for `max` connections.
     pub fn new(max: usize) -> Arc<Connections> {
         let state = OpenConnections { max, next: 0, open: BTreeMap::new(), is_crowded: false };
         Arc::new(Connections {
@@ -63,13 +66,13 @@ impl Connections {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sets another limit. Open connections stay.
+    /// Changes the limit. This does not close any connection.
     pub fn set_max(&self, max: usize) {
         self.state().max = max;
         self.changed.notify_one();
     }
 
-    /// Waits for a place. For the listener's task only.
+    /// Waits for a permit. Only the listener's task may call this.
     pub async fn enter(self: &Arc<Connections>) -> HttpPermit {
         loop {
             match self.try_enter().inspect_err(|_| self.crowded.notify_waiters()) {
@@ -80,7 +83,8 @@ impl Connections {
         }
     }
 
-    /// Fails with the time at which the first grace period ends, if there is one.
+    /// Takes a permit, evicting an idle connection if necessary. On failure, returns the earliest
+    /// end of a grace period, or `None` if all connections are busy.
     fn try_enter(self: &Arc<Connections>) -> Result<HttpPermit, Option<Instant>> {
         let mut state = self.state();
         while state.open.len() >= state.max {
@@ -101,7 +105,7 @@ impl Connections {
         Ok(HttpPermit { connections: Arc::clone(self), number, lost })
     }
 
-    /// Resolves when a new connection waits for a place.
+    /// Resolves when a new connection is waiting for a permit.
     pub(crate) async fn crowded(&self) {
         let crowded = self.crowded.notified();
         if !self.state().is_crowded {
@@ -109,7 +113,7 @@ impl Connections {
         }
     }
 
-    /// Waits until no connection has a place. For the listener's task only.
+    /// Waits until all permits have been released. Only the listener's task may call this.
     pub async fn ended(&self) {
         while !self.state().open.is_empty() {
             self.changed.notified().await;
@@ -125,8 +129,8 @@ impl OpenConnections {
 }
 
 impl HttpPermit {
-    /// From now on the connection is in use and keeps its place. False if it has lost the place
-    /// already: then nothing must be begun on it.
+    /// Marks the connection as busy, which protects it from eviction. Returns false if it has
+    /// already been evicted, in which case the caller must not start a request.
     pub fn set_used(&self) -> bool {
         match self.connections.state().open.get_mut(&self.number) {
             Some(open) => {
@@ -137,12 +141,12 @@ impl HttpPermit {
         }
     }
 
-    /// From now on the connection is idle.
+    /// Marks the connection as idle.
     pub fn set_idle(&self) {
         self.set_idle_after(Duration::ZERO);
     }
 
-    /// The connection is idle once `grace` has passed.
+    /// Marks the connection as idle after `grace` has passed.
     pub(crate) fn set_idle_after(&self, grace: Duration) {
         let mut state = self.connections.state();
         let since = (Instant::now() + grace, state.count());
@@ -153,12 +157,12 @@ impl HttpPermit {
         self.connections.changed.notify_one();
     }
 
-    /// Whether a new connection waits for a place.
+    /// Returns whether a new connection is waiting for a permit.
     pub(crate) fn is_waited_for(&self) -> bool {
         self.connections.state().is_crowded
     }
 
-    /// Resolves when a new connection has got the place; then this one is to be closed.
+    /// Resolves when this connection is evicted. The caller must then close it.
     pub async fn lost(&self) {
         self.lost.cancelled().await;
     }

@@ -1,5 +1,6 @@
-//! Requests about keys, whichever interface they came by: rights, the way to the store, and the
-//! response. Nothing here knows one request from another but by its facts.
+//! Runs data requests from any client interface: checks permissions, submits the request to the
+//! node, and converts the result into a response. The code is generic over request types, and
+//! dispatches on the properties returned by `Request::facts`.
 
 use super::access::Access;
 use super::executor::{Attempt, Executor, failure, in_time};
@@ -17,14 +18,17 @@ use std::time::Instant;
 use tokio::sync::oneshot;
 
 impl<B: Backend> Executor<B> {
-    /// Refuses what is beyond a limit or the client's rights.
+    /// Rejects a request that exceeds a limit or the client's permissions.
     pub(super) fn admit(&self, access: &Access, asked: &ClientRequest) -> Result<(), Failure> {
         asked.check()?;
         access.allow(&asked.request)
     }
 
-    /// Begins a request that was admitted. `done` is called once, on any thread, and must not wait.
-    /// One that needs a task is given back, for [`Executor::finish`].
+    /// Starts a request that has passed `admit`. `done` is called once, on any thread, and must not
+    /// block.
+    ///
+    /// A request that needs an async task is not started. It is returned instead, and the caller
+    /// must pass it to [`Executor::finish`].
     pub(super) fn start(
         &self,
         access: &Access,
@@ -39,7 +43,7 @@ impl<B: Backend> Executor<B> {
         None
     }
 
-    /// The same for a request that needs no task.
+    /// Submits a request to the node, and calls `done` once with the result.
     pub(super) fn hand_on(
         &self,
         access: &Access,
@@ -92,7 +96,7 @@ impl<B: Backend> Executor<B> {
         }
     }
 
-    /// Runs a request that [`Executor::start`] gave back.
+    /// Runs a request that [`Executor::start`] returned because it needs an async task.
     pub(super) async fn finish(
         &self,
         access: &Access,
@@ -110,7 +114,7 @@ impl<B: Backend> Executor<B> {
         Ok(response)
     }
 
-    /// The node's response to a request whose rights are checked.
+    /// Submits an authorized request to the node and waits for the response.
     pub(super) async fn wait_for(
         &self,
         access: &Access,
@@ -123,7 +127,7 @@ impl<B: Backend> Executor<B> {
         response.unwrap_or_else(|()| Err(unanswered(writes)))
     }
 
-    /// Runs a request to its end.
+    /// Checks a request's limits and permissions, runs it, and returns the response.
     pub(super) async fn ask(
         &self,
         access: &Access,
@@ -137,7 +141,7 @@ impl<B: Backend> Executor<B> {
         self.wait_for(access, asked, deadline).await
     }
 
-    /// The same, and counts it.
+    /// Like `ask`, and also records the request in the metrics.
     pub(super) async fn run_data(
         &self,
         access: &Access,
@@ -151,17 +155,19 @@ impl<B: Backend> Executor<B> {
     }
 }
 
-/// Whether more is to be done than to pass on the node's response.
+/// Returns whether a request needs an async task, because it is a paginated list or its response
+/// must be filtered.
 pub(super) fn needs_task(access: &Access, asked: &ClientRequest) -> bool {
     asked.request.facts().scan().is_some() || access.filters_answer(&asked.request)
 }
 
-/// The verb under which the request is counted.
+/// Returns the command name that labels the request in the metrics.
 pub(super) fn name(asked: &ClientRequest) -> &'static str {
     data::verb(asked.request.facts().kind).spec.name
 }
 
-/// The node's thread is stuck, or has ended.
+/// Returns the error for a request that got no response because the node's thread is stuck or has
+/// exited.
 pub(super) fn unanswered(writes: bool) -> Failure {
     if writes {
         failure(

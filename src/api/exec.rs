@@ -1,4 +1,5 @@
-//! One session of a client: `ssh node paxos VERB …`, from its bytes to its exit status.
+//! Serves one client session, such as `ssh node paxos get KEY`: parses the command or subsystem
+//! name, runs it, and sends the output and exit status.
 
 use super::access::Access;
 use super::executor::Executor;
@@ -24,11 +25,11 @@ use bytes::Bytes;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// A client that announces a value on standard input and then sends nothing for this long is cut
-/// off. The request's own timeout starts when the value is complete.
+/// How long a client may stall while sending a value on standard input. The request's own timeout
+/// starts only when the value is complete.
 const STDIN_STALL_MAX: Duration = Duration::from_secs(60);
 
-/// Serves a session to its end.
+/// Serves a session until it ends.
 pub(super) async fn serve<B: Backend>(
     executor: &Arc<Executor<B>>,
     access: Access,
@@ -56,7 +57,8 @@ pub(super) async fn serve<B: Backend>(
         return rpc::serve(Arc::clone(executor), access, Dialect::Second, stdin, output).await;
     }
     let frames = match &request {
-        // A local socket knows only commands.
+        // Local sockets have no SSH subsystems, so a local client sends the subsystem's name as its
+        // command.
         ExecRequest::Exec(line) if access.is_on_host() => dialect_of(line),
         ExecRequest::Subsystem(name) => dialect_of(name.as_bytes()),
         _ => None,
@@ -88,7 +90,8 @@ pub(super) async fn serve<B: Backend>(
     }
 }
 
-/// The dialect of the subsystem of frames that has this name.
+/// Returns the protocol version of the RPC subsystem `name`, or `None` if `name` is not an RPC
+/// subsystem.
 pub(crate) fn dialect_of(name: &[u8]) -> Option<Dialect> {
     let all = [(RPC_SUBSYSTEM, Dialect::First), (SECOND_RPC_SUBSYSTEM, Dialect::Second)];
     all.into_iter().find(|(known, _)| known.as_bytes() == name).map(|(_, dialect)| dialect)
@@ -99,7 +102,8 @@ fn is_backup(line: &[u8]) -> bool {
     matches!(verb, Ok(Verb::Snapshot(SnapshotCommand::Save { .. })))
 }
 
-/// A certificate's force-command takes the place of whatever was asked for, as with OpenSSH.
+/// Returns the certificate's force-command, if it has one. As in OpenSSH, it replaces whatever the
+/// client requested.
 fn forced(principal: &Principal) -> Option<ExecRequest> {
     match principal {
         Principal::Person { force_command: Some(command), .. } => {
@@ -171,7 +175,7 @@ async fn serve_command<B: Backend>(
     }
 }
 
-/// Runs one request and sends its answer; the exit status is left to the caller.
+/// Runs one command and sends its output. Returns the exit status for the caller to send.
 async fn serve_one<B: Backend>(
     executor: &Arc<Executor<B>>,
     access: &Access,
@@ -202,7 +206,8 @@ async fn serve_one<B: Backend>(
         return match opened {
             Ok(listing) => match listing.stream(format, output).await? {
                 Ok(()) => Ok(0),
-                // What was shown is no whole list; with JSON it is not even a whole object.
+                // Report the error on standard error even in JSON mode, because standard output
+                // holds an incomplete list.
                 Err(failure) => answer_failure(output, &failure, Format::Table).await,
             },
             Err(failure) => answer_failure(output, &failure, format).await,
@@ -227,7 +232,7 @@ async fn serve_one<B: Backend>(
     answer(executor, access, executor.run(access, verb, deadline).await, format, output).await
 }
 
-/// Sends the one answer of a command, and returns its exit status.
+/// Sends the response of a non-streaming command, and returns the exit status.
 async fn answer<B: Backend>(
     executor: &Executor<B>,
     access: &Access,
@@ -252,7 +257,7 @@ async fn answer<B: Backend>(
     send(output, text).await.map(|()| exit)
 }
 
-/// Runs a request whose value or transaction is standard input.
+/// Runs a request that reads its value or transaction from standard input.
 async fn run_with_input<B: Backend>(
     executor: &Arc<Executor<B>>,
     access: &Access,
@@ -298,8 +303,8 @@ fn stalled(time: Duration) -> Failure {
     )
 }
 
-/// Puts all of standard input in the place of `put KEY -`'s value. Others' standard input is
-/// dropped, and with it what the client may send there. A large value counts in `memory`.
+/// Reads standard input into the request, for commands such as `put KEY -`. A large value is
+/// charged to `memory`. For other commands, standard input is discarded.
 pub(crate) async fn read_value(
     verb: &mut Verb,
     mut stdin: Stdin,

@@ -1,4 +1,5 @@
-//! One command, from typed words to a typed answer. Those about keys go on to [`super::data`].
+//! Executes a parsed command (`Verb`) and returns its result (`Answer`). Data requests are
+//! delegated to [`super::data`].
 
 use super::access::Access;
 use super::executor::{Attempt, Executor, failure, in_time};
@@ -37,7 +38,8 @@ use std::time::Instant;
 use tokio::sync::oneshot;
 
 impl<B: Backend> Executor<B> {
-    /// Runs a request that needs nothing but itself: no batch, and no value from standard input.
+    /// Runs a self-contained command. It must not be a batch or a stream, and must not need
+    /// standard input.
     pub(super) async fn run(
         &self,
         access: &Access,
@@ -68,7 +70,8 @@ impl<B: Backend> Executor<B> {
             }
             verb => {
                 let (name, started) = (verb.name(), Instant::now());
-                // Boxed, or each put and get would carry the state of the largest of them.
+                // Box this large future, so that it does not increase the size of the future of
+                // every put and get.
                 let result = Box::pin(self.answer(access, verb, deadline)).await;
                 self.count(name, started, result.as_ref().err());
                 result
@@ -76,7 +79,7 @@ impl<B: Backend> Executor<B> {
         }
     }
 
-    /// As [`Executor::admit`], and counts a refusal.
+    /// Like [`Executor::admit`], and also records a rejection in the metrics.
     pub(super) fn admit_counted(
         &self,
         access: &Access,
@@ -86,7 +89,7 @@ impl<B: Backend> Executor<B> {
         self.admit(access, asked).inspect_err(|it| self.count(data::name(asked), started, Some(it)))
     }
 
-    /// Runs a request about keys that was admitted.
+    /// Runs a data request whose limits and permissions have already been checked.
     pub(super) async fn run_admitted(
         &self,
         access: &Access,
@@ -107,7 +110,8 @@ impl<B: Backend> Executor<B> {
         Ok(Answer::of(request, result?, raw))
     }
 
-    /// Runs a list with one answer, whose memory counts for `holder`.
+    /// Runs a list request and collects the keys into a single response. Its memory is charged to
+    /// `holder`.
     pub(super) async fn run_list(
         &self,
         access: &Access,
@@ -185,8 +189,8 @@ impl<B: Backend> Executor<B> {
         Answer::Text { name: "metrics", text }
     }
 
-    /// Raises the cluster version to the next one. `to` must be that version, so that a repeated
-    /// request cannot raise it twice.
+    /// Raises the cluster version by one. The caller must give the new version as `to`, so that a
+    /// retry cannot raise the version twice.
     async fn raise_version(
         &self,
         access: &Access,
@@ -228,7 +232,9 @@ impl<B: Backend> Executor<B> {
         })
     }
 
-    /// The active trust bundle, which this node has judged; it accepts no other.
+    /// Publishes the node's active trust bundle (trusted CAs and revocations) through the
+    /// replicated log. The client cannot supply a bundle, so only one that this node has validated
+    /// is published.
     async fn publish_trust(&self, access: &Access, deadline: Instant) -> Result<Answer, Failure> {
         access.check_admin("publish the trust bundle")?;
         let bundle = self.trusted()?;
@@ -295,7 +301,7 @@ impl<B: Backend> Executor<B> {
             .map_err(|error| failure(error, Attempt::LeadershipTransfer))?;
         let status = self.backend().status();
         let name = status.members.iter().find(|member| member.id == id);
-        // The id stands in for a name that is not known here.
+        // Fall back to the id if this node does not know the leader's name.
         let name = name.map_or_else(|| id.0.to_string(), |member| member.name.clone());
         Ok(Answer::Leader { name, id: id.0 })
     }
@@ -314,7 +320,8 @@ impl<B: Backend> Executor<B> {
         changed.map_err(|error| failure(error, Attempt::MemberChange))?.map(Answer::MembersChanged)
     }
 
-    /// The end of a log, whole in memory; what is longer or endless is streamed by [`super::logs`].
+    /// Returns the last log lines or protocol events as a single in-memory response. Longer output
+    /// and `--follow` are streamed by [`super::logs`].
     async fn logs(
         &self,
         access: &Access,
@@ -333,17 +340,17 @@ impl<B: Backend> Executor<B> {
     }
 }
 
-/// What `version` says.
+/// Returns the output of `paxos version`.
 pub(super) fn version() -> Answer {
     Answer::Text { name: "version", text: Build::own().version.clone() }
 }
 
-/// What `help` says.
+/// Returns the output of `paxos help`.
 fn help_answer(about: Option<&'static crate::wire::words::grammar::VerbSpec>) -> Answer {
     Answer::Text { name: "help", text: about.map_or_else(help::overview, help::about) }
 }
 
-/// The member of that name, or of that id.
+/// Finds a member by name or by numeric id.
 fn member(status: &NodeStatus, name: &str) -> Result<NodeId, Failure> {
     let by_name = status.members.iter().find(|member| member.name == name);
     let by_id = || status.members.iter().find(|member| member.id.0.to_string() == name);

@@ -1,7 +1,8 @@
-//! What all requests at a node share: the node itself, the pools and the counters.
+//! The state shared by all client requests on a node: the node handle, the resource pools and the
+//! metrics.
 //!
-//! [`data`](super::data) runs requests about keys with it, and [`execute`](super::execute) the
-//! others.
+//! The methods that run data requests are in [`data`](super::data), and those for other commands
+//! are in [`execute`](super::execute).
 
 use super::last_backup::LastBackup;
 use super::load::workers::Workers;
@@ -22,15 +23,17 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 
-/// How many clients get a copy at once. Each copy keeps rows in memory that were changed since it
-/// was begun; `disk::old_views` bounds that.
+/// The maximum number of concurrent backups. Each backup keeps the old versions of rows that change
+/// while it runs; `disk::old_views` limits that memory.
 pub(super) const COPIES_MAX: usize = 2;
 
-/// Large imports of one tenant at once; with the reserve a node has two.
+/// The maximum number of concurrent large imports per tenant. The pool reserves one more permit for
+/// other tenants, so a node runs at most two.
 const IMPORTS_MAX: usize = 1;
 
-/// The node keeps deadlines itself and says what became of the request; only if it does not say
-/// anything for this much longer (its thread is stuck, say) is the request given up here.
+/// How long past a request's deadline the API waits for the node. The node normally enforces
+/// deadlines itself and reports the outcome, so this matters only if, for example, its thread is
+/// stuck.
 pub(super) const GRACE: Duration = Duration::from_secs(1);
 
 /// Runs requests.
@@ -38,13 +41,13 @@ pub(super) const GRACE: Duration = Duration::from_secs(1);
 pub(super) struct Executor<B> {
     backend: B,
     pub(super) log_path: PathBuf,
-    /// Held by the one request that reads the settings file.
+    /// Ensures that only one request reads the settings file at a time.
     pub(super) settings_turn: Arc<Mutex<()>>,
-    /// Each client that copies the store holds one of these.
+    /// The permits for backups in progress.
     pub(super) copies: Arc<Loans>,
-    /// For parsing large requests and encoding large answers.
+    /// The threads that parse large requests and encode large responses.
     pub(super) workers: Workers,
-    /// For large imports, which are in memory as a whole.
+    /// The permits for large imports, which are held entirely in memory.
     pub(super) imports: Arc<Pool>,
     verbs: Vec<(&'static str, VerbMetrics)>,
     pub(super) coordination: CoordinationMetrics,
@@ -80,7 +83,7 @@ impl<B: Backend> Executor<B> {
         }
     }
 
-    /// Counts an answer.
+    /// Records the result and latency of a request in the metrics.
     pub(super) fn count(&self, verb: &'static str, started: Instant, failure: Option<&Failure>) {
         if let Some((_, metrics)) = self.verbs.iter().find(|(name, _)| *name == verb) {
             let code = failure.map_or(Ok(()), |failure| Err(failure.code.general().name()));
@@ -88,7 +91,7 @@ impl<B: Backend> Executor<B> {
         }
     }
 
-    /// The store, as fresh as asked.
+    /// Returns a read-only view of the store with the requested consistency.
     pub(super) async fn view(
         &self,
         consistency: Consistency,
@@ -116,7 +119,7 @@ pub(super) async fn in_time<T, E>(
     }
 }
 
-/// What a client tried, as far as the advice after a failure depends on it.
+/// The kind of operation that failed, which determines the hint in the error.
 #[derive(Clone, Copy)]
 pub(super) enum Attempt {
     /// A read that `--consistency local` would serve without a quorum.
@@ -126,7 +129,7 @@ pub(super) enum Attempt {
     Other,
 }
 
-/// The node's word on a request that it could not grant.
+/// Converts the node's error into an error for the client, with a hint on what to do next.
 pub(super) fn failure(error: RequestError, attempt: Attempt) -> Failure {
     match error {
         RequestError::NoQuorum(text) => Failure::new(
@@ -136,7 +139,8 @@ pub(super) fn failure(error: RequestError, attempt: Attempt) -> Failure {
                 Attempt::Read => {
                     "\"paxos status\" shows what is missing; --consistency local reads without it"
                 }
-                // The wish may have reached the leader, and be granted after its deadline.
+                // The transfer request may have reached the leader, and can still take effect after
+                // the deadline.
                 Attempt::LeadershipTransfer => {
                     "leadership may have moved meanwhile, or still move: see \"paxos leader\""
                 }

@@ -1,16 +1,16 @@
-//! Whether a node is alive, has started, and serves requests: for the supervisors and load
-//! balancers that act on the answer.
+//! A node's liveness, startup and readiness probes, for supervisors and load balancers.
 //!
-//! * **Live**: the loops of the process turn. It depends on no disk, peer or key, because a restart
-//!   mends none of them.
-//! * **Startup**: the log is read. A node that waits for its keys has started.
-//! * **Ready**: requests to this node are served. Its disk answers, it is not far behind the other
-//!   nodes, and a leader is known. An acceptor must also vote, because rollouts and disruption
-//!   budgets count ready nodes towards the quorum.
+//! * **Live**: the process's event loops are not blocked. Disks, peers and credentials are ignored,
+//!   because a restart would fix none of them.
+//! * **Startup**: the log has been read from disk. A node that is waiting for its credentials also
+//!   counts as started.
+//! * **Ready**: the node can serve requests. Its disk responds, it is not far behind the other
+//!   nodes, and it knows a leader. An acceptor must also be able to vote, because rollouts and
+//!   disruption budgets assume that ready nodes count towards the quorum.
 //!
-//! An answer is made from what the node's thread published last, and takes no lock that is held for
-//! longer than a moment. So it comes at once while the node is flooded, its disk hangs, or there is
-//! no leader.
+//! Probes read the status that the node's thread last published, and take no long-held lock. They
+//! therefore respond immediately even if the node is overloaded, its disk hangs, or there is no
+//! leader.
 
 use crate::node::observe::node_status::NodeStatus;
 use crate::node::observe::readiness::Unready;
@@ -21,38 +21,39 @@ use crate::wire::show::probe::{Check, Probe, ProbeReport};
 use arc_swap::ArcSwap;
 use std::sync::Arc;
 
-/// A node that is more slots behind the others than this is catching up. Under the greatest load a
-/// leader has four batches of at most 1024 slots under way, and a follower hears of the end of one
-/// with the next.
+/// The lag, in log slots, above which a node is not ready. It exceeds the normal lag under full
+/// load: a leader has up to four batches of 1024 slots in flight, and a follower learns that a
+/// batch is chosen only with the next batch.
 const LAG_MAX: u64 = 8 * 1024;
 
-/// How far a node has come.
+/// The startup stage of a node.
 pub enum Stage {
-    /// It has no keys or no genesis; what is missing.
+    /// The node lacks its credentials or its initial cluster configuration (genesis). The string
+    /// describes what is missing.
     WaitsForKeys(String),
-    /// It reads its log; says how much of it is read.
+    /// The node is reading its log. The function describes the progress.
     ReadsLog(Box<dyn Fn() -> String + Send + Sync>),
-    /// It runs.
+    /// The node is running.
     Runs(NodeHandle),
 }
 
-/// The answers of one node, from the start of its process to the end.
+/// Evaluates a node's probes throughout the life of its process.
 pub struct Health {
     stage: ArcSwap<Stage>,
 }
 
 impl Health {
-    /// Of a node that begins in this stage.
+    /// Creates the probe state for a node that starts in `stage`.
     pub fn new(stage: Stage) -> Health {
         Health { stage: ArcSwap::from_pointee(stage) }
     }
 
-    /// The node has come to this stage.
+    /// Records that the node has reached `stage`.
     pub fn enter(&self, stage: Stage) {
         self.stage.store(Arc::new(stage));
     }
 
-    /// Answers now.
+    /// Evaluates a probe without blocking.
     pub fn report(&self, probe: Probe) -> ProbeReport {
         let waiting = "waiting for paxos-ctl deploy";
         let check = match (&**self.stage.load(), probe) {
@@ -70,7 +71,7 @@ impl Health {
     }
 }
 
-/// The answer of a node that runs.
+/// Evaluates a probe for a running node.
 pub(super) fn report(probe: Probe, status: &NodeStatus) -> ProbeReport {
     let checks = match probe {
         Probe::Live => vec![loops(status)],
@@ -88,7 +89,8 @@ pub(super) fn report(probe: Probe, status: &NodeStatus) -> ProbeReport {
     ProbeReport { checks }
 }
 
-/// The two loops without which the process does nothing; others wait for disks and peers.
+/// Checks that the node's event loop and the async runtime are not blocked. Other loops are
+/// ignored, because they can be waiting for a disk or a peer.
 fn loops(status: &NodeStatus) -> Check {
     let vital = |name: &str| name == NODE_LOOP || name.starts_with(RUNTIME_LOOP);
     let blocked = status.stalled.iter().find(|stall| vital(&stall.name));
@@ -114,13 +116,15 @@ fn vote(status: &NodeStatus) -> Check {
     Check::new("vote", problem.map(str::to_owned))
 }
 
-/// Other requests than writes that add data are served all the same.
+/// Reports a full store or disk. The check always passes, because only writes that add data are
+/// rejected.
 fn space(status: &NodeStatus) -> Check {
     let why = status.no_space.as_ref().map(|why| format!("no data can be added: {why}"));
     Check { why: why.unwrap_or_default(), ..Check::new("space", None) }
 }
 
-/// Only a node that has a store, or builds one, is behind; the others ask one that has a store.
+/// Checks that the node is not lagging. Lag matters only for a node that has a store or is building
+/// one; other nodes forward their reads.
 fn caught_up(status: &NodeStatus) -> Check {
     let is_learner = status.revision.is_some() || status.roles.contains(&RoleName::Learner);
     let lag = if is_learner { status.lag() } else { 0 };
@@ -128,7 +132,8 @@ fn caught_up(status: &NodeStatus) -> Check {
         _ if lag > LAG_MAX => Some(format!("{lag} slots behind the other nodes")),
         (Some(transfer), _) => Some(format!("this node gets a snapshot from {}", transfer.from)),
         (None, Some(behind @ Unready::Behind(_))) => Some(behind.to_string()),
-        // Without a leader it cannot know, and that check fails.
+        // Without a leader the node cannot know whether it is behind, and the `leader` check fails
+        // instead.
         (None, Some(start @ Unready::Starting)) => {
             status.leader.as_ref().map(|_| start.to_string())
         }
@@ -159,7 +164,7 @@ mod tests {
     use crate::telemetry::watchdog::{Stall, Work};
     use std::time::Duration;
 
-    /// A follower that serves.
+    /// Returns the status of a healthy follower.
     fn well() -> NodeStatus {
         NodeStatus {
             leader: Some((NodeId(2), "node2".to_owned())),

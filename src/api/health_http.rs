@@ -1,9 +1,9 @@
-//! A node's health and metrics over HTTP: `/livez`, `/readyz`, `/startupz` and `/metrics`.
-//! `/health` and `/healthz` are other names of `/readyz`.
+//! Serves a node's health probes and metrics over HTTP: `/livez`, `/readyz`, `/startupz` and
+//! `/metrics`. `/health` and `/healthz` are aliases of `/readyz`.
 //!
-//! They are served on a port of their own, which carries no traffic of the protocol, and by a
-//! thread with a runtime of its own, so that neither clients nor the disk can delay an answer. The
-//! thread ends with the process: until then, a supervisor that asks is told the truth.
+//! The server has its own port, thread and async runtime, so Paxos traffic, clients and the disk
+//! cannot delay a response. It runs until the process exits, so probes stay accurate during
+//! shutdown.
 
 use super::health::Health;
 use super::http::preferences::{prefers, truth};
@@ -20,44 +20,47 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-/// How often an address that another process has is tried again. The process may be this node's
-/// predecessor, which ends at any moment.
+/// How often to retry binding an address that is in use. The previous process of this node may
+/// still hold it and be about to exit.
 const BIND_AGAIN: Duration = Duration::from_secs(1);
 
-/// Supervisors and Prometheus have a connection or two each. A request has no body.
+/// Supervisors and Prometheus need only one or two connections each, and their requests have no
+/// body.
 const LIMITS: Limits = Limits { connections_max: 256, body_bytes_max: 0 };
 
-/// The media type of the metrics' page, which Prometheus asks for by this name.
+/// The OpenMetrics media type, as Prometheus sends it in `Accept`.
 const OPEN_METRICS: &str = "application/openmetrics-text";
 
-/// The methods of these pages. HAProxy's health check uses OPTIONS unless it is told otherwise.
+/// The allowed methods. OPTIONS is included because HAProxy's health check uses it by default.
 pub(crate) const METHODS: &str = "GET, HEAD, OPTIONS";
 
-/// The answer for another path.
+/// The response body for an unknown path.
 pub(crate) const NO_PAGE: &str =
     "the pages are /livez, /readyz (also /health and /healthz), /startupz and /metrics\n";
 
-/// What is served.
+/// The handler of the health and metrics endpoints.
 pub struct Pages {
-    /// Answers the probes.
+    /// Evaluates the probes.
     pub health: Arc<Health>,
-    /// The page of metrics.
+    /// The metrics served at `/metrics`.
     pub metrics: Arc<Metrics>,
 }
 
-/// The answer to a probe: a word, and with `?verbose` a line for each check before it.
+/// Builds the response to a probe. The body is `ok` or `failed`; with `?verbose`, it is preceded by
+/// one line per check.
 pub fn probe_page(report: &ProbeReport, request: &Request) -> Response {
     let status = if report.passed() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     let parameters = request.uri().query().unwrap_or_default().split('&');
     let mut parameters = parameters.map(|part| part.split_once('=').unwrap_or((part, "")));
-    // No query may fail a probe, so a value that is no truth value counts as true.
+    // A malformed query must not fail the probe, so an invalid boolean counts as true.
     let is_verbose =
         parameters.any(|(name, value)| name == "verbose" && truth(value.as_bytes()) != Some(false));
     let body = if is_verbose { report.lines() } else { format!("{}\n", report.word()) };
     with_methods(http::text(status, body), request)
 }
 
-/// A page of metrics, which is given as OpenMetrics, in the format that the request prefers.
+/// Builds the metrics response from the OpenMetrics text `page`. The text is converted to the
+/// Prometheus format unless the client prefers OpenMetrics.
 pub fn metrics_page(page: String, request: &Request) -> Response {
     let (media_type, page) = if prefers(request.headers(), OPEN_METRICS, "text/plain") {
         ("application/openmetrics-text; version=1.0.0; charset=utf-8", page)
@@ -105,7 +108,7 @@ impl Pages {
     }
 }
 
-/// Puts on the page of metrics whether anything is served, as `status` says.
+/// Registers a gauge that shows whether the HTTP server is listening, based on `status`.
 pub fn show_in(metrics: &Metrics, status: &Arc<ArcSwapOption<HttpStatus>>) {
     let status = Arc::clone(status);
     metrics.add_levels("http", move || {
@@ -115,10 +118,11 @@ pub fn show_in(metrics: &Metrics, status: &Arc<ArcSwapOption<HttpStatus>>) {
     });
 }
 
-/// Serves from now on, until the process ends. `status` says where, and why not.
+/// Starts the server on a new thread, which runs until the process exits. The server publishes its
+/// address and any bind error in `status`.
 ///
 /// # Errors
-/// When there can be no thread for it.
+/// If the thread or its runtime cannot be created.
 pub fn start(
     address: SocketAddr,
     pages: Pages,
@@ -198,7 +202,7 @@ mod tests {
 
     #[test]
     fn metrics_come_in_the_format_that_is_accepted() {
-        // As Prometheus 2.42 asks.
+        // The `Accept` header that Prometheus 2.42 sends.
         let prometheus = "application/openmetrics-text;version=1.0.0,\
                           application/openmetrics-text;version=0.0.1;q=0.75,\
                           text/plain;version=0.0.4;q=0.5,*/*;q=0.1";

@@ -1,7 +1,8 @@
-//! When a backup was last confirmed to this node, for `status` and the metric. A file keeps it over
-//! restarts.
+//! Records when a client last confirmed a backup, for `paxos status` and the metrics. The time is
+//! stored in a file so that it survives restarts.
 //!
-//! That the node has sent a copy proves nothing: the client's disk may have been full.
+//! A confirmation is needed because sending a backup does not prove that it was saved: the client's
+//! disk may have been full.
 
 use super::access::Access;
 use crate::wire::error::{Code, Failure};
@@ -12,7 +13,8 @@ use prometheus_client::metrics::gauge::Gauge;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// In the data directory. Older programs ignore it there, and remove it with the node.
+/// The file's path within the data directory. At this location, older releases ignore the file but
+/// still delete it when the node is removed.
 const FILE: &str = "store/last-backup";
 
 #[derive(Debug)]
@@ -46,7 +48,7 @@ impl LastBackup {
     }
 }
 
-/// By the metric, in which 0 stands for none.
+/// Builds the report from the timestamp gauge, in which 0 means that no backup has been confirmed.
 pub(super) fn report(seconds: &Gauge) -> LastBackupReport {
     let at = u64::try_from(seconds.get()).ok().filter(|at| *at > 0);
     LastBackupReport { age_seconds: at.map(|at| now_seconds().saturating_sub(at)) }

@@ -1,6 +1,6 @@
-//! Lists of keys: page by page out of one unchanging view, so that a list of any length takes
-//! little memory and shows the store as it was at one revision. A list of an older revision needs
-//! no view: each page is read from the history.
+//! Lists keys page by page from an immutable view of the store. A list of any length therefore uses
+//! little memory and reflects a single revision. A list at an explicit revision needs no view,
+//! because each page is read from the store's history.
 
 use super::access::Access;
 use super::executor::{Attempt, Executor, failure};
@@ -21,31 +21,34 @@ use bytes::Bytes;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Keys taken from the view at a time: some tens of kilobytes with values of usual size. Another
-/// node's view gives no more at once.
+/// The number of keys per page, which is some tens of kilobytes with typical values. It is also the
+/// most that a view on another node returns at once.
 const PAGE_KEYS: usize = LISTED_MAX;
 
-/// A page keeps its values in memory until the client has read them, so it ends at this size.
+/// The size at which a page is cut off, because its values stay in memory until the client has read
+/// them.
 const PAGE_BYTES: usize = 1 << 20;
 
-/// Keys of one answer. Short keys that fill its bytes would take 200 MB, and fit into no frame.
+/// The maximum number of keys in a single response. With only the byte limit, very short keys could
+/// use 200 MB of memory and exceed the frame size.
 const ANSWER_KEYS_MAX: usize = 128 * 1024;
 
 /// Bytes of rendered output that are sent at once.
 const OUTPUT_BYTES: usize = 64 << 10;
 
-/// A list being read.
+/// A list request in progress.
 pub(super) struct Listing<'a, B: Backend> {
     source: Source<'a, B>,
     access: &'a Access,
     prefix: Bytes,
     after: Option<Bytes>,
-    /// How many may still be shown; none if there is no limit.
+    /// How many more keys may be returned, or `None` if there is no limit.
     left: Option<u64>,
     keys_only: bool,
-    /// Read and not shown yet: the first page is read before anything is said.
+    /// A page that has been read but not returned yet. The first page is read before any output is
+    /// sent.
     ready: Option<Found>,
-    /// Whether the list goes on behind what was read.
+    /// Whether more keys follow the pages read so far.
     more: bool,
     revision: u64,
 }
@@ -53,7 +56,7 @@ pub(super) struct Listing<'a, B: Backend> {
 /// Where pages come from.
 enum Source<'a, B: Backend> {
     View(OldView<Arc<B::View>>),
-    /// With the time for each page.
+    /// The store's history. The duration is the timeout for each page.
     History(&'a Executor<B>, At, Consistency, Duration),
 }
 
@@ -66,7 +69,8 @@ impl<B: Backend> Listing<'_, B> {
         })?;
         let found = view.list(&self.prefix, self.after.as_ref(), left, self.keys_only).await;
         let mut found = found.map_err(|error| failure(error, Attempt::Read))?;
-        // Another node has cut its page already, and lets the view go after the last one.
+        // Shorten only local pages. A remote node has already limited the page, and releases its
+        // view after the last page.
         if view.origin().is_some() {
             shorten(&mut found, self.keys_only);
         }
@@ -77,12 +81,12 @@ impl<B: Backend> Listing<'_, B> {
         Ok(found)
     }
 
-    /// Reads the next keys.
+    /// Reads the next page into `ready`.
     async fn read(&mut self) -> Result<(), Failure> {
         let found = match &self.source {
             Source::View(view) => self.page_of_view(view).await?,
             Source::History(executor, at, consistency, timeout) => {
-                // Later pages are read at the revision of the first.
+                // Later pages are read at the revision of the first page.
                 let at = if self.revision > 0 { At::Revision(self.revision) } else { *at };
                 let (prefix, after, limit) = (self.prefix.clone(), self.after.clone(), self.left);
                 let (detail, consistency) = (Detail::of(self.keys_only), *consistency);
@@ -101,18 +105,18 @@ impl<B: Backend> Listing<'_, B> {
         Ok(())
     }
 
-    /// The next keys; none at the end or at the limit.
+    /// Returns the next page, or `None` at the end of the list or its limit.
     async fn next_page(&mut self) -> Result<Option<Vec<Record>>, Failure> {
         if self.ready.is_none() {
             if !self.more || self.left == Some(0) {
                 return Ok(None);
             }
-            // The driver may share this thread.
+            // Yield, because the node's event loop may run on this thread.
             tokio::task::yield_now().await;
             self.read().await?;
         }
         let mut page = self.ready.take().map(|found| found.records).unwrap_or_default();
-        // The prefix was asked for already; nothing is shown on the strength of that alone.
+        // The prefix has already been authorized, but check each key as well, for defence in depth.
         page.retain(|record| self.access.may_read(&record.key));
         if self.keys_only {
             page.iter_mut().for_each(|record| record.value = None);
@@ -120,19 +124,20 @@ impl<B: Backend> Listing<'_, B> {
         Ok(Some(page))
     }
 
-    /// Everything in one answer, as far as it fits.
+    /// Collects the list into a single response, and sets `more` if it does not fit.
     pub(super) async fn collect(self) -> Result<Page, Failure> {
         self.collect_for(&ConnectionBudget::default()).await
     }
 
-    /// The same for a client whose memory is counted.
+    /// Like `collect`, but charges the memory to `holder`.
     pub(super) async fn collect_for(mut self, holder: &ConnectionBudget) -> Result<Page, Failure> {
         let mut answer = Page { revision: self.revision, ..Page::default() };
         let (mut bytes, mut held) = (0, Reservation::default());
         while let Some(page) = self.next_page().await? {
             let keys = answer.items.len() + page.len();
             if keys * ITEM_BYTES + bytes > held.bytes().max(INLINE_ANSWER_BYTES_MAX) {
-                // Most lists are short. A long one reserves all that it may come to.
+                // Most lists are short and need no reservation. For a long list, reserve the
+                // largest size that the response could reach.
                 let keys = (LIST_ANSWER_BYTES_MAX * keys / bytes.max(1)).min(ANSWER_KEYS_MAX);
                 let rest = if held.bytes() == 0 { 0 } else { keys * ITEM_BYTES };
                 held = holder.reserve((LIST_ANSWER_BYTES_MAX + rest).max(2 * held.bytes())).await;
@@ -150,8 +155,8 @@ impl<B: Backend> Listing<'_, B> {
         Ok(Page { more: self.more, ..answer })
     }
 
-    /// Everything to standard output, as fast as the client takes it. A failure in the middle of
-    /// it is told after what was sent already.
+    /// Streams the list to standard output at the client's pace. If a page fails, the preceding
+    /// output is flushed and the error is returned.
     pub(super) async fn stream(
         mut self,
         format: Format,
@@ -176,7 +181,7 @@ impl<B: Backend> Listing<'_, B> {
             for record in page {
                 let bytes = record.value.as_ref().map_or(0, Bytes::len);
                 if bytes > INLINE_ANSWER_BYTES_MAX {
-                    // Its text counts from the send below on.
+                    // Only wait for memory here. The `send` below charges the rendered text.
                     drop(output.holder().reserve(bytes).await);
                 }
                 if format == Format::Table {
@@ -201,7 +206,7 @@ impl<B: Backend> Listing<'_, B> {
     }
 }
 
-/// Cuts a page after the record with which it reaches [`PAGE_BYTES`].
+/// Truncates a page after the record that brings its size to [`PAGE_BYTES`].
 fn shorten(page: &mut Found, keys_only: bool) {
     let mut bytes = 0;
     let last = page.records.iter_mut().position(|record| {
@@ -215,7 +220,7 @@ fn shorten(page: &mut Found, keys_only: bool) {
     }
 }
 
-/// Makes a list ready that was admitted: the read that it starts from.
+/// Starts an authorized list request and reads its first page.
 pub(super) async fn open<'a, B: Backend>(
     executor: &'a Executor<B>,
     access: &'a Access,

@@ -1,8 +1,10 @@
-//! `paxos logs`: the node's own log file, or its protocol's events; their end, and what comes then.
+//! `paxos logs`: shows the end of the node's log file or its recent Paxos protocol events, and
+//! optionally follows new entries.
 //!
-//! What is followed is looked at a few times a second and goes out as fast as its reader takes it.
-//! Nothing is kept for a slow reader: lines wait in the file, events in the recorder's ring, and a
-//! reader that is slower than the ring gets the number of events that it lost.
+//! When following, the source is polled several times per second, and output is sent at the
+//! client's pace. Nothing is buffered for a slow client: log lines stay in the file, and events
+//! stay in the node's ring buffer. If the ring buffer overwrites unread events, the client is told
+//! how many it missed.
 
 use super::access::Access;
 use super::executor::Executor;
@@ -23,22 +25,24 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// Most bytes read from the end of the log, however many lines were asked for.
+/// The maximum number of bytes read from the end of the log, regardless of how many lines were
+/// requested.
 const LOG_BYTES_MAX: u64 = 4 << 20;
 
-/// Most bytes of a file that is followed read at once, and so the longest line shown whole.
+/// The maximum size of one read when following the log. Longer lines are split.
 const FOLLOW_BYTES_MAX: u64 = 256 << 10;
 
-/// How often new lines are sent to a client that follows the log: a person sees no delay.
+/// The polling interval when following the log. It is short enough that a person notices no delay.
 const FOLLOW_EVERY: Duration = Duration::from_millis(100);
 
-/// A node that does not return its recorded events to a following client for so long is stuck.
+/// The timeout for fetching events from the node when following. A node that takes longer is
+/// considered stuck.
 const FOLLOW_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// Bytes of lines that are sent at once.
+/// Lines are combined into writes of about this many bytes.
 const OUTPUT_BYTES: usize = 64 << 10;
 
-/// Shows what was asked for, line by line; ends only with its client if it is to follow.
+/// Sends the requested lines. With `--follow`, continues until the client disconnects.
 pub(super) async fn serve<B: Backend>(
     executor: &Executor<B>,
     access: &Access,
@@ -88,7 +92,7 @@ async fn serve_events<B: Backend>(
             let text = format!("paxos: {} events were lost to this slow reader\n", stretch.lost);
             complain(output, text.into()).await?;
         }
-        // Members may have come since.
+        // Refresh the member names, because members may have been added.
         let show = Show::new(format, backend.status());
         for recorded in stretch.events.iter().filter(|recorded| show.wants(query, recorded)) {
             lines.add(&show.line(recorded)).await?;
@@ -139,7 +143,7 @@ async fn serve_file(
     }
 }
 
-/// Lines on their way out, several in one piece.
+/// Buffers output lines so that several are sent in one write.
 struct Lines<'a> {
     output: &'a Output,
     waiting: Vec<u8>,
@@ -164,7 +168,7 @@ impl Lines<'_> {
     }
 }
 
-/// How far a log file was read: which file, and up to which byte.
+/// A position in the log: the file's inode number and a byte offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ReadPosition {
     file: u64,
@@ -181,8 +185,8 @@ impl LogFile {
         LogFile { path }
     }
 
-    /// The last lines that are wanted, and where to go on. A line that is still being written shows
-    /// only where nothing follows.
+    /// Returns the last lines that match `query`, and the position from which to follow. An
+    /// incomplete final line is included only without `--follow`.
     pub(super) async fn last(
         &self,
         query: &LogQuery,
@@ -191,7 +195,7 @@ impl LogFile {
         blocking(move || tail(&path, &query)).await
     }
 
-    /// Whole lines behind that place, and the place behind them.
+    /// Returns the complete lines after `place`, and the new position.
     async fn new_lines(&self, place: ReadPosition) -> Result<(Vec<String>, ReadPosition), Failure> {
         let path = self.path.clone();
         blocking(move || read_on(&path, place).map_err(|error| unreadable(&path, &error))).await
@@ -219,10 +223,11 @@ fn unreadable(path: &Path, error: &std::io::Error) -> Failure {
     }
 }
 
-/// The last lines that are wanted, out of the end of the file and of the rotated ones.
+/// Returns the last lines that match `query`, from the current log file and its rotated
+/// predecessors.
 ///
 /// # Errors
-/// `not_found` when there is no such file, `internal` when it cannot be read.
+/// `not_found` if the file does not exist, and `internal` if it cannot be read.
 fn tail(path: &Path, query: &LogQuery) -> Result<(Vec<String>, ReadPosition), Failure> {
     let read = read_end(path).map_err(|error| unreadable(path, &error));
     let (mut bytes, mut place) = read?;
@@ -238,7 +243,7 @@ fn tail(path: &Path, query: &LogQuery) -> Result<(Vec<String>, ReadPosition), Fa
     Ok((last, place))
 }
 
-/// How many bytes whole lines take.
+/// Returns the length of `bytes` up to and including the last newline.
 fn whole_lines(bytes: &[u8]) -> usize {
     bytes.iter().rposition(|&byte| byte == b'\n').map_or(0, |at| at + 1)
 }
@@ -251,8 +256,8 @@ fn read_end(path: &Path) -> std::io::Result<(Vec<u8>, ReadPosition)> {
     Ok((bytes, ReadPosition { file, offset }))
 }
 
-/// The file in which reading continues, and the offset in it. A file that was rotated is read to
-/// its end first. None in the moment between an old file and a new one.
+/// Returns the file and offset at which reading continues. A rotated file is read to its end first.
+/// Returns `None` during a rotation, when the new file does not exist yet.
 fn continuation(path: &Path, place: ReadPosition) -> std::io::Result<Option<(File, u64)>> {
     let current = match File::open(path) {
         Ok(file) => file,
@@ -291,7 +296,8 @@ fn read_on(path: &Path, place: ReadPosition) -> std::io::Result<(Vec<String>, Re
     file.take(FOLLOW_BYTES_MAX).read_to_end(&mut bytes)?;
     let is_full = bytes.len() as u64 == FOLLOW_BYTES_MAX;
     let whole = match whole_lines(&bytes) {
-        // A line without an end is shown piece by piece rather than never.
+        // Output an unterminated line if it fills the buffer or ends a rotated file. Otherwise it
+        // would never be shown.
         0 if is_full || is_rotated => bytes.len(),
         whole => whole,
     };

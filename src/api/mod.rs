@@ -1,24 +1,25 @@
-//! What clients reach: the verbs over ssh, batches, the subsystem for programs, the node's own
-//! socket.
+//! The client-facing API of a node: commands (verbs) over SSH, batches, the binary RPC subsystem,
+//! the local sockets, and HTTP health endpoints.
 //!
-//! * [`access`] decides what a client may do; it is asked before anything is proposed, read or
-//!   shown.
-//! * [`executor`] holds what all requests share.
-//! * [`data`] runs one request about keys, and [`execute`] any other command. [`exec`] is one
-//!   `ssh node paxos …`, and [`list`] streams its long answers. [`batch`] and [`rpc`] are many
-//!   requests on one channel, with one [`alarm`]. [`snapshot`] copies the whole store.
-//! * [`recipes`] runs watches and locks for a client. [`refusals`] explains what the store refuses.
-//! * [`top`] runs the live view for a client. [`trace`] shows how a slot was chosen.
-//! * [`health`] answers supervisors: is the node alive, has it started, does it serve.
-//! * [`http`] is a small server for clients that do not speak SSH, as the kubelet.
-//! * [`local`] has the sockets for root and for the accounts of the host; [`socket`] binds them.
-//! * [`connections`] limits how many there are, for both.
-//! * [`load`] keeps large requests and answers from stopping the others.
-//! * [`server`] takes sessions, and [`node`] is all that a node is to this folder, so that tests
-//!   can put something simpler there.
+//! * [`server`] accepts sessions, and [`exec`] serves one session such as `ssh node paxos …`.
+//! * [`access`] checks permissions before anything is proposed, read or returned.
+//! * [`executor`] holds the state shared by all requests. [`node`] defines the trait through which
+//!   the API uses the node, so that tests can substitute a fake.
+//! * [`data`] runs data requests, and [`execute`] runs all other commands. [`refusals`] turns the
+//!   store's rejections into error messages.
+//! * [`list`] streams long key lists, and [`snapshot`] streams backups.
+//! * [`batch`] and [`rpc`] run many requests on one channel, with a single timer from [`alarm`].
+//! * [`recipes`] runs watches and locks on behalf of a client.
+//! * [`top`] runs the live dashboard, and [`trace`] shows how a log slot was chosen.
+//! * [`health`] evaluates the liveness, startup and readiness probes.
+//! * [`http`] is a small server for clients that do not use SSH, such as the kubelet.
+//! * [`local`] serves the Unix sockets for root and other local accounts, which [`socket`] binds.
+//! * [`connections`] limits the number of HTTP and local connections.
+//! * [`load`] prevents large requests and responses from blocking other clients.
 //!
-//! Nothing here decides anything about the cluster, keeps state between requests, or waits without
-//! a bound: requests end by their deadline, and a client that does not read its answer is cut off.
+//! This layer makes no decisions about the cluster and keeps no state between requests. All waits
+//! are bounded: every request has a deadline, and a client that does not read its response is
+//! disconnected.
 
 pub mod access;
 mod alarm;
@@ -61,23 +62,23 @@ use std::time::Duration;
 #[doc(hidden)]
 pub use crate::released::api_paths::*;
 
-/// A client that takes nothing of its answer for this long is taken for gone: it holds a view of
-/// the store in memory, and one of the node's sessions. A pager left open over lunch is cut off,
-/// too.
+/// A client that reads no output for this long is disconnected, because it holds a view of the
+/// store in memory and occupies a session. This also applies to output piped into an idle pager.
 const OUTPUT_STALL_MAX: Duration = Duration::from_secs(120);
 
-/// Puts the requests of each verb on the page of metrics, as 0.
+/// Registers the request metrics of every command, so that they are exported as 0 before the first
+/// request.
 pub fn show_in(metrics: &Metrics) {
     let _counted_later = numbers(&metrics.api);
 }
 
-/// The numbers of each verb, which are on the page from now on.
+/// Registers and returns the request metrics of every command.
 fn numbers(metrics: &ApiMetrics) -> Vec<(&'static str, VerbMetrics)> {
     let of = |verb| (verb, metrics.verb(verb, Code::GENERAL.map(Code::name)));
     VERBS.iter().map(|spec| of(spec.name)).collect()
 }
 
-/// Sends to standard output, but not for ever.
+/// Writes to the client's standard output. Fails if the client stalls for `OUTPUT_STALL_MAX`.
 pub(crate) async fn send(output: &Output, bytes: Bytes) -> Result<(), Gone> {
     match tokio::time::timeout(OUTPUT_STALL_MAX, output.stdout(bytes)).await {
         Ok(sent) => sent,
@@ -85,7 +86,7 @@ pub(crate) async fn send(output: &Output, bytes: Bytes) -> Result<(), Gone> {
     }
 }
 
-/// The same for pieces, each of which is freed once it is written.
+/// Writes several chunks with `send`, freeing each chunk once it is written.
 pub(crate) async fn send_all(output: &Output, pieces: Vec<Bytes>) -> Result<(), Gone> {
     for piece in pieces {
         send(output, piece).await?;
@@ -93,7 +94,7 @@ pub(crate) async fn send_all(output: &Output, pieces: Vec<Bytes>) -> Result<(), 
     Ok(())
 }
 
-/// Sends to standard error, but not for ever.
+/// Writes to the client's standard error. Fails if the client stalls for `OUTPUT_STALL_MAX`.
 pub(crate) async fn complain(output: &Output, bytes: Bytes) -> Result<(), Gone> {
     match tokio::time::timeout(OUTPUT_STALL_MAX, output.stderr(bytes)).await {
         Ok(sent) => sent,
@@ -101,12 +102,13 @@ pub(crate) async fn complain(output: &Output, bytes: Bytes) -> Result<(), Gone> 
     }
 }
 
-/// Ends a session; a client that does not read is not waited for.
+/// Sends the exit status and closes the session, waiting at most `OUTPUT_STALL_MAX` for the client.
 pub(crate) async fn finish(output: Output, exit: u8) {
     let _stalled = tokio::time::timeout(OUTPUT_STALL_MAX, output.finish(u32::from(exit))).await;
 }
 
-/// Says why not: JSON to standard output, text to standard error.
+/// Reports an error, as JSON on standard output or as text on standard error. Returns the exit
+/// status.
 pub(crate) async fn answer_failure(
     output: &Output,
     failure: &Failure,
@@ -120,7 +122,7 @@ pub(crate) async fn answer_failure(
     Ok(failure.code.exit())
 }
 
-/// Says why not, and ends the session.
+/// Reports an error and closes the session.
 async fn fail(output: Output, failure: &Failure, format: Format) {
     if let Ok(exit) = answer_failure(&output, failure, format).await {
         finish(output, exit).await;

@@ -1,7 +1,7 @@
-//! All that a node is to its clients, as a trait: a handful of things, no more.
+//! The interface through which the client API uses a node.
 //!
-//! The node implements it; so does the small imitation in the tests, which can be told to be slow,
-//! without a quorum, or full.
+//! The real node implements it, and so does a fake in the tests, which can simulate a node that is
+//! slow, has no quorum, or is full.
 
 use crate::config::live::LiveSettings;
 use crate::node::observe::node_status::NodeStatus;
@@ -27,12 +27,13 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// A node.
+/// The operations that a node offers to the client API.
 pub trait Backend: Clone + Send + Sync + 'static {
-    /// A picture of the store.
+    /// An immutable view of the store.
     type View: Reads;
 
-    /// Proposes an operator's change and waits until it is applied here, or the deadline is over.
+    /// Proposes an administrative operation, and waits until this node has applied it or the
+    /// deadline passes.
     fn replicate(
         &self,
         principal: &str,
@@ -40,14 +41,15 @@ pub trait Backend: Clone + Send + Sync + 'static {
         deadline: Instant,
     ) -> impl Future<Output = Result<Outcome, RequestError>> + Send;
 
-    /// The store: with everything acknowledged before this call in it, or as this node has it.
+    /// Returns a view of the store. A linearizable view includes every write acknowledged before
+    /// the call; a local view may be stale.
     fn view(
         &self,
         consistency: Consistency,
         deadline: Instant,
     ) -> impl Future<Output = Result<Self::View, RequestError>> + Send;
 
-    /// Begins a client's write, and calls `reply` once.
+    /// Starts a client's write that returns only an `Outcome`, and calls `reply` once.
     fn start_write(
         &self,
         caller: &Caller,
@@ -56,7 +58,8 @@ pub trait Backend: Clone + Send + Sync + 'static {
         reply: impl FnOnce(Result<Outcome, RequestError>) + Send + 'static,
     );
 
-    /// Begins any other request, and calls `reply` once.
+    /// Starts a request that neither `start_write` nor `start_read` handles, and calls `reply`
+    /// once.
     fn start_request(
         &self,
         caller: &Caller,
@@ -65,7 +68,7 @@ pub trait Backend: Clone + Send + Sync + 'static {
         reply: impl FnOnce(Result<Answered, RequestError>) + Send + 'static,
     );
 
-    /// Begins to read one key, and calls `reply` once.
+    /// Starts a read of one key, and calls `reply` once.
     fn start_read(
         &self,
         caller: &Caller,
@@ -75,66 +78,71 @@ pub trait Backend: Clone + Send + Sync + 'static {
         reply: impl FnOnce(Stored) + Send + 'static,
     );
 
-    /// A snapshot of the node's own store, as fresh as asked; none if it keeps no store.
+    /// Takes a snapshot of this node's store with the requested consistency. Returns `None` if the
+    /// node stores no data.
     fn take_snapshot(
         &self,
         consistency: Consistency,
         deadline: Instant,
     ) -> impl Future<Output = Result<Option<SnapshotStream>, RequestError>> + Send;
 
-    /// What the node knows of itself and the others.
+    /// Returns the node's status, including its view of the other members.
     fn status(&self) -> Arc<NodeStatus>;
 
-    /// Hands leadership to that node, or to the best-placed one; answers which node leads.
+    /// Transfers leadership to `to`, or to the best candidate if `to` is `None`. Returns the new
+    /// leader.
     fn transfer(
         &self,
         to: Option<NodeId>,
         deadline: Instant,
     ) -> impl Future<Output = Result<NodeId, RequestError>> + Send;
 
-    /// Changes the members; answers the configuration that has the change, or why it is not made.
+    /// Changes the membership. Returns the resulting configuration, or the reason why the change
+    /// was rejected.
     fn change_members(
         &self,
         change: MemberChange,
         deadline: Instant,
     ) -> impl Future<Output = Result<Result<MembersChanged, Failure>, RequestError>> + Send;
 
-    /// Events of the protocol from number `since` on, or from the oldest one kept: a bounded part.
+    /// Returns one page of recorded protocol events, starting at number `since` or at the oldest
+    /// event still kept.
     fn recall(&self, since: u64) -> impl Future<Output = Result<Recalled, RequestError>> + Send;
 
-    /// What the members' recorders hold of a slot.
+    /// Collects the protocol events that the members have recorded for a log slot.
     fn trace(
         &self,
         slot: u64,
         deadline: Instant,
     ) -> impl Future<Output = Result<Traced, RequestError>> + Send;
 
-    /// The slot that produced a recent revision, if this node applied that slot itself.
+    /// Returns the slot that produced a recent revision, if this node applied that slot itself.
     fn find_slot(
         &self,
         revision: u64,
         deadline: Instant,
     ) -> impl Future<Output = Result<Option<Slot>, RequestError>> + Send;
 
-    /// The page of metrics.
+    /// Renders the node's metrics.
     fn metrics(&self) -> String;
 
-    /// The active trust bundle, if the node has keys.
+    /// Returns the active trust bundle (trusted CAs and revocations), or `None` if the node has no
+    /// credentials.
     fn bundle(&self) -> Option<Arc<SignedBundle>>;
 
-    /// The settings, if the node has a file of them.
+    /// Returns the reloadable settings, or `None` if the node has no settings file.
     fn settings(&self) -> Option<Arc<LiveSettings>>;
 }
 
-/// An unchanging picture of the store, here or on another node.
+/// An immutable view of the store, held on this node or on another node.
 pub trait Reads: Send + Sync + 'static {
-    /// What is stored under the key.
+    /// Returns the record stored under `key`.
     fn get(&self, key: &Bytes)
     -> impl Future<Output = Result<Option<Record>, RequestError>> + Send;
 
-    /// Some keys that start with `prefix` and come behind `after`, in order, with their values: at
-    /// most `limit`, and fewer if they are large. At least one, if there is one. Values may be
-    /// missing if only keys are wanted.
+    /// Returns the next keys that start with `prefix` and sort after `after`, in order, with their
+    /// values. The page has at most `limit` keys. It may have fewer if they are large, but is empty
+    /// only if no key matches. With `keys_only`, values may be omitted.
     fn list(
         &self,
         prefix: &Bytes,
@@ -143,12 +151,13 @@ pub trait Reads: Send + Sync + 'static {
         keys_only: bool,
     ) -> impl Future<Output = Result<Found, RequestError>> + Send;
 
-    /// Which store it shows, and of when, if it keeps rows in this node's memory.
+    /// Identifies the store and the point in time of this view. Returns `None` if the view holds no
+    /// rows in this node's memory.
     fn origin(&self) -> Option<ViewOrigin> {
         None
     }
 
-    /// The store itself, if it is this node's.
+    /// Returns the underlying store view, or `None` if it is on another node.
     fn here(&self) -> Option<Arc<StoreView>> {
         None
     }

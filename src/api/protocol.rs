@@ -1,5 +1,5 @@
-//! What the node's recorder holds, as people and programs see it: ids become names, and the pages
-//! that the node gives become one story.
+//! Reads the Paxos protocol events that the node records in a ring buffer, and formats them for
+//! clients, replacing node ids with names.
 
 use super::executor::{Attempt, failure, in_time};
 use super::node::Backend;
@@ -22,11 +22,11 @@ pub(super) struct Tape<'a, B> {
     next: u64,
 }
 
-/// What was read of the tape at once.
+/// One page of events.
 pub(super) struct Stretch {
-    /// With their numbers.
+    /// The events, each with its sequence number.
     pub(super) events: Vec<(u64, Recorded)>,
-    /// Events that the ring dropped before they were read.
+    /// The number of events that the ring buffer overwrote before they were read.
     pub(super) lost: u64,
     /// The number that the next event to be recorded will get.
     end: u64,
@@ -35,19 +35,19 @@ pub(super) struct Stretch {
 }
 
 impl Stretch {
-    /// Whether more is recorded already.
+    /// Returns whether more events have already been recorded after this page.
     pub(super) fn has_more(&self) -> bool {
         self.next < self.end
     }
 }
 
 impl<'a, B: Backend> Tape<'a, B> {
-    /// From the oldest event that is kept.
+    /// Creates a reader that starts at the oldest event still kept.
     pub(super) fn new(backend: &'a B) -> Tape<'a, B> {
         Tape { backend, next: 0 }
     }
 
-    /// The next events that there are now; may be none.
+    /// Reads the next page, which is empty if there are no new events.
     pub(super) async fn read(&mut self, deadline: Instant) -> Result<Stretch, Failure> {
         let overdue =
             || RequestError::NoQuorum("the node did not show its recorder in time".to_owned());
@@ -60,7 +60,7 @@ impl<'a, B: Backend> Tape<'a, B> {
         Ok(Stretch { lost, next, end, events })
     }
 
-    /// Reads what is recorded now, and keeps the last of what is wanted.
+    /// Reads all events recorded so far, and returns the last `lines` events that match `wanted`.
     pub(super) async fn last(
         &mut self,
         lines: usize,
@@ -71,7 +71,8 @@ impl<'a, B: Backend> Tape<'a, B> {
         let mut until = None;
         loop {
             let stretch = self.read(deadline).await?;
-            // What is recorded meanwhile is for the next reader, or there would be no end.
+            // Stop at the end reported by the first page. Otherwise new events could keep this loop
+            // running for ever.
             let until = *until.get_or_insert(stretch.end);
             for recorded in stretch.events.into_iter().filter(&wanted) {
                 last.push_back(recorded);
@@ -86,7 +87,7 @@ impl<'a, B: Backend> Tape<'a, B> {
     }
 }
 
-/// How events are shown.
+/// Formats events for output.
 pub(super) struct Show {
     format: Format,
     columns: Columns,
@@ -94,16 +95,17 @@ pub(super) struct Show {
 }
 
 impl Show {
-    /// With the names that this status knows.
+    /// Creates a formatter that takes the node names from `status`.
     pub(super) fn new(format: Format, status: Arc<NodeStatus>) -> Show {
-        // A node that has no genesis yet is no member, and has a name all the same.
+        // Add the node's own name explicitly, because it is not in the member list until the
+        // cluster is initialized.
         let mut names: BTreeSet<&str> = [status.node.as_str()].into();
         names.extend(status.members.iter().map(|member| member.name.as_str()));
         let columns = Columns::for_names(names);
         Show { format, columns, status }
     }
 
-    /// With a newline.
+    /// Formats an event as a line, including the newline.
     pub(super) fn line(&self, recorded: &(u64, Recorded)) -> String {
         let event = self.event(recorded);
         match self.format {
@@ -112,7 +114,7 @@ impl Show {
         }
     }
 
-    /// With names in it.
+    /// Converts a recorded event, replacing node ids with names.
     pub(super) fn event(&self, (seq, recorded): &(u64, Recorded)) -> ProtocolEvent {
         story::to_event((*seq, recorded), &self.status.node, |id| {
             let member = self.status.members.iter().find(|member| member.id == id);
@@ -120,7 +122,7 @@ impl Show {
         })
     }
 
-    /// Whether the event matches the query; `--grep` is compared with the line as it is shown.
+    /// Returns whether an event matches the query. `--grep` is matched against the formatted line.
     pub(super) fn wants(&self, query: &LogQuery, recorded: &(u64, Recorded)) -> bool {
         query.grep.is_none() || query.wants(&self.line(recorded))
     }

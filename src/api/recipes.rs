@@ -1,5 +1,6 @@
-//! Watches, locks, export and import for `ssh node paxos …`: the node runs the recipe for its
-//! client, with that client's rights.
+//! Runs recipes for `ssh node paxos …`. A recipe is an operation that takes several requests, such
+//! as a watch, lock, export or import. The node issues those requests on the client's behalf, with
+//! the client's permissions.
 
 use super::access::Access;
 use super::executor::Executor;
@@ -21,33 +22,35 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{Mutex, Notify};
 
-/// An import that has read more needs a turn.
+/// An import with more input than this needs one of the node's permits for large imports.
 const SMALL_IMPORT_BYTES: usize = 256 << 10;
 
-/// An import takes about so many times its text while it is parsed and written.
+/// The approximate ratio of an import's memory use to the size of its input.
 const IMPORT_GROWTH: usize = 4;
 
-/// How long an import waits for its turn; the largest one is written well within this time.
+/// How long an import waits for a permit. Even the largest import finishes well within this time.
 const IMPORT_WAIT_MAX: Duration = Duration::from_secs(120);
 
-/// This node, as one client may use it.
+/// Sends requests to this node with one client's permissions.
 pub(super) struct ForClient<'a, B> {
     pub(super) executor: &'a Executor<B>,
     pub(super) access: &'a Access,
     pub(super) timeout: Duration,
-    /// Where the client is probed.
+    /// The client's output channel, used for notices and for checking that the client is still
+    /// alive.
     pub(super) output: Option<&'a Output>,
 }
 
 impl<B: Backend> Ask for ForClient<'_, B> {
     async fn ask(&self, request: Request, timeout: Duration) -> Result<Response, Failure> {
-        // The driver may share this thread, and it may answer without a wait.
+        // Yield occasionally: requests can complete without blocking, and the node's event loop may
+        // run on this thread.
         tokio::task::coop::consume_budget().await;
         let response =
             self.executor.ask(self.access, request.into(), Instant::now() + timeout).await?;
         let size = Size::of(&response);
         if let Some(output) = self.output.filter(|_| size.is_large()) {
-            // Its text counts from when it is printed.
+            // Only wait for memory here. The rendered text is charged when it is printed.
             drop(output.holder().reserve(size.total()).await);
         }
         Ok(response)
@@ -77,16 +80,17 @@ impl<B: Backend> Ask for ForClient<'_, B> {
 struct Session<'a> {
     stdin: Mutex<Stdin>,
     output: &'a Output,
-    /// For an import or an undo; the other recipes keep little.
+    /// The memory limiter for an import or undo. Other recipes use little memory.
     import: Option<Import<'a>>,
 }
 
-/// Bounds the memory of an import: a small one counts as its client's, a large one takes a turn.
+/// Limits the memory of an import. A small import is charged to its client's budget, and a large
+/// one needs a permit.
 struct Import<'a> {
     turns: &'a Arc<Pool>,
     user: &'a Tenant,
     held: Mutex<(Reservation, Option<Place>)>,
-    /// No turn came in time.
+    /// Notified if the wait for a permit times out.
     refused: Notify,
 }
 
@@ -108,7 +112,8 @@ impl Import<'_> {
 }
 
 impl Console for Session<'_> {
-    /// A node serves many clients; the local program takes more.
+    /// This limit is lower than that of the local `paxos` command, because a node serves many
+    /// clients.
     const IMPORT_BYTES_MAX: usize = 32 << 20;
 
     async fn print(&self, bytes: Bytes) -> bool {
@@ -117,7 +122,8 @@ impl Console for Session<'_> {
 
     async fn read(&self) -> Option<Bytes> {
         let piece = self.stdin.lock().await.next().await;
-        // The input of a client that was killed ends too, and is not whole.
+        // Do not report the end of input if the client has disconnected, because the input may be
+        // truncated.
         if piece.is_none() && self.output.is_closed() {
             std::future::pending::<()>().await;
         }
@@ -142,7 +148,7 @@ impl Console for Session<'_> {
     }
 }
 
-/// Runs a recipe to its end, and answers the exit status.
+/// Runs a recipe to completion, and returns the exit status.
 pub(super) async fn serve<B: Backend>(
     executor: &Executor<B>,
     access: &Access,
@@ -169,7 +175,8 @@ pub(super) async fn serve<B: Backend>(
             }
         },
     };
-    // Its length is the client's choice, and says nothing about the node's latency.
+    // Record a duration of zero. The client controls how long a recipe runs, so the real duration
+    // would distort the latency metrics.
     executor.count(recipe.verb(), Instant::now(), ended.as_ref().err());
     ended
 }

@@ -1,4 +1,4 @@
-//! What a client is told when the store refuses its request.
+//! Builds the error messages and hints for requests that the store rejects.
 
 use crate::store::command::VALUE_BYTES_MAX;
 use crate::store::cost::{COMPARED_BYTES_MAX, COMPARED_ROWS_MAX, KEPT_BYTES_MAX};
@@ -12,12 +12,13 @@ use crate::wire::show::answer::not_found;
 use crate::wire::show::escape::printable;
 use bytes::Bytes;
 
-/// What messages say of a request, which has gone to the driver by then.
+/// The details of a request that error messages need. They are copied in advance, because the
+/// request itself is moved to the node.
 pub(super) struct Subject {
     pub(super) key: Bytes,
     kind: Kind,
     needs_version: u16,
-    /// Its lease, if it names only one.
+    /// The lease that the request refers to, if there is exactly one.
     lease: Option<LeaseId>,
     has_large_value: bool,
     is_about_tenants: bool,
@@ -51,7 +52,7 @@ impl Subject {
         }
     }
 
-    /// Whether `--consistency` applies to it.
+    /// Returns whether `--consistency` applies to the request.
     pub(super) fn is_about_keys(&self) -> bool {
         self.kind != Kind::Lease && !self.is_about_tenants
     }
@@ -114,7 +115,8 @@ impl Subject {
                 );
                 Failure::new(Code::TooLarge, message, format!("split it, or {RAISE}"))
             }
-            // An older program with the store gives this answer at any cluster version.
+            // If the node that serves the request runs an older release, it returns this error
+            // regardless of the cluster version.
             kind if kind == Kind::History || self.is_about_tenants => {
                 let what = if self.is_about_tenants {
                     "this request needs"
@@ -179,7 +181,7 @@ fn session_over() -> Failure {
     Failure::new(Code::SessionExpired, message, "send it again")
 }
 
-/// The failure for an outcome that is no success.
+/// Converts an unsuccessful outcome into an error for the client.
 pub(super) fn refused(outcome: Outcome, subject: &Subject) -> Failure {
     match outcome {
         Outcome::Refused(refusal) => subject.refused(refusal),

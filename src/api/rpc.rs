@@ -1,12 +1,12 @@
-//! The subsystem for programs: requests as frames, answers as frames, many at once, in any order.
+//! The binary RPC subsystem: concurrent framed requests on one SSH channel, completed in any order.
 //!
-//! A request has no task, channel or timer of its own. It is begun in the connection's loop, where
-//! its bytes arrive. If it is the only one, its answer goes into russh's queue from the thread that
-//! has it. One task for each channel does the rest: it sends the answers of a busy channel
-//! together, reads lists, resumes input that had to wait, and detects a stuck driver by one timer.
+//! A request needs no task, channel or timer of its own. The connection's loop submits it directly
+//! to the node's event loop (the driver). If no other request is in flight, the thread that
+//! completes it queues the response with russh. One task per channel does everything else: it
+//! batches responses, runs lists, resumes input after backpressure, and detects a stuck driver.
 //!
-//! A large frame is decoded on another thread, and so is a large answer encoded. Frames wait in
-//! their order behind it, or while the channel is full, but a renewal passes them.
+//! Large messages are decoded and encoded on worker threads. While a large frame is being decoded
+//! or the channel is full, later frames are queued in order. Only lease renewals skip that queue.
 
 use super::access::Access;
 use super::alarm::Alarm;
@@ -37,67 +37,68 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
-/// Requests of one channel whose answers are not sent yet. More are not read, and so held back at
-/// their sender.
+/// The maximum number of requests per channel whose responses have not been sent. Further requests
+/// wait, which applies backpressure to the client.
 const IN_FLIGHT_MAX: usize = 1024;
 
-/// Polls of watches that wait on one channel. They are idle, so they do not count as in flight.
+/// The limit on pending watch polls per channel. They are idle, so they do not count as in flight.
 const POLLS_MAX: usize = 32 * 1024;
 
-/// Renewals that one channel may have in flight on top of that.
+/// How many lease renewals a channel may have in flight in addition to `IN_FLIGHT_MAX`.
 const RENEWALS_MAX: usize = 1024;
 
-/// Frames that are read while the channel is full, so that a renewal behind them is found.
+/// How many bytes are read ahead while the channel is full, in order to find lease renewals.
 const WAITING_BYTES_MAX: usize = 2 << 20;
 
-/// Memory of a frame that waits, beside its bytes.
+/// The fixed memory overhead of a queued frame.
 const WAITING_FRAME_BYTES: usize = 64;
 
-/// Reads that run again at once. Their answers are kept whatever their size.
+/// How many reads may be repeated concurrently after their responses were dropped to save memory.
 const REPEATS_MAX: usize = 4;
 
-/// A smaller answer is bounded by the number of requests in flight alone.
+/// Responses up to this size are never dropped, because `IN_FLIGHT_MAX` bounds their memory.
 const SMALL_ANSWER_BYTES: usize = 1024;
 
-/// Answers that are ready go out together, up to about this many bytes.
+/// Completed responses are combined into writes of about this many bytes.
 const OUTPUT_BYTES: usize = 64 << 10;
 
-/// An answer takes about so many bytes beside its value.
+/// The approximate size of a response, excluding its value.
 const ANSWER_BYTES: usize = 64;
 
-/// A request whose answer is not sent yet.
+/// A request whose response has not been sent yet.
 struct Call {
     id: u64,
     bytes: usize,
     name: &'static str,
     writes: bool,
     started: Instant,
-    /// From when on the driver counts as stuck; none for a list, which has its own timers.
+    /// When to assume that the driver is stuck. `None` for a list, which has its own timers.
     overdue: Option<Instant>,
     role: Role,
-    /// Of its answer, once it has one.
+    /// The size of the response, set when the request completes.
     size: Size,
 }
 
-/// How a request's answer is treated.
+/// How a request's response is handled.
 enum Role {
-    /// It is kept, and sent in its order.
+    /// The response is always kept, and is sent in order of completion.
     Plain,
-    /// It passes the others.
+    /// A lease renewal, whose response is sent ahead of the others.
     Renewal,
-    /// A full channel drops its events; it has the watch's position.
+    /// A watch poll and its start position. Its events are dropped if the channel is full.
     Poll(Position),
-    /// A full channel drops a large one, and runs this frame again when it has room.
+    /// A read and its frame. If the channel is full, a large response is dropped and the read is
+    /// repeated later.
     Read(Bytes),
-    /// A read that runs again.
+    /// A repeated read, whose response is kept regardless of its size.
     Repeated,
 }
 
-/// What the decoding of a large frame gave.
+/// The result of decoding a large frame.
 enum Decoded {
-    /// With its memory, and whether it may run.
+    /// The request, its memory use, and the result of the limit and permission checks.
     Request(Box<Framed>, usize, Result<(), Failure>),
-    /// The id of a request that was not built, and why.
+    /// The id and the error of a request that was rejected before it was fully decoded.
     Refused(u64, Failure),
 }
 
@@ -108,47 +109,48 @@ struct Deferred {
     deadline: Instant,
 }
 
-/// A frame whose turn has come.
+/// A frame that is ready to be decoded and started.
 struct Turn {
     body: Bytes,
     is_repeated: bool,
-    /// For how long it has waited in this channel.
+    /// How long the frame was queued.
     waited: Duration,
 }
 
 #[derive(Default)]
 struct State {
-    /// By tickets of our own, for a client may use an id twice. Boxed, because a tree of rising
-    /// keys is half empty, and idle watches stay in it.
+    /// The running requests, keyed by an internal number (ticket) because a client may reuse an id.
+    /// They are boxed to save memory: ascending keys leave B-tree nodes half empty, and idle
+    /// watches stay in the tree for a long time.
     running: BTreeMap<u64, Box<Call>>,
     last_ticket: u64,
-    /// How many of them are polls.
+    /// The number of watch polls in `running`.
     polls: usize,
-    /// Not encoded yet: values are shared with the store until then.
+    /// Responses waiting to be encoded. Until then, their values are shared with the store.
     unsent: VecDeque<(Box<Call>, Result<Response, Failure>)>,
-    /// Bytes of the requests that are running or unsent, and of the values in `unsent`.
+    /// The total size of all requests in flight and of the responses in `unsent`.
     bytes: usize,
-    /// Those of `unsent` alone.
+    /// The total size of the responses in `unsent`.
     unsent_bytes: usize,
-    /// For the task to run: lists, a few at a time, and other requests at once.
+    /// Lists for the channel's task to run, a few at a time. It starts `others` immediately.
     lists: VecDeque<Deferred>,
     others: Vec<Deferred>,
-    /// Frames that wait for room or for a large one before them, and their memory.
+    /// Frames queued because the channel is full or a large frame is ahead of them.
     waiting: VecDeque<(Bytes, Instant)>,
     waiting_bytes: usize,
-    /// Frames of reads whose answers were dropped, and how many of those run again now.
+    /// Reads to repeat because their responses were dropped. `repeats` counts those now running.
     dropped: VecDeque<(Bytes, Instant)>,
     repeats: usize,
-    /// A large frame is being decoded.
+    /// Whether a frame taken from the queue is being decoded.
     is_decoding: bool,
-    /// The memory of the frames that wait, and of large answers beside their keys and values.
+    /// The memory charged for queued frames and for the overhead of unsent responses.
     held: Reservation,
-    /// More input is being read, so more answers are about to come.
+    /// Whether more input is being processed, which means that more responses will follow.
     has_more: bool,
-    /// Input waits for room.
+    /// Whether input is paused until the channel has capacity.
     is_held: bool,
     alarm: Alarm,
-    /// Why no more input is read.
+    /// The decoding error that stopped the input, if there was one.
     corrupt: Option<Failure>,
 }
 
@@ -161,7 +163,7 @@ impl State {
         self.in_flight() < IN_FLIGHT_MAX && !load::is_full(self.bytes, output.holder())
     }
 
-    /// Whether frames wait that a new one must not pass.
+    /// Returns whether a new frame must queue behind earlier frames.
     fn has_line(&self) -> bool {
         self.waiting_bytes > 0 || self.is_decoding
     }
@@ -174,7 +176,7 @@ impl State {
             .push_back((body, Instant::now()));
     }
 
-    /// The next frame that waits, if there is room for it.
+    /// Dequeues the next frame if the channel has capacity for it.
     fn next_turn(&mut self, output: &Output) -> Option<Turn> {
         if self.waiting_bytes == 0 || self.is_decoding || !self.has_room(output) {
             return None;
@@ -187,7 +189,7 @@ impl State {
         let bytes = WAITING_FRAME_BYTES + body.len();
         self.waiting_bytes -= bytes;
         self.held.set(self.held.bytes() - bytes);
-        // No frame may pass it before it has begun.
+        // Hold later frames back until this one has started.
         self.is_decoding = true;
         Some(Turn { body, is_repeated, waited: since.elapsed() })
     }
@@ -202,7 +204,7 @@ struct Calls<B> {
     state: Mutex<State>,
     /// Wakes the channel's task.
     attention: Notify,
-    /// That of the connection's thread, if the driver has another.
+    /// Passes completions to the connection's thread, if the driver runs on a different thread.
     mailbox: Option<Arc<Mailbox>>,
 }
 
@@ -211,7 +213,7 @@ impl<B: Backend> Calls<B> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes in the frames in `bytes` for which there is room. Answers how many bytes it took.
+    /// Consumes frames from `bytes` while there is capacity. Returns the number of bytes consumed.
     fn take(self: &Arc<Self>, reader: &mut Reader, bytes: &[u8]) -> usize {
         let (mut input, now) = (bytes, Instant::now());
         while !input.is_empty() {
@@ -277,9 +279,10 @@ impl<B: Backend> Calls<B> {
         Ok(())
     }
 
-    /// Begins the frames that wait, as far as there is room. Returns the decoding of a large one.
+    /// Starts queued frames while there is capacity. At a large frame, it stops and returns the
+    /// future that decodes the frame.
     fn start_waiting(self: &Arc<Self>) -> Option<BoxFuture<'static, ()>> {
-        // Polls do not count as in flight, and the driver may share this thread.
+        // Bound the loop: watch polls never fill the channel, and the driver may need this thread.
         for _ in 0..IN_FLIGHT_MAX {
             let turn = self.lock().next_turn(&self.output)?;
             if is_large(&turn.body) {
@@ -357,7 +360,7 @@ impl<B: Backend> Calls<B> {
             self.access.caller().activity().refused(Resource::Buffers);
             return self.end(ticket, Err(Failure::new(Code::Busy, message, hint)));
         }
-        // The driver must not keep the channel of a client that is gone.
+        // A weak reference keeps the driver from holding a disconnected client's channel alive.
         let calls = Arc::downgrade(self);
         let done = move |result| calls.upgrade().map_or((), |calls| calls.answer(ticket, result));
         if let Some(asked) = self.executor.start(&self.access, asked, deadline, done) {
@@ -384,7 +387,7 @@ impl<B: Backend> Calls<B> {
         state.last_ticket
     }
 
-    /// Ends a request on the connection's thread, which so encodes and sends the answer.
+    /// Calls `end` on the connection's thread, so that the response is encoded and sent there.
     fn answer(self: Arc<Self>, ticket: u64, result: Result<Response, Failure>) {
         match self.mailbox.clone().filter(|mailbox| !mailbox.is_own()) {
             Some(mailbox) => mailbox.post(Box::new(move || self.end(ticket, result))),
@@ -392,7 +395,7 @@ impl<B: Backend> Calls<B> {
         }
     }
 
-    /// A request has its answer, unless it was given up before.
+    /// Completes a request. Does nothing if the request has already timed out.
     fn end(&self, ticket: u64, mut result: Result<Response, Failure>) {
         let state = &mut *self.lock();
         let Some(mut call) = state.running.remove(&ticket) else { return };
@@ -402,7 +405,7 @@ impl<B: Backend> Calls<B> {
         match &mut call.role {
             Role::Poll(next) => {
                 state.polls -= 1;
-                // A slow client must not keep history in memory; it asks for these events again.
+                // Drop the events rather than buffer them for a slow client, which will poll again.
                 if is_too_much || state.unsent_bytes >= load::CHANNEL_BYTES_MAX {
                     let none = Events { events: Vec::new(), next: *next };
                     (result, size) = (result.map(|_| Response::Events(none)), Size::default());
@@ -446,7 +449,8 @@ impl<B: Backend> Calls<B> {
         }
     }
 
-    /// The next small answers, encoded. A large one is left to `large`, if that is free.
+    /// Encodes the next small responses. If `large` is empty, it can receive a future that encodes
+    /// one large response.
     fn next_answers(self: &Arc<Self>, large: &mut Option<BoxFuture<'static, Vec<u8>>>) -> Vec<u8> {
         let mut out = Vec::new();
         while out.len() < OUTPUT_BYTES {
@@ -457,7 +461,7 @@ impl<B: Backend> Calls<B> {
             state.unsent_bytes -= call.size.total();
             let held = state.held.bytes() - call.size.own;
             state.held.set(held);
-            // Not under the lock, which the driver's thread takes too.
+            // Encode outside the lock, which the driver's thread also takes.
             drop(state);
             if call.size.is_large() {
                 *large = Some(Box::pin(Arc::clone(self).encode_large(*call, result)));
@@ -482,7 +486,7 @@ impl<B: Backend> Calls<B> {
             rpc::put_response(id, result.as_ref(), dialect, &mut out);
             out
         };
-        // A few large values are only copied.
+        // A response with few items is cheap to encode, because its values are only copied.
         if size.own <= size::INLINE_ANSWER_BYTES_MAX {
             return encode();
         }
@@ -499,7 +503,7 @@ impl<B: Backend> Calls<B> {
         self.end(ticket, result);
     }
 
-    /// Gives up the requests that the driver should have answered, and sets the next alarm.
+    /// Fails the requests that the driver has not completed in time, and schedules the next check.
     fn end_overdue(&self, now: Instant) {
         let late: Vec<(u64, bool)> = {
             let state = &mut *self.lock();
@@ -514,7 +518,7 @@ impl<B: Backend> Calls<B> {
     }
 }
 
-/// Serves a channel until its input ends and everything is answered.
+/// Serves a channel until its input ends and all responses have been sent.
 pub(super) async fn serve<B: Backend>(
     executor: Arc<Executor<B>>,
     access: Access,
@@ -536,7 +540,7 @@ pub(super) async fn serve<B: Backend>(
     let mut gone = std::pin::pin!(calls.output.gone());
     let mut timer = std::pin::pin!(tokio::time::sleep(GRACE));
     loop {
-        // Local reads are answered without a wait, and the driver may share this thread.
+        // Yield occasionally: local reads never block, and the driver may need this thread.
         tokio::task::coop::consume_budget().await;
         decoding = decoding.or_else(|| calls.start_waiting());
         let has_ended = stdin.resume();
@@ -547,7 +551,7 @@ pub(super) async fn serve<B: Backend>(
         }
         let (failure, is_idle, alarm) = {
             let state = &mut *calls.lock();
-            // From now on the last answer must wake this task.
+            // After the end of input, responses must wake this task so that it can exit.
             state.is_held |= has_ended;
             let may_begin = LISTS_MAX.saturating_sub(lists.len()).min(state.lists.len());
             let begun = state.lists.drain(..may_begin).chain(state.others.drain(..));
@@ -561,8 +565,7 @@ pub(super) async fn serve<B: Backend>(
             return finish(output, 0).await;
         }
         let is_armed = alarm.arm(timer.as_mut());
-        // Without a limit: a client may keep its channel open and say nothing; when it is gone,
-        // this ends.
+        // There is no idle timeout, because a client may keep an unused channel open.
         tokio::select! {
             biased;
             () = &mut gone => return finish(output, Code::Interrupted.exit()).await,

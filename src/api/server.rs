@@ -1,4 +1,5 @@
-//! Takes the sessions that a node's SSH server and its socket hand over.
+//! The entry point of the client API. It receives sessions from the node's SSH server and local
+//! sockets.
 
 use super::access::Access;
 use super::executor::Executor;
@@ -11,7 +12,7 @@ use crate::transport::server::session::ExecSession;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Answers the sessions of clients.
+/// Serves client sessions.
 #[derive(Debug)]
 pub struct Api<B> {
     executor: Arc<Executor<B>>,
@@ -25,12 +26,12 @@ impl<B> Clone for Api<B> {
 }
 
 impl<B: Backend> Api<B> {
-    /// Answers from `backend`; `log_path` is the node's own log, for `paxos logs`.
+    /// Creates the API for `backend`. `log_path` is the node's log file, which `paxos logs` reads.
     pub fn new(backend: B, metrics: Arc<Metrics>, log_path: PathBuf) -> Api<B> {
         Api::with_peers(backend, metrics, log_path, None)
     }
 
-    /// The same, with the connections over which `paxos top` asks the other members.
+    /// Like `new`, but also takes the connections over which `paxos top` queries the other members.
     pub(crate) fn with_peers(
         backend: B,
         metrics: Arc<Metrics>,
@@ -42,17 +43,17 @@ impl<B: Backend> Api<B> {
         Api { executor: Arc::new(executor), metrics }
     }
 
-    /// Ends the views of `paxos top`, so that they restore their terminals before the node stops.
+    /// Closes all `paxos top` sessions, so that they restore their terminals before the node stops.
     pub(crate) async fn close_views(&self) {
         self.executor.views.close().await;
     }
 
-    /// Answers one session, to its end.
+    /// Serves one session until it ends.
     pub async fn serve(&self, session: ExecSession) {
         self.serve_as(Access::of(&session.principal), session).await;
     }
 
-    /// Begins to answer a session of a client on this host.
+    /// Spawns a task that serves a local client's session with the permissions in `access`.
     pub(crate) fn start_as(&self, access: Access, session: ExecSession) {
         let api = self.clone();
         tokio::spawn(async move { api.serve_as(access, session).await });
@@ -65,7 +66,7 @@ impl<B: Backend> Api<B> {
     }
 }
 
-/// Counts a session out, also when it ends by a panic.
+/// Decrements the session gauge on drop, so that it stays correct even after a panic.
 struct Served<'a>(&'a Metrics);
 
 impl Drop for Served<'_> {

@@ -1,4 +1,4 @@
-//! `paxos config`: what a client learns of the node's settings, and has read again.
+//! `paxos config`: shows, explains, compares and reloads the node's settings.
 
 use super::access::Access;
 use crate::config::live::{Change, LiveSettings};
@@ -10,7 +10,8 @@ use std::sync::Arc;
 use std::time::Instant;
 use tokio::sync::Mutex;
 
-/// Answers, one reading of the file at a time: a disk that hangs must not hold many threads.
+/// Runs a `config` subcommand. The lock `turn` allows only one read of the settings file at a time,
+/// so that a hung disk cannot block many threads.
 pub(super) async fn answer(
     live: Option<Arc<LiveSettings>>,
     turn: &Arc<Mutex<()>>,
@@ -41,7 +42,8 @@ pub(super) async fn answer(
     };
     let file = Arc::clone(&live);
     let read = move || if taken_up { file.reload() } else { file.compare() };
-    // A disk that answers later has the file taken up then.
+    // A reload that times out still takes effect if the disk responds later, so its outcome is
+    // unknown.
     let overdue = if taken_up { Code::UnknownOutcome } else { Code::Busy };
     let changes = alone(turn, deadline, overdue, read).await?;
     let changes = changes.map_err(|error| Failure::from(&error))?;
@@ -67,7 +69,8 @@ async fn alone(
         };
         tokio::task::spawn_blocking(read).await
     };
-    // In a task, so that a batch blocked by its client does not hold the lock for the others.
+    // Use a separate task. A batch stops polling this future while its client is stalled, and must
+    // not hold the lock during that time.
     let task = tokio::spawn(tokio::time::timeout_at(deadline.into(), reading));
     match task.await.unwrap_or_else(|error| Ok(Err(error))) {
         Ok(Ok(changes)) => Ok(changes),

@@ -1,7 +1,7 @@
-//! `paxos snapshot`: the node's newest snapshot, and a copy of the whole store for a client.
+//! `paxos snapshot`: reports the node's latest snapshot, or streams a backup of the whole store to
+//! the client.
 //!
-//! A copy is made from memory while it is sent: writes go on, and the node's disk has no part in
-//! it.
+//! A backup is encoded from memory as it is sent. It does not block writes or use the node's disk.
 
 use super::access::Access;
 use super::executor::{Attempt, COPIES_MAX, Executor, failure, in_time};
@@ -19,22 +19,24 @@ use std::time::{Instant, SystemTime};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-/// Parts of a file that wait to be sent, about a mebibyte each.
+/// How many chunks of a backup, of about 1 MiB each, may be queued for sending.
 const PARTS_WAITING: usize = 1;
 
-/// A terminal would change the line ends in the file.
+/// Returns the error for a backup requested with a pseudo-terminal, which would corrupt the file by
+/// translating line endings.
 pub(super) fn with_terminal() -> Failure {
     let message = "a backup cannot pass through a terminal, and ssh has asked for one";
     Failure::usage(message, "leave out -t, or give ssh the flag -T")
 }
 
-/// For `snapshot save FILE` at a node.
+/// Returns the error for `snapshot save FILE` sent to a node, which cannot write the client's
+/// files.
 fn not_local() -> Failure {
     let message = "snapshot save FILE writes a file of the machine on which it is typed";
     Failure::usage(message, "type it without ssh, or redirect: ssh NODE paxos snapshot save > FILE")
 }
 
-/// Answers what is no stream.
+/// Runs the `snapshot` subcommands that do not stream.
 pub(super) fn answer(status: &NodeStatus, verb: &SnapshotCommand) -> Result<Answer, Failure> {
     match verb {
         SnapshotCommand::Newest => {}
@@ -61,7 +63,7 @@ pub(super) fn answer(status: &NodeStatus, verb: &SnapshotCommand) -> Result<Answ
     })
 }
 
-/// Sends a snapshot's file as fast as the client takes it.
+/// Streams a backup at the client's pace.
 pub(super) async fn save<B: Backend>(
     executor: &Executor<B>,
     access: &Access,
@@ -75,7 +77,8 @@ pub(super) async fn save<B: Backend>(
     };
     let lost = turn.lost.clone();
     let (parts, mut made) = mpsc::channel(PARTS_WAITING);
-    // Making a part takes a millisecond, and freeing what the copy kept in memory much longer.
+    // Use a blocking thread: encoding a chunk takes a millisecond, and freeing the old rows that
+    // the backup retained takes much longer.
     let making = tokio::task::spawn_blocking(move || {
         while let Some(part) = stream.with(Iterator::next) {
             if part.is_none_or(|part| parts.blocking_send(part).is_err()) {
@@ -124,7 +127,8 @@ async fn begin<B: Backend>(
         Failure::new(Code::NotFound, message, "ask a learner: \"paxos members\" lists them")
     })?;
     tracing::info!(principal = access.name(), "copies the store");
-    // The store has hardly changed since the snapshot was taken.
+    // Use the origin of a current view as an approximation, because the snapshot was taken only a
+    // moment ago.
     let origin = executor.view(Consistency::Local, deadline).await?.origin();
     Ok((OldView::new(stream.taken_at(SystemTime::now()), origin), turn))
 }

@@ -1,4 +1,4 @@
-//! A Unix socket at a path, and who may connect to it.
+//! A listening Unix socket with access control.
 
 use super::http::Listener;
 use crate::advice::Advise;
@@ -13,16 +13,17 @@ use tokio::net::{UnixListener, UnixStream};
 /// Who may connect to a socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Access {
-    /// Root and the user that runs this process, whatever the mode of the file has become.
+    /// Only root and the user that runs this process. This is enforced even if the file's mode is
+    /// changed.
     #[default]
     Owner,
-    /// The group of the socket's file as well.
+    /// The owner and the members of the socket file's group.
     Group,
     /// Every user who can reach the file.
     Everyone,
 }
 
-/// Why there is no socket.
+/// An error from creating a socket.
 #[derive(Debug, Error)]
 #[error("cannot open the local socket {path} ({doing}): {source}; {}", self.hint())]
 pub struct SocketError {
@@ -37,8 +38,8 @@ impl Advise for SocketError {
     }
 }
 
-/// A bound socket. Dropping it removes the file, so that programs report an error instead of
-/// waiting at a socket that no process serves.
+/// A bound socket. Dropping it removes the file, so that clients get an error instead of waiting on
+/// a socket that no process serves.
 #[derive(Debug)]
 pub struct Socket {
     listener: UnixListener,
@@ -47,13 +48,14 @@ pub struct Socket {
 }
 
 impl Socket {
-    /// Binds the socket, taking the place of one that a dead process left. That no living process
-    /// serves the path is the caller's to know.
+    /// Binds the socket, replacing any existing file at `path`. The caller must ensure that no
+    /// running process is listening there.
     ///
     /// # Errors
-    /// When the directory does not let us.
+    /// If the socket cannot be created in the directory.
     pub fn bind(path: &Path, access: Access) -> Result<Socket, SocketError> {
-        // Bound under another name first, so that it never stands there with a wider mode.
+        // Bind under a temporary name and rename afterwards, so that `path` never has an overly
+        // permissive mode.
         let mut fresh = path.as_os_str().to_owned();
         fresh.push(".new");
         let fresh = PathBuf::from(fresh);
@@ -75,7 +77,7 @@ impl Socket {
         Ok(Socket { listener, path: path.to_owned(), access })
     }
 
-    /// Whether the program at the other end may use the socket.
+    /// Returns whether the connected process may use the socket.
     fn admits(&self, stream: &UnixStream) -> bool {
         if self.access != Access::Owner {
             return true;

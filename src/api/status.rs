@@ -1,4 +1,5 @@
-//! What the node knows, put into the fields that `paxos status` shows.
+//! Converts the node's internal status into the reports that `paxos status` and related commands
+//! show.
 
 use crate::node::observe::node_status::NodeStatus;
 use crate::node::observe::status::{
@@ -17,7 +18,7 @@ use crate::wire::show::report::{
 };
 use std::time::Duration;
 
-/// The whole report.
+/// Builds the report for `paxos status`.
 pub(super) fn report(status: &NodeStatus) -> StatusReport {
     let number = status.ballot.number;
     StatusReport {
@@ -72,12 +73,12 @@ pub(super) fn report(status: &NodeStatus) -> StatusReport {
     }
 }
 
-/// Every member.
+/// Builds a report for each member.
 pub(super) fn members(status: &NodeStatus) -> Vec<MemberReport> {
     status.members.iter().map(|one| member(one, status)).collect()
 }
 
-/// Health, and what speaks against it.
+/// Builds the report for `paxos health`: the health state and the reasons for any problem.
 pub(super) fn health_report(status: &NodeStatus) -> HealthReport {
     HealthReport {
         health: health(status.health).to_owned(),
@@ -86,7 +87,7 @@ pub(super) fn health_report(status: &NodeStatus) -> HealthReport {
     }
 }
 
-/// Health in a word.
+/// Returns the name of a health state.
 pub(super) fn health(health: Health) -> &'static str {
     match health {
         Health::Healthy => "healthy",
@@ -108,7 +109,7 @@ fn certificates(keys: &Standing) -> CertificatesReport {
     CertificatesReport { host: report(keys.host), peer: report(keys.peer) }
 }
 
-/// The node's newest snapshot.
+/// Describes the node's latest snapshot, if it has one.
 pub(super) fn snapshot(snapshots: &SnapshotStatus) -> Option<SnapshotReport> {
     let SnapshotStatus { slot, age, bytes, .. } = snapshots;
     Some(SnapshotReport { slot: (*slot)?.0, age_seconds: seconds(*age), bytes: *bytes })
@@ -160,7 +161,8 @@ fn gossip(gossiped: &Gossiped) -> GossipReport {
     }
 }
 
-/// Acceptors that do not answer; other members do not count for a quorum.
+/// Lists the unreachable acceptors. Other members are omitted because they do not count towards a
+/// quorum.
 fn unreachable(status: &NodeStatus) -> Vec<UnreachableMember> {
     let missing = |member: &&MemberStatus| {
         member.state != PeerState::Up && member.roles.contains(&RoleName::Acceptor)
@@ -202,12 +204,14 @@ fn peer_state(state: PeerState) -> &'static str {
     }
 }
 
-/// Whole microseconds: no measurement here is finer, and long fractions are hard to read.
+/// Converts a duration to seconds, truncated to microseconds. No measurement is more precise, and
+/// long fractions are hard to read.
 fn seconds(span: Duration) -> f64 {
     span.as_micros() as f64 / 1e6
 }
 
-/// History, watches and leases; none without a store, or below cluster version 4.
+/// Builds the report on history, watches and leases. Returns `None` if the node stores no data or
+/// the cluster version is below 4.
 pub(super) fn coordination(
     metrics: &CoordinationMetrics,
     is_admin: bool,

@@ -1,5 +1,5 @@
-//! `paxos trace`: shows how a slot was chosen. The client names the slot, or a key whose latest
-//! write the slot holds. Both forms are for admins only.
+//! `paxos trace`: shows how the value of a log slot was chosen. The client gives either a slot
+//! number, or a key to trace that key's latest write. Both forms require the admin permission.
 
 use super::access::Access;
 use super::executor::{Attempt, Executor, failure, in_time};
@@ -17,7 +17,7 @@ use crate::wire::show::trace::TraceReport;
 use bytes::Bytes;
 use std::time::Instant;
 
-/// What a client without the admin permission is refused.
+/// The description of this command in the error for a client without the admin permission.
 const ACTION: &str = "read what the nodes recorded";
 
 impl<B: Backend> Executor<B> {
@@ -88,7 +88,7 @@ fn unknown_slot(key: &[u8], revision: u64, status: &NodeStatus) -> Failure {
     Failure::new(Code::NotFound, message, hint)
 }
 
-/// The failure for a slot of which nothing is recorded.
+/// Builds the error for a slot that has no recorded events.
 fn not_traced(report: &TraceReport, status: &NodeStatus) -> Failure {
     let (slot, chosen) = (report.slot, status.chosen.0);
     let silent = if report.silent.is_empty() {

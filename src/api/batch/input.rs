@@ -1,4 +1,5 @@
-//! Reads the lines of a batch, and begins each when the window has room for it.
+//! Reads the input of `paxos batch`, and starts each line's request as soon as the limit on
+//! concurrent requests (the window) allows.
 
 use super::job::Job;
 use super::lines::{InputLine, Lines};
@@ -12,18 +13,19 @@ use crate::wire::words::request::{LINE_BYTES_MAX, Verb};
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Lines that begin before other tasks run: the driver may share this thread.
+/// How many lines are started before yielding, because the node's event loop may run on the same
+/// thread.
 const TURN_LINES_MAX: usize = 128;
 
 struct Input<B> {
     batch: Arc<Batch<B>>,
     lines: Lines,
-    /// Those taken since the reader last let other tasks run.
+    /// The number of lines started since the reader last yielded.
     turn_lines: usize,
-    /// A line for another thread to parse. No other begins before it has.
+    /// A large line that must be parsed on a worker thread. Later lines wait until it has started.
     large: Option<InputLine>,
     is_parsing: bool,
-    /// The memory of a long line that is still arriving.
+    /// The memory reserved for a long line that is still arriving.
     reserved: Option<Reservation>,
 }
 
@@ -43,7 +45,8 @@ impl<B: Backend> Input<B> {
         self.is_long() && !self.lines.has_line() && self.reserved.is_none()
     }
 
-    /// Takes all of a piece or none of it, and answers how many bytes that is.
+    /// Consumes a chunk of input completely or not at all, and returns the number of bytes
+    /// consumed.
     fn take(&mut self, piece: &[u8]) -> usize {
         if self.lines.has_line() || self.is_parsing || self.lacks_memory() {
             return 0;
@@ -92,7 +95,8 @@ fn lock<B>(input: &Mutex<Input<B>>) -> MutexGuard<'_, Input<B>> {
     input.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Resumes input that had to wait, for as long as the batch lasts.
+/// Feeds standard input to the batch, and resumes reading after backpressure. Runs until the future
+/// is dropped.
 pub(super) async fn read<B: Backend>(batch: &Arc<Batch<B>>, stdin: Stdin) -> Infallible {
     let (lines, large, reserved) = (Lines::new(batch.options.raw), None, None);
     let input = Input {
@@ -108,7 +112,8 @@ pub(super) async fn read<B: Backend>(batch: &Arc<Batch<B>>, stdin: Stdin) -> Inf
     stdin.divert(move |piece| lock(&taker).take(piece));
     loop {
         lock(&input).begin_lines();
-        // The input of a client that was killed ends too, perhaps within a line.
+        // Ignore the end of input if the client has disconnected, because its last line may be
+        // truncated.
         let has_ended = stdin.resume() && !batch.output.is_closed();
         let next = lock(&input).next(has_ended);
         match next {
@@ -125,7 +130,7 @@ pub(super) async fn read<B: Backend>(batch: &Arc<Batch<B>>, stdin: Stdin) -> Inf
             Next::Wait => {
                 tokio::task::yield_now().await;
                 lock(&input).turn_lines = 0;
-                // A client may pause between two lines as long as it likes.
+                // There is no timeout, because a client may pause indefinitely between lines.
                 tokio::select! {
                     () = stdin.changed() => {}
                     () = batch.to_reader.notified() => {}
@@ -135,7 +140,7 @@ pub(super) async fn read<B: Backend>(batch: &Arc<Batch<B>>, stdin: Stdin) -> Inf
     }
 }
 
-/// Parses and admits a line on another thread.
+/// Parses a large line and checks its limits and permissions on a worker thread.
 async fn parse_large<B: Backend>(batch: &Batch<B>, line: InputLine) -> Option<Job> {
     let (executor, access, options) =
         (Arc::clone(&batch.executor), batch.access.clone(), batch.options);

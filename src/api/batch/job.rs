@@ -1,4 +1,4 @@
-//! Parses a line of a batch.
+//! Parses one input line of `paxos batch` into a request.
 
 use super::lines::InputLine;
 use crate::api::load::size;
@@ -9,31 +9,32 @@ use crate::wire::words::line::{self, Line};
 use crate::wire::words::request::{self, LINE_BYTES_MAX, Verb};
 use std::time::Duration;
 
-/// How the lines of a batch are taken.
+/// The options of a batch.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::api) struct BatchOptions {
-    /// How many may run at once.
+    /// The maximum number of concurrent requests.
     pub(in crate::api) window: usize,
-    /// As bytes, and not as text.
+    /// Whether to treat the input as raw bytes, without detecting a text encoding.
     pub(in crate::api) raw: bool,
-    /// What a line gets that names no timeout of its own.
+    /// The timeout for lines that do not specify one.
     pub(in crate::api) timeout: Duration,
 }
 
-/// One line that wants an answer.
+/// A parsed line that needs a response.
 pub(super) struct Job {
     pub(super) id: LineId,
     pub(super) request: Result<Line, Failure>,
-    /// Its limits and rights are checked.
+    /// Whether the request's limits and permissions have already been checked.
     pub(super) is_admitted: bool,
-    /// The line, if it only reads.
+    /// The text of a read-only line, kept so that the request can be repeated if its response is
+    /// dropped to save memory.
     pub(super) read: Option<Vec<u8>>,
-    /// Its memory.
+    /// The approximate memory used by the line and its parsed request.
     pub(super) bytes: usize,
 }
 
 impl Job {
-    /// None for lines that want no answer.
+    /// Parses a line. Returns `None` for a line that needs no response, such as an empty line.
     pub(super) fn new(line: InputLine, options: BatchOptions) -> Option<Job> {
         let number = LineId::Number(line.number);
         if line.is_cut {

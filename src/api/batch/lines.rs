@@ -1,21 +1,22 @@
-//! Cuts the input of a batch into lines, and long lines off.
+//! Splits the input of `paxos batch` into lines, and truncates lines that exceed the length limit.
 
 use crate::files::encoding::Decoder;
 use crate::wire::words::request::LINE_BYTES_MAX;
 
-/// Of a line that is too long this much is kept: enough for its ID.
+/// How many bytes of an overlong line are kept. This is enough to recover the line's ID for the
+/// error response.
 const HEAD_BYTES: usize = 256;
 
 /// A line of input.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct InputLine {
-    /// From 1.
+    /// The line number, starting at 1.
     pub(super) number: u64,
-    /// Without the line feed; the beginning only, if it was too long.
+    /// The line without its line feed. For an overlong line (`is_cut`), only the beginning.
     pub(super) bytes: Vec<u8>,
     pub(super) is_cut: bool,
-    /// Whether the input shows that it is text. Otherwise a line may hold any bytes, as it could in
-    /// the first release.
+    /// Whether the input was detected as text, because it is UTF-16 or has a byte-order mark.
+    /// Otherwise a line may contain any bytes, for compatibility with the first release.
     pub(super) is_text: bool,
 }
 
@@ -23,11 +24,12 @@ pub(super) struct InputLine {
 pub(super) struct Lines {
     decoder: Decoder,
     buffer: Vec<u8>,
-    /// Bytes at the front of the buffer that belong to lines already given.
+    /// The number of bytes at the start of `buffer` that belong to lines already returned.
     given: usize,
-    /// The next line feed, or else the end of the buffer; no byte is looked at twice.
+    /// The offset of the next line feed, or the length of `buffer` if there is none. Searching
+    /// resumes here, so no byte is scanned twice.
     searched: usize,
-    /// The middle of the next line was thrown away.
+    /// Whether the next line is overlong and has been truncated.
     is_cut: bool,
     number: u64,
     pub(super) has_ended: bool,
@@ -39,7 +41,7 @@ impl Lines {
         Lines { decoder, ..Lines::default() }
     }
 
-    /// Bytes that are not given out yet.
+    /// Returns the number of buffered bytes that have not been returned as lines yet.
     pub(super) fn waiting_bytes(&self) -> usize {
         self.buffer.len() - self.given
     }
@@ -54,7 +56,7 @@ impl Lines {
         self.search();
     }
 
-    /// A last line without a line feed counts.
+    /// Marks the end of input. A final line without a line feed is treated as complete.
     pub(super) fn end(&mut self) {
         self.decoder.end(&mut self.buffer);
         if self.waiting_bytes() > 0 && !self.buffer.ends_with(b"\n") {
@@ -64,7 +66,7 @@ impl Lines {
         self.search();
     }
 
-    /// Frees the memory of a long line.
+    /// Shrinks the buffer after a long line.
     pub(super) fn shrink(&mut self) {
         self.drop_given();
         self.buffer.shrink_to_fit();

@@ -1,14 +1,18 @@
-//! `paxos batch`: requests line by line, answers line by line, in the order of the lines.
+//! `paxos batch`: reads one request per line, and writes one response per line in the same order.
 //!
-//! Up to `window` lines run at once. Memory is bounded whatever comes: by the window, by the bytes
-//! of the lines in it, and by the longest line. Answers hold references into the store until they
-//! are written, and become text one by one. Once those that wait are too large, the answer to a
-//! read is dropped, and its line runs again when its turn to be written has come.
+//! Up to `window` requests run concurrently. Memory is bounded for any input, by limits on the
+//! number of requests, their total size, and the line length. Responses share their values with the
+//! store, and are rendered one at a time as they are written. If unsent responses use too much
+//! memory, the response to a read is dropped, and the read is repeated when it is next in the
+//! output order.
 //!
-//! As in [`super::rpc`], a request about keys has no task, channel or timer of its own. [`input`]
-//! begins it where its bytes arrive, with [`lines`] and [`job`]. It waits in the [`window`], and if
-//! it is the only one, its answer leaves from the thread that has it. The batch's [`task`] does the
-//! rest.
+//! As in [`super::rpc`], a key request needs no task, channel or timer of its own:
+//!
+//! * [`input`] starts the request as soon as its bytes arrive, using [`lines`] to split the input
+//!   and [`job`] to parse it.
+//! * [`window`] tracks the requests in progress. If there is only one, the thread that completes it
+//!   sends the response directly.
+//! * [`task`] writes all other responses, and runs commands that take several steps.
 
 mod input;
 mod job;
@@ -28,7 +32,7 @@ use std::sync::Arc;
 use std::time::Instant;
 use window::Batch;
 
-/// Serves a batch to the end of its input.
+/// Serves a batch until its input ends and all responses have been written.
 pub(super) async fn serve<B: Backend>(
     executor: &Arc<Executor<B>>,
     access: &Access,

@@ -1,4 +1,5 @@
-//! The work of a batch that waits: lines that are more than one request, and writing the answers.
+//! The asynchronous parts of `paxos batch`: running commands that take several steps, such as
+//! lists, and writing the responses.
 
 use super::window::{Batch, Deferred, Entry};
 use crate::api::executor::GRACE;
@@ -15,11 +16,12 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
-/// Answers that are ready go out together, up to about this many bytes.
+/// Completed responses are combined into writes of about this many bytes.
 const OUTPUT_BYTES: usize = 64 << 10;
 
 impl<B: Backend> Batch<B> {
-    /// Runs the lines that need a task, and detects a stuck driver by one timer.
+    /// Runs the commands that need an async task. Also fails requests that the node's event loop
+    /// has not completed in time, using a single timer.
     pub(super) async fn run_deferred(&self) -> Infallible {
         let mut running = FuturesUnordered::new();
         let mut timer = std::pin::pin!(tokio::time::sleep(GRACE));
@@ -43,10 +45,10 @@ impl<B: Backend> Batch<B> {
         }
     }
 
-    /// Writes answers in the order of their lines, until the input has ended and all are written.
+    /// Writes responses in input order, until the input has ended and every response is written.
     pub(super) async fn write_answers(&self) -> Result<(), Gone> {
         while !self.lock().is_finished() {
-            // Each line ends by its deadline.
+            // No timeout is needed here, because every request has a deadline.
             self.to_writer.notified().await;
             self.lock().is_writing = true;
             let (mut out, next) = (Vec::new(), || self.lock().pop());
@@ -99,7 +101,8 @@ impl<B: Backend> Batch<B> {
         Ok(Answer::of(words.asked.request, listed?, words.raw))
     }
 
-    /// Appends an answer that is large, or was dropped.
+    /// Appends a large response to `out`. If the response was dropped to save memory, the read is
+    /// repeated first.
     async fn write_large(&self, done: Entry, mut out: Vec<u8>) -> Vec<u8> {
         let Entry { id, mut result, read, mut held, .. } = done;
         if let (None, Some(line)) = (&result, read) {

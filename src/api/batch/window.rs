@@ -1,4 +1,6 @@
-//! The lines of a batch from their beginning until their answers are written.
+//! Tracks each request of `paxos batch` from its start until its response is written. The queue of
+//! these requests is called the window. A request is identified by its ticket, which is a sequence
+//! number.
 
 use super::job::{BatchOptions, Job};
 use crate::api::access::Access;
@@ -22,37 +24,40 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 use tokio::sync::{Notify, Semaphore};
 
-/// A line or an answer up to this size is bounded by the window alone.
+/// Lines and responses up to this size are not charged to the client's memory budget, because the
+/// window size already bounds them.
 const SMALL_BYTES: usize = 1024;
 
-/// An answer takes about so many bytes beside its value.
+/// The approximate size of a response, excluding its value.
 const ANSWER_BYTES: usize = 192;
 
-/// A line whose answer is not written yet.
+/// A request whose response has not been written yet.
 pub(super) struct Entry {
     pub(super) id: LineId,
     is_done: bool,
-    /// None until it is done, or if the answer was dropped.
+    /// `None` while the request is running, or if the response was dropped to save memory.
     pub(super) result: Option<Result<Answer, Failure>>,
-    /// The line, if it only reads.
+    /// The text of a read-only line, kept so that the request can be repeated if its response is
+    /// dropped.
     pub(super) read: Option<Vec<u8>>,
-    /// The memory of the line, and that of an answer that is not small.
+    /// The memory used by the request. `size` is that of the response, or zero for a small
+    /// response.
     bytes: usize,
     pub(super) size: Size,
     pub(super) held: Reservation,
     call: Option<Call>,
 }
 
-/// A request that waits for the driver.
+/// A request that is waiting for the node's event loop.
 struct Call {
     name: &'static str,
     writes: bool,
     started: Instant,
-    /// From when on the driver counts as stuck.
+    /// The time after which the event loop is considered stuck and the request fails.
     overdue: Instant,
 }
 
-/// A line that needs the batch's task.
+/// A command that must run in the batch's async task.
 pub(super) struct Deferred {
     pub(super) ticket: u64,
     pub(super) line: Line,
@@ -62,23 +67,26 @@ pub(super) struct Deferred {
 #[derive(Default)]
 pub(super) struct Window {
     entries: VecDeque<Entry>,
-    /// That of the first entry.
+    /// The ticket of the first entry.
     ticket: u64,
-    /// The sums over the entries.
+    /// The total size of the requests in `entries`. `unsent_bytes` is the total size of their
+    /// responses.
     line_bytes: usize,
     unsent_bytes: usize,
-    /// No line passes it before it has begun.
+    /// A command that the batch's task has not picked up yet. Later lines wait until it has
+    /// started.
     pub(super) deferred: Option<Box<Deferred>>,
-    /// No line begins while an answer waits for the client or for another thread.
+    /// Whether responses are being rendered or written. No new request starts during that time.
     pub(super) is_writing: bool,
-    /// More lines wait, so the next answer must wake the task.
+    /// Whether more input lines are waiting, in which case the next response must wake the batch's
+    /// task.
     has_more: bool,
     has_ended: bool,
     pub(super) alarm: Alarm,
 }
 
 impl Window {
-    /// The first line, if it is done.
+    /// Removes and returns the first entry if it has completed.
     pub(super) fn pop(&mut self) -> Option<Entry> {
         let entry = self.entries.pop_front_if(|entry| entry.is_done)?;
         self.ticket += 1;
@@ -92,7 +100,7 @@ impl Window {
     }
 }
 
-/// What the lines of one batch share.
+/// The state shared by all requests of one batch.
 pub(super) struct Batch<B> {
     pub(super) executor: Arc<Executor<B>>,
     pub(super) access: Access,
@@ -100,11 +108,13 @@ pub(super) struct Batch<B> {
     pub(super) output: Output,
     pub(super) lists: Semaphore,
     window: Mutex<Window>,
-    /// Each wakes one part of the batch's task.
+    /// These three signals wake the input reader, the runner of deferred commands, and the response
+    /// writer.
     pub(super) to_reader: Notify,
     pub(super) to_runner: Notify,
     pub(super) to_writer: Notify,
-    /// That of the connection's thread, if the driver has another.
+    /// Passes completions to the connection's thread, if the node's event loop runs on a different
+    /// thread.
     mailbox: Option<Arc<Mailbox>>,
 }
 
@@ -133,7 +143,8 @@ impl<B: Backend> Batch<B> {
         self.window.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether there is room for a line that waits. If not, the reader is woken when there may be.
+    /// Returns whether the next line can start. If not, the reader is woken when that may have
+    /// changed.
     pub(super) fn may_begin(&self) -> bool {
         let window = &mut *self.lock();
         window.has_more = true;
@@ -144,7 +155,7 @@ impl<B: Backend> Batch<B> {
             && !load::is_full(bytes, self.output.holder())
     }
 
-    /// All lines have begun.
+    /// Records that the input has ended and all lines have been started.
     pub(super) fn end_input(&self) {
         if !std::mem::replace(&mut self.lock().has_ended, true) {
             self.to_writer.notify_one();
@@ -197,7 +208,8 @@ impl<B: Backend> Batch<B> {
         if !is_admitted && let Err(failure) = self.executor.admit(&self.access, &asked) {
             return self.end(ticket, Err(failure));
         }
-        // The driver must not keep the batch of a client that is gone.
+        // Use a weak reference, so that a pending request does not keep a disconnected client's
+        // batch alive.
         let (batch, request) = (Arc::downgrade(self), asked.request.clone());
         self.executor.hand_on(&self.access, asked, deadline, move |result| {
             let Some(batch) = batch.upgrade() else { return };
@@ -210,7 +222,7 @@ impl<B: Backend> Batch<B> {
         });
     }
 
-    /// A line has its answer, unless it was given up before.
+    /// Completes a request. Does nothing if the request has already timed out.
     pub(super) fn end(&self, ticket: u64, result: Result<Answer, Failure>) {
         let (window, holder) = (&mut *self.lock(), self.output.holder());
         let is_alone = window.entries.len() == 1
@@ -248,7 +260,8 @@ impl<B: Backend> Batch<B> {
         }
     }
 
-    /// Gives up the requests that the driver should have answered, and sets the next alarm.
+    /// Fails the requests that the node's event loop has not completed in time, and schedules the
+    /// next check.
     pub(super) fn end_overdue(&self, now: Instant) {
         let late: Vec<(u64, bool)> = {
             let window = &mut *self.lock();

@@ -1,4 +1,4 @@
-//! The bodies of requests and answers, within their limits of size, time and memory.
+//! Reads HTTP request bodies and writes response bodies, enforcing limits on size, time and memory.
 
 use super::framing;
 use crate::api::connections::HttpPermit;
@@ -17,18 +17,19 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
-/// How long a client may take for the body of a request.
+/// How long a client may take to send a request body.
 const BODY_WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// A body that stands among the extensions of its response.
+/// A multi-chunk or streaming response body. It is carried in the response's extensions, because
+/// the `Response` type holds only a single buffer.
 #[derive(Clone)]
 pub(super) enum Later {
     Pieces(Vec<Bytes>),
     Stream(Arc<Mutex<Option<mpsc::Receiver<Vec<Bytes>>>>>),
 }
 
-/// Reads a request's body, or answers why it is refused. A client that stops sending counts as
-/// idle after `grace`.
+/// Reads a request body, or returns the status and reason for rejecting it. If the client stalls
+/// for `grace`, its connection counts as idle and can be evicted.
 pub(super) async fn read(
     head: &Parts,
     mut body: Incoming,
@@ -38,7 +39,7 @@ pub(super) async fn read(
 ) -> Result<Bytes, (StatusCode, String)> {
     let too_large =
         || (StatusCode::PAYLOAD_TOO_LARGE, format!("the body is larger than {bytes_max} bytes"));
-    // Before the first read, which would send "100 Continue".
+    // Check the headers before the first read, because reading sends "100 Continue".
     if let Some((status, why)) = framing::refusal(&head.method, &head.headers) {
         return Err((status, why.to_owned()));
     }
@@ -55,7 +56,8 @@ pub(super) async fn read(
         let broke = |error| (StatusCode::BAD_REQUEST, format!("the body broke off: {error}"));
         let Some(frame) = frame.transpose().map_err(broke)? else { break };
         let Some(piece) = frame.data_ref() else { continue };
-        // A wait for memory is not the client's fault.
+        // Waiting for memory is not the client's fault, so mark the connection as busy and extend
+        // the deadline.
         let (_has_place, since) = (place.set_used(), Instant::now());
         let pushed = intake.push(piece).await;
         pushed.map_err(|busy| (StatusCode::SERVICE_UNAVAILABLE, busy.message))?;
@@ -70,17 +72,19 @@ pub(super) async fn read(
     })
 }
 
-/// The body of an answer.
+/// A response body.
 #[derive(Default)]
 pub(super) struct Outgoing {
     ready: VecDeque<Bytes>,
     stream: Option<mpsc::Receiver<Vec<Bytes>>>,
-    /// The connection's place, and its grace period after the last piece.
+    /// The connection's permit, and the grace period after the last chunk before the connection
+    /// counts as idle.
     place: Option<(Arc<HttpPermit>, Duration)>,
 }
 
 impl Outgoing {
-    /// Its connection does not count as idle while the client takes piece after piece.
+    /// Creates a body of known length. The connection does not count as idle while the client keeps
+    /// reading chunks.
     pub(super) fn whole(pieces: Vec<Bytes>, place: &Arc<HttpPermit>, grace: Duration) -> Outgoing {
         let mut ready = VecDeque::from(pieces);
         ready.retain(|piece| !piece.is_empty());

@@ -1,4 +1,5 @@
-//! One HTTP connection: its requests, one after the other, and its end.
+//! Serves the requests of one HTTP/1.1 connection in order, and decides when to close the
+//! connection.
 
 use super::body::{self, Later, Outgoing};
 use super::peer::{Filler, Peer};
@@ -19,40 +20,42 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-/// How long a client may take for the head of a request, and how long a connection may stay idle
-/// between two: longer than the usual scrape interval, so that Prometheus keeps its connection.
+/// The timeout for receiving a request head, which is also the idle timeout between requests. It is
+/// longer than the usual scrape interval, so that Prometheus can reuse its connection.
 const HEAD_WAIT_MAX: Duration = Duration::from_secs(75);
 
-/// A connection ends after this time, so that one whose client reads nothing does not keep its
-/// place for ever. Clients connect again by themselves.
+/// The maximum age of a connection, so that a client that never reads cannot hold a connection for
+/// ever. HTTP clients reconnect automatically.
 const CONNECTION_TIME_MAX: Duration = Duration::from_secs(600);
 
-/// How often an old connection is looked at while it streams, or waits for a lock.
+/// How often to recheck a connection that is past its maximum age but is still streaming or waiting
+/// for a lock.
 const BUSY_LOOK_EVERY: Duration = Duration::from_secs(7);
 
 /// How long the request in progress may take when the server stops.
 const STOP_ANSWER_MAX: Duration = Duration::from_secs(10);
 
-/// How long the request in progress may take when its connection has become too old: longer than
-/// the longest timeout of a request, so that its answer is not lost.
+/// How long the last request may take on a connection that has reached its maximum age. This
+/// exceeds the longest request timeout, so the response is not lost.
 const LAST_ANSWER_MAX: Duration = Duration::from_secs(75);
 
-/// Bytes of a request's head: its line and its headers. hyper needs at least 8 KiB.
+/// The maximum size of the request line and headers. hyper requires at least 8 KiB.
 const HEAD_BYTES_MAX: usize = 16 << 10;
 
-/// What the requests of one connection share.
+/// The state shared by all requests on one connection.
 pub(super) struct Served {
     pub(super) peer: Peer,
     pub(super) service: Arc<dyn Service>,
     pub(super) limits: Limits,
     pub(super) grace: Grace,
-    /// The bodies of all clients' requests.
+    /// The memory account for the request bodies of all clients.
     pub(super) requests: Arc<Account>,
-    /// The answers that this client has not read yet.
+    /// The memory account for responses that this client has not read yet.
     pub(super) unread: Arc<Account>,
     pub(super) place: Arc<HttpPermit>,
     pub(super) stop: CancellationToken,
-    /// Held while a response is made or streamed; the connection is not too old meanwhile.
+    /// Cloned while a response is being produced or streamed. The maximum age is not enforced while
+    /// a clone exists.
     pub(super) busy: Arc<()>,
 }
 
@@ -98,7 +101,8 @@ async fn converse(served: &Served) {
     }
 }
 
-/// Resolves when a connection has to end. Answers how long the request in progress may still take.
+/// Resolves when the connection must close, and returns how long the current request may still
+/// take.
 async fn ends(served: &Served) -> Duration {
     let mut wait = CONNECTION_TIME_MAX;
     while tokio::time::timeout(wait, served.stop.cancelled()).await.is_err() {
@@ -116,7 +120,8 @@ async fn answer(
 ) -> Result<hyper::Response<Outgoing>, Infallible> {
     let (version, busy) = (request.version(), Arc::clone(&served.busy));
     let mut response = respond(served, request).await;
-    // The client learns of the close with its answer, so it sends no request that would be lost.
+    // Another client is waiting to connect. Announce the close in this response, so that the client
+    // does not send a further request that would be lost.
     if served.place.is_waited_for() {
         response = with_header(response, CONNECTION, "close");
     }
@@ -146,7 +151,7 @@ async fn respond(served: &Served, request: hyper::Request<Incoming>) -> Response
         Ok(_) if !place.set_used() => {
             (StatusCode::SERVICE_UNAVAILABLE, "there are too many connections".to_owned())
         }
-        // It asks only whether there is a server (RFC 9110, 9.3.7).
+        // `OPTIONS *` only checks that the server responds (RFC 9110, 9.3.7).
         Ok(_) if head.method == Method::OPTIONS && head.uri == "*" => {
             return text(StatusCode::OK, "");
         }
@@ -157,7 +162,7 @@ async fn respond(served: &Served, request: hyper::Request<Incoming>) -> Response
         }
         Err(refusal) => refusal,
     };
-    // The rest of the body is not read, so no request can follow it.
+    // Close the connection, because the rest of the request body has not been read.
     let response = with_header(service.refuse(status, why), CONNECTION, "close");
     match status {
         StatusCode::UNSUPPORTED_MEDIA_TYPE => with_header(response, ACCEPT_ENCODING, "identity"),
@@ -165,7 +170,8 @@ async fn respond(served: &Served, request: hyper::Request<Incoming>) -> Response
     }
 }
 
-/// Passes a stream on in a task, which holds `busy`: the body is not polled while its client takes
+/// Forwards a stream to the response body from a separate task, which holds `busy`. A task is
+/// needed to time out a stalled client, because the body is not polled while the client reads
 /// nothing.
 fn forward(served: &Served, mut messages: mpsc::Receiver<Vec<Bytes>>, busy: Arc<()>) -> Outgoing {
     let (pass, passed) = mpsc::channel(1);

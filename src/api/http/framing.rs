@@ -1,13 +1,14 @@
-//! Refuses a body that is not the whole value as it is. Stored anyway, a part or a compressed form
-//! would silently replace the value.
+//! Rejects partial or compressed HTTP request bodies. The server does not decode them, so it would
+//! otherwise silently store the fragment or the compressed bytes as the value.
 
 use hyper::header::{CONTENT_ENCODING, CONTENT_RANGE, HeaderName, TRANSFER_ENCODING};
 use hyper::{HeaderMap, Method, StatusCode};
 
-/// The status and the reason, if the head of a request announces such a body.
+/// Returns an error status and message if the headers declare a partial or encoded body.
 pub(crate) fn refusal(method: &Method, headers: &HeaderMap) -> Option<(StatusCode, &'static str)> {
     let mut transfer = codings(headers, TRANSFER_ENCODING);
-    // hyper has checked that the last one is `chunked`, and decodes only that (RFC 9112, 6.1).
+    // hyper has checked that the last coding is `chunked`, and decodes no other coding (RFC 9112,
+    // 6.1).
     if transfer.nth(1).is_some() {
         return Some((StatusCode::NOT_IMPLEMENTED, "the only Transfer-Encoding here is chunked"));
     }

@@ -1,13 +1,13 @@
-//! A small HTTP/1.1 server, for clients that do not speak SSH: the kubelet, Prometheus, and the
-//! applications beside a sidecar. It carries no message of the protocol.
+//! A small HTTP/1.1 server for clients that do not use SSH: the kubelet, Prometheus, and
+//! applications that use a sidecar. It carries no Paxos messages.
 //!
-//! The number of connections, the size of a request and the time that each step may take are
-//! bounded here. How long an answer takes is the service's part: it has the request's deadline.
+//! The server limits the number of connections, the request size, and the time for each I/O step.
+//! The `Service` is responsible for responding within the request's deadline.
 //!
-//! * [`connection`] answers the requests of one connection, and [`body`] reads and writes their
-//!   bodies. [`framing`] refuses a body that cannot be taken as it is.
-//! * [`peer`] is the client's socket: it tells a half-close from a client that is gone.
-//! * [`preferences`] reads `Accept`, and truth values in queries.
+//! * [`connection`] serves the requests of one connection, and [`body`] reads and writes their
+//!   bodies. [`framing`] rejects partial or compressed bodies.
+//! * [`peer`] wraps the client's socket, and distinguishes a half-close from a disconnect.
+//! * [`preferences`] parses `Accept` headers and boolean query parameters.
 
 mod body;
 mod connection;
@@ -36,7 +36,7 @@ use tokio_util::sync::CancellationToken;
 /// A request with its whole body.
 pub type Request = hyper::Request<Bytes>;
 
-/// An answer with its whole body.
+/// A response with its whole body.
 pub type Response = hyper::Response<Bytes>;
 
 /// The media type of server-sent events.
@@ -46,13 +46,16 @@ pub(crate) const EVENT_STREAM: &str = "text/event-stream";
 pub(crate) const UNBUFFERED: (HeaderName, HeaderValue) =
     (HeaderName::from_static("x-accel-buffering"), HeaderValue::from_static("no"));
 
-/// Accepting fails when file descriptors run out; another attempt at once would fail as well.
+/// The delay after a failed `accept`. If file descriptors have run out, an immediate retry would
+/// fail too.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// TCP probes a connection that is silent for this long, so that a stream to a dead client ends.
+/// The idle time before TCP keepalive probes start. They ensure that a stream to a dead client is
+/// closed.
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(30);
 
-/// How long a connection keeps its place without a request, while another waits for the place.
+/// How long an idle connection is protected from eviction, before its first request and between
+/// requests.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Grace {
     pub(crate) before_first: Duration,
@@ -60,57 +63,60 @@ pub(crate) struct Grace {
 }
 
 impl Grace {
-    /// For writes, which a client may not repeat by itself when its connection closes (RFC 9112,
-    /// 9.3.1). A busy client can take seconds from its `connect` to its request.
+    /// The grace periods for a service that accepts writes. They are long because a client cannot
+    /// automatically retry a write after its connection closes (RFC 9112, 9.3.1), and a busy client
+    /// can take seconds between `connect` and its request.
     pub(crate) const FOR_WRITES: Grace =
         Grace { before_first: Duration::from_secs(3), between: Duration::from_secs(1) };
 
-    /// For health pages: idle connections must not delay a probe beyond its usual second.
+    /// The grace periods for health endpoints. Idle connections must not delay a probe beyond its
+    /// usual one-second timeout.
     const FOR_PROBES: Grace =
         Grace { before_first: Duration::from_millis(500), between: Duration::from_millis(500) };
 }
 
-/// Where the bodies of a listener count. A request has its client's account for answers among its
-/// extensions.
+/// The memory accounts to which a listener charges request and response bodies. Each client gets a
+/// sub-account of `answers`, which the service finds in the request's extensions.
 #[derive(Debug, Clone)]
 pub(crate) struct Accounts {
     pub(crate) requests: Arc<Account>,
     pub(crate) answers: Arc<Account>,
 }
 
-/// What one listener allows.
+/// The limits of one listener.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
-    /// Connections at a time. One more takes the place of the idlest, and waits if none is idle.
+    /// The maximum number of connections. At the limit, a new connection evicts the longest-idle
+    /// connection, or waits if none is idle.
     pub connections_max: usize,
-    /// Bytes of a request's body; a larger one is answered with 413.
+    /// The maximum size of a request body. A larger body is rejected with status 413.
     pub body_bytes_max: usize,
 }
 
-/// What a [`Service`] returns.
+/// The response future that a [`Service`] returns.
 pub type Answer<'a> = Pin<Box<dyn Future<Output = Response> + Send + 'a>>;
 
-/// Answers requests.
+/// A handler of HTTP requests.
 pub trait Service: Send + Sync + 'static {
-    /// Answers one request, by a deadline of its own.
+    /// Handles one request. The implementation must enforce its own deadline.
     fn answer(&self, request: Request) -> Answer<'_>;
 
-    /// The answer to a request whose body did not arrive as it should, and why.
+    /// Builds the error response for a request whose body was rejected or could not be read.
     fn refuse(&self, status: StatusCode, why: String) -> Response {
         text(status, why + "\n")
     }
 }
 
-/// Where connections come from.
+/// A source of connections, such as a TCP or Unix listener.
 pub trait Listener: Send + 'static {
-    /// One connection.
+    /// The type of an accepted connection.
     type Stream: AsyncRead + AsyncWrite + Unpin + Send + 'static;
 
-    /// Whether a client that is gone looks like one that has closed only its sending side, until
-    /// something is sent to it.
+    /// Whether a disconnected client is indistinguishable from a half-closed one until data is sent
+    /// to it, as with TCP.
     const HIDES_CLOSE: bool = false;
 
-    /// The next one.
+    /// Accepts the next connection.
     fn accept(&self) -> impl Future<Output = io::Result<Self::Stream>> + Send;
 }
 
@@ -136,7 +142,7 @@ impl Listener for UnixListener {
     }
 }
 
-/// Serves until `stop` is cancelled, and until requests in progress are answered then.
+/// Serves connections until `stop` is cancelled, and then waits for the requests in progress.
 pub async fn serve(
     listener: impl Listener,
     limits: Limits,
@@ -148,7 +154,8 @@ pub async fn serve(
     serve_within(listener, (limits, Grace::FOR_PROBES, accounts), service, stop).await;
 }
 
-/// The same for a service that takes writes and has large answers.
+/// Like `serve`, but with explicit grace periods and memory limits, for a service that accepts
+/// writes and has large responses.
 pub(crate) async fn serve_within<L: Listener>(
     listener: L,
     (limits, grace, accounts): (Limits, Grace, Accounts),
@@ -185,14 +192,15 @@ pub(crate) async fn serve_within<L: Listener>(
             }
         }
     }
-    // New clients are refused at once, instead of waiting for a server that ends.
+    // Close the listener now, so that new clients are refused instead of waiting during the
+    // shutdown.
     drop(listener);
-    // Each connection ends by itself within a bound.
+    // No timeout is needed, because each connection has its own shutdown timeout.
     connections.ended().await;
 }
 
-/// An answer whose body comes message by message, until the sender is dropped. Its connection ends
-/// with it.
+/// Builds a response that streams `messages` until their sender is dropped. The connection is then
+/// closed.
 pub(crate) fn stream(media_type: &'static str, messages: mpsc::Receiver<Vec<Bytes>>) -> Response {
     let mut response = with_type(StatusCode::OK, media_type, Bytes::new());
     response.headers_mut().extend([
@@ -204,7 +212,7 @@ pub(crate) fn stream(media_type: &'static str, messages: mpsc::Receiver<Vec<Byte
     response
 }
 
-/// An answer of a known length, which is written piece by piece.
+/// Builds a response of known length that is written one chunk at a time.
 pub(crate) fn in_pieces(media_type: &'static str, mut pieces: Vec<Bytes>) -> Response {
     if pieces.len() <= 1 {
         return with_type(StatusCode::OK, media_type, pieces.pop().unwrap_or_default());
@@ -214,7 +222,7 @@ pub(crate) fn in_pieces(media_type: &'static str, mut pieces: Vec<Bytes>) -> Res
     response
 }
 
-/// The response with one more header.
+/// Sets a header on `response` and returns it.
 pub(crate) fn with_header<B>(
     mut response: hyper::Response<B>,
     name: HeaderName,
@@ -224,12 +232,12 @@ pub(crate) fn with_header<B>(
     response
 }
 
-/// An answer in plain text.
+/// Builds a plain-text response.
 pub fn text(status: StatusCode, text: impl Into<Bytes>) -> Response {
     with_type(status, "text/plain; charset=utf-8", text)
 }
 
-/// An answer of this media type.
+/// Builds a response with the given media type.
 pub fn with_type(status: StatusCode, media_type: &'static str, body: impl Into<Bytes>) -> Response {
     let mut response = Response::new(body.into());
     *response.status_mut() = status;
@@ -279,7 +287,8 @@ mod tests {
         assert!(answer.ends_with("\r\n\r\n/a%20b 4"), "{answer}");
     }
 
-    /// Neither connections without a request nor those between two requests.
+    /// Covers connections that never sent a request, and connections that are idle between
+    /// requests.
     #[tokio::test]
     async fn idle_connections_keep_no_client_out() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

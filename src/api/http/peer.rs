@@ -1,10 +1,10 @@
-//! The socket of an HTTP client, and how its end is told from a half-close.
+//! Wraps an HTTP client's socket to distinguish a disconnect from a half-close.
 //!
-//! A client may close its sending side after a request and still wait for the answer, as `nc -N`
-//! does. But a watch or a wait for a lock must end when its client is gone. On a Unix socket, an
-//! empty write fails once the client is gone. TCP shows the difference only after data was sent, so
-//! a client whose input has ended is sent single bytes that do not change its answer: see
-//! [`Filler`].
+//! A client may close its sending side after a request and still wait for the response, as `nc -N`
+//! does. However, a watch or a lock request must be cancelled when the client really disconnects.
+//! On a Unix socket, an empty write fails once the client has disconnected. TCP reveals the
+//! difference only after data is sent, so the server probes a half-closed client with single bytes
+//! that do not change the meaning of the response: see [`Filler`].
 
 use bytes::{Buf, BytesMut};
 use hyper::Version;
@@ -20,32 +20,35 @@ use tokio::time::{sleep, timeout};
 /// How often a half-closed connection is checked.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 
-/// The silence before the first filler byte; it doubles with each. Most answers come sooner, and
-/// so arrive in one piece. After the last byte, TCP's keepalive takes over.
+/// The idle time before the first filler byte, which doubles for each further byte. Most responses
+/// are ready sooner and need no filler. When the filler bytes run out, TCP keepalive takes over.
 const FILL_AFTER: Duration = Duration::from_millis(500);
 
-/// Input that is read early, to see the end behind it: a stray line end, or a pipelined request.
+/// How much input is read ahead to detect the end of input, which may follow a stray line ending or
+/// a pipelined request.
 const AHEAD_BYTES_MAX: usize = 1 << 10;
 
-/// How long input is read and dropped after the last answer, in all and between two pieces.
+/// How long input is read and discarded after the last response: the total time, and the timeout
+/// for each read.
 const LINGER_MAX: Duration = Duration::from_secs(30);
 const LINGER_SILENCE_MAX: Duration = Duration::from_secs(2);
 
-/// What can be sent at this point of an answer without changing it.
+/// The bytes that can be sent at the current position of a response without changing its meaning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Filler {
-    /// Every answer begins with the same bytes. They are left out when the answer is written.
+    /// The prefix `HTTP/1.`, with which every response starts. Bytes sent early are skipped when
+    /// the response is written.
     StatusLine,
-    /// The size of the next chunk may begin with zeros.
+    /// Leading zeros for the size of the next chunk.
     ChunkSize,
-    /// HTTP/1.0 has no chunks: blanks before the next line of JSON.
+    /// Spaces before the next JSON line. Used for HTTP/1.0, which has no chunks.
     Blanks,
-    /// The same for server-sent events.
+    /// Empty lines between server-sent events. Used for HTTP/1.0.
     EmptyLines,
 }
 
 impl Filler {
-    /// For the time between two messages of a stream.
+    /// Returns the filler to use between the messages of a stream.
     pub(crate) fn of_stream(version: Version, is_events: bool) -> Filler {
         match (version, is_events) {
             (Version::HTTP_10, true) => Filler::EmptyLines,
@@ -64,12 +67,12 @@ impl Filler {
     }
 }
 
-/// So that servers are compiled once for all kinds of listener.
+/// Erases the stream type, so that the server code is compiled only once for all kinds of listener.
 trait Io: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Io for S {}
 
-/// A client's socket. Clones share it, and belong to one task.
+/// A client's socket. Clones share the socket, and must all be used from the same task.
 #[derive(Clone)]
 pub(crate) struct Peer(Arc<Mutex<State>>);
 
@@ -77,14 +80,15 @@ struct State {
     stream: Box<dyn Io>,
     hides_close: bool,
     ahead: BytesMut,
-    /// None unless the client waits for something that is not there yet.
+    /// The filler to use while the client waits for output, or `None` if it is not waiting.
     filler: Option<Filler>,
-    /// Filler bytes since the last write, and when the last byte of any kind was sent.
+    /// The number of filler bytes sent since the last real write. `silent_since` is the time of the
+    /// last write of either kind.
     filled: usize,
     silent_since: Instant,
-    /// Bytes at the start of the next write that were sent as filler.
+    /// How many bytes at the start of the next write have already been sent as filler.
     sent_early: usize,
-    /// Whether the server has written all that it had.
+    /// Whether the server has flushed all its buffered output.
     is_flushed: bool,
 }
 
@@ -109,14 +113,14 @@ impl Peer {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Says what the client waits for from now on: none if its answer is complete.
+    /// Sets the filler to use while the client waits. Pass `None` when the response is complete.
     pub(crate) fn waits(&self, filler: Option<Filler>) {
         let mut state = self.state();
         (state.filler, state.filled, state.silent_since) = (filler, 0, Instant::now());
     }
 
-    /// Resolves when a client that waits is gone. The task must poll this after each poll of its
-    /// server, because [`Peer::waits`] wakes nothing.
+    /// Resolves when a waiting client has disconnected. The task must poll this future after every
+    /// poll of the HTTP connection, because [`Peer::waits`] does not wake it.
     pub(crate) async fn gone(&self) {
         poll_fn(|context| self.state().poll_end_of_input(context)).await;
         loop {
@@ -127,8 +131,8 @@ impl Peer {
         }
     }
 
-    /// Closes the connection without costing the client its answer: a close with unread input
-    /// would reset it while the client still sends (RFC 9112, 9.6).
+    /// Closes the connection after draining its input. Closing with unread input would reset the
+    /// connection, and a client that is still sending could lose the response (RFC 9112, 9.6).
     pub(crate) async fn linger(mut self) {
         let draining = async {
             let (_client_is_gone, mut unread) = (self.shutdown().await, vec![0; 16 << 10]);
@@ -150,12 +154,12 @@ impl State {
             return Poll::Ready(());
         }
         self.ahead.extend_from_slice(read.filled());
-        // The server may wait for these bytes.
+        // Wake the task, because the HTTP server may be waiting for these bytes.
         context.waker().wake_by_ref();
         Poll::Pending
     }
 
-    /// Fails if the client is known to be gone.
+    /// Probes the socket, and fails if the client has disconnected.
     fn check(&mut self, context: &mut Context<'_>) -> io::Result<()> {
         let filler = self.filler.filter(|_| self.hides_close && self.is_flushed);
         if let Some(byte) = filler.and_then(|filler| filler.bytes().get(self.filled))
@@ -211,7 +215,8 @@ impl AsyncWrite for Peer {
         Pin::new(&mut state.stream).poll_write_vectored(context, slices)
     }
 
-    /// Otherwise hyper would copy answers into a buffer of its own, where they do not count.
+    /// Returns true, because otherwise hyper would copy responses into its own buffer, which
+    /// escapes memory accounting.
     fn is_write_vectored(&self) -> bool {
         true
     }

@@ -1,11 +1,11 @@
-//! What a client prefers: media types in `Accept`, and truth values in a query.
+//! Parses `Accept` headers and boolean query parameters.
 
 use hyper::header::{ACCEPT, HeaderMap};
 
 /// The weight of a type without `q`, in thousandths.
 const WEIGHT_MAX: u16 = 1000;
 
-/// How exactly a range in `Accept` names a media type.
+/// How specifically a media range in `Accept` matches a media type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Match {
     Any,
@@ -13,15 +13,15 @@ enum Match {
     Named,
 }
 
-/// Whether the request prefers `other` to the `usual` media type (RFC 9110, 12.5.1). With equal
-/// weights it does if it names `other`, so `*/*` alone gets the usual type.
+/// Returns whether the request prefers the media type `other` to `usual` (RFC 9110, 12.5.1). With
+/// equal weights, `other` wins only if it is listed explicitly, so `*/*` selects `usual`.
 pub(crate) fn prefers(headers: &HeaderMap, other: &str, usual: &str) -> bool {
     let Some((found, weight)) = weight_of(headers, other) else { return false };
     let usual = weight_of(headers, usual).map_or(0, |(_, weight)| weight);
     weight > usual || (weight == usual && weight > 0 && found == Match::Named)
 }
 
-/// The most exact range that covers the type, and its weight.
+/// Returns the most specific match for `media_type` in `Accept`, and its weight.
 fn weight_of(headers: &HeaderMap, media_type: &str) -> Option<(Match, u16)> {
     let (family, _) = media_type.split_once('/')?;
     let weigh = |range: &str| {
@@ -52,8 +52,8 @@ fn split_outside_quotes(text: &str, separator: char) -> impl Iterator<Item = &st
     text.split(splits).map(str::trim)
 }
 
-/// The value of a switch in a query, as programming languages and HTML forms write it. A name
-/// without a value is true.
+/// Parses a boolean query parameter, accepting the common spellings of programming languages and
+/// HTML forms. An empty value means true.
 pub(crate) fn truth(value: &[u8]) -> Option<bool> {
     match value.to_ascii_lowercase().as_slice() {
         b"" | b"1" | b"t" | b"true" | b"y" | b"yes" | b"on" => Some(true),

@@ -1,4 +1,5 @@
-//! The frames of a program before they are decoded: their memory, and which way they take.
+//! Splits an RPC client's input into frames, accounts for their memory, and classifies them before
+//! they are fully decoded.
 
 use super::size::INLINE_REQUEST_BYTES_MAX;
 use crate::store::request::Effect;
@@ -9,13 +10,13 @@ use crate::wire::rpc::{self, Framed};
 use crate::wire::rpc_size;
 use bytes::Bytes;
 
-/// A renewal's frame is shorter.
+/// An upper bound on the frame size of a lease renewal.
 const RENEWAL_BYTES_MAX: usize = 64;
 
-/// Cuts the input into the bodies of requests.
+/// Splits the input into request frames.
 pub(in crate::api) struct Reader {
     decoder: FrameDecoder,
-    /// The memory of the frame that is not complete yet.
+    /// The memory charged for the partially received frame.
     held: Reservation,
 }
 
@@ -39,7 +40,7 @@ impl Reader {
     }
 }
 
-/// Whether it is decoded on another thread.
+/// Returns whether a frame is expensive enough to be decoded on a worker thread.
 pub(in crate::api) fn is_large(body: &[u8]) -> bool {
     body.len() > INLINE_REQUEST_BYTES_MAX && rpc_size::may_have_parts(body)
 }

@@ -1,8 +1,8 @@
-//! Keeps large requests and answers from stopping the others.
+//! Prevents large requests and responses from blocking other clients.
 //!
-//! [`workers`] runs long computations off the connection's thread, which the driver may share.
-//! [`size`] and [`frames`] say what is large.
-//! The memory of all clients together is bounded by [`crate::tenants::holdings`].
+//! [`workers`] moves long computations off the connection's thread, which may also run the node's
+//! event loop. [`size`] and [`frames`] decide which messages count as large. The total memory of
+//! all clients is limited by [`crate::tenants::holdings`].
 
 pub(super) mod frames;
 pub(super) mod size;
@@ -12,16 +12,19 @@ pub(super) mod workers;
 
 use crate::tenants::holdings::ConnectionBudget;
 
-/// Bytes of one channel's requests and unsent answers from which on it takes in no more.
+/// The total size of a channel's requests and unsent responses at which the channel stops accepting
+/// requests.
 pub(super) const CHANNEL_BYTES_MAX: usize = 8 << 20;
 
-/// The same while the node is short of memory.
+/// The lower limit that replaces `CHANNEL_BYTES_MAX` while the node is short of memory.
 const TIGHT_CHANNEL_BYTES_MAX: usize = 256 << 10;
 
-/// Lists that one channel reads at once; each keeps a page and a view of the store.
+/// The maximum number of concurrent list requests per channel. Each holds a page of keys and a view
+/// of the store.
 pub(super) const LISTS_MAX: usize = 32;
 
-/// Whether a channel that holds so many bytes must send answers before it takes in more.
+/// Returns whether a channel that holds `bytes` must send responses before it accepts more
+/// requests.
 pub(super) fn is_full(bytes: usize, holder: &ConnectionBudget) -> bool {
     bytes >= TIGHT_CHANNEL_BYTES_MAX && (bytes >= CHANNEL_BYTES_MAX || holder.is_tight())
 }

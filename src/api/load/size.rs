@@ -1,28 +1,31 @@
-//! About how much memory a request or an answer takes, which is also a measure of its work.
+//! Estimates the memory of requests and responses. The estimate also serves as a measure of the
+//! work to parse or encode them.
 
 use crate::store::request::{Request, Response};
 use crate::store::txn::OpResult;
 use crate::wire::show::answer::{Answer, Page};
 
-/// Memory of one part of a request, or one key of an answer, beside its bytes.
+/// The fixed memory overhead of each element of a request, and of each key in a response.
 pub(in crate::api) const ITEM_BYTES: usize = 192;
 
 /// The largest request that is parsed inline. A larger one would delay heartbeats, so another
 /// thread parses it.
 pub(in crate::api) const INLINE_REQUEST_BYTES_MAX: usize = 64 << 10;
 
-/// An answer that takes more waits for memory, and is encoded on another thread.
+/// The largest response that is encoded inline. A larger one waits for a memory reservation and is
+/// encoded on another thread.
 pub(in crate::api) const INLINE_ANSWER_BYTES_MAX: usize = 256 << 10;
 
-/// What a report about the node counts as, such as its status.
+/// The assumed size of a report about the node, such as its status.
 const REPORT_BYTES: usize = 16 << 10;
 
-/// The memory that an answer keeps until it is encoded.
+/// The memory that a response holds until it is encoded.
 #[derive(Debug, Clone, Copy, Default)]
 pub(in crate::api) struct Size {
-    /// Keys and values. They are the store's own memory unless they are replaced meanwhile.
+    /// The bytes of keys and values. They are shared with the store, so they cost extra memory only
+    /// if the store overwrites them in the meantime.
     pub(in crate::api) shared: usize,
-    /// The rest.
+    /// The bytes allocated for this response alone.
     pub(in crate::api) own: usize,
 }
 
@@ -79,7 +82,8 @@ fn items_of(results: &[OpResult]) -> usize {
     results.len() + results.iter().map(of).sum::<usize>()
 }
 
-/// Memory of a decoded transaction beside its keys and values; 0 for other requests.
+/// Returns the memory overhead of a decoded transaction, excluding its keys and values. Returns 0
+/// for other requests.
 pub(in crate::api) fn of_parts(request: &Request) -> usize {
     let mut parts = 0;
     if matches!(request, Request::Txn { .. }) {

@@ -1,4 +1,5 @@
-//! Channels under load, at a node that answers only when a test tells it to.
+//! Tests RPC and batch channels under load, using a fake node that responds only when the test
+//! tells it to.
 
 use crate::api::node::{Backend, Reads};
 use crate::api::server::Api;
@@ -41,12 +42,12 @@ type Read = Box<dyn FnOnce(Stored) + Send>;
 
 #[derive(Clone, Default)]
 struct Node {
-    /// All requests but those of one key, in the order in which they came.
+    /// The pending requests in arrival order, except for single-key reads, which are in `reads`.
     requests: Arc<Mutex<Vec<Asked>>>,
     reads: Arc<Mutex<Vec<Read>>>,
 }
 
-/// Endless keys of four bytes.
+/// A fake store view with an unlimited number of four-byte keys.
 struct ShortKeys;
 
 impl Reads for ShortKeys {
@@ -171,7 +172,8 @@ impl Node {
         far
     }
 
-    /// Gives each read that waits a value of its own, as if the key were replaced after each.
+    /// Completes each pending read with a separately allocated value, as if the key were
+    /// overwritten between reads.
     fn answer_reads(&self) -> Vec<Weak<[u8]>> {
         let reads = std::mem::take(&mut *self.reads.lock().unwrap());
         let answer = |reply: Read| {
@@ -182,7 +184,7 @@ impl Node {
         reads.into_iter().map(answer).collect()
     }
 
-    /// All output, while reads are answered.
+    /// Closes the input and collects all output, completing reads as they arrive.
     async fn output(&self, far: &mut Attachment) -> Vec<u8> {
         let mut out = Vec::new();
         far.end();
@@ -198,7 +200,7 @@ impl Node {
     }
 }
 
-/// Lets the tasks of this thread run until they wait.
+/// Lets the other tasks on this thread run until they block.
 async fn settle() {
     for _ in 0..200 {
         tokio::task::yield_now().await;
@@ -247,7 +249,8 @@ async fn a_large_frame_is_not_decoded_where_it_arrives_and_keeps_its_place() {
     assert!(node.requests.lock().unwrap().iter().map(|(request, _)| request).eq(&sent));
 }
 
-/// Sends 100 reads, and takes their answers only after all have come. Returns the output.
+/// Sends `input`, which must contain 100 reads, and starts reading the output only after the node
+/// has completed them all. Returns the output.
 async fn read_late(command: &str, input: &[u8]) -> Vec<u8> {
     let node = Node::default();
     let mut far = node.open(command).await;

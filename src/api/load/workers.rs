@@ -1,4 +1,4 @@
-//! Threads that parse large requests and encode large answers.
+//! Worker threads that parse large requests and encode large responses.
 
 use crate::node::runtime::gentle::spawn_gently;
 use crate::tenants::pool::Pool;
@@ -7,8 +7,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
-/// At once for one tenant; with the reserve a node has two. Parsing a request can take many times
-/// its size in memory.
+/// The maximum number of concurrent workers per tenant. The pool reserves one more for other
+/// tenants, so a node runs at most two. The limit is low because parsing can take many times a
+/// request's size in memory.
 const WORKERS_MAX: usize = 1;
 
 #[derive(Debug)]
@@ -21,8 +22,9 @@ impl Default for Workers {
 }
 
 impl Workers {
-    /// Runs a computation on another thread, in the user's turn. It needs no polling, and is
-    /// left out if the future is dropped before its turn.
+    /// Runs `work` on another thread once `tenant` gets a permit. The work proceeds even if the
+    /// returned future is not polled, but is skipped if the future is dropped while it waits for
+    /// the permit.
     pub(in crate::api) fn run<T: Send + 'static, W: FnOnce() -> T + Send + 'static>(
         &self,
         tenant: &Tenant,
@@ -37,7 +39,7 @@ impl Workers {
                 turn = pool.wait(&tenant) => turn,
             };
             spawn_gently("large-request", move || {
-                // A result that is not wanted any more is freed here too.
+                // If the caller has gone, the result is freed on this worker thread.
                 drop(done.send(catch_unwind(AssertUnwindSafe(work))));
                 drop(turn);
             });
@@ -45,7 +47,7 @@ impl Workers {
         async move {
             match result.await {
                 Ok(result) => result.unwrap_or_else(|panic| resume_unwind(panic)),
-                // The runtime is stopping, or no thread could be started: the client gives up.
+                // The runtime is stopping, or no thread could be started. Let the client time out.
                 Err(_) => std::future::pending().await,
             }
         }

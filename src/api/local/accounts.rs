@@ -1,7 +1,9 @@
-//! The socket for every account of the host: `ssh host paxos status` through the host's own sshd.
+//! A local socket that every Unix account on the host can open. It lets `ssh host paxos status`
+//! work through the host's own sshd.
 //!
-//! The kernel names the account and its groups, and the inventory gives them rights. Nothing that a
-//! program sends can add one. Its connections have limits of their own, and never keep root out.
+//! The kernel reports the client's UID and groups, and the inventory maps them to permissions.
+//! Nothing that the client sends can add a permission. Ordinary accounts have separate connection
+//! limits, so they cannot lock root out.
 
 use super::credentials::Credentials;
 use super::{ACCEPT_PAUSE, CONNECTIONS_MAX, converse};
@@ -28,19 +30,22 @@ use tokio::net::UnixStream;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-/// Connections of one account: a few terminals, locks and watches.
+/// The connection limit per account. It is enough for a few terminals, locks and watches.
 pub(crate) const OF_ACCOUNT_MAX: usize = 16;
 
-/// Of all accounts but root and the node's own. Each may hold a command line of a mebibyte.
+/// The total connection limit for all accounts except root and the node's own account. Each
+/// connection may hold a 1 MiB command line.
 pub(crate) const OF_ALL_MAX: usize = 128;
 
-/// Connections beyond a limit that are told so at a time; further ones are closed.
+/// How many over-limit connections are sent an error message concurrently. Any others are closed
+/// without a message.
 const REFUSALS_MAX: usize = 16;
 
-/// How long one of them may take to send its command and read the refusal.
+/// How long an over-limit client may take to send its command and read the error.
 const REFUSAL_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// Standard input that is read before a session asks for it; less than for root.
+/// How much standard input is buffered before the command consumes it. This is less than on the
+/// node's private socket.
 const READ_AHEAD_BYTES: usize = 64 << 10;
 
 /// A socket that is bound and not yet served.
@@ -49,15 +54,15 @@ pub(crate) struct AccountSocket {
     host: Arc<Host>,
 }
 
-/// What all connections share.
+/// The node state shared by all connections.
 pub(crate) struct Host {
     pub(crate) node: String,
     pub(crate) trust: Arc<LiveTrust>,
-    /// Accounts share the node's memory for clients with those over SSH.
+    /// The node's memory budget for clients, which local accounts share with SSH clients.
     pub(crate) holdings: Arc<Holdings>,
 }
 
-/// An account that is connected.
+/// A connected account, with the permissions that it had when it connected.
 struct Guest {
     credentials: Credentials,
     allowance: Allowance,
@@ -75,7 +80,8 @@ impl Login for Guest {
 }
 
 impl AccountSocket {
-    /// None unless root has made the cluster's directory for this process's account.
+    /// Binds the socket. Returns `None` unless root has created the cluster's socket directory and
+    /// made this process's account its owner.
     pub(crate) fn bind(cluster: &str, host: Host) -> Result<Option<AccountSocket>, SocketError> {
         let (directory, own) = (accounts_directory(cluster), rustix::process::geteuid().as_raw());
         if !directory.symlink_metadata().is_ok_and(|it| it.is_dir() && it.uid() == own) {
@@ -85,7 +91,7 @@ impl AccountSocket {
         Ok(Some(AccountSocket { socket, host: Arc::new(host) }))
     }
 
-    /// Serves until it is dropped.
+    /// Accepts connections until the future is dropped.
     pub(crate) async fn serve<B: Backend>(self, api: Api<B>) {
         let places = |count| Arc::new(Semaphore::new(count));
         let [of_owners, of_all, refusals] = [CONNECTIONS_MAX, OF_ALL_MAX, REFUSALS_MAX].map(places);

@@ -1,9 +1,9 @@
-//! Who is at the other end of a Unix socket, as the kernel says; see unix(7).
+//! Gets the UID and groups of a Unix socket's peer from the kernel; see unix(7).
 
 use std::io;
 use tokio::net::UnixStream;
 
-/// The account of a program, and its groups, when it connected.
+/// The UID and group IDs that a process had when it connected.
 #[derive(Debug, Clone)]
 pub(super) struct Credentials {
     pub(super) user: u32,
@@ -19,14 +19,15 @@ impl Credentials {
     }
 }
 
-/// `SO_PEERGROUPS`, which came with Linux 4.13.
+/// Returns the peer's supplementary groups using `SO_PEERGROUPS`, which requires Linux 4.13.
 #[cfg(target_os = "linux")]
 #[expect(unsafe_code, reason = "neither rustix nor nix has this option")]
 fn further_groups(stream: &UnixStream) -> io::Result<Vec<u32>> {
     use nix::libc::{ENOPROTOOPT, ERANGE, SO_PEERGROUPS, SOL_SOCKET, getsockopt, socklen_t};
     use std::os::fd::AsRawFd;
     let mut groups: Vec<u32> = Vec::new();
-    // A call with too little room says how much is needed, and the groups never change.
+    // Two attempts are enough: a call with too small a buffer reports the required size, and the
+    // groups never change.
     for _ in 0..2 {
         let mut bytes = size_of_val(&groups[..]) as socklen_t;
         let (socket, buffer) = (stream.as_raw_fd(), groups.as_mut_ptr().cast());

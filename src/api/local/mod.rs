@@ -1,12 +1,12 @@
-//! The node's own socket: `paxos status` on the machine itself, without keys and without a network.
+//! The node's private Unix socket, which lets commands such as `paxos status` run on the host
+//! without SSH keys or a network. It works even if every certificate has expired and every peer is
+//! down.
 //!
-//! Only root and the user that runs the node get through: the file's mode is 0600, and the kernel
-//! reports the user at the other end. These users have every right, because they could read the
-//! node's files just as well. The socket works when every certificate has expired and every peer is
-//! gone.
+//! Only root and the user that runs the node can connect: the file's mode is 0600, and the peer's
+//! UID is checked. These users have all permissions, because they could read the node's files
+//! anyway.
 //!
-//! A sidecar serves the same protocol, on a socket that more users may open. So does [`accounts`],
-//! for every account of the host.
+//! The same protocol is also served to other users, by a sidecar's socket and by [`accounts`].
 
 pub(crate) mod accounts;
 mod credentials;
@@ -33,28 +33,28 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 
-/// Local programs at once unless set otherwise; each is a terminal or script on this machine.
+/// The default connection limit. Each connection is a terminal or a script on this host.
 pub const CONNECTIONS_MAX: usize = 64;
 
-/// Standard input that is read before the session asks for it, unless set otherwise: more than a
-/// batch takes in one turn.
+/// How much standard input is buffered by default before the command consumes it. This is more than
+/// `paxos batch` consumes before yielding.
 const READ_AHEAD_BYTES: usize = 256 << 10;
 
-/// How long a program may take to say what it wants.
+/// How long a client may take to send its command.
 const COMMAND_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// Accepting fails when file descriptors run out; trying again at once would only burn the
-/// processor.
+/// The delay after a failed `accept`. If file descriptors have run out, retrying immediately would
+/// only waste CPU.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// A program that takes nothing of its answer for this long is taken for gone, as a client over ssh
-/// is.
+/// A client that reads no output for this long is disconnected, like an SSH client.
 const WRITE_WAIT_MAX: Duration = super::OUTPUT_STALL_MAX;
 
-/// The longest time that the accept loop may be about one program, or find no place for the next.
+/// How long the accept loop may spend on one client, or wait at the connection limit, before the
+/// watchdog reports a stall.
 const TURN_MAX: Duration = Duration::from_secs(5);
 
-/// How the accept loop is watched.
+/// Returns the watchdog configuration for the accept loop.
 pub fn watched() -> Watched {
     Watched {
         name: "local-socket".to_owned(),
@@ -73,41 +73,43 @@ pub struct LocalSocket {
 }
 
 impl LocalSocket {
-    /// Binds `paxos.sock` in the node's data directory, taking the place of one that a dead process
-    /// left. The caller holds the directory's lock, so it cannot be a living one's.
+    /// Binds `paxos.sock` in the node's data directory, replacing any existing socket. The caller
+    /// holds the directory's lock, so an existing socket must be stale.
     ///
     /// # Errors
-    /// When the directory does not let us.
+    /// If the socket cannot be created in the directory.
     pub fn bind(data_dir: &Path) -> Result<LocalSocket, SocketError> {
         LocalSocket::bind_at(&data_dir.join(SOCKET_NAME), Access::Owner)
     }
 
-    /// Binds another socket for the same protocol.
+    /// Binds a socket for the same protocol at `path`.
     ///
     /// # Errors
-    /// As [`Socket::bind`].
+    /// The same as [`Socket::bind`].
     pub fn bind_at(path: &Path, access: Access) -> Result<LocalSocket, SocketError> {
         let socket = Socket::bind(path, access)?;
         let connections = Connections::new(CONNECTIONS_MAX);
         Ok(LocalSocket { socket, connections, read_ahead: READ_AHEAD_BYTES })
     }
 
-    /// Reads standard input in steps of this size; the rest stays with the program.
+    /// Sets how many bytes of standard input are read at a time. Unread input applies backpressure
+    /// to the client.
     pub(crate) fn reading_ahead(self, read_ahead: usize) -> LocalSocket {
         LocalSocket { read_ahead, ..self }
     }
 
-    /// The programs that it serves at once. Their limit can change at any time.
+    /// Returns the connection limiter, whose limit can be changed at any time.
     pub fn connections(&self) -> &Arc<Connections> {
         &self.connections
     }
 
-    /// Serves until it is dropped.
+    /// Accepts connections until the future is dropped.
     pub async fn serve(self, sessions: Arc<dyn Sessions>, beat: Beat) {
         self.serve_with(move |session, _login| sessions.start(session), beat).await;
     }
 
-    /// The same for a node, which shows the login names of its clients.
+    /// Like `serve`, but also passes the login name that the client claims to `start`. A node uses
+    /// that name for display.
     pub(crate) async fn serve_with(
         self,
         start: impl Fn(ExecSession, Option<LoginName>) + Clone + Send + 'static,
@@ -116,7 +118,7 @@ impl LocalSocket {
         loop {
             beat.busy(Work::Crowded);
             let place = self.connections.enter().await;
-            // There may never be a connection.
+            // Tell the watchdog that the loop is idle, because `accept` may wait indefinitely.
             beat.idle();
             match self.socket.accept().await {
                 Ok(stream) => {
@@ -160,10 +162,11 @@ async fn converse(
     let (session, mut far) = ExecSession::detached_for(principal, nowhere, request, holder);
     start(session, login);
     let (input, mut output) = far.streams();
-    // Without a limit: a program may pause for as long as it likes, and the kernel tells its end.
+    // There is no read timeout: a client may pause indefinitely, and the kernel reports when it
+    // exits.
     let give = async {
         loop {
-            // Without one the program is gone, and its answer is not needed.
+            // The end of the stream means that the client has exited and needs no response.
             let Some((kind, mut left)) = read_header(&mut from).await? else { return Ok(()) };
             while left > 0 {
                 input.taken_but(read_ahead).await;
@@ -201,7 +204,7 @@ fn invalid(what: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what.to_owned())
 }
 
-/// The kind and the length of the next piece; none at the end of the stream.
+/// Reads the kind and length of the next message. Returns `None` at the end of the stream.
 async fn read_header(from: &mut OwnedReadHalf) -> io::Result<Option<(PieceKind, usize)>> {
     let mut header = [0; HEADER_BYTES];
     match from.read_exact(&mut header).await {
@@ -212,7 +215,7 @@ async fn read_header(from: &mut OwnedReadHalf) -> io::Result<Option<(PieceKind, 
     parse_piece_header(header).map(Some).map_err(|error| invalid(&error.to_string()))
 }
 
-/// The login name, if the program claims one, and the command.
+/// Reads the client's optional login name and its command.
 async fn read_opening(
     from: &mut OwnedReadHalf,
     to: &mut OwnedWriteHalf,
@@ -234,7 +237,7 @@ async fn read_opening(
     Ok((login, command))
 }
 
-/// Writes one thing to the program; answers whether it was the last.
+/// Writes an output event to the client. Returns true for the exit status, which is the last event.
 async fn write_event(to: &mut OwnedWriteHalf, event: OutputEvent) -> io::Result<bool> {
     let (kind, bytes, is_last) = match event {
         OutputEvent::Stdout(bytes) => (PieceKind::Stdout, bytes, false),

@@ -1,4 +1,6 @@
-//! The figures of the tenants as one node tells them to another, and their sums.
+//! Aggregates per-tenant usage statistics across nodes, for `paxos users` and `paxos top`. A tenant
+//! is a certificate, or a user on whose behalf a certificate acts. Each node reports its statistics
+//! in a JSON message called a sample, and a census sums the samples.
 
 use crate::store::leases::filter::LeaseCount;
 use crate::tenants::Tenant;
@@ -8,28 +10,31 @@ use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// Of the tenants in a sample, which has a mebibyte at most: about 15,000 with usual names.
+/// The space for tenant statistics within a sample, which is limited to 1 MiB. It fits about 15,000
+/// tenants with typical names.
 const SAMPLE_BYTES_MAX: usize = 768 << 10;
 
-/// So many bytes a second, or leases, weigh as much as one request a second.
+/// The weights for ranking tenants: this many bytes per second, or this many leases, count as one
+/// request per second.
 const BYTES_PER_LOAD: u64 = 1024;
 const LEASES_PER_LOAD: u64 = 100;
 
-/// The figures in the order of [`UserRow`], without the leases.
+/// A tenant's statistics in the field order of [`UserRow`], excluding leases.
 type Numbers = [u64; 7];
 
-/// Certificate, user, figures, and the cause of the last refusal.
+/// One tenant in a sample: certificate name, user name, statistics, and the cause of its last
+/// rejected request.
 #[derive(Serialize, Deserialize)]
 struct Entry(String, Option<String>, Numbers, Option<String>);
 
-/// What a sample for a peer says of tenants.
+/// The tenant statistics that one node sends to a peer.
 #[derive(Serialize, Deserialize)]
 pub(super) struct NodeTenants {
     tenants: Vec<Entry>,
     more_tenants: bool,
 }
 
-/// The sums of all tenants, the heaviest first.
+/// The cluster-wide totals for each tenant, in descending order of load.
 pub(super) struct Census {
     rows: Vec<(Tenant, UserRow)>,
     more: bool,
@@ -49,7 +54,8 @@ fn add(row: &mut UserRow, numbers: Numbers) {
     sums.into_iter().zip(numbers).for_each(|(sum, number)| *sum = sum.saturating_add(number));
 }
 
-/// Rows count like requests, so that a few dear requests outweigh many plain ones.
+/// Returns the score by which tenants are ranked. Each store row processed counts as much as a
+/// request, so a few expensive requests outweigh many cheap ones.
 fn load(row: &UserRow) -> u64 {
     let parts = [
         row.connections,
@@ -64,7 +70,7 @@ fn load(row: &UserRow) -> u64 {
 }
 
 impl NodeTenants {
-    /// The heaviest ones that fit into a sample.
+    /// Selects the busiest tenants that fit into a sample.
     pub(super) fn new(figures: Vec<Figures>) -> NodeTenants {
         let entry = |it: Figures| {
             let rates = [
@@ -95,7 +101,8 @@ impl NodeTenants {
 }
 
 impl Census {
-    /// Of the nodes by name, with what each has told.
+    /// Sums the statistics of all nodes. `nodes` yields each node's name and its statistics, or
+    /// `None` if it did not respond.
     pub(super) fn new(
         nodes: impl Iterator<Item = (String, Option<NodeTenants>)>,
         leases: Option<Vec<LeaseCount>>,
@@ -129,7 +136,8 @@ impl Census {
         Census { rows, more, silent }
     }
 
-    /// The first rows of all tenants, or of those that this name covers.
+    /// Returns up to `rows_max` of the busiest tenants. `only` restricts the report to that tenant
+    /// and the users for whom it acts.
     pub(super) fn report(&self, only: Option<&str>, rows_max: usize) -> UsersReport {
         let mut rows =
             self.rows.iter().filter(|(it, _)| only.is_none_or(|name| it.is_covered_by(name)));

@@ -1,5 +1,5 @@
-//! The data of the further tabs, as far as the client may see it. Reads are local, so they work
-//! without a quorum.
+//! Reads the data for the protocol, keys and locks tabs of `paxos top`, filtered by the client's
+//! permissions. All reads are local, so they work without a quorum.
 
 use super::views::in_background;
 use crate::api::access::Access;
@@ -28,25 +28,28 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
-/// Bytes of a key or a value that are shown: more than a wide line.
+/// How many bytes of a key or value are shown in a table. This is more than fits on a wide terminal
+/// line.
 const SHOWN_BYTES_MAX: usize = 256;
 
-/// Bytes of the value of the selected key: some screens, sent and drawn every second.
+/// How many bytes of the selected key's value are shown. It is limited to a few screens, because it
+/// is sent and drawn every second.
 const DETAIL_BYTES_MAX: usize = 16 << 10;
 
-/// Changes that are shown of the selected key; `paxos history` lists all.
+/// How many recent changes of the selected key are shown. `paxos history` lists them all.
 const KEY_CHANGES_MAX: usize = 5;
 
-/// Leases and keys of leases in which locks are looked for: some tens of milliseconds of work.
+/// How many leases and leased keys are scanned to find locks. This takes some tens of milliseconds.
 const EXAMINED_MAX: usize = 30_000;
 
-/// Keys that are shown of each lease.
+/// How many keys are shown per lease.
 const LEASE_KEYS_MAX: usize = 8;
 
-/// Contenders of one lock that are read to find their order.
+/// How many contenders (holders and waiters) of one lock are read to determine their order.
 const CONTENDERS_MAX: usize = 4096;
 
-/// Keys that are read for all locks together. Their names may nest, so that each reads the same.
+/// The limit on keys read for all locks together. Lock names can be prefixes of each other, so many
+/// locks may read the same keys.
 const CONTENDERS_IN_ALL_MAX: usize = 16 * CONTENDERS_MAX;
 
 fn overdue() -> RequestError {
@@ -121,7 +124,8 @@ pub(super) async fn key<B: Backend>(
     }))
 }
 
-/// Each change names the revision of the row that it replaced, so no other change is looked at.
+/// Returns the latest changes of `key`, newest first. Each change records the key's previous
+/// revision, so the history does not have to be scanned.
 async fn last_changes<B: Backend>(
     executor: &Executor<B>,
     access: &Access,
@@ -162,7 +166,8 @@ pub(super) async fn locks<B: Backend>(
     })?;
     let (access, prefix) = (access.clone(), prefix.to_vec());
     let turns = Arc::clone(&executor.views.scan);
-    // In a task, so that a view blocked by its client does not hold the lock for the others.
+    // Use a separate task, so that a `top` session with a stalled client does not keep the mutex
+    // from other sessions.
     let scan = tokio::spawn(tokio::time::timeout_at(deadline.into(), async {
         let turn = turns.lock_owned().await;
         let work = move || {
@@ -185,7 +190,8 @@ fn locks_in(store: &StoreView, access: &Access, prefix: &[u8]) -> Locks {
         left = for_keys - keys.len();
         keys.retain(|key| key.starts_with(prefix) && access.may_read(key));
         for (key, (name, id)) in keys.iter().filter_map(|key| Some((key, lock_of(key)?))) {
-            // `--at-least` leaves the key under another lease than the one in its name.
+            // `paxos lock --at-least` moves the lock's key to a new lease, so the lease id in the
+            // key's name can differ.
             if id == lease.id || store.is_carried_over(lease.id) {
                 names.insert(name.to_vec());
                 lease_of.insert(key.clone(), lease.id);
@@ -210,7 +216,7 @@ fn locks_in(store: &StoreView, access: &Access, prefix: &[u8]) -> Locks {
     Locks { contenders, leases, lease_count, more }
 }
 
-/// In the order in which they get the lock. Adds the keys that it reads to `read`.
+/// Returns a lock's holders and waiters in queue order. Adds the number of keys read to `read`.
 fn contenders(
     store: &StoreView,
     access: &Access,
@@ -263,7 +269,7 @@ fn cut(bytes: &[u8], escape: fn(&[u8]) -> String) -> String {
     escape(shown) + if shown.len() < bytes.len() { "…" } else { "" }
 }
 
-/// So many bytes at most, without a part of a character.
+/// Returns a prefix of at most `most` bytes, without splitting a UTF-8 character.
 fn beginning(bytes: &[u8], most: usize) -> &[u8] {
     if bytes.len() <= most {
         return bytes;

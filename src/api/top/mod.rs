@@ -1,10 +1,11 @@
-//! `ssh -t node paxos top`: the node runs the view for its client, with that client's rights.
+//! `ssh -t node paxos top`: the node renders the live dashboard for a client, with that client's
+//! permissions. The code calls each open dashboard a view.
 //!
-//! [`samples`] gathers the figures of the members, once for all views. [`lists`] reads the data of
-//! the further tabs.
-//! [`users`] gathers the figures of the tenants, and [`census`] sums them.
+//! [`samples`] collects the members' statistics, which all views share. [`lists`] reads the data
+//! for the protocol, keys and locks tabs. [`users`] collects per-tenant statistics, and [`census`]
+//! sums them.
 //!
-//! What must never happen: a view changes the cluster, or shows a key that its client may not read.
+//! A view must never modify the cluster, or show a key that its client may not read.
 
 mod census;
 mod lists;
@@ -29,7 +30,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio_util::sync::CancellationToken;
 use views::{VIEWS_MAX, in_background};
 
-/// For the data of a tab; the next frame is due soon after.
+/// The timeout for reading a tab's data. It is short because the next refresh is due soon.
 const LIST_LIMIT: Duration = Duration::from_secs(1);
 
 fn stopping() -> Failure {
@@ -42,7 +43,7 @@ fn displaced() -> Failure {
     Failure::new(Code::Busy, message, "close some, or connect to another node")
 }
 
-/// This node, as one client may see it.
+/// Provides this node's data with one client's permissions.
 struct ForClient<'a, B> {
     executor: &'a Executor<B>,
     access: &'a Access,
@@ -53,8 +54,8 @@ impl<B: Backend> Source for ForClient<'_, B> {
         let ForClient { executor, access } = *self;
         let moment =
             |at: SystemTime| Moment::since_epoch(at.duration_since(UNIX_EPOCH).unwrap_or_default());
-        // In a task: a view that waits for its client does not poll this future, and the other
-        // views would wait for its turn.
+        // Use a separate task. A view with a stalled client stops polling this future, which would
+        // block the other views on the shared lock.
         let (samples, backend) = (Arc::clone(&executor.samples), executor.backend().clone());
         let gathered = tokio::spawn(async move { samples.of_cluster(&backend).await }).await;
         let (node, peers) = gathered.map_err(|_| stopping())?;
@@ -107,7 +108,7 @@ struct Remote<'a> {
     stdin: Stdin,
     output: &'a Output,
     stopping: &'a CancellationToken,
-    /// Another user needs this view's place.
+    /// Cancelled when this view is evicted in favour of another user.
     lost: &'a CancellationToken,
 }
 
@@ -128,7 +129,8 @@ impl Screen for Remote<'_> {
     }
 
     async fn write(&mut self, bytes: Bytes) -> bool {
-        // A view that lost its place still restores its terminal, if its client reads.
+        // Try the write first, so that an evicted view can still restore the terminal if its client
+        // is reading.
         tokio::select! {
             biased;
             sent = send(self.output, bytes) => sent.is_ok(),
@@ -141,7 +143,8 @@ impl Screen for Remote<'_> {
     }
 }
 
-/// Runs the view, or prints one frame. Answers the exit status.
+/// Runs the live view, or prints a single frame if there is no suitable terminal. Returns the exit
+/// status.
 pub(super) async fn serve<B: Backend>(
     executor: &Executor<B>,
     access: &Access,

@@ -1,5 +1,6 @@
-//! The figures of this node and of its peers. However many views are open, peers are asked at most
-//! twice in a second.
+//! Collects statistics for `paxos top` from this node and its peers. One node's statistics are
+//! called a sample. Samples are cached, so peers are queried at most twice per second regardless of
+//! how many clients are watching.
 
 use super::census::Census;
 use crate::api::node::Backend;
@@ -18,26 +19,28 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 
-/// How long the figures serve further views.
+/// How long collected statistics are cached.
 pub(super) const SHARED_FOR: Duration = Duration::from_millis(500);
 
-/// How long a frame waits for the peers: a login on a local network. A later answer is in the next
-/// frame.
+/// How long a refresh waits for the peers. This is enough for an SSH login on a local network. A
+/// late response appears in the next refresh.
 const PEERS_LIMIT: Duration = Duration::from_millis(300);
 
-/// Peers that are asked: more than any cluster has voters.
+/// The maximum number of peers queried per refresh. No cluster has this many voters.
 const PEERS_MAX: usize = 16;
 
-/// The same for a census of the tenants, which nodes without a role serve too.
+/// The maximum number of peers queried for per-tenant statistics (a census). It is higher because
+/// nodes without a Paxos role also serve clients.
 const CENSUS_PEERS_MAX: usize = 64;
 
-/// How often a census waits for a peer. It has no next frame, and is wanted under load.
+/// How many times a census waits `PEERS_LIMIT` for a peer. A census has no later refresh to pick up
+/// late responses, and is typically requested under load.
 const CENSUS_TRIES: usize = 4;
 
 const READS: [&str; 2] = ["get", "list"];
 const WRITES: [&str; 4] = ["put", "delete", "txn", "lease"];
 
-/// The answers that are the cluster's fault, and not the request's.
+/// The error codes that indicate a problem with the cluster rather than with the request.
 const FAILURES: [Code; 5] =
     [Code::NoQuorum, Code::UnknownOutcome, Code::Busy, Code::NoSpace, Code::Internal];
 
@@ -46,12 +49,12 @@ struct Gathered {
     last: Option<(Instant, Sample, Vec<Sample>)>,
 }
 
-/// Gathers the figures of the members for all views.
+/// Collects and caches the members' statistics for all `top` sessions.
 pub(in crate::api) struct Samples {
     metrics: Arc<Metrics>,
     started: Instant,
     gathered: Mutex<Gathered>,
-    /// The last one, and when it ended.
+    /// The latest census, and the time at which it completed.
     pub(super) census: Mutex<Option<(Instant, Arc<Census>)>>,
 }
 
@@ -62,7 +65,7 @@ impl std::fmt::Debug for Samples {
 }
 
 impl Samples {
-    /// Without links it knows only this node.
+    /// Creates the collector. If `links` is `None`, it reports only this node.
     pub(in crate::api) fn new(metrics: Arc<Metrics>, links: Option<SampleLinks>) -> Samples {
         let gathered = Mutex::new(Gathered { links, last: None });
         Samples { metrics, started: Instant::now(), gathered, census: Mutex::default() }
@@ -94,7 +97,8 @@ impl Samples {
         }
     }
 
-    /// The sample of every other member as it came, by name. It is empty if none came.
+    /// Returns the unparsed sample of every other member, by name. The sample is empty if the
+    /// member did not respond.
     pub(super) async fn of_all_peers(&self, backend: &impl Backend) -> BTreeMap<String, Bytes> {
         let status = backend.status();
         let mut peers: Vec<_> = status.members.iter().filter(|it| it.id != status.id).collect();
@@ -114,7 +118,7 @@ impl Samples {
         samples
     }
 
-    /// This node's sample, and those of the peers that answer.
+    /// Returns this node's sample and the samples of the peers that responded.
     pub(super) async fn of_cluster(&self, backend: &impl Backend) -> (Sample, Vec<Sample>) {
         let Gathered { links, last } = &mut *self.gathered.lock().await;
         if let Some((_, own, peers)) = last.as_ref().filter(|last| last.0.elapsed() < SHARED_FOR) {

@@ -1,6 +1,7 @@
-//! Gathers the figures of the tenants, for `paxos users` and for the tab of that name.
+//! Collects per-tenant usage statistics from all nodes, for `paxos users` and the users tab of
+//! `paxos top`. The combined result is called a census.
 //!
-//! What must never happen: a client that is no admin gets the row of another certificate.
+//! A client without the admin permission must never see the statistics of another certificate.
 
 use super::census::{Census, NodeTenants};
 use super::samples::{SHARED_FOR, Samples};
@@ -21,18 +22,19 @@ use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 
-/// After this time the rows go without their leases.
+/// The timeout for counting leases. If it expires, the report omits the lease counts.
 const LEASES_LIMIT: Duration = Duration::from_millis(1200);
 
 impl<B: Backend> Executor<B> {
-    /// The heaviest tenants that the client may see.
+    /// Returns the busiest tenants that the client may see.
     pub(in crate::api) async fn users(
         &self,
         access: &Access,
         rows_max: usize,
         deadline: Instant,
     ) -> Result<UsersReport, Failure> {
-        // In a task, so that a client that does not read holds up no other.
+        // Use a separate task, so that a stalled client does not block other clients on the shared
+        // lock.
         let (samples, backend) = (Arc::clone(&self.samples), self.backend().clone());
         let gathering = tokio::spawn(async move { shared_census(&samples, &backend).await });
         let late = || Failure::new(Code::Busy, "the users were not counted in time", "try again");
@@ -44,7 +46,8 @@ impl<B: Backend> Executor<B> {
         Ok(self.workers.run(access.tenant(), move || census.report(own.as_deref(), rows_max)).await)
     }
 
-    /// This node's sample as JSON. Any client may ask for it, so only that for a peer has tenants.
+    /// Returns this node's statistics as JSON. Any client may request them, so tenant statistics
+    /// are included only if `asker` is another node.
     pub(in crate::api) async fn sample_for(&self, asker: &Principal) -> Vec<u8> {
         #[derive(serde::Serialize)]
         struct ForPeer {
@@ -63,7 +66,7 @@ impl<B: Backend> Executor<B> {
     }
 }
 
-/// One census serves all clients that wait for it, and those that come soon after.
+/// Returns a recent census. Concurrent callers share one result, which is cached for `SHARED_FOR`.
 async fn shared_census(samples: &Samples, backend: &impl Backend) -> Option<Arc<Census>> {
     let mut last = samples.census.lock().await;
     if let Some((_, census)) = last.as_ref().filter(|(at, _)| at.elapsed() < SHARED_FOR) {
@@ -81,7 +84,8 @@ async fn shared_census(samples: &Samples, backend: &impl Backend) -> Option<Arc<
     Some(census)
 }
 
-/// The node asks for itself: that work would put the operator who looks on top of the list.
+/// Counts the leases of each tenant. The request runs under the node's own identity, because
+/// charging its cost to the operator would put the operator at the top of the report.
 async fn count_leases(backend: &impl Backend) -> Option<Vec<LeaseCount>> {
     let ((sender, answer), deadline) = (oneshot::channel(), Instant::now() + LEASES_LIMIT);
     let reply = |answer| drop(sender.send(answer));

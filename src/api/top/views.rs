@@ -1,4 +1,5 @@
-//! What the open views of a node share: their places, and one thread.
+//! The resources shared by all `paxos top` sessions (views) on a node: a limit on their number, and
+//! one low-priority rendering thread.
 
 use crate::tenants::Resource;
 use crate::tenants::loans::Loans;
@@ -7,7 +8,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-/// Views that a node draws at once. Each draws a frame in every second.
+/// The maximum number of open views per node. Each view draws one frame per second.
 pub(super) const VIEWS_MAX: usize = 64;
 
 /// How long a stopping node gives its views to restore their terminals.
@@ -17,7 +18,7 @@ const CLOSE_LIMIT: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(in crate::api) struct Views {
     pub(super) places: Arc<Loans>,
-    /// Held during the one search for locks.
+    /// Ensures that only one view scans the store for locks at a time.
     pub(super) scan: Arc<Mutex<()>>,
     pub(super) stopping: CancellationToken,
 }
@@ -33,7 +34,7 @@ impl Default for Views {
 }
 
 impl Views {
-    /// Ends them, and waits while their last bytes leave.
+    /// Closes all views, and waits briefly for their final output to be sent.
     pub(in crate::api) async fn close(&self) {
         let are_open = !self.places.is_unused();
         self.stopping.cancel();
@@ -43,15 +44,17 @@ impl Views {
     }
 }
 
-/// The views' thread has the lowest priority, and a busy machine leaves it a hundredth of the time.
+/// The timeout for a job on the rendering thread. It is long because the thread has the lowest
+/// priority, and gets about 1% of the CPU on a busy machine.
 const BACKGROUND_LIMIT: Duration = Duration::from_secs(60);
 
-/// That thread rests so many times as long as it has worked, but lets each view have its frame in
-/// every second.
+/// After each job, the rendering thread sleeps for this multiple of the job's duration. `REST_MAX`
+/// caps the sleep so that every view still gets one frame per second.
 const REST_TIMES: u32 = 8;
 const REST_MAX: Duration = Duration::from_millis(500 / VIEWS_MAX as u64);
 
-/// Views get their figures at the same moment. In one burst, their frames would hold up requests.
+/// Runs `work` and then sleeps. All views receive new data at the same moment, and rendering their
+/// frames in one burst would delay client requests.
 #[expect(clippy::disallowed_methods, reason = "the thread does nothing else")]
 fn work_and_rest(work: impl FnOnce()) {
     let started = Instant::now();
@@ -59,8 +62,8 @@ fn work_and_rest(work: impl FnOnce()) {
     std::thread::sleep(REST_MAX.min(started.elapsed() * REST_TIMES));
 }
 
-/// Runs work on the one thread of all views, so that they never take more than one processor. None
-/// if that thread cannot be started, or has not done the work in time.
+/// Runs `work` on the shared rendering thread, so that views never use more than one CPU. Returns
+/// `None` if the thread cannot be started or the work times out.
 pub(super) async fn in_background<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Option<T> {
@@ -68,7 +71,7 @@ pub(super) async fn in_background<T: Send + 'static>(
         let (queue, mut waiting) = mpsc::channel::<Box<dyn FnOnce() + Send>>(VIEWS_MAX);
         let _else_the_queue_closes =
             std::thread::Builder::new().name("top".into()).spawn(move || {
-                // On Linux a thread has a priority of its own; see setpriority(2).
+                // On Linux, this sets the priority of the calling thread only; see setpriority(2).
                 if cfg!(target_os = "linux") {
                     let _only_a_hint = rustix::process::setpriority_process(None, 19);
                 }

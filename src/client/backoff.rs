@@ -1,24 +1,24 @@
-//! How long to wait before trying again: longer each time, and never two clients alike.
+//! Exponential backoff with jitter for retries.
 
 use rand::RngExt;
 use std::time::Duration;
 
-/// The first wait is up to this long: about a round trip to another site.
+/// The upper bound of the first delay, which is about one round trip to another site.
 const FIRST: Duration = Duration::from_millis(20);
 
-/// No wait is longer. An election takes less than this, and it is short enough to use most of a
-/// deadline.
+/// The maximum delay. It is longer than a leader election, but short enough that retries continue
+/// until close to a request's deadline.
 const LONGEST: Duration = Duration::from_secs(1);
 
-/// Waits of one request: each is drawn from zero up to a bound that doubles ("full jitter"), so
-/// that clients that failed together do not return together.
+/// The retry delays of one request. Each delay is random between zero and a bound that doubles
+/// ("full jitter"), so that clients that failed together do not retry together.
 #[derive(Debug, Default)]
 pub struct Backoff {
     failures: u32,
 }
 
 impl Backoff {
-    /// How long to wait now.
+    /// Returns the delay before the next attempt.
     pub fn next_wait(&mut self) -> Duration {
         let bound = Backoff::bound(self.failures);
         self.failures = self.failures.saturating_add(1);

@@ -1,12 +1,12 @@
-//! Calls to a cluster: on one node's connection while that works, on another's when it does not;
-//! on that of the first that can be reached.
+//! Sends requests to a cluster, with retries and failover. All requests share one connection, to
+//! the first reachable node. When that connection fails, the client moves to the next node.
 //!
-//! A call is repeated only if that cannot do harm: reads and writes with a request id always, other
-//! writes only when they were certainly not applied. Waits in between grow and are jittered;
-//! everything ends by the call's deadline.
+//! A request is retried only if that is safe. Reads, and writes with a request id, can always be
+//! retried. Other writes are retried only if they were definitely not applied. Retries use
+//! exponential backoff with jitter, and stop at the request's deadline.
 //!
-//! Renewals have a channel of their own on the connection. A node reads a channel in order, and
-//! stops reading it while it holds large requests or answers, which must not cost a lease.
+//! Lease renewals use a separate SSH channel on the same connection. A node stops reading a channel
+//! that has too much data in flight, and that backpressure must not cause a lease to expire.
 
 use super::backoff::Backoff;
 use super::dialling::{dial, failure_at_bastion};
@@ -28,36 +28,37 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
-/// The least time that a call at one node, or the way to one, is worth beginning with: longer than
-/// an election takes.
+/// The minimum time given to an attempt on one node, or to a reconnect. It is longer than a leader
+/// election.
 const SHARE_MIN: Duration = Duration::from_millis(500);
 
-/// The time is divided among so many nodes at the most.
+/// The maximum number of nodes among which a request's remaining time is divided.
 const SHARES_MAX: usize = 3;
 
-/// How long a node may take to open the channel for renewals: as long as any call waits.
+/// The timeout for opening the renewal channel. It equals the longest request timeout.
 const OPEN_MAX: Duration = Duration::from_secs(60);
 
-/// Opens a channel for calls to one node.
+/// A node to which an RPC channel can be opened.
 pub trait Opens: Send + Sync + 'static {
-    /// Opens it, within that time.
+    /// Opens a channel, taking at most `limit`.
     fn open(&self, limit: Duration) -> impl Future<Output = Result<Open, String>> + Send;
 
-    /// What to call the node in messages.
+    /// Returns the node's name for error messages.
     fn name(&self) -> &str;
 
-    /// Whether the node refused this program's key when it was last dialled. A call ends at once if
-    /// every node did.
+    /// Returns whether the node rejected the client's key on the last connection attempt. A request
+    /// fails immediately if every node has rejected the key.
     fn refused_key(&self) -> bool {
         false
     }
 }
 
-/// An open channel, and the connection that it needs.
+/// An open RPC channel and its underlying connection.
 pub struct Open {
-    /// For calls.
+    /// The RPC channel.
     pub client: RpcClient,
-    /// Kept alive with it.
+    /// The SSH connection, which must stay open while the channel is used. `None` for a local
+    /// socket.
     pub connection: Option<Arc<Connection>>,
 }
 
@@ -71,7 +72,7 @@ impl Opens for Node {
     }
 }
 
-/// Connects to a node, with the keys that its files hold now, and opens a channel for calls.
+/// Reloads the credential files, connects to `node`, and opens an RPC channel.
 pub(super) async fn connect(
     node: &Node,
     delegation: Option<Arc<str>>,
@@ -99,22 +100,22 @@ pub(super) async fn connect(
     Ok(Open { client, connection: Some(Arc::new(connection)) })
 }
 
-/// A channel, the connection that it needs, and which in the order of connections that is.
+/// An RPC channel, its SSH connection, and the connection's generation (see `Current`).
 pub(super) type Channel = (RpcClient, Option<Arc<Connection>>, u64);
 
-/// Why there is none.
+/// The reason why no channel is available.
 pub(super) enum NoChannel {
-    /// There is too little time left to connect anew.
+    /// Too little time remains before the deadline to reconnect.
     NoTime,
-    /// For this reason.
+    /// Connecting failed with this message.
     Failed(String),
 }
 
-/// Why a call was not served this time, and may be repeated.
+/// A retryable failure of one attempt.
 enum Refusal {
-    /// The node said that there is too much to do.
+    /// The node reported that it is overloaded.
     Busy(Failure),
-    /// No node answered, or none that could do it, for this reason.
+    /// No node responded, or none could serve the request. The string gives the reason.
     Unserved(String),
 }
 
@@ -127,32 +128,35 @@ impl Refusal {
     }
 }
 
-/// Several nodes, as one to call.
+/// A set of nodes that is used like a single server.
 pub struct Cluster<N> {
-    /// Those that were given, and then those that were learned from the cluster.
+    /// The configured nodes (the first `given` entries), followed by those discovered from the
+    /// cluster.
     nodes: ArcSwap<Vec<Arc<N>>>,
     given: usize,
     link: Arc<Link>,
 }
 
-/// The channel that calls share. No caller's future holds either lock while it waits: a caller that
-/// is not polled for a while, such as a watch in a `select!`, would stop all others.
+/// The connection that all requests share. A caller's future must never hold either lock across an
+/// await: a future that is not being polled, such as a watch in a `select!`, would block all other
+/// callers.
 #[derive(Default)]
 struct Link {
     current: Mutex<Current>,
-    /// Held by the one task that connects.
+    /// Ensures that only one task connects at a time.
     turn: tokio::sync::Mutex<()>,
 }
 
 #[derive(Default)]
 struct Current {
-    /// The node to use, or to try next.
+    /// The index of the current node, or of the next node to try.
     index: usize,
     open: Option<Open>,
-    /// The channel for renewals on that connection, from the first renewal on. It resolves to none
-    /// if the node has no channel left.
+    /// The channel for lease renewals, opened on the first renewal. It resolves to `None` if the
+    /// node allows no further channel.
     renewals: Option<Shared<BoxFuture<'static, Option<RpcClient>>>>,
-    /// Tells callers that failed together from one that fails later.
+    /// Incremented whenever the connection is replaced, so that several failures on the same
+    /// connection cause only one failover.
     generation: u64,
 }
 
@@ -167,7 +171,8 @@ impl Link {
         Some((open.client.clone(), open.connection.clone(), current.generation))
     }
 
-    /// The channel for renewals beside that of this generation, if there is one within `limit`.
+    /// Returns the renewal channel of the connection with this `generation`, opening it if
+    /// necessary. Returns `None` if it is not available within `limit`.
     async fn renewals(
         &self,
         (beside, connection): (&RpcClient, Option<&Arc<Connection>>),
@@ -177,7 +182,7 @@ impl Link {
         let connection = connection?;
         let open = || {
             let (connection, delegation) = (Arc::clone(connection), beside.delegation());
-            // In a task, so that it goes on for later renewals if this one is given up.
+            // Use a separate task, so that opening continues even if this renewal is cancelled.
             let opening = tokio::spawn(async move {
                 let opening = RpcClient::open_for(&connection, delegation);
                 tokio::time::timeout(OPEN_MAX, opening).await.ok()?.ok()
@@ -194,7 +199,7 @@ impl Link {
         tokio::time::timeout(limit, opening).await.ok()?
     }
 
-    /// Waits for its turn, and connects unless a task before it has done so.
+    /// Acquires the connect lock and connects, unless another task has connected in the meantime.
     async fn connect<N: Opens>(
         self: Arc<Link>,
         nodes: Arc<Vec<Arc<N>>>,
@@ -219,7 +224,7 @@ impl Link {
             (0..count).map(|at| (current.index + at) % count).collect()
         };
         let ways: Vec<_> = in_turn.iter().map(|at| nodes[*at].open(left)).collect();
-        // After the first connection, the last node in turn is the one that was left.
+        // On a reconnect, the last node in the rotation is the one that just failed.
         let preferred = count - usize::from(self.current().generation > 1);
         let First { opened, closed } = Box::pin(first_preferring(ways, preferred)).await;
         let mut current = self.current();
@@ -238,10 +243,10 @@ impl Link {
 }
 
 impl<N: Opens> Cluster<N> {
-    /// Calls go to the first of `nodes` for as long as it answers.
+    /// Creates a cluster client that uses the first of `nodes` for as long as that node responds.
     ///
     /// # Panics
-    /// Without any node.
+    /// If `nodes` is empty.
     pub fn new(nodes: Vec<N>) -> Cluster<N> {
         assert!(!nodes.is_empty(), "a cluster to call has at least one node");
         let given = nodes.len();
@@ -257,12 +262,15 @@ impl<N: Opens> Cluster<N> {
         self.nodes.store(Arc::new(self.given().into_iter().chain(learned.map(Arc::new)).collect()));
     }
 
-    /// Asks the cluster, trying again on other nodes until `timeout` is over.
+    /// Sends a request, retrying on other nodes until `timeout` expires.
     ///
     /// # Errors
-    /// The cluster's answer, or: `unknown_outcome` if a write may have been applied; if nothing
-    /// certainly was, `denied` where every node [refused the key](Opens::refused_key), `busy` where
-    /// the last node had too much to do, and else `no_quorum`.
+    /// Any error that the cluster returns, or the first of these that applies:
+    ///
+    /// * `unknown_outcome` if a write may have been applied.
+    /// * `denied` if every node [refused the key](Opens::refused_key).
+    /// * `busy` if the last node tried was overloaded.
+    /// * `no_quorum` in all other cases.
     pub(crate) async fn ask(
         &self,
         call: &ClientRequest,
@@ -283,7 +291,7 @@ impl<N: Opens> Cluster<N> {
         tokio::time::timeout_at(deadline.into(), renewed.recv()).await.ok().flatten().ok_or(failure)
     }
 
-    /// Asks one node after the other. `slow` is given for a renewal.
+    /// Tries one node after another. For a lease renewal, `slow` keeps timed-out attempts running.
     async fn ask_in_turn(
         &self,
         call: &ClientRequest,
@@ -297,10 +305,10 @@ impl<N: Opens> Cluster<N> {
         loop {
             let least = if last.is_none() { Duration::ZERO } else { SHARE_MIN.min(timeout / 4) };
             match self.channel(deadline, least).await {
-                // Others may leave the node meanwhile; what is under way there goes on.
+                // Holding `connection` lets this attempt finish even if other requests fail over.
                 Ok((client, connection, generation)) => {
                     let left = left_until(deadline);
-                    // A renewal gets a second connection, also if there is only one node.
+                    // Leave a renewal time for a second connection, even if there is only one node.
                     let shares = self.nodes.load().len().max(1 + usize::from(slow.is_some()));
                     let limit = if call.is_repeatable() { share(left, shares) } else { left };
                     let answer = if let Some(slow) = &mut slow {
@@ -334,7 +342,8 @@ impl<N: Opens> Cluster<N> {
         }
     }
 
-    /// Whether every given node, or every learned one, refused the key when it was last dialled.
+    /// Returns whether all configured nodes, or all discovered nodes, rejected the key on their
+    /// last connection attempt.
     pub(super) fn is_refused(&self) -> bool {
         let nodes = self.nodes.load();
         let refuse = |nodes: &[Arc<N>]| nodes.iter().all(|node| node.refused_key());
@@ -342,7 +351,8 @@ impl<N: Opens> Cluster<N> {
         refuse(given) || (!learned.is_empty() && refuse(learned))
     }
 
-    /// Whether the call may be repeated; if so, answers why it was not served this time.
+    /// Classifies a failed attempt, and fails over if necessary. Returns `Ok` with the reason if
+    /// the request can be retried, or `Err` with the final error.
     fn judge(
         &self,
         call: &ClientRequest,
@@ -373,11 +383,11 @@ impl<N: Opens> Cluster<N> {
                 Ok(Refusal::Unserved(reason))
             }
             RpcError::Failed(failure) => match failure.code {
-                // The client's own session has ended, so no node can serve this id.
+                // The request id belongs to an expired client session, so no node will accept it.
                 Code::SessionExpired if is_in_session(call) => {
                     Err(if *may_be_applied { out_of_time(&failure.message, true) } else { failure })
                 }
-                // The node knows that nothing was applied; another may do better.
+                // Nothing was applied, and another node may be able to serve the request.
                 Code::NoQuorum | Code::SessionExpired => {
                     self.leave(generation);
                     Ok(Refusal::Unserved(failure.message))
@@ -395,12 +405,12 @@ impl<N: Opens> Cluster<N> {
         }
     }
 
-    /// The channel in use, or a new one to the next node. One caller connects at a time, so the
-    /// wait for those before it counts as well.
+    /// Returns the current channel, or connects to the next node. Only one caller connects at a
+    /// time, and waiting for other callers counts against `deadline`.
     ///
-    /// A call that has less time left than `least` does not connect: the calls that wait the
-    /// longest come first, and one after the other would give up a handshake just begun, which
-    /// keeps busy nodes busier and all the other calls waiting.
+    /// A caller with less than `least` remaining does not connect. The oldest callers go first, so
+    /// without this rule each of them would start a handshake and soon abandon it. That would add
+    /// load to busy nodes and delay all other callers.
     pub(super) async fn channel(
         &self,
         deadline: Instant,
@@ -409,7 +419,7 @@ impl<N: Opens> Cluster<N> {
         if let Some(channel) = self.link.open() {
             return Ok(channel);
         }
-        // In a set, so that the task ends when its caller is dropped.
+        // The `JoinSet` aborts the task if this future is dropped.
         let mut task = JoinSet::new();
         task.spawn(Arc::clone(&self.link).connect(self.nodes.load_full(), deadline, least));
         match task.join_next().await {
@@ -419,7 +429,7 @@ impl<N: Opens> Cluster<N> {
         }
     }
 
-    /// Turns to the next node, unless another caller did so already.
+    /// Fails over to the next node, unless the connection of `generation` was already replaced.
     pub(super) fn leave(&self, generation: u64) {
         let mut current = self.link.current();
         if current.generation == generation {
@@ -430,15 +440,15 @@ impl<N: Opens> Cluster<N> {
     }
 }
 
-/// Whether a node of a released version has ended the channel because it does not know the request.
-/// While such a node is a member, the cluster is below version 4.
+/// Returns whether a node running an older release closed the channel because it does not know the
+/// request type. While such a node is a member, the cluster version is below 4.
 fn is_too_old(call: &ClientRequest, reason: &str) -> bool {
     call.request.facts().cluster_version > 1 && rpc::is_unknown_to_node(reason)
 }
 
-/// The part of the time that one node gets for a call: one that takes the call and then says
-/// nothing must not eat all of it. Two such nodes one after the other leave a third of it; to
-/// divide by more would turn away from nodes that wait for a new leader as they should.
+/// Returns the timeout for an attempt on one node. A node that accepts a request and then hangs
+/// must not use up all the remaining time. After two such nodes, at least a third is still left.
+/// Smaller shares would abandon healthy nodes that are only waiting for a leader election.
 fn share(left: Duration, nodes: usize) -> Duration {
     let nodes = nodes.clamp(1, SHARES_MAX);
     let nodes = u32::try_from(nodes).unwrap_or(u32::MAX);
@@ -453,7 +463,7 @@ fn left_until(deadline: Instant) -> Duration {
     deadline.saturating_duration_since(Instant::now())
 }
 
-/// The failure of a call whose deadline comes before its next attempt.
+/// Builds the error for a request that has no time left for another attempt.
 fn given_up(last: Option<Refusal>, may_be_applied: bool) -> Failure {
     match last {
         Some(Refusal::Busy(failure)) if !may_be_applied => failure,
@@ -462,7 +472,7 @@ fn given_up(last: Option<Refusal>, may_be_applied: bool) -> Failure {
     }
 }
 
-/// The failure of a call when every node refused the key.
+/// Builds the error for a request after every node has rejected the key.
 fn denied(reason: &str, may_be_applied: bool) -> Failure {
     if may_be_applied {
         out_of_time(reason, true)
@@ -512,7 +522,7 @@ mod tests {
         assert!(!is_too_old(&Request::List(Scan::default()).into(), said));
     }
 
-    /// The client has to know that it should come again, and not look for a quorum.
+    /// The error must tell the caller to retry later, and must not suggest a lost quorum.
     #[test]
     fn a_call_to_busy_nodes_ends_as_busy_unless_it_may_have_been_applied() {
         let busy = || Some(Refusal::Busy(Failure::new(Code::Busy, "too many ids", "come again")));

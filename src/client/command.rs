@@ -1,5 +1,5 @@
-//! Commands on the connection that calls use: for what has words and no call, such as `paxos
-//! status`.
+//! Runs text commands on the client's existing SSH connection. This is used for commands that have
+//! no RPC equivalent, such as `paxos status`.
 
 use super::cluster::{Cluster, NoChannel, Opens};
 use super::endpoint::AskError;
@@ -7,26 +7,28 @@ use crate::transport::client::{ChannelError, Connection, ExecChannel};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Connections that are tried for one command. A node refuses sessions beyond its limit on one
-/// connection, as sshd does; the next connection has room.
+/// How many connections are tried for one command. Like sshd, a node limits the sessions per
+/// connection, so a rejected command is retried on a new connection.
 const CONNECTIONS_TRIED_MAX: usize = 2;
 
-/// A command under way.
+/// A running command.
 pub(crate) struct Command {
-    /// Its streams.
+    /// The command's input and output.
     pub(crate) channel: ExecChannel,
-    /// Kept for as long as the command runs, also when calls have moved to another node.
+    /// Keeps the connection open while the command runs, even if the client fails over to another
+    /// node.
     pub(crate) connection: Arc<Connection>,
-    /// Which in the order of connections that is.
+    /// The sequence number of the connection, used to detect whether it is still the current one.
     generation: u64,
 }
 
 impl<N: Opens> Cluster<N> {
-    /// Runs a command at the node in use, or at the next one that can be reached; `limit` bounds
-    /// the way there, not the command. Nothing is repeated that a node may have received.
+    /// Starts a command on the current node, or on the next reachable node. `limit` applies to
+    /// connecting and starting the command, not to its run time. A command that a node may have
+    /// received is never retried.
     ///
     /// # Errors
-    /// [`AskError`] says whether a node may have received it.
+    /// The [`AskError`] variant indicates whether a node may have received the command.
     pub(super) async fn command(&self, line: &[u8], limit: Duration) -> Result<Command, AskError> {
         let deadline = Instant::now() + limit;
         let mut refused = String::new();
@@ -59,7 +61,7 @@ impl<N: Opens> Cluster<N> {
         Err(AskError::Unreachable(refused))
     }
 
-    /// Turns from the node of this command to the next one, unless a caller did so already.
+    /// Fails over from the node that ran `command`, unless another caller has already done so.
     pub(super) fn turn_from(&self, command: &Command) {
         self.leave(command.generation);
     }

@@ -1,7 +1,9 @@
-//! Dials a node, and tells the caller's own faults from a node that cannot be reached.
+//! Connects to a node, and distinguishes credential or configuration errors from an unreachable
+//! node.
 //!
-//! A bastion counts refused logins by address, and then shuts out everybody who shares it. So a
-//! refusal is remembered for the whole process, and for all nodes behind the same command.
+//! A bastion counts failed logins per source address, and eventually blocks everyone at that
+//! address. A failed bastion login is therefore cached for the whole process, and applies to all
+//! nodes that use the same proxy command.
 
 use super::endpoint::AskError;
 use super::ssh_config::Node;
@@ -13,11 +15,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// How long a refused login is not repeated: twice the penalty that sshd gives for one by default,
-/// so that penalties never add up.
+/// How long a failed bastion login is not retried. This is twice sshd's default penalty for a
+/// failed login, so that penalties never accumulate.
 const REFUSAL_KEPT: Duration = Duration::from_secs(10);
 
-/// What `ssh` says when another attempt would end the same way.
+/// Error messages from `ssh` that indicate that a retry would fail too.
 const FINAL_WORDS: [&str; 4] = [
     "Permission denied (",
     "Too many authentication failures",
@@ -27,10 +29,11 @@ const FINAL_WORDS: [&str; 4] = [
 
 const NO_LOGIN: &str = "the login at the bastion failed";
 
-/// From then on a fault of the agent may pass, as in its restart, and must not cost a lease.
+/// Whether this process has ever logged in. After that, ssh-agent errors are treated as temporary,
+/// so that an agent restart does not cause a lease to be lost.
 static HAS_LOGGED_IN: AtomicBool = AtomicBool::new(false);
 
-/// When each command was refused, and why.
+/// The time and reason of each recent failed login, keyed by proxy command.
 type Refusals = BTreeMap<Vec<String>, (Instant, String)>;
 
 fn recent_refusals() -> MutexGuard<'static, Refusals> {
@@ -73,8 +76,8 @@ pub(super) async fn dial(node: &Node, settings: &Settings) -> Result<Connection,
     })
 }
 
-/// The failure for these reasons of [`AskError::Denied`], if a bastion is among them: another key
-/// for the cluster would not help.
+/// Returns a bastion-specific error if the [`AskError::Denied`] messages in `reasons` include a
+/// failed bastion login. The usual advice to replace the cluster key would not help in that case.
 pub(crate) fn failure_at_bastion(reasons: &str) -> Option<Failure> {
     let hint = "check User, IdentityFile and UserKnownHostsFile for the bastion in the ssh_config";
     reasons.contains(NO_LOGIN).then(|| Failure::new(Code::Denied, reasons.to_owned(), hint))

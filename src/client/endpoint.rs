@@ -1,7 +1,8 @@
-//! Sends one command to a node: over SSH, or through the socket of the node on this machine.
+//! Sends one command to a node, over SSH or over a local Unix socket.
 //!
-//! Both look the same to callers: input goes in, output and an exit status come out. [`AskError`]
-//! says whether the node can have received the command, which decides whether it may be repeated.
+//! Both transports have the same interface: the caller sends input, and receives output and an exit
+//! status. On failure, [`AskError`] indicates whether the node may have received the command, which
+//! determines whether a retry is safe.
 
 use super::ssh_config::Node;
 use crate::files::waiting;
@@ -27,13 +28,13 @@ use tokio::sync::mpsc;
 
 pub use crate::transport::client::{ChannelEvent, ChannelGone};
 
-/// Pieces of output that wait for the reader; the node waits meanwhile.
+/// How many output chunks are buffered before backpressure is applied to the node.
 const PIECES_WAITING: usize = 8;
 
 /// Where a command can be sent.
 #[derive(Clone)]
 pub enum NodeEndpoint {
-    /// Over SSH.
+    /// A node that is reached over SSH.
     Node(Box<Node>),
     /// The socket of the node on this machine.
     Socket(PathBuf),
@@ -41,55 +42,57 @@ pub enum NodeEndpoint {
 
 /// An endpoint with an open connection.
 pub enum OpenEndpoint {
-    /// Over SSH.
+    /// An SSH connection.
     Node(Box<client::Connection>),
-    /// The socket at this path.
+    /// A connected Unix socket and its path.
     Socket(PathBuf, UnixStream),
 }
 
-/// Why a command was not taken.
+/// The reason why a command could not be started.
 #[derive(Debug, Error)]
 pub enum AskError {
-    /// No node was reached that could be trusted: the command was not sent.
+    /// The node could not be reached, or its identity could not be verified. The command was not
+    /// sent.
     #[error("{0}")]
     Unreachable(String),
-    /// The node does not let us in: the command was never heard.
+    /// The login was rejected. The command was not sent.
     #[error("{0}")]
     Denied(String),
-    /// The connection broke when the command may have been heard already.
+    /// The connection broke, and the node may have received the command.
     #[error("{0}")]
     Broken(String),
-    /// The command cannot be sent this way.
+    /// This transport cannot carry the command, for example because it is too long.
     #[error("{0}")]
     Unsendable(String),
 }
 
-/// A command under way.
+/// The streams of a running command.
 pub struct CommandStream {
-    /// Towards the node.
+    /// The input sent to the node.
     pub input: StreamInput,
-    /// From the node.
+    /// The output received from the node.
     pub output: StreamOutput,
 }
 
 /// Standard input of the command.
 pub enum StreamInput {
-    /// Over SSH.
+    /// The sending side of an SSH channel.
     Ssh(ChannelSender),
-    /// Over the socket.
+    /// The sending side of a Unix socket.
     Socket(OwnedWriteHalf),
 }
 
-/// What the command says.
+/// The output and exit status of the command.
 pub enum StreamOutput {
-    /// Over SSH; the connection lives as long as this.
+    /// The receiving side of an SSH channel, and the connection, which it keeps open.
     Ssh(ChannelReceiver, Box<client::Connection>),
-    /// Over the socket, whose reader is a task of its own so that waiting can be cancelled.
+    /// Events from a Unix socket. A separate task reads the socket, which makes receiving cancel
+    /// safe.
     Socket(mpsc::Receiver<ChannelEvent>),
 }
 
 impl NodeEndpoint {
-    /// What to call it in messages.
+    /// Returns the endpoint's name for messages.
     pub fn name(&self) -> String {
         match self {
             NodeEndpoint::Node(node) => node.name.clone(),
@@ -97,10 +100,12 @@ impl NodeEndpoint {
         }
     }
 
-    /// Whether the node may run a certificate's forced command in place of any other.
+    /// Returns whether the login may use a certificate with a force-command, which would replace
+    /// the requested command.
     pub(crate) fn forces_command(&self) -> bool {
         let NodeEndpoint::Node(node) = self else { return false };
-        // A later agent offers such a certificate only if the first identity may be one.
+        // Skip fallback ssh-agent identities. They offer a force-command certificate only if the
+        // primary identity may have one too.
         let is_known =
             |it: &&ClientIdentity| !matches!(it, ClientIdentity::Agent { certificate: None, .. });
         node.others
@@ -110,7 +115,8 @@ impl NodeEndpoint {
             .any(ClientIdentity::may_force_command)
     }
 
-    /// A limit for reaching a node directly, extended by the start of a ProxyCommand.
+    /// Extends the connect timeout `limit` by the startup time of the ProxyCommand, if there is
+    /// one.
     pub(crate) fn with_start_time(&self, limit: Duration) -> Duration {
         match self {
             NodeEndpoint::Node(node) => limit + node.endpoint.start_time(),
@@ -118,7 +124,7 @@ impl NodeEndpoint {
         }
     }
 
-    /// Goes the way to the node, within `limit`. Nothing is asked yet.
+    /// Connects to the node within `limit`, without sending a command.
     ///
     /// # Errors
     /// [`AskError::Unreachable`] or [`AskError::Denied`].
@@ -137,20 +143,21 @@ impl NodeEndpoint {
         }
     }
 
-    /// Goes the way to the node, and sends a command line; `limit` bounds the way, not the command.
+    /// Connects to the node and starts a command. `limit` applies to each of these two steps, not
+    /// to the command's run time.
     ///
     /// # Errors
-    /// [`AskError`] says whether it may have been heard.
+    /// The [`AskError`] variant indicates whether the node may have received the command.
     pub async fn ask(&self, command: &[u8], limit: Duration) -> Result<CommandStream, AskError> {
         self.open(limit).await?.ask(command, limit).await
     }
 }
 
 impl OpenEndpoint {
-    /// Sends a command line; `limit` bounds how long it may take until the node has accepted it.
+    /// Starts a command, waiting up to `limit` for the node to accept it.
     ///
     /// # Errors
-    /// [`AskError`] says whether it may have been heard.
+    /// The [`AskError`] variant indicates whether the node may have received the command.
     pub async fn ask(self, command: &[u8], limit: Duration) -> Result<CommandStream, AskError> {
         match self {
             OpenEndpoint::Node(connection) => ask_node(*connection, command, limit).await,
@@ -169,7 +176,8 @@ impl OpenEndpoint {
 async fn dial(node: &Node, limit: Duration) -> Result<client::Connection, AskError> {
     let mut settings = Settings::default();
     settings.dial_timeout = match node.identity {
-        // A person may have to confirm each use of the key, or to touch it.
+        // Allow the full time, because the user may have to confirm the key's use or touch a
+        // security key.
         ClientIdentity::Agent { .. } => limit,
         _ => (settings.dial_timeout + node.endpoint.start_time()).min(limit),
     };
@@ -199,7 +207,7 @@ async fn ask_node(
     Ok(CommandStream { input: StreamInput::Ssh(channel.sender), output })
 }
 
-/// The login name that this process claims at sockets; only the program `paxos` has one.
+/// The login name that this process reports on local sockets. Only the `paxos` command sets it.
 static LOGIN: OnceLock<LoginName> = OnceLock::new();
 
 pub(crate) fn claim_login(name: LoginName) {
@@ -216,7 +224,7 @@ async fn open_socket(path: &Path) -> Result<UnixStream, AskError> {
     {
         return Ok(stream);
     }
-    // An older program has closed the connection.
+    // Older servers close the connection when they receive a login name, so reconnect without it.
     connect(path).await
 }
 
@@ -268,7 +276,8 @@ async fn write_piece(to: &mut OwnedWriteHalf, kind: PieceKind, bytes: &[u8]) -> 
     to.write_all(bytes).await
 }
 
-/// Reads until the exit status, the end, or until the receiver is dropped.
+/// Forwards events from the socket until the command exits, the socket closes, or the receiver is
+/// dropped.
 async fn read_pieces(mut from: OwnedReadHalf, events: mpsc::Sender<ChannelEvent>) {
     loop {
         let event = read_event(&mut from)
@@ -297,10 +306,10 @@ async fn read_event(from: &mut OwnedReadHalf) -> io::Result<ChannelEvent> {
 }
 
 impl StreamInput {
-    /// Sends input; waits while the node takes it too slowly.
+    /// Sends input to the command, waiting if the node is reading slowly.
     ///
     /// # Errors
-    /// When the node does not take any more; its output tells why.
+    /// If the node no longer accepts input. The command's output gives the reason.
     pub async fn send(&mut self, bytes: Bytes) -> Result<(), ChannelGone> {
         match self {
             StreamInput::Ssh(sender) => sender.send(bytes).await,
@@ -313,10 +322,10 @@ impl StreamInput {
         }
     }
 
-    /// Ends the input.
+    /// Signals the end of input.
     ///
     /// # Errors
-    /// As [`StreamInput::send`].
+    /// The same as [`StreamInput::send`].
     pub async fn end(&mut self) -> Result<(), ChannelGone> {
         match self {
             StreamInput::Ssh(sender) => sender.eof().await,
@@ -329,7 +338,7 @@ impl StreamInput {
     /// Asks the command to stop.
     ///
     /// # Errors
-    /// As [`StreamInput::send`].
+    /// The same as [`StreamInput::send`].
     pub async fn interrupt(&mut self) -> Result<(), ChannelGone> {
         match self {
             StreamInput::Ssh(sender) => sender.interrupt().await,
@@ -341,7 +350,7 @@ impl StreamInput {
 }
 
 impl StreamOutput {
-    /// What comes next. Cancelling is safe.
+    /// Returns the next output event. This method is cancel safe.
     pub async fn next(&mut self) -> ChannelEvent {
         match self {
             StreamOutput::Ssh(receiver, _connection) => receiver.next().await,

@@ -1,63 +1,67 @@
-//! Why a call of [`Client`](super::Client) failed: one variant for each case that a program may
-//! want to treat by itself.
+//! The error type of [`Client`](super::Client), with one variant for each case that an application
+//! may want to handle separately.
 //!
-//! After [`Error::UnknownOutcome`] a write may have been applied. After all others that have a name
-//! here it was not; [`Error::Other`] says in its text what to do.
+//! After [`Error::UnknownOutcome`], a write may have been applied. After [`Error::Other`], the
+//! message explains what to do. After any other variant, the write was not applied.
 //!
-//! Programs read the fields of the [`Failure`] in each variant, so it is the released type.
+//! Applications read the fields of the [`Failure`] in each variant, so the variants use that stable
+//! public type instead of the crate's internal failure type.
 
 use crate::wire::error::{self, Code};
 use crate::wire::failure::Failure;
 use thiserror::Error;
 
-/// A failed call. The [`Failure`] says what was tried, what went wrong and what to do next.
+/// A failed call. The [`Failure`] describes what was tried, what went wrong and what to do next.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The key does not exist.
+    /// The key or lease does not exist.
     #[error("{}", text(.0))]
     NotFound(Failure),
-    /// Another write changed the key first; `revision` is the key's revision now, none if it does
-    /// not exist.
+    /// The condition did not hold, because another write changed the key first. The failure's
+    /// `revision` is the key's current revision, or `None` if the key does not exist.
     #[error("{}", text(.0))]
     ConditionFailed(Failure),
     /// No node could serve the call before its deadline. Nothing was written.
     #[error("{}", text(.0))]
     NoQuorum(Failure),
-    /// The deadline came before the answer: the write may have been applied, or may still be.
+    /// The deadline passed without a response. The write may have been applied, or may be applied
+    /// later.
     #[error("{}; to be sure, repeat the write with request id {request_id}", .failure.message)]
     UnknownOutcome {
         /// What went wrong.
         failure: Failure,
-        /// The write's request id: the same write with the same id is applied once.
+        /// The write's request id. If the write is retried with this id, it is applied only once.
         request_id: String,
     },
-    /// The program's SSH key is refused, or has no right to do this.
+    /// The client's SSH key was rejected, or lacks the required permission.
     #[error("{}", text(.0))]
     Denied(Failure),
-    /// The cluster has too much to do. Nothing was written; try again later.
+    /// The cluster is overloaded. Nothing was written; try again later.
     #[error("{}", text(.0))]
     Busy(Failure),
-    /// There is no space for more data. Nothing was written; deletions work.
+    /// There is no space for more data. Nothing was written. Deletes still work.
     #[error("{}", text(.0))]
     NoSpace(Failure),
-    /// A key, a value or a request id is not valid: empty, too long, or an id that another write
-    /// had. Or a revision is in the future.
+    /// The request is invalid. For example, a key is empty, a key or value is too long, the request
+    /// id was used for a different write, or a revision is in the future.
     #[error("{}", text(.0))]
     Invalid(Failure),
-    /// The history no longer has the revision; `revision` is the oldest that would work.
+    /// The requested revision has been compacted. The failure's `revision` is the oldest one that
+    /// is still available.
     #[error("{}", text(.0))]
     Compacted(Failure),
-    /// Another holds the lock, and the wait is over.
+    /// The wait for a lock timed out while another client held it.
     #[error("{}", text(.0))]
     NotAcquired(Failure),
-    /// A lease or a lock must count as ended; its holder has to stop.
+    /// A lease or lock has expired or may be about to. Its holder must stop the work that it
+    /// protects.
     #[error("{}", text(.0))]
     Lost(Failure),
-    /// The ssh_config, or a file that it names, cannot be used.
+    /// The ssh_config, or a file that it refers to, cannot be used.
     #[error("{}", text(.0))]
     Settings(Failure),
-    /// Anything else, such as damaged data or a defect.
+    /// Any other error, such as corrupt data or a bug.
     #[error("{}", text(.0))]
     Other(Failure),
 }
@@ -79,7 +83,7 @@ impl From<error::Failure> for Error {
 }
 
 impl Error {
-    /// The error for a failure; of a write, with the request id that it had.
+    /// Converts an internal failure. `request_id` is the id of the request if it was a write.
     pub(super) fn new(failure: error::Failure, request_id: Option<String>) -> Error {
         let (code, failure) = (failure.code, Failure::from(failure));
         match (code, request_id) {

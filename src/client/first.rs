@@ -1,10 +1,11 @@
-//! The first of several endpoints that opens: the next one is tried beside those that are slow, so
-//! that neither a node that says nothing nor a way that takes long uses up the time.
+//! Connects to the first available of several endpoints, using staggered parallel attempts. If an
+//! attempt is slow, the next endpoint is tried alongside it, so that one unresponsive node cannot
+//! use up the timeout.
 //!
-//! An endpoint that is slow is not given up for that: on a machine that is busy, or by way of a
-//! bastion, every handshake takes long, and to begin another one elsewhere makes it take longer.
-//! The cost is a few unused handshakes. A host that does not even accept the connection gets less
-//! time: see [`SILENCE`].
+//! Slow attempts are not cancelled. On a busy machine or through a bastion, every handshake is
+//! slow, and starting over elsewhere would only take longer. The cost is a few unused handshakes.
+//! If a host does not even accept the TCP connection, the next attempt starts sooner: see
+//! [`SILENCE`].
 
 use crate::transport::client::SILENCE;
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -13,25 +14,26 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// The next endpoint is tried beside one that is not open after this time. Two handshakes, at a
-/// bastion and at the node, take less even on a busy machine; with five seconds, the usual timeout,
-/// there is time for the fifth endpoint.
+/// The delay before the next endpoint is tried in parallel. It is enough for handshakes with both a
+/// bastion and a node, even on a busy machine. It also lets five endpoints be tried within the
+/// usual five-second timeout.
 const NEXT_AFTER: Duration = Duration::from_secs(1);
 
-/// Endpoints that are tried at once. More would be a crowd at a bastion, whose sshd turns some away
-/// when ten come at once; fewer could all be dead in a cluster of nine that serves.
+/// The maximum number of concurrent attempts. More could overload a bastion, whose sshd starts
+/// dropping connections at ten concurrent logins. Fewer could all hit dead nodes, because a
+/// nine-node cluster works with four nodes down.
 const AT_ONCE: usize = 5;
 
-/// What came of it: which endpoint opened first, if one did, and why others did not until then.
+/// The result of the attempts: the first success, if any, and the failures before it.
 pub struct First<T, E> {
-    /// The place of the endpoint, and what it opened to.
+    /// The index of the endpoint that connected, and its connection.
     pub opened: Option<(usize, T)>,
-    /// The places of endpoints that are known not to open, in the order in which that was known.
+    /// The index and error of each endpoint that failed, in order of failure.
     pub closed: Vec<(usize, E)>,
 }
 
-/// Tries endpoints in their order, and drops all others when one opens. Each must bound its own
-/// time.
+/// Tries the endpoints in order, and cancels the other attempts when one succeeds. Each future must
+/// have its own timeout.
 pub async fn first<T, E, F>(endpoints: impl IntoIterator<Item = F>) -> First<T, E>
 where
     F: Future<Output = Result<T, E>>,
@@ -39,8 +41,9 @@ where
     first_preferring(endpoints, usize::MAX).await
 }
 
-/// The same, where silence hastens only the turn of so many endpoints. The others have failed, and
-/// must not win only because the preferred ones are far away.
+/// Like `first`, but only the first `preferred` endpoints start early when a host is slow to accept
+/// the TCP connection. The remaining endpoints failed recently, and must not be chosen just because
+/// the preferred ones have high latency.
 pub(super) async fn first_preferring<T, E, F>(
     endpoints: impl IntoIterator<Item = F>,
     preferred: usize,
@@ -80,7 +83,7 @@ mod tests {
     use super::*;
     use std::time::Instant;
 
-    /// Opens or does not, after so many milliseconds.
+    /// Simulates an attempt that succeeds or fails after `after` milliseconds.
     async fn endpoint(after: u64, opens: bool) -> Result<u64, &'static str> {
         tokio::time::sleep(Duration::from_millis(after)).await;
         if opens { Ok(after) } else { Err("closed") }
@@ -106,7 +109,8 @@ mod tests {
         let began = Instant::now();
         assert_eq!(places(&[never, never, (0, true)]).await, (Some(2), vec![]));
         assert!(began.elapsed() >= NEXT_AFTER * 2, "it was its turn after the two before it");
-        // Slower than the wait for the next, and the next is no better.
+        // The first endpoint takes longer than `NEXT_AFTER`, but still wins because the second
+        // never connects.
         let slow = u64::try_from(NEXT_AFTER.as_millis()).unwrap() + 200;
         assert_eq!(places(&[(slow, true), never]).await, (Some(0), vec![]));
     }

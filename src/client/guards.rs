@@ -1,4 +1,5 @@
-//! Leases, registrations and locks that a task renews in the background.
+//! Guards for leases, registered keys and locks. A background task renews each one until its guard
+//! is dropped.
 
 use super::error::Error;
 use super::kv::{Client, copy, mismatch};
@@ -27,36 +28,37 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// For [`Attach::Lease`](super::Attach::Lease).
+    /// Returns the lease's id, for use with [`Attach::Lease`](super::Attach::Lease).
     pub fn id(&self) -> LeaseId {
         self.tenure.id
     }
 
-    /// Whether its holder must stop. That is so a fifth of the TTL before the cluster can end the
-    /// lease, at most 5 s before, also if no node answers.
+    /// Returns whether the holder must stop relying on the lease. If renewals fail, this becomes
+    /// true before the cluster can expire the lease, even if no node is reachable. The safety
+    /// margin is a fifth of the TTL, up to 5 seconds.
     pub fn is_lost(&self) -> bool {
         self.lost.borrow().is_some() || self.tenure.stops().left().is_zero()
     }
 
-    /// Resolves when it is lost, with [`Error::Lost`]. Cancelling is safe.
+    /// Waits until the lease is lost, and returns [`Error::Lost`]. This method is cancel safe.
     pub async fn lost(&self) -> Error {
         let why =
             self.lost.clone().wait_for(Option::is_some).await.ok().and_then(|why| why.clone());
         Error::Lost(why.unwrap_or_else(|| lost("its runtime has ended")).into())
     }
 
-    /// Ends it, and removes its keys.
+    /// Revokes the lease, which deletes its keys.
     ///
     /// # Errors
-    /// If the cluster cannot be reached. The lease then ends by its TTL.
+    /// If the cluster cannot be reached. The lease then expires after its TTL.
     pub async fn revoke(self) -> Result<(), Error> {
         drop(self.stop);
         Ok(self.task.await.unwrap_or_else(|_| Err(lost("its runtime has ended")))?)
     }
 }
 
-/// A key that is kept until this is dropped; then it is removed in the background, unless another
-/// client has taken it over.
+/// Keeps a key in the store. When this guard is dropped, the key is deleted in the background,
+/// unless another client has taken it over.
 #[derive(Debug)]
 pub struct Registration {
     stop: DropGuard,
@@ -64,10 +66,10 @@ pub struct Registration {
 }
 
 impl Registration {
-    /// Ends it.
+    /// Ends the registration as dropping it would, but waits for the result.
     ///
     /// # Errors
-    /// As [`Lease::revoke`].
+    /// The same as [`Lease::revoke`].
     pub async fn withdraw(self) -> Result<(), Error> {
         drop(self.stop);
         Ok(self.task.await.unwrap_or_else(|_| Err(lost("its runtime has ended")))?)
@@ -83,41 +85,44 @@ pub struct Lock {
 }
 
 impl Lock {
-    /// The fencing token: higher than that of every holder before.
+    /// Returns the fencing token, which is higher than that of every previous holder.
     pub fn token(&self) -> u64 {
         self.token
     }
 
-    /// Holds only while this lock is held, for transactions that need it.
+    /// Returns a comparison that is true only while this lock is held. Add it to a transaction to
+    /// make the transaction conditional on the lock.
     pub fn is_held(&self) -> Compare {
         Compare::create_revision(&self.key, self.token)
     }
 
-    /// Its lease, for keys that are to end with the lock.
+    /// Returns the lock's lease. Keys attached to it are deleted when the lock is released or
+    /// expires.
     pub fn lease(&self) -> LeaseId {
         self.lease.id()
     }
 
-    /// As [`Lease::is_lost`]; also if its key was removed.
+    /// Like [`Lease::is_lost`], but also true if the lock's key was deleted.
     pub fn is_lost(&self) -> bool {
         self.lease.is_lost()
     }
 
-    /// As [`Lease::lost`].
+    /// Waits until the lock is lost, like [`Lease::lost`].
     pub async fn lost(&self) -> Error {
         self.lease.lost().await
     }
 
-    /// Lets the next one in.
+    /// Releases the lock, so that the next waiter can acquire it.
     ///
     /// # Errors
-    /// As [`Lease::revoke`].
+    /// The same as [`Lease::revoke`].
     pub async fn release(self) -> Result<(), Error> {
         self.lease.revoke().await
     }
 }
 
-/// How a lock is taken. By default: a TTL of 15 s, one holder, and no limit on the wait.
+/// Options for acquiring a lock. The defaults are a TTL of 15 seconds, one holder, and no limit on
+/// the wait.
 #[derive(Debug, Clone, Default)]
 pub struct LockOptions {
     ttl: Option<Duration>,
@@ -126,19 +131,22 @@ pub struct LockOptions {
 }
 
 impl LockOptions {
-    /// A holder that is cut off loses the lock after this long; whole seconds, at least two.
+    /// Sets how long a disconnected holder keeps the lock. The TTL is in whole seconds, with a
+    /// minimum of two.
     #[must_use]
     pub fn ttl(self, ttl: Duration) -> LockOptions {
         LockOptions { ttl: Some(ttl), ..self }
     }
 
-    /// Gives up after this long; zero only tries.
+    /// Sets how long to wait for the lock. With zero, the call fails immediately if the lock is
+    /// taken.
     #[must_use]
     pub fn wait(self, wait: Duration) -> LockOptions {
         LockOptions { wait: Some(wait), ..self }
     }
 
-    /// A semaphore with 1 to 1024 holders. All must name the same number. Its tokens do not fence.
+    /// Makes the lock a semaphore that allows 1 to 1024 concurrent holders. All clients must use
+    /// the same number. A semaphore's tokens cannot be used for fencing.
     #[must_use]
     pub fn holders(self, holders: u64) -> LockOptions {
         LockOptions { holders: Some(holders), ..self }
@@ -146,10 +154,11 @@ impl LockOptions {
 }
 
 impl Client {
-    /// Makes a lease of whole seconds, at least two, and renews it in the background.
+    /// Creates a lease and renews it in the background. The TTL is in whole seconds, with a minimum
+    /// of two.
     ///
     /// # Errors
-    /// [`Error::Denied`] without any right to write.
+    /// [`Error::Denied`] if the client has no write permission at all.
     pub async fn lease(&self, ttl: Duration) -> Result<Lease, Error> {
         let tenure =
             Arc::new(Tenure::grant(self, whole_seconds(ttl), &note_of_this_program()).await?);
@@ -163,11 +172,11 @@ impl Client {
         Ok(Lease { tenure, lost, stop: stop.drop_guard(), task })
     }
 
-    /// Puts a key under a lease of its own, and puts it back whenever it is absent, also after an
-    /// outage.
+    /// Writes a key with its own lease, and recreates the key whenever it disappears, including
+    /// after an outage.
     ///
     /// # Errors
-    /// Those of the first put.
+    /// Any error from the initial write.
     pub async fn register(
         &self,
         key: impl AsRef<[u8]>,
@@ -187,10 +196,10 @@ impl Client {
         Ok(Registration { stop, task })
     }
 
-    /// Tells of any lease, with its keys.
+    /// Returns the details and keys of the lease `id`, which need not belong to this client.
     ///
     /// # Errors
-    /// [`Error::NotFound`] if it has ended.
+    /// [`Error::NotFound`] if the lease has expired or was revoked.
     pub async fn lease_info(&self, id: LeaseId) -> Result<LeaseInfo, Error> {
         match self.call(Request::ShowLease { id, keys: true }).await? {
             Response::Lease(lease) => Ok(lease),
@@ -198,15 +207,16 @@ impl Client {
         }
     }
 
-    /// Ends any lease, and removes its keys.
+    /// Revokes the lease `id`, which deletes its keys. The lease need not belong to this client.
     ///
     /// # Errors
-    /// [`Error::NotFound`] if it has ended.
+    /// [`Error::NotFound`] if the lease has expired or was revoked.
     pub async fn revoke(&self, id: LeaseId) -> Result<(), Error> {
         self.write(Request::RevokeLease(id)).await.map(drop)
     }
 
-    /// Waits for a lock, in the order of arrival. Dropping the future leaves the queue.
+    /// Acquires a lock. Waiters get the lock in order of arrival, and dropping the future removes
+    /// this client from the queue.
     ///
     /// ```no_run
     /// # async fn work(token: u64) {}
@@ -222,15 +232,16 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// [`Error::NotAcquired`] after [`LockOptions::wait`].
+    /// [`Error::NotAcquired`] if the time set with [`LockOptions::wait`] runs out.
     pub async fn lock(&self, name: impl AsRef<[u8]>, options: LockOptions) -> Result<Lock, Error> {
         self.hold(copy(name), None, options).await
     }
 
-    /// Waits until it leads an election, with a value for [`Client::observe`].
+    /// Waits until this client is the leader of the election `name`. Other clients can then see
+    /// `value` with [`Client::observe`].
     ///
     /// # Errors
-    /// As [`Client::lock`].
+    /// The same as [`Client::lock`].
     pub async fn elect(
         &self,
         name: impl AsRef<[u8]>,
@@ -252,7 +263,8 @@ impl Client {
         let (stopped, (tell, lost)) = (CancellationToken::new(), watch::channel(None));
         let (client, stop, (give, held)) =
             (self.clone(), stopped.clone().drop_guard(), oneshot::channel());
-        // In a task, so that the queue is left also if this future is dropped.
+        // Use a separate task, so that the client leaves the lock's queue even if this future is
+        // dropped.
         let task = tokio::spawn(async move {
             let note = note_of_this_program();
             let acquired =
@@ -261,7 +273,8 @@ impl Client {
             let key = holder.place.key().clone();
             let _may_be_dropped = give.send((Arc::clone(&holder.tenure), key, holder.place.token));
             tell.send_replace(stopped.run_until_cancelled(holder.keep(&client)).await);
-            // A holder that has lost it may still be at work.
+            // Even if the lock is lost, release it only when the guard is dropped, because the
+            // holder may still be working.
             stopped.cancelled().await;
             holder.release(&client, Duration::ZERO).await
         });

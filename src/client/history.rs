@@ -1,4 +1,5 @@
-//! Transactions, ranges and the past. All of it needs cluster version 4.
+//! Client methods for transactions, prefix operations, export and import, and reading history. They
+//! all require cluster version 4.
 
 use super::error::Error;
 use super::kv::{Client, Entry, copy, mismatch};
@@ -13,41 +14,41 @@ use crate::wire::error::Failure;
 use crate::wire::words::recipe::HistoryPlan;
 use std::time::Duration;
 
-/// Which past changes [`Client::history`] lists.
+/// Selects the changes that [`Client::history`] returns.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct HistoryOptions {
-    /// Only changes that are not older.
+    /// Return only changes made within this duration before now.
     pub since: Option<Duration>,
-    /// The first revision; none for the oldest that is kept.
+    /// The revision to start from, or `None` for the oldest revision still kept.
     pub from_revision: Option<u64>,
-    /// Only the changes of this user.
+    /// Return only changes made by this user.
     pub user: Option<String>,
-    /// With the values that were written and replaced.
+    /// Whether to include the new and previous value of each change.
     pub values: bool,
-    /// At most so many changes: the oldest.
+    /// The maximum number of changes. If there are more, the oldest ones are returned.
     pub limit: Option<u64>,
 }
 
-/// Past changes, and how far back the cluster knows any.
+/// A list of past changes, and the range of revisions that it covers.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct History {
-    /// The oldest comes first.
+    /// The changes, oldest first.
     pub changes: Vec<Change>,
-    /// Nothing is known of the changes before this revision.
+    /// The oldest revision for which the cluster has history.
     pub first_revision: u64,
     /// The last revision that was read.
     pub revision: u64,
-    /// Whether the limit has cut the list.
+    /// Whether the list was truncated by the limit.
     pub more: bool,
 }
 
 impl Client {
-    /// Who changed these keys, and when.
+    /// Returns the past changes of `keys`, including who made each change and when.
     ///
     /// # Errors
-    /// [`Error::Compacted`] if the history no longer has the first revision that is named.
+    /// [`Error::Compacted`] if `from_revision` is no longer in the history.
     pub async fn history(&self, keys: KeyRange, options: HistoryOptions) -> Result<History, Error> {
         let HistoryOptions { since, from_revision, user, values, limit } = options;
         let (from, previous_values) = (from_revision.map(Position::at), values);
@@ -65,7 +66,7 @@ impl Client {
         }
     }
 
-    /// Runs a transaction, once. That its compares do not hold is no error: see
+    /// Runs a transaction, which is applied at most once. A failed comparison is not an error: see
     /// [`TxnResult::succeeded`].
     ///
     /// ```no_run
@@ -81,7 +82,7 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// [`Error::Invalid`] above its limits, or if a branch may change a key twice.
+    /// [`Error::Invalid`] if the transaction exceeds a limit, or a branch could change a key twice.
     pub async fn txn(&self, txn: Txn) -> Result<TxnResult, Error> {
         match self.call(Request::txn(txn)).await? {
             Response::Txn(result) => Ok(result),
@@ -89,10 +90,11 @@ impl Client {
         }
     }
 
-    /// Writes a key that ends with a lease. Returns its new revision.
+    /// Writes a key and attaches it to a lease, so that the key is deleted when the lease expires.
+    /// Returns the key's new revision.
     ///
     /// # Errors
-    /// [`Error::NotFound`] if the lease has ended.
+    /// [`Error::NotFound`] if the lease has expired or was revoked.
     pub async fn put_with(
         &self,
         key: impl AsRef<[u8]>,
@@ -114,7 +116,7 @@ impl Client {
     /// Counts the keys that start with `prefix`.
     ///
     /// # Errors
-    /// [`Error::Denied`] without the right to read the whole prefix.
+    /// [`Error::Denied`] without permission to read the whole prefix.
     pub async fn count(&self, prefix: impl AsRef<[u8]>) -> Result<u64, Error> {
         let (detail, consistency) = (Detail::Count, Consistency::Linearizable);
         let mut scan = Scan::default();
@@ -125,10 +127,10 @@ impl Client {
         }
     }
 
-    /// Removes all keys that start with `prefix`, in one revision, and returns that.
+    /// Atomically deletes all keys that start with `prefix`. Returns the revision of the deletion.
     ///
     /// # Errors
-    /// [`Error::Invalid`] for an empty prefix; a transaction can delete every key.
+    /// [`Error::Invalid`] if `prefix` is empty. To delete every key, use a transaction.
     pub async fn delete_prefix(&self, prefix: impl AsRef<[u8]>) -> Result<u64, Error> {
         if prefix.as_ref().is_empty() {
             let hint = "to delete every key, use a transaction";
@@ -140,18 +142,20 @@ impl Client {
         }
     }
 
-    /// Drops the history before a revision. Nodes do that by themselves after `history_keep`.
+    /// Discards the history before `revision`. Nodes also discard history automatically once it is
+    /// older than the `history_keep` setting.
     ///
     /// # Errors
-    /// [`Error::Compacted`] if it is dropped already.
+    /// [`Error::Compacted`] if that history has already been discarded.
     pub async fn compact(&self, revision: u64) -> Result<(), Error> {
         self.write(Request::Compact(revision)).await.map(drop)
     }
 
-    /// The keys that start with `prefix`, all at one revision, as the lines of `paxos export`.
+    /// Returns all keys that start with `prefix`, read at a single revision, in the format of
+    /// `paxos export`.
     ///
     /// # Errors
-    /// [`Error::Denied`] without the right to read the whole prefix.
+    /// [`Error::Denied`] without permission to read the whole prefix.
     pub async fn export(&self, prefix: impl AsRef<[u8]>) -> Result<Vec<u8>, Error> {
         let (mut pages, mut lines) = (Pages::new(KeyRange::prefix(prefix), None), Vec::new());
         while let Some(items) = pages.next(self).await? {
@@ -160,11 +164,12 @@ impl Client {
         Ok(lines)
     }
 
-    /// Writes the keys of an export, but for those that had a lease. Returns how many it wrote.
+    /// Writes the keys from an export, skipping those that had a lease. Returns the number of keys
+    /// written.
     ///
     /// # Errors
-    /// After [`Error::Invalid`] and [`Error::Denied`] nothing was written. After others some keys
-    /// may be; importing again does no harm.
+    /// After [`Error::Invalid`] or [`Error::Denied`], nothing was written. After other errors, some
+    /// keys may have been written, and it is safe to repeat the import.
     pub async fn import(&self, lines: &[u8]) -> Result<u64, Error> {
         let import = Import::parse(lines, false)?;
         import.write(self).await?;

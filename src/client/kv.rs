@@ -1,7 +1,7 @@
-//! The client for programs: the cluster as a key-value store.
+//! The async `Client` and its basic key-value operations.
 //!
-//! Every write has a request id, so the [`Cluster`] below may send it again, to another node too,
-//! and it is applied once. Every call ends by its deadline.
+//! Every write carries a request id, which the cluster uses to apply it only once. The underlying
+//! [`Cluster`] can therefore retry a write safely, even on another node. Every call has a deadline.
 
 use super::cluster::Cluster;
 use super::command::Command;
@@ -27,17 +27,20 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tokio_util::sync::DropGuard;
 
-/// The longest time for a call. The cluster keeps request ids for two minutes, and a node may
-/// propose a write a minute after it arrived; so no repetition comes too late.
+/// The maximum timeout of a call. It ensures that every retry is deduplicated: the cluster
+/// remembers a request id for two minutes, and a node may take up to one minute to propose a retry
+/// that it has received.
 pub const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 
-/// A cluster, reached over SSH.
+/// An async client for a cluster.
 ///
-/// Clones share one connection, to the first node that can be reached, and go on to the next node
-/// when it fails. They ask for the cluster's members every 30 seconds, and then also try nodes that
-/// the ssh_config does not name. Any number of tasks may call at the same time. A node works on up
-/// to 1024 calls, or 8 MiB of them, for each connection; further calls wait, and the wait counts
-/// towards their deadlines. Renewals of leases do not wait behind other calls.
+/// Clones share one SSH connection to the first reachable node, and fail over to the next node when
+/// that connection fails. The client refreshes the member list every 30 seconds, so it can also
+/// fail over to nodes that are not in the ssh_config.
+///
+/// Any number of tasks may make calls concurrently. A node processes up to 1024 calls, or 8 MiB of
+/// data, per connection. Further calls wait, and the wait counts towards their timeouts. Lease
+/// renewals do not wait behind other calls.
 ///
 /// Reads are linearizable: they return the newest value that was acknowledged to any client before
 /// the read began, or a newer one.
@@ -56,7 +59,8 @@ pub const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 pub struct Client {
     cluster: Arc<Cluster<Login>>,
     session: Arc<Session>,
-    /// Starts the task that learns the members, at the first call; none if there is to be none.
+    /// The guard of the member discovery task, which starts on the first call. `None` if discovery
+    /// is disabled.
     following: Option<Arc<OnceLock<DropGuard>>>,
     timeout: Duration,
     request_id: Option<String>,
@@ -69,15 +73,15 @@ pub struct Entry {
     pub key: Bytes,
     /// The value.
     pub value: Bytes,
-    /// The revision of the key's last change; what [`Client::cas`] compares.
+    /// The revision of the key's last change. Pass it to [`Client::cas`] for a conditional update.
     pub revision: u64,
 }
 
 impl Entry {
-    /// The value as text.
+    /// Returns the value as text.
     ///
     /// # Errors
-    /// When it is not UTF-8.
+    /// If the value is not valid UTF-8.
     pub fn text(&self) -> Result<&str, Utf8Error> {
         std::str::from_utf8(&self.value)
     }
@@ -91,17 +95,18 @@ impl From<Record> for Entry {
 }
 
 impl Client {
-    /// Reads the ssh_config that `paxos-ctl deploy` writes, and the keys that it names. Keys with a
-    /// passphrase come from the ssh-agent. The first call connects.
+    /// Creates a client from the ssh_config that `paxos-ctl deploy` writes, and loads the SSH keys
+    /// that it lists. Keys with a passphrase must be in the ssh-agent. The client connects on its
+    /// first call.
     ///
     /// # Errors
-    /// [`Error::Settings`].
+    /// [`Error::Settings`] if the file or the keys cannot be used.
     pub fn open(ssh_config: impl AsRef<Path>) -> Result<Client, Error> {
         let nodes = Client::nodes(ssh_config.as_ref()).map_err(|it| Error::Settings(it.into()))?;
         Ok(Client::of(nodes).following_members())
     }
 
-    /// The nodes that an ssh_config names, with their keys.
+    /// Loads the nodes listed in an ssh_config, with their credentials.
     pub(crate) fn nodes(path: &Path) -> Result<Vec<Node>, Failure> {
         let config = SshConfig::load(path).map_err(settings)?;
         let agent = std::env::var_os("SSH_AUTH_SOCK").map(PathBuf::from);
@@ -116,17 +121,18 @@ impl Client {
         Ok(nodes)
     }
 
-    /// A client of these nodes, of which there is at least one.
+    /// Creates a client for `nodes`, which must not be empty.
     pub(crate) fn of(nodes: Vec<Node>) -> Client {
         Client::over(nodes.into_iter().map(|node| NodeEndpoint::Node(Box::new(node))).collect())
     }
 
-    /// The same for nodes and local sockets.
+    /// Creates a client for `endpoints`, which can be SSH nodes or local sockets.
     pub(crate) fn over(endpoints: Vec<NodeEndpoint>) -> Client {
         Client::through(endpoints.into_iter().map(Login::new).collect())
     }
 
-    /// A client of these nodes for the user that this subsystem names.
+    /// Creates a client that acts on behalf of a sidecar's user. The user's name and permissions
+    /// are encoded in the SSH subsystem name.
     pub(crate) fn delegated(nodes: &[Node], subsystem: &Arc<str>) -> Client {
         let login = |node: &Node| Login::at(node.clone(), Some(Arc::clone(subsystem)));
         Client::through(nodes.iter().map(login).collect())
@@ -138,31 +144,33 @@ impl Client {
         Client { cluster, session, following: None, timeout, request_id: None }
     }
 
-    /// The same client, which also uses members that it learns of.
+    /// Enables periodic discovery of cluster members, which become additional failover targets.
     pub(crate) fn following_members(self) -> Client {
         Client { following: Some(Arc::default()), ..self }
     }
 
-    /// The members, for a program that passes them to [`Client::learn`] at its own pace.
+    /// Queries the member list, for callers that call [`Client::learn`] on their own schedule.
     pub(crate) async fn ask_members(&self) -> Option<Vec<Member>> {
         self.cluster.ask_members().await
     }
 
-    /// Has it try these members too.
+    /// Uses `members` as additional failover targets.
     pub(crate) fn learn(&self, members: &[Member]) {
         self.cluster.learn(members);
     }
 
-    /// The same client with another time limit for each call instead of 5 seconds; at most
-    /// [`TIMEOUT_MAX`]. A node that stops answering may delay the error by half a second.
+    /// Returns a clone with a different timeout per call. The default is 5 seconds, and the maximum
+    /// is [`TIMEOUT_MAX`]. If a node stops responding, a call may exceed its timeout by half a
+    /// second.
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Client {
         Client { timeout: timeout.min(TIMEOUT_MAX), ..self.clone() }
     }
 
-    /// The same client for one write with this request id, instead of a random one: to repeat a
-    /// write with an [unknown outcome](Error::UnknownOutcome), or after a restart of the program.
-    /// The cluster refuses another write with the same id.
+    /// Returns a clone that uses `id` instead of a generated request id. Use it to retry a write
+    /// after an [unknown outcome](Error::UnknownOutcome) or after the application restarts. The
+    /// clone is for that one write only, because the cluster rejects a different write with the
+    /// same id.
     #[must_use]
     pub fn with_request_id(&self, id: impl Into<String>) -> Client {
         Client { request_id: Some(id.into()), ..self.clone() }
@@ -186,19 +194,19 @@ impl Client {
         }
     }
 
-    /// Writes a key, whatever it holds. Returns its new revision.
+    /// Writes a key unconditionally. Returns the key's new revision.
     ///
     /// # Errors
-    /// [`Error::UnknownOutcome`] if it may have been written.
+    /// [`Error::UnknownOutcome`] if it is not known whether the write was applied.
     pub async fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<u64, Error> {
         self.put_with(key, value, Attach::None).await
     }
 
-    /// Compare and set: writes a key only if `revision` is still that of its last change, or, with
-    /// revision 0, only if it does not exist. Returns its new revision.
+    /// Compare and set: writes a key only if it was last changed at `revision`. With revision 0,
+    /// writes the key only if it does not exist. Returns the key's new revision.
     ///
     /// # Errors
-    /// [`Error::ConditionFailed`] if another write was first.
+    /// [`Error::ConditionFailed`] if another write changed the key first.
     pub async fn cas(
         &self,
         key: impl AsRef<[u8]>,
@@ -222,7 +230,7 @@ impl Client {
     /// longer list takes several reads, and may include writes made between them.
     ///
     /// # Errors
-    /// [`Error::Denied`] without the right to read the whole prefix.
+    /// [`Error::Denied`] without permission to read the whole prefix.
     pub async fn list(&self, prefix: impl AsRef<[u8]>) -> Result<Vec<Entry>, Error> {
         let deadline = Instant::now() + self.timeout;
         let prefix = copy(prefix);
@@ -258,7 +266,7 @@ impl Client {
         }
     }
 
-    /// Any request; a write has the request id that the program chose, if it did.
+    /// Sends a request. A write uses the id from `with_request_id`, if one was set.
     pub(super) async fn call(&self, request: Request) -> Result<Response, Error> {
         let id = self.request_id.as_deref().filter(|_| request.facts().writes());
         let request_id = id.map(|id| parse_id(id.as_bytes(), "--request-id")).transpose()?;
@@ -267,18 +275,18 @@ impl Client {
         answered.map_err(|failure| Error::new(failure, asked.request_id))
     }
 
-    /// Runs a command at a node, as `ssh node COMMAND` does, on the connection that calls use.
+    /// Runs a command like `ssh node COMMAND`, on the client's existing connection.
     pub(crate) async fn command(&self, line: &[u8], limit: Duration) -> Result<Command, AskError> {
         self.cluster.command(line, limit).await
     }
 
-    /// Uses the next node from now on, instead of the one that ran this command.
+    /// Fails over from the node that ran `command` to the next node.
     pub(crate) fn turn_from(&self, command: &Command) {
         self.cluster.turn_from(command);
     }
 
-    /// Asks the cluster. What is not valid is not sent. A write without a request id gets one, so
-    /// that it is sent again where a node dies, and applied once.
+    /// Validates a request and sends it to the cluster. A write without a request id is given one,
+    /// so that it can be retried after a node failure and is still applied only once.
     pub(crate) async fn ask(
         &self,
         asked: &mut ClientRequest,
@@ -296,13 +304,14 @@ impl Client {
             asked.request_id = Some(numbered.id());
             let answered = self.cluster.ask(asked, timeout).await;
             match answered.as_ref().map_err(|failure| failure.code) {
-                // Nothing was written, so it is sent once more, outside of the session.
+                // Nothing was written, so retry below with a random id instead of a session id.
                 Err(Code::SessionExpired) => numbered.end_session(),
                 Err(Code::UnknownOutcome) => {
                     numbered.end_session();
                     return answered;
                 }
-                // The store has applied these too, and so opened the session.
+                // These two errors also mean that the store processed the write, so the session is
+                // open.
                 Ok(_) | Err(Code::ConditionFailed | Code::NotFound) => {
                     numbered.succeeded();
                     return answered;
@@ -316,7 +325,7 @@ impl Client {
 }
 
 impl Client {
-    /// Whether the nodes refused its key when they were last dialled.
+    /// Returns whether the nodes rejected the client's key on the last connection attempt.
     pub(crate) fn is_refused(&self) -> bool {
         self.cluster.is_refused()
     }
@@ -357,7 +366,7 @@ mod tests {
     use crate::transport::pki::certify;
     use crate::wire::client_request::{KeyRange, Kind, Op, Txn};
 
-    /// The match is exhaustive, so a new request needs a method here.
+    /// The match is exhaustive, so adding a request kind forces a decision about its client method.
     #[tokio::test]
     async fn each_request_has_a_method_that_refuses_a_long_key_before_it_dials() {
         let (host, host_principal, check) =
@@ -381,7 +390,7 @@ mod tests {
                 Kind::Export => client.export(key).await.err(),
                 Kind::Import => client.import(&key).await.err(),
                 Kind::History => client.history(KeyRange::key(key), Default::default()).await.err(),
-                // The first names no key, and the second is for people.
+                // `Compact` takes no key. `Undo` is for interactive use and has no client method.
                 Kind::Compact | Kind::Undo => continue,
             };
             assert!(matches!(error, Some(Error::Invalid(_))), "{kind:?}: {error:?}");

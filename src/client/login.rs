@@ -1,5 +1,6 @@
-//! A node that remembers whether it refused this program's key, so that a call can end at once
-//! instead of dialling until its deadline.
+//! Opens RPC channels to one node, and remembers whether the node rejected the client's key. If
+//! every node has rejected the key, a request can fail immediately instead of retrying until its
+//! deadline.
 
 use super::cluster::{Open, Opens, connect};
 use super::endpoint::{AskError, ChannelEvent, CommandStream, NodeEndpoint};
@@ -11,23 +12,24 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// A node to log in at.
+/// A node's endpoint and the result of the last login there.
 pub(super) struct Login {
     endpoint: NodeEndpoint,
     name: String,
     refused_key: AtomicBool,
-    /// The subsystem that names the user for whom the client acts.
+    /// If the client acts on behalf of a sidecar's user: the SSH subsystem name that identifies
+    /// that user.
     delegation: Option<Arc<str>>,
 }
 
 impl Login {
-    /// Nothing is dialled yet.
+    /// Creates the state for `endpoint`, without connecting.
     pub(super) fn new(endpoint: NodeEndpoint) -> Login {
         let refused_key = AtomicBool::new(false);
         Login { name: endpoint.name(), endpoint, refused_key, delegation: None }
     }
 
-    /// A node, perhaps for a user.
+    /// Creates the state for an SSH node, optionally acting on behalf of a user.
     pub(super) fn at(node: Node, delegation: Option<Arc<str>>) -> Login {
         Login { delegation, ..Login::new(NodeEndpoint::Node(Box::new(node))) }
     }
@@ -41,7 +43,8 @@ impl Login {
     }
 }
 
-/// A channel for frames on a socket, in the second dialect if its server greets.
+/// Opens an RPC channel on a local socket. It tries version 2 of the RPC protocol, and falls back
+/// to version 1 if the server sends no greeting.
 async fn frames(socket: &NodeEndpoint, limit: Duration) -> Result<RpcClient, AskError> {
     let start = |stream: CommandStream| RpcClient::start(stream.input, stream.output);
     let asking = async {

@@ -1,8 +1,8 @@
-//! Learns the cluster's members from a node, so that a long-running client outlasts a move of the
-//! cluster to other hosts.
+//! Discovers the cluster's members, so that a long-running client keeps working when the cluster
+//! moves to other hosts.
 //!
-//! A member proves itself with a certificate of the same host CA, so a wrong address costs only a
-//! failed dial. The nodes of the ssh_config stay first.
+//! A discovered member must present a certificate from the same host CA, so a wrong address only
+//! causes a failed connection attempt. The nodes from the ssh_config stay first in the list.
 
 use super::cluster::Cluster;
 use super::endpoint::{ChannelEvent, NodeEndpoint};
@@ -13,19 +13,21 @@ use std::sync::Weak;
 use std::time::Duration;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// Each question costs a node a channel, and it may have thousands of clients.
+/// How often the member list is refreshed. Each query opens a channel on a node that may have
+/// thousands of clients, so the interval is long.
 const ASK_EVERY: Duration = Duration::from_secs(30);
 
-/// Nodes answer from memory.
+/// The timeout of a query. Nodes serve the member list from memory.
 const ASK_LIMIT: Duration = Duration::from_secs(5);
 
-/// The answer for the largest cluster is shorter.
+/// The size limit for the response. It is enough for the largest cluster.
 const ANSWER_BYTES_MAX: usize = 4 << 20;
 
-/// Members that are kept beside those of the ssh_config: more than any cluster has voters.
+/// The maximum number of discovered members that are used in addition to the configured nodes. No
+/// cluster has this many voters.
 const LEARNED_MAX: usize = 16;
 
-/// What a client needs of `paxos members`.
+/// The fields that the client needs from the output of `paxos members`.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub(crate) struct Member {
     name: String,
@@ -38,7 +40,7 @@ struct Members {
     members: Vec<Member>,
 }
 
-/// Asks again and again, in a task that ends when the guard is dropped.
+/// Spawns a task that refreshes the member list periodically, until the returned guard is dropped.
 pub(super) fn follow(cluster: Weak<Cluster<Login>>) -> DropGuard {
     let dropped = CancellationToken::new();
     tokio::spawn(dropped.clone().run_until_cancelled_owned(keep_asking(cluster)));
@@ -56,9 +58,10 @@ async fn keep_asking(cluster: Weak<Cluster<Login>>) {
 }
 
 impl Cluster<Login> {
-    /// None if no node answers, or the node knows no members.
+    /// Queries the member list. Returns `None` if no node responds or the list is empty.
     pub(super) async fn ask_members(&self) -> Option<Vec<Member>> {
-        // A socket has no peers, and behind a proxy a member's address is of no use.
+        // Skip discovery if the client uses only local sockets or proxies, because it could not
+        // connect to a member's address.
         self.template()?;
         let asking = async {
             let mut command = self.command(b"paxos members -o json", ASK_LIMIT).await.ok()?;
@@ -76,7 +79,8 @@ impl Cluster<Login> {
         Some(answer.members).filter(|members| !members.is_empty())
     }
 
-    /// A node of the ssh_config whose credentials serve for its peers.
+    /// Returns a configured node whose connection settings and credentials can be reused for other
+    /// members.
     fn template(&self) -> Option<Node> {
         self.given().iter().find_map(|login| match login.endpoint() {
             endpoint @ NodeEndpoint::Node(node)
@@ -88,7 +92,7 @@ impl Cluster<Login> {
         })
     }
 
-    /// From now on these members are tried too, and none that were learned before.
+    /// Replaces the previously discovered members with `members`.
     pub(super) fn learn(&self, members: &[Member]) {
         let Some(template) = self.template() else { return };
         let mut members: Vec<&Member> = members.iter().filter(|it| !it.roles.is_empty()).collect();

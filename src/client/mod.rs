@@ -1,20 +1,18 @@
-//! The Rust client: how a program reaches a cluster's nodes.
+//! The Rust client library, for keys, transactions, watches, leases and locks.
 //!
-//! Programs use [`Client`], or [`blocking::Client`] without `async`: keys, transactions,
-//! watches, leases and locks. `docs/use/programs.md` is its manual. Below it:
+//! Applications use the async [`Client`] or the synchronous [`blocking::Client`]. See
+//! `docs/use/programs.md` for a guide. Both are built on these modules:
 //!
-//! * [`ssh_config`] reads which nodes there are, from the same file that the stock ssh uses.
-//! * [`endpoint`] is a node over SSH, or the socket of the node on this machine. It takes one
-//!   command with its streams, as `ssh node paxos …` does.
-//! * [`rpc`] keeps one connection with many requests under way; [`cluster`] spreads calls over
-//!   nodes and repeats what may be repeated; [`backoff`] says how long to wait in between.
-//!   [`command`] runs commands on the same connection.
-//! * [`first`](mod@first) takes the first of several nodes that can be reached, and `members`
-//!   learns of further ones.
+//! * [`ssh_config`] reads the list of nodes from the same file that OpenSSH uses.
+//! * [`endpoint`] runs one command on a node, like `ssh node paxos …`, over SSH or a local socket.
+//! * [`rpc`] multiplexes concurrent requests on one connection, and [`command`] runs text commands
+//!   on that connection.
+//! * [`cluster`] retries requests and fails over between nodes, with delays from [`backoff`].
+//! * [`first`](mod@first) connects to the first reachable node, and `members` discovers additional
+//!   nodes.
 //!
-//! What must hold: a write is sent again only when it was certainly not applied, or when it carries
-//! a request id under which the cluster applies it once. Nothing is retried without a bound in
-//! time.
+//! A write is retried only if it was definitely not applied, or if it has a request id that lets
+//! the cluster deduplicate it. All retries are bounded by a deadline.
 
 pub mod backoff;
 pub mod blocking;
@@ -49,7 +47,7 @@ pub use kv::{Client, Entry, TIMEOUT_MAX};
 pub use view::View;
 pub use watch::{Watch, WatchOptions};
 
-/// The names that [`endpoint`] was released with.
+/// The names that the items of [`endpoint`] had in earlier releases, kept for compatibility.
 #[doc(hidden)]
 pub mod door {
     pub use super::endpoint::{

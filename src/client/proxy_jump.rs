@@ -1,11 +1,12 @@
-//! `ProxyJump` of an ssh_config as the command that `ssh` makes of it; see ssh_config(5).
+//! Translates the `ProxyJump` option into the equivalent `ssh -W` command, as OpenSSH does; see
+//! ssh_config(5).
 
 use crate::transport::client::config_text::{escape_tokens, expand_tokens};
 use std::path::Path;
 
 const SCHEME: &str = "ssh://";
 
-/// One host on the way, with tokens as written.
+/// One jump host. Tokens such as `%r` are not expanded yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Hop {
     user: Option<String>,
@@ -14,7 +15,7 @@ pub(super) struct Hop {
 }
 
 impl Hop {
-    /// Reads `[USER@]HOST[:PORT]`, also as an `ssh://` address.
+    /// Parses `[USER@]HOST[:PORT]`, or the equivalent `ssh://` URI.
     pub(super) fn parse(text: &str) -> Option<Hop> {
         let uri = text.strip_prefix(SCHEME).map(|rest| rest.trim_end_matches('/'));
         let text = uri.unwrap_or(text);
@@ -37,7 +38,7 @@ impl Hop {
         is_valid.then(|| Hop { user, host: host.to_owned(), port })
     }
 
-    /// As `ssh -J` takes it.
+    /// Formats the hop as an argument for `ssh -J`.
     fn text(&self) -> String {
         let user = self.user.as_ref().map(|user| format!("{user}@")).unwrap_or_default();
         let port = self.port.as_ref().map(|port| format!(":{port}")).unwrap_or_default();
@@ -46,28 +47,30 @@ impl Hop {
     }
 }
 
-/// Without its parameters, and with `%40` and the like decoded.
+/// Extracts the user name from a URI's user part, dropping `;` parameters and decoding escapes such
+/// as `%40`.
 fn user_of_uri(text: &str) -> Option<String> {
     let mut parts = text.split(';').next()?.split('%');
     let mut bytes = parts.next()?.as_bytes().to_vec();
     for part in parts {
         match part.get(..2).and_then(|digits| u8::from_str_radix(digits, 16).ok()) {
             Some(byte) => bytes.extend([byte].into_iter().chain(part[2..].bytes())),
-            // A token, such as `%r`.
+            // This is not a percent escape, so keep it as an ssh token such as `%r`.
             None => bytes.extend(format!("%{part}").bytes()),
         }
     }
     String::from_utf8(bytes).ok()
 }
 
-/// Its hosts, in order.
+/// Parses a `ProxyJump` value into its hops, in order.
 pub(super) fn hops(text: &str) -> Result<Vec<Hop>, String> {
     let hops: Option<Vec<Hop>> = text.split(',').map(Hop::parse).collect();
     hops.ok_or_else(|| format!("ProxyJump {text:?} is no list of [USER@]HOST[:PORT]"))
 }
 
-/// The words that make the connection, with tokens for the node's host and port; none without a
-/// hop. As with `ssh -F`, the same file says how to reach the hops.
+/// Builds the arguments of the proxy command, or returns `None` if there are no hops. The node's
+/// host and port are left as `%h` and `%p`. The command passes `config` to `ssh -F`, so the hops
+/// are looked up in the same file.
 pub(super) fn command(
     config: &Path,
     hops: &[Hop],

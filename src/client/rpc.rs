@@ -1,10 +1,11 @@
-//! One channel of the subsystem `paxos-rpc`: many calls under way, each answered by its id.
+//! The client side of one `paxos-rpc` channel. It runs many calls concurrently, and matches
+//! responses to calls by id.
 //!
-//! A call has no task, channel or timer of its own. One that is alone writes into russh's queue
-//! itself. Those that are busy at once queue for a writer's task, and share packets. Answers are
-//! handed over in the connection's loop, and one timer ends the calls that get none. When the
-//! channel breaks, every call under way ends with [`RpcError::Lost`], which says that it may have
-//! been heard.
+//! A call needs no task, channel or timer of its own. If it is the only call in flight, it writes
+//! directly to russh's queue. Concurrent calls go through a writer task, which combines them into
+//! packets. Responses are dispatched in the connection's loop, and a single timer enforces all
+//! timeouts. If the channel breaks, every call in flight fails with [`RpcError::Lost`], which means
+//! that the node may have received it.
 
 use super::endpoint::{StreamInput, StreamOutput};
 use super::rpc_error::RpcError;
@@ -34,29 +35,30 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 #[doc(hidden)]
 pub use crate::released::client_rpc::CallError;
 
-/// Calls that wait for the writer; callers beyond wait their turn. As many as a node runs at once.
+/// The capacity of the writer's queue. It equals the number of calls that a node runs concurrently
+/// per channel.
 const CALLS_WAITING: usize = 1024;
 
-/// The writer sends at most about this much at once.
+/// The writer combines requests into writes of about this many bytes.
 const WRITE_BYTES: usize = 64 << 10;
 
-/// A request takes about so many bytes beside its key and its values.
+/// The approximate size of a request, excluding its key and values.
 const REQUEST_BYTES: usize = 192;
 
-/// A node answers by the call's own timeout. One that says nothing for this much longer, which
-/// covers the way there and back, is not there. Giving up a little early is harmless: the outcome
-/// is unknown then too.
+/// The time added to a call's timeout to allow for the network round trip. A node responds within
+/// the timeout itself, so a node that takes longer is considered unreachable. Giving up too early
+/// is safe, because the outcome is then reported as unknown.
 const GRACE: Duration = Duration::from_millis(500);
 
-/// Where frames go.
+/// The sending side of a transport for RPC frames.
 pub trait Sends: Send + 'static {
-    /// Sends a piece; false when nothing more can be sent.
+    /// Sends bytes. Returns false if the transport is closed.
     fn send(&mut self, bytes: Bytes) -> impl Future<Output = bool> + Send;
 }
 
-/// Where frames come from.
+/// The receiving side of a transport for RPC frames.
 pub trait Receives: Send + 'static {
-    /// The next event.
+    /// Waits for the next event.
     fn next(&mut self) -> impl Future<Output = ChannelEvent> + Send;
 }
 
@@ -92,17 +94,17 @@ impl Receives for ChannelReceiver {
 
 type Answer = Result<Response, RpcError>;
 
-/// A call that has not taken its answer yet.
+/// A call whose caller has not collected the result yet.
 #[derive(Debug)]
 struct Waiting {
-    /// How long it waits, and until when.
+    /// The call's timeout and the resulting deadline.
     limit: (Duration, Instant),
     answer: Option<Answer>,
     caller: Option<Waker>,
 }
 
 impl Waiting {
-    /// The first answer counts.
+    /// Stores the result unless there already is one, and wakes the caller.
     fn answer(&mut self, answer: Answer) {
         self.answer.get_or_insert(answer);
         if let Some(caller) = self.caller.take() {
@@ -115,12 +117,12 @@ impl Waiting {
 struct RpcState {
     next_id: u64,
     waiting: BTreeMap<u64, Waiting>,
-    /// Requests of waiting calls that found the queue full. They do not wait for a place in it,
-    /// because a call that is not polled would keep the place that it is given.
+    /// Requests that found the writer's queue full. They are parked here instead of awaiting queue
+    /// capacity, because a future that is not being polled would hold on to its reserved capacity.
     overflow: BTreeMap<u64, Framed>,
-    /// When the timer looks for calls without an answer next.
+    /// The next time at which to check for timed-out calls.
     alarm: Option<Instant>,
-    /// Why nothing is answered any more.
+    /// The reason why the channel is broken, or `None` while it works.
     broken: Option<String>,
 }
 
@@ -129,7 +131,7 @@ struct Shared {
     state: Mutex<RpcState>,
     shortcut: Option<Shortcut>,
     alarm_moved: Notify,
-    /// The cluster version in the server's greeting, once that has come.
+    /// The newest cluster version that the server supports, once its greeting has arrived.
     greeted: watch::Sender<Option<u16>>,
     over: CancellationToken,
 }
@@ -139,7 +141,7 @@ impl Shared {
         self.state.lock().expect("no holder of this lock panics")
     }
 
-    /// Answers the id of a new call, and whether it is the only one.
+    /// Registers a new call. Returns its id, and whether it is the only call in flight.
     fn enter(&self, timeout: Duration) -> Result<(u64, bool), RpcError> {
         let limit = timeout.min(TIMEOUT_MAX) + GRACE;
         let (until, state) = (Instant::now() + limit, &mut *self.lock());
@@ -165,7 +167,7 @@ impl Shared {
         waiting.answer.take().map_or(Poll::Pending, Poll::Ready)
     }
 
-    /// Sends a small request without the writer's task, if that is idle.
+    /// Sends a small request directly if the writer task is idle. Returns whether it was sent.
     fn send_at_once(&self, id: u64, timeout: Duration, asked: &ClientRequest) -> bool {
         let bytes = REQUEST_BYTES + asked.request.bytes();
         self.shortcut.as_ref().is_some_and(|shortcut| {
@@ -177,7 +179,7 @@ impl Shared {
         })
     }
 
-    /// Moves requests of the overflow into the queue while that has room, the oldest first.
+    /// Moves requests from `overflow` to the writer's queue, oldest first, until the queue is full.
     fn refill(&self, queue: &mpsc::Sender<Framed>) {
         let overflow = &mut self.lock().overflow;
         while let Some(first) = overflow.first_entry()
@@ -187,7 +189,7 @@ impl Shared {
         }
     }
 
-    /// Ends each call whose time is up. Never returns.
+    /// Fails each call when its deadline passes. Never returns.
     async fn end_silent_calls(&self) {
         loop {
             let Some(alarm) = self.lock().alarm else {
@@ -207,7 +209,7 @@ impl Shared {
         }
     }
 
-    /// Ends every call under way, and all that come.
+    /// Marks the channel as broken, which fails all current and future calls.
     fn finish(&self, reason: &str) {
         let mut state = self.lock();
         state.broken.get_or_insert_with(|| reason.to_owned());
@@ -218,7 +220,7 @@ impl Shared {
     }
 }
 
-/// A channel for calls. Clones share it; it closes when the last is dropped.
+/// An RPC channel. Clones share the channel, which closes when the last clone is dropped.
 #[derive(Debug, Clone)]
 pub struct RpcClient {
     shared: Arc<Shared>,
@@ -229,20 +231,23 @@ pub struct RpcClient {
 }
 
 impl RpcClient {
-    /// Opens the subsystem on a connection, which must be kept for as long as the client is used.
+    /// Opens the RPC subsystem on `connection`. The caller must keep the connection open while the
+    /// client is in use.
     ///
     /// # Errors
-    /// When the node refuses it or the connection is gone.
+    /// If the node rejects the subsystem or the connection is closed.
     pub async fn open(connection: &Connection) -> Result<RpcClient, ChannelError> {
         RpcClient::open_for(connection, None).await
     }
 
-    /// The subsystem that names the user for whom it acts, if it does.
+    /// Returns the subsystem name that identifies the user on whose behalf this client acts, if
+    /// any.
     pub(super) fn delegation(&self) -> Option<Arc<str>> {
         self.delegation.clone()
     }
 
-    /// Like [`RpcClient::open`]. A channel for a user is never replaced by one with more rights.
+    /// Like [`RpcClient::open`], but optionally on behalf of a user. If the node rejects the user's
+    /// subsystem, there is no fallback to the ordinary one, which would grant more permissions.
     pub(super) async fn open_for(
         connection: &Connection,
         delegation: Option<Arc<str>>,
@@ -256,7 +261,8 @@ impl RpcClient {
         };
         let mut channel = opened?;
         let (client, requests) = RpcClient::unconnected(Some(channel.shortcut()));
-        // Weak: the connection's task keeps this closure, and ends only when its channels are gone.
+        // Use a weak reference to avoid a cycle: the connection's task owns this closure, and exits
+        // only after all its channels are dropped.
         let (mut decoder, shared) = (FrameDecoder::new(), Arc::downgrade(&client.shared));
         let receiver = channel.receive(move |bytes| {
             if let Some(shared) = shared.upgrade()
@@ -275,7 +281,7 @@ impl RpcClient {
         Ok(RpcClient { dialect, delegation, ..client })
     }
 
-    /// Speaks over any pair of streams.
+    /// Creates a client on an arbitrary pair of streams.
     pub fn start(mut sender: impl Sends, receiver: impl Receives) -> RpcClient {
         let (client, requests) = RpcClient::unconnected(None);
         let shared = Arc::clone(&client.shared);
@@ -285,7 +291,8 @@ impl RpcClient {
         client
     }
 
-    /// For a server of the second dialect, whose greeting the caller has read.
+    /// Switches to version 2 of the RPC protocol, given the server greeting that the caller has
+    /// already read.
     pub(super) fn greeted_by(self, greeting: &Bytes) -> RpcClient {
         if let Err(reason) = answer(&mut FrameDecoder::new(), greeting, &self.shared) {
             self.shared.finish(&reason);
@@ -293,7 +300,8 @@ impl RpcClient {
         RpcClient { dialect: Dialect::Second, ..self }
     }
 
-    /// Whether the server reads the requests of a version that only a greeting can name.
+    /// Returns whether the server supports the requests of cluster version `version`, waiting up to
+    /// `limit` for its greeting.
     async fn reads_version(&self, version: u16, limit: Duration) -> Result<bool, RpcError> {
         if self.dialect == Dialect::First {
             return Ok(false);
@@ -322,15 +330,16 @@ impl RpcClient {
         )
     }
 
-    /// Whether the channel is still good for calls.
+    /// Returns whether the channel can still be used.
     pub fn is_open(&self) -> bool {
         !self.shared.over.is_cancelled()
     }
 
-    /// Asks, and waits for the answer.
+    /// Sends a request and waits for the response.
     ///
     /// # Errors
-    /// [`RpcError`]; only [`RpcError::NotSent`] and some failures say that nothing was applied.
+    /// An [`RpcError`]. Only [`RpcError::NotSent`] and certain errors from the cluster guarantee
+    /// that nothing was applied.
     pub(crate) async fn ask(&self, asked: &ClientRequest, timeout: Duration) -> Answer {
         let mut asked = Cow::Borrowed(asked);
         if self.dialect == Dialect::First && !asked.request.note().is_empty() {
@@ -349,7 +358,7 @@ impl RpcClient {
             return Err(RpcError::Failed(Failure::new(Code::ConditionFailed, message, hint)));
         }
         let (id, is_alone) = self.shared.enter(timeout)?;
-        // However this ends, also by being dropped, the id is no longer waited for.
+        // This guard unregisters the call on every exit path, including cancellation.
         let _entry = Entry { shared: &self.shared, id };
         let answer = poll_fn(|context| self.shared.poll_answer(id, context));
         if is_alone && self.shared.send_at_once(id, timeout, &asked) {
@@ -372,7 +381,8 @@ impl RpcClient {
     }
 }
 
-/// What a request is for that servers of the first dialect cannot read.
+/// If version 1 of the RPC protocol does not support `request`, returns the feature's name for the
+/// error message.
 fn too_new(request: &Request) -> Option<&'static str> {
     match request {
         Request::History(_) => Some("history and undo"),
@@ -402,11 +412,12 @@ async fn write(
 ) {
     let writing = async {
         while let Some(first) = next_queued(&mut requests, shared.shortcut.as_ref()).await {
-            // tokio runs a woken task next. Callers that are ready go first, and share the packet.
+            // Yield so that other ready callers can add their requests to this packet. Otherwise
+            // tokio would run this newly woken task ahead of them.
             tokio::task::yield_now().await;
             let (mut out, mut next) = (Vec::new(), Some(first));
             while let Some(Framed { id, timeout, asked }) = next.take() {
-                // Its caller may have given up meanwhile.
+                // Skip the request if its caller has been cancelled.
                 if shared.lock().waiting.contains_key(&id) {
                     rpc::put_request(id, timeout, &asked, &mut out);
                 }
@@ -432,11 +443,13 @@ async fn write(
         () = shared.over.cancelled() => {}
         () = writing => {}
     }
-    // The reader knows why the channel broke; it hears of the end by itself, or over this.
+    // Only close the queue. The reader task detects the failure too, and reports its cause to the
+    // callers.
     requests.close();
 }
 
-/// Ends all calls when the reader's task is dropped with its runtime, for their timer goes with it.
+/// Fails all calls if the reader task is dropped at runtime shutdown, because that task also
+/// enforces their timeouts.
 struct Reading(Arc<Shared>);
 
 impl Drop for Reading {
@@ -454,7 +467,7 @@ async fn read(receiver: impl Receives, reading: Reading) {
 
 async fn read_to_end(mut receiver: impl Receives, shared: &Shared) {
     let mut decoder = FrameDecoder::new();
-    // What a node writes to standard error says why it ends the channel.
+    // Collect standard error, where the node explains why it closes the channel.
     let mut said = String::new();
     let reason = loop {
         let event = tokio::select! {
@@ -480,7 +493,7 @@ async fn read_to_end(mut receiver: impl Receives, shared: &Shared) {
     shared.finish(reason.trim_end());
 }
 
-/// Hands the answers in a piece to their callers.
+/// Decodes the responses in `bytes` and delivers them to their callers.
 fn answer(decoder: &mut FrameDecoder, bytes: &Bytes, shared: &Shared) -> Result<(), String> {
     let mut input = &bytes[..];
     while let Some(frame) = decoder.next(&mut input).map_err(|error| error.to_string())? {

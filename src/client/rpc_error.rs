@@ -3,16 +3,16 @@
 use crate::wire::error::Failure;
 use thiserror::Error;
 
-/// Why a call has no answer of the cluster.
+/// The reason why an RPC call failed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum RpcError {
-    /// The cluster answered no.
+    /// The cluster returned an error.
     #[error("{} ({})", .0.message, .0.code.name())]
     Failed(Failure),
-    /// The channel broke, or the node fell silent; the call may have been heard.
+    /// The channel broke or the call timed out. The node may have received the request.
     #[error("the node may have received the call, but did not answer: {0}")]
     Lost(String),
-    /// The channel was broken already; the call was never heard.
+    /// The channel was already broken, so the request was never sent.
     #[error("the call was not sent: {0}")]
     NotSent(String),
 }

@@ -1,25 +1,30 @@
-//! The request ids of a client's writes.
+//! Generates the request ids that let the cluster deduplicate retried writes.
 //!
-//! The cluster keeps a random id for minutes. So a client that writes often opens a session, and
-//! numbers its writes in it: the cluster then keeps only the outcomes of those under way.
+//! The cluster has to remember each random id for minutes. A client that writes often therefore
+//! opens a session and gives its writes sequence numbers. Each write acknowledges the earlier
+//! writes that have completed, so the cluster only has to remember the outcomes of writes in
+//! flight.
 
 use crate::wire::client_request::ClientSequence;
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Writes with a random id before a session is opened. A short program needs none.
+/// How many writes use random ids before a session is opened, so that short-lived clients never
+/// open one.
 const WRITES_BEFORE_SESSION: u32 = 16;
 
-/// Numbers from the oldest write under way to the newest: half of what the cluster allows.
+/// The maximum distance between the oldest and newest sequence numbers in flight. This is half of
+/// the cluster's limit.
 const SPAN_MAX: u64 = 4096;
 
-/// An idle session is not used again: half the time for which the cluster keeps it.
+/// A session that has been idle this long is abandoned. This is half of the time after which the
+/// cluster expires it.
 const IDLE_MAX: Duration = Duration::from_secs(300);
 
 #[derive(Debug, Default)]
 struct State {
-    /// Since the last session ended.
+    /// The number of writes since the last session ended.
     writes: u32,
     open: Option<Open>,
 }
@@ -28,16 +33,18 @@ struct State {
 struct Open {
     nonce: u128,
     last: u64,
-    /// Number 0 opens the session, and no other is given out until it has succeeded.
+    /// The sequence numbers in flight. Write 0 opens the session, and no other number is assigned
+    /// until it has succeeded.
     under_way: BTreeSet<u64>,
     used: Instant,
 }
 
-/// Numbers the writes of one client.
+/// Assigns sequence numbers to the writes of one client.
 #[derive(Debug, Default)]
 pub(super) struct Session(Mutex<State>);
 
-/// A write under way. Once it is dropped, the cluster may forget its outcome.
+/// The sequence number of a write in flight. Dropping it allows the cluster to forget the write's
+/// outcome.
 pub(super) struct Numbered<'a> {
     session: &'a Session,
     numbers: ClientSequence,
@@ -53,7 +60,7 @@ impl Session {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The number of the next write; none if that needs a random id.
+    /// Assigns the next sequence number. Returns `None` if the write must use a random id instead.
     pub(super) fn next(&self, now: Instant) -> Option<Numbered<'_>> {
         let state = &mut *self.lock();
         if state.open.as_ref().is_some_and(|open| now > open.used + IDLE_MAX) {
@@ -96,7 +103,8 @@ impl Numbered<'_> {
         self.has_succeeded = true;
     }
 
-    /// Uses its session no more, so that the cluster keeps this write's outcome for a repeat.
+    /// Abandons the session. No later write then acknowledges this one, so the cluster keeps its
+    /// outcome for a retry.
     pub(super) fn end_session(&self) {
         let state = &mut *self.session.lock();
         if state.open.as_ref().is_some_and(|open| open.nonce == self.numbers.nonce) {

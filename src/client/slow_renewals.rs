@@ -1,8 +1,9 @@
-//! Renewals that a node has not answered within its share of the time.
+//! Keeps a slow lease renewal running while the client retries it on another node.
 //!
-//! The next node is asked then, as for any call. But the node may be sound and the whole cluster
-//! slow, so that the next one takes as long again. So the first attempt goes on, and the first
-//! success counts: a holder counts from a time before all of them.
+//! Like any request, a renewal moves to the next node when the current node has used up its share
+//! of the timeout. But if the whole cluster is slow, the next node will take just as long. Earlier
+//! attempts therefore continue, and the first success is used. This is safe because the holder
+//! measures the lease's TTL from before the first attempt.
 
 use super::rpc::RpcClient;
 use super::rpc_error::RpcError;
@@ -14,25 +15,27 @@ use std::time::Instant;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-/// The attempts of one renewal that go on. They end when this is dropped.
+/// The background attempts of one renewal. They are cancelled when this is dropped.
 pub(super) struct SlowRenewals {
     attempts: JoinSet<()>,
     renewed: mpsc::Sender<Response>,
 }
 
 impl SlowRenewals {
-    /// The receiver gets the first success of an attempt that took more than its share.
+    /// Creates an empty set, and a receiver for the first successful background attempt.
     pub(super) fn new() -> (SlowRenewals, mpsc::Receiver<Response>) {
         let (renewed, receiver) = mpsc::channel(1);
         (SlowRenewals { attempts: JoinSet::new(), renewed }, receiver)
     }
 
-    /// Whether an attempt goes on that may succeed although the later ones ended in this failure.
+    /// Returns whether it is worth waiting for a background attempt after the latest attempt ended
+    /// with `failure`.
     pub(super) fn may_succeed_after(&self, failure: &Failure) -> bool {
         !self.attempts.is_empty() && matches!(failure.code, Code::NoQuorum | Code::Busy)
     }
 
-    /// Gives the node up to `deadline` for the renewal, but waits for its answer only `until`.
+    /// Sends the renewal, and waits for the response until the time `until`. After that, it returns
+    /// an error and lets the attempt continue in the background until `deadline`.
     pub(super) async fn attempt(
         &mut self,
         client: RpcClient,
@@ -73,7 +76,8 @@ mod tests {
     use std::time::Duration;
     use tokio::sync::watch;
 
-    /// The first node answers its first call once it or another was asked again. No other answers.
+    /// A fake node. If `answers` is set, it responds to its first request only after a retry has
+    /// reached any node. Otherwise it never responds.
     #[derive(Clone)]
     struct Node {
         answers: bool,

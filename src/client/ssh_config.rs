@@ -1,10 +1,10 @@
-//! Reads which nodes there are from an ssh_config, the one that `paxos-ctl ssh-config` prints.
+//! Reads a cluster's nodes from an ssh_config file, such as the output of `paxos-ctl ssh-config`.
 //!
-//! `Host` is understood, and the few options that say where a node is, how it proves itself, and
-//! which keys to use. Other options are OpenSSH's business and are passed over. `Include` and
-//! `Match` could change where the connection goes, so they are errors.
+//! The parser supports `Host` and the options for a node's address, host key verification and
+//! client credentials. Other options are ignored. `Include` and `Match` are errors, because they
+//! could change the connection's destination. The only exception is a `Match` on the alias `any`.
 //!
-//! Quotes, tokens and variables mean what they mean to `ssh`; see
+//! Quotes, tokens and variables have the same meaning as in OpenSSH; see
 //! [`config_text`](crate::transport::client::config_text).
 
 use super::proxy_jump::{self, Hop};
@@ -24,62 +24,62 @@ use std::io;
 use std::path::{Path, PathBuf};
 use thiserror::Error;
 
-/// The name that this function was released with.
+/// The name that this function had in earlier releases, kept for compatibility.
 #[doc(hidden)]
 pub use crate::files::home_path::resolved as expanded;
 
-/// A way through more bastions than this is taken for a circle, in which `ssh` would start itself
-/// without end.
+/// A longer chain of jump hosts is treated as a loop, which would make `ssh` spawn itself for ever.
 const JUMPS_MAX: usize = 16;
 
-/// A node that can be dialled.
+/// The address and credentials needed to connect to a node.
 #[derive(Clone)]
 pub struct Node {
-    /// As in `Host`.
+    /// The name from the `Host` line.
     pub name: String,
-    /// Where it is, and how it proves itself.
+    /// The node's address, and how to verify its host key.
     pub endpoint: Endpoint,
-    /// The key, and the certificate for it, with which to log in.
+    /// The key and certificate to log in with.
     pub identity: ClientIdentity,
-    /// What is offered next, if that does not get in.
+    /// Further identities to try if `identity` is rejected.
     pub(super) others: Vec<ClientIdentity>,
-    /// Where the keys were read from; none if they were given.
+    /// The files that the credentials came from, or `None` if they are not to be reloaded.
     files: Option<Files>,
 }
 
-/// The files of keys that a block names.
+/// The credential files listed in a `Host` block.
 #[derive(Debug, Clone)]
 struct Files {
     known_hosts: Vec<PathBuf>,
     keys: Vec<PathBuf>,
     certificates: Vec<PathBuf>,
     agent: Option<PathBuf>,
-    /// Whether the agent's other keys stay out of it where keys are named.
+    /// The `IdentitiesOnly` option: if keys are listed, do not offer the agent's other keys.
     is_named_only: bool,
 }
 
 impl Node {
-    /// A node that is dialled with these keys and no others.
+    /// Creates a node that logs in with `identity` only.
     pub fn new(name: String, endpoint: Endpoint, identity: ClientIdentity) -> Node {
         Node { name, endpoint, identity, others: Vec::new(), files: None }
     }
 
-    /// The same node, which keeps the keys that it has now.
+    /// Pins the current credentials, so that `reread` no longer reloads them.
     pub(crate) fn without_files(self) -> Node {
         Node { files: None, ..self }
     }
 
-    /// Another member of its cluster, with the same credentials; none if the address is invalid.
+    /// Returns another member of the same cluster, with the same credentials. Returns `None` if
+    /// `address` is invalid.
     pub(super) fn peer(&self, name: &str, address: &str) -> Option<Node> {
         let (host, port) = parse_address(address).ok()?;
-        // As in `NODE.CLUSTER.paxos`.
+        // Host principals have the form `NODE.CLUSTER.paxos`.
         let domain = self.endpoint.host_principal.strip_prefix(&self.name)?;
         let host_principal = domain.starts_with('.').then(|| format!("{name}{domain}"))?;
         let endpoint = Endpoint { host, port, host_principal, ..self.endpoint.clone() };
         Some(Node { name: name.to_owned(), endpoint, ..self.clone() })
     }
 
-    /// The files that its keys are read from, of which some may be missing.
+    /// Returns the paths of the credential files. Some of them may not exist.
     pub(crate) fn files(&self) -> Vec<PathBuf> {
         let Some(files) = &self.files else { return Vec::new() };
         let keys = files.keys();
@@ -88,9 +88,9 @@ impl Node {
         [files.known_hosts.clone(), keys, files.certificates.clone(), beside].concat()
     }
 
-    /// The same node with what lies in its files of keys now, for a program that runs longer than a
-    /// certificate is valid. What cannot be read, because it is being written for instance, leaves
-    /// the keys of before.
+    /// Returns a copy with the credentials reloaded from their files, for processes that outlive a
+    /// certificate. If a file cannot be read, for example while it is being rewritten, the copy
+    /// keeps the previous credentials.
     pub fn reread(&self) -> Node {
         let mut node = self.clone();
         if let Some(files) = &self.files {
@@ -113,7 +113,7 @@ impl Files {
         if self.keys.is_empty() { default_keys() } else { self.keys.clone() }
     }
 
-    /// The first to offer, and the others. A useless key is an error only if all are.
+    /// Loads the primary identity and the fallback identities. Fails only if no key is usable.
     fn identities(&self) -> Result<(ClientIdentity, Vec<ClientIdentity>), CredentialsError> {
         let agent = self.agent.as_deref();
         if let ([], [only]) = (&self.keys[..], &self.certificates[..]) {
@@ -122,7 +122,7 @@ impl Files {
         let load = |key: Option<&Path>| load_identities(key, &self.certificates, agent);
         let mut all = if self.keys.is_empty() && agent.is_some() { load(None) } else { Vec::new() };
         match (&self.keys[..], &self.certificates[..]) {
-            // These are meant as a pair, so a fault of either is told.
+            // One key and one certificate are meant as a pair, so report an error in either.
             ([key], [certificate]) => all.push(load_identity(Some(key), Some(certificate), agent)),
             _ => all.extend(self.keys().iter().flat_map(|key| load(Some(key.as_path())))),
         }
@@ -136,77 +136,77 @@ impl Files {
     }
 }
 
-/// Why an ssh_config names no node to connect to.
+/// An error from reading an ssh_config or loading a node from it.
 #[derive(Debug, Error)]
 pub enum ConfigError {
     /// The file cannot be read.
     #[error("cannot read the ssh_config {path}: {source}; {}", self.hint())]
     Read {
-        /// Where.
+        /// The path of the ssh_config.
         path: PathBuf,
-        /// Why not.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// A line that this program does not understand.
+    /// A line is invalid or unsupported.
     #[error("{path}:{line}: {reason}; {}", self.hint())]
     Line {
-        /// The file.
+        /// The path of the ssh_config.
         path: PathBuf,
-        /// From 1.
+        /// The line number, starting at 1.
         line: usize,
-        /// What is wrong.
+        /// The problem with the line.
         reason: String,
     },
-    /// No `Host` of that name.
+    /// No `Host` has the requested name.
     #[error("{path} has no Host {name}; {}", self.hint())]
     Unknown {
-        /// The file.
+        /// The path of the ssh_config.
         path: PathBuf,
-        /// Asked for.
+        /// The requested name.
         name: String,
-        /// What there is.
+        /// The host names that the file defines.
         known: String,
     },
-    /// A `Host` without something that is needed.
+    /// A `Host` lacks a required option.
     #[error("Host {name} in {path} has no {option}; {}", self.hint())]
     Missing {
-        /// The file.
+        /// The path of the ssh_config.
         path: PathBuf,
-        /// Which.
+        /// The name of the `Host`.
         name: String,
-        /// What is missing.
+        /// The missing option.
         option: &'static str,
     },
-    /// A `Host` that only OpenSSH can reach.
+    /// A `Host` uses an option that only OpenSSH supports.
     #[error("Host {name} in {path} has {option}, which only ssh can do; {}", self.hint())]
     Unusable {
-        /// The file.
+        /// The path of the ssh_config.
         path: PathBuf,
-        /// Which.
+        /// The name of the `Host`.
         name: String,
-        /// What it has.
+        /// The unsupported option.
         option: &'static str,
     },
-    /// A path that cannot be filled in.
+    /// A variable in a path cannot be expanded.
     #[error("Host {name} in {path}: {option} is {text:?}, and {reason}")]
     Expansion {
-        /// The file.
+        /// The path of the ssh_config.
         path: PathBuf,
-        /// Which.
+        /// The name of the `Host`.
         name: String,
-        /// What was to be filled in.
+        /// The option that contains the path.
         option: &'static str,
-        /// As written.
+        /// The unexpanded path.
         text: String,
-        /// Why not.
+        /// The reason why expansion failed.
         reason: String,
     },
-    /// The files that it names do not do.
+    /// The key, certificate or known-hosts files of a `Host` cannot be used.
     #[error("Host {name}: {source}")]
     Credentials {
-        /// Which.
+        /// The name of the `Host`.
         name: String,
-        /// Why.
+        /// The underlying error.
         source: CredentialsError,
     },
 }
@@ -229,10 +229,10 @@ impl Advise for ConfigError {
     }
 }
 
-/// What the file says about one name, with tokens and variables as written.
+/// The options that apply to one host name, with tokens and variables not yet expanded.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HostBlock {
-    /// Its name.
+    /// The name from the `Host` line.
     pub name: String,
     host_name: Option<String>,
     port: Option<u16>,
@@ -243,9 +243,9 @@ pub struct HostBlock {
     certificate_files: Vec<String>,
     identities_only: Option<bool>,
     identity_agent: Option<String>,
-    /// Also `none`.
+    /// The `ProxyCommand` value, which can be the literal `none`.
     proxy_command: Option<String>,
-    /// The line of a `ProxyJump`, and its hosts in order.
+    /// The line number of the `ProxyJump` option, and its hops in order.
     jumps: Option<(usize, Vec<Hop>)>,
 }
 
@@ -253,7 +253,7 @@ pub struct HostBlock {
 #[derive(Debug)]
 pub struct SshConfig {
     path: PathBuf,
-    /// In the order of the file.
+    /// The nodes, in the order in which they appear in the file.
     pub hosts: Vec<HostBlock>,
 }
 
@@ -277,7 +277,8 @@ impl SshConfig {
         let names = names.filter(|name| !name.contains(['*', '?', '!']) && seen.insert(*name));
         let hosts: Result<Vec<_>, _> = names.map(|name| HostBlock::of(name, &sections)).collect();
         let mut hosts = hosts.map_err(wrong)?;
-        // The block of a bastion is for ssh. A node may have the name of the host that leads to it.
+        // Bastions are not nodes, so drop their blocks. Keep a block that has a node's
+        // `HostKeyAlias`, because a node can have the same name as its jump host.
         let jumps: BTreeSet<String> = hosts.iter().flat_map(HostBlock::bastions).collect();
         hosts.retain(|host| host.has_alias_of_node() || !jumps.contains(&host.name));
         for name in seen {
@@ -286,11 +287,11 @@ impl SshConfig {
         Ok(SshConfig { path: path.to_owned(), hosts })
     }
 
-    /// Makes the node of that name ready to be dialled, with the keys that its block names. `agent`
-    /// is the socket of an ssh-agent.
+    /// Returns the node `name`, with the credentials from its `Host` block loaded. `agent` is the
+    /// socket of an ssh-agent.
     ///
     /// # Errors
-    /// [`ConfigError`].
+    /// A [`ConfigError`] if the host is unknown, or its options or credentials cannot be used.
     pub fn node(&self, name: &str, agent: Option<&Path>) -> Result<Node, ConfigError> {
         let host = self.hosts.iter().find(|host| host.name == name).ok_or_else(|| {
             let known: Vec<&str> = self.hosts.iter().map(|host| host.name.as_str()).collect();
@@ -345,7 +346,7 @@ impl SshConfig {
     }
 }
 
-/// The keys that `ssh` tries where none is named; those with a certificate come first.
+/// Returns the keys that `ssh` tries by default, starting with those that have a certificate.
 fn default_keys() -> Vec<PathBuf> {
     let kinds = ["ed25519", "ecdsa", "ed25519_sk", "ecdsa_sk", "rsa"];
     let mut keys = kinds.map(|kind| home_path::resolved(&format!("~/.ssh/id_{kind}"))).to_vec();
@@ -355,13 +356,13 @@ fn default_keys() -> Vec<PathBuf> {
     keys
 }
 
-/// The number of a line, and what is wrong with it.
+/// A line number and an error message.
 type Fault = (usize, String);
 
-/// The lines below one `Host` or `Match`, or above the first.
+/// The options under one `Host` or `Match` line, or those at the top of the file.
 struct Section<'a> {
     patterns: Vec<String>,
-    /// The number of each line, its keyword and the rest.
+    /// The line number, keyword and arguments of each option.
     options: Vec<(usize, String, &'a str)>,
 }
 
@@ -376,7 +377,7 @@ fn sections(text: &str) -> Result<Vec<Section<'_>>, Fault> {
                 return Err((number, format!("Host {rest:?} is no list of names")));
             }
             "host" => words,
-            // What follows a `Match` for any node concerns none of them by its name.
+            // A `Match` on the alias `any` applies to no individual node, so it gets no patterns.
             "match" if is_any_node(&words) => Vec::new(),
             "include" | "match" => {
                 return Err((number, format!("{keyword} is not understood here")));
@@ -392,7 +393,8 @@ fn sections(text: &str) -> Result<Vec<Section<'_>>, Fault> {
     Ok(sections)
 }
 
-/// Checks that the way to a host begins somewhere. `ssh` looks up the first hop in the same file.
+/// Checks that a host's `ProxyJump` chain has no loop. A loop is possible because `ssh` looks up
+/// the first hop in the same file.
 fn check_way(name: &str, sections: &[Section<'_>]) -> Result<(), Fault> {
     let (mut name, mut line) = (name.to_owned(), 0);
     for _ in 0..JUMPS_MAX {
@@ -401,7 +403,7 @@ fn check_way(name: &str, sections: &[Section<'_>]) -> Result<(), Fault> {
             return Ok(());
         };
         (name, line) = (expand_tokens(&hop.host, |it| host.token(it)), *number);
-        // Tokens can make a name grow with each round.
+        // Token expansion can make the name grow on each iteration.
         if name.len() > usize::from(u8::MAX) {
             break;
         }
@@ -411,25 +413,26 @@ fn check_way(name: &str, sections: &[Section<'_>]) -> Result<(), Fault> {
     Err((line, reason.to_owned()))
 }
 
-/// Whether a `Match` chooses the name that stands for any node, whatever else it asks for.
+/// Returns whether the first condition of a `Match` selects the alias `any`, which stands for any
+/// node of the cluster.
 fn is_any_node(conditions: &[String]) -> bool {
     matches!(conditions, [which, name, ..]
         if name == ANY_NODE && matches!(which.as_str(), "host" | "originalhost"))
 }
 
-/// What follows a keyword.
+/// The arguments of an option.
 struct Value<'a> {
-    /// As written.
+    /// The unparsed text.
     text: &'a str,
-    /// Taken apart, without quotes.
+    /// The individual arguments, without quotes.
     all: Vec<String>,
-    /// As the one argument of an option that takes no more.
+    /// The value to use if the option takes a single argument.
     one: String,
 }
 
 impl Value<'_> {
-    /// `ssh` refuses quotes that do not match, and a second argument where there is one place. Such
-    /// a path can only be meant as it stands.
+    /// Parses the arguments. Where `ssh` would reject unbalanced quotes or extra arguments, the
+    /// text is taken literally, because it can only be meant as a single path.
     fn of(text: &str) -> Value<'_> {
         let all = arguments(text).unwrap_or_else(|_| vec![text.to_owned()]);
         let one = if let [one] = &all[..] { one.clone() } else { text.to_owned() };
@@ -447,7 +450,8 @@ impl HostBlock {
         Ok(host)
     }
 
-    /// As with OpenSSH, the first value of an option counts, but keys and certificates add up.
+    /// Applies an option. As in OpenSSH, the first value wins, but keys and certificates
+    /// accumulate.
     fn set(&mut self, line: usize, keyword: &str, value: Value<'_>) -> Result<(), String> {
         let Value { text, all, one } = value;
         let is = |word: &str| one.eq_ignore_ascii_case(word);
@@ -487,7 +491,8 @@ impl HostBlock {
             .filter(|text| !Value::of(text).one.eq_ignore_ascii_case("none"))
     }
 
-    /// The other hosts that its way may lead through: any word of a command can be one.
+    /// Returns the names that may be this host's bastions. Any word of a `ProxyCommand` is a
+    /// candidate.
     fn bastions(&self) -> Vec<String> {
         let words = self.command().unwrap_or_default().split([' ', '\t', ',', '=', '"', '\'']);
         let hops = words.filter_map(Hop::parse).chain(self.hops().iter().cloned());
@@ -495,7 +500,7 @@ impl HostBlock {
         names.filter(|name| *name != self.name).collect()
     }
 
-    /// As in `NODE.CLUSTER.paxos`.
+    /// Returns whether `HostKeyAlias` has the form used for nodes, `NODE.CLUSTER.paxos`.
     fn has_alias_of_node(&self) -> bool {
         self.host_key_alias.as_ref().is_some_and(|alias| alias.rsplit('.').next() == Some("paxos"))
     }
@@ -509,7 +514,7 @@ impl HostBlock {
         self.port.unwrap_or(22)
     }
 
-    /// What a token stands for in every option that has tokens.
+    /// Expands one of the `%` tokens that are common to all options.
     fn token(&self, letter: char) -> Option<String> {
         let account = || env::var("USER").or_else(|_| env::var("LOGNAME")).ok();
         match letter {
@@ -522,7 +527,7 @@ impl HostBlock {
         }
     }
 
-    /// A path, with `~`, tokens and variables filled in.
+    /// Expands `~`, tokens and environment variables in a path.
     fn path(&self, text: &str) -> Result<PathBuf, String> {
         let token = |letter| match letter {
             'd' => env::var("HOME").ok(),
@@ -530,15 +535,16 @@ impl HostBlock {
             'i' => Some(rustix::process::getuid().as_raw().to_string()),
             letter => self.token(letter),
         };
-        // Variables first, and each percent sign in them kept: neither is filled in twice.
+        // Expand variables first, and escape `%` in their values, so that nothing is expanded
+        // twice.
         let variable = |name: &str| env::var(name).ok().map(|value| escape_tokens(&value));
         let text = expand_variables(text, variable)
             .map_err(|name| format!("{name} has no value; set it, or write the path in full"))?;
         Ok(home_path::resolved(&expand_tokens(&text, token)))
     }
 
-    /// The words that make the connection. A command that is more than words is left to the user's
-    /// shell, as `ssh` leaves every command. The host and the port are filled in when it starts.
+    /// Converts a `ProxyCommand` into an argument list. A command with shell syntax is run by the
+    /// user's shell, as in `ssh`. `%h` and `%p` are expanded later, when the command starts.
     fn proxy_words(&self, command: &str) -> Vec<String> {
         let token = |letter| match letter {
             'h' | 'p' => None,

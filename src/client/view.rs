@@ -1,4 +1,4 @@
-//! A whole copy of a prefix, which changes by revisions.
+//! A local copy of all keys under a prefix, kept up to date by a watch.
 
 use super::error::Error;
 use super::kv::Client;
@@ -9,21 +9,23 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// A view is cut off after this long without an answer: time enough to leave a node that hangs.
+/// A view counts as disconnected after this long without a response. This allows enough time to
+/// fail over from a hung node.
 const SILENCE_MAX: Duration = POLL_WAIT.saturating_mul(4);
 
-/// The keys under a prefix, as they were at one revision: never a part of a transaction. It moves
-/// on only in [`View::changed`], and outlasts outages and compactions.
+/// A local copy of the keys under a prefix. It always reflects a single revision, so it never shows
+/// part of a transaction. It is updated only during [`View::changed`], and recovers automatically
+/// from outages and compactions.
 #[derive(Debug)]
 pub struct View {
     client: Client,
     mirror: Box<Mirror>,
-    /// The time in calls since the last answer.
+    /// The total time spent waiting in `changed` since the last response.
     waited: Duration,
     is_cut_off: bool,
 }
 
-/// Adds its lifetime to a sum, also in a call that is cancelled.
+/// Adds the elapsed time to a total when dropped, so that cancelled calls are counted too.
 struct Stopwatch<'a>(&'a mut Duration, Instant);
 
 impl Drop for Stopwatch<'_> {
@@ -33,31 +35,33 @@ impl Drop for Stopwatch<'_> {
 }
 
 impl View {
-    /// By their keys. It is also empty until it [is loaded](View::is_loaded).
+    /// Returns the items, indexed by key. The map is empty until the view [is
+    /// loaded](View::is_loaded).
     pub fn items(&self) -> &BTreeMap<Bytes, Item> {
         &self.mirror.items
     }
 
-    /// The revision that it shows; none until it is loaded.
+    /// Returns the revision that the view reflects, or `None` if it is not loaded yet.
     pub fn revision(&self) -> Option<u64> {
         self.mirror.revision
     }
 
-    /// Whether it has read the keys once.
+    /// Returns whether the initial read of the keys has completed.
     pub fn is_loaded(&self) -> bool {
         self.revision().is_some()
     }
 
-    /// Whether no node with a leader has answered for eight seconds. It keeps what it had.
+    /// Returns whether the view is disconnected, which means that for eight seconds it has had no
+    /// response from a node that knows a leader. A disconnected view keeps its last contents.
     pub fn is_cut_off(&self) -> bool {
         self.is_cut_off
     }
 
-    /// Waits until it is loaded, its keys have changed, or it is cut off or in touch again.
-    /// Cancelling is safe.
+    /// Waits until the view finishes loading, its keys change, or it disconnects or reconnects.
+    /// This method is cancel safe.
     ///
     /// # Errors
-    /// [`Error::Denied`].
+    /// [`Error::Denied`] without permission to read the prefix.
     pub async fn changed(&mut self) -> Result<(), Error> {
         loop {
             self.mirror.wait = POLL_WAIT.saturating_sub(self.waited);
@@ -80,7 +84,7 @@ impl View {
 }
 
 impl Client {
-    /// A view of all keys under a prefix. It is loaded by its first [`View::changed`].
+    /// Creates a view of all keys under `prefix`. The first call to [`View::changed`] loads it.
     pub fn view(&self, prefix: impl AsRef<[u8]>) -> View {
         let mirror = Box::new(Mirror::new(KeyRange::prefix(prefix)));
         View { client: self.clone(), mirror, waited: Duration::ZERO, is_cut_off: false }

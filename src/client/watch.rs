@@ -1,4 +1,4 @@
-//! Watches and the leaders of an election, as streams.
+//! Streams of key changes (watches) and of an election's leaders.
 
 use super::error::Error;
 use super::kv::{Client, copy};
@@ -11,7 +11,7 @@ use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-/// How a watch begins, and what its events hold.
+/// Options for where a watch starts and what its events contain.
 #[derive(Debug, Clone, Default)]
 pub struct WatchOptions {
     from: Option<u64>,
@@ -20,31 +20,32 @@ pub struct WatchOptions {
 }
 
 impl WatchOptions {
-    /// Begins with the changes of this revision, and not with the next change.
+    /// Starts the watch at `revision` instead of at the next change.
     #[must_use]
     pub fn from_revision(self, revision: u64) -> WatchOptions {
         WatchOptions { from: Some(revision), ..self }
     }
 
-    /// First gives the keys as they are, as puts, with no gap to the changes after them.
+    /// Starts with a put event for each existing key, followed by all later changes without a gap.
     #[must_use]
     pub fn initial(self) -> WatchOptions {
         WatchOptions { initial: true, ..self }
     }
 
-    /// Events have what their key held before.
+    /// Includes the key's previous value in each event.
     #[must_use]
     pub fn previous(self) -> WatchOptions {
         WatchOptions { previous: true, ..self }
     }
 }
 
-/// A stream that goes on at another node by itself, and waits while the cluster is down. It ends
-/// after an error. Nothing is buffered while it is not polled.
+/// A stream of events that fails over between nodes automatically, and waits while the cluster is
+/// down. It ends after returning an error. Nothing is buffered while it is not polled.
 pub struct Watch<T = Event>(BoxStream<'static, Result<T, Error>>);
 
 impl<T> Watch<T> {
-    /// The next item, without the need for a trait of streams. Cancelling is safe.
+    /// Returns the next item, without requiring an import of `StreamExt`. This method is cancel
+    /// safe.
     pub async fn next(&mut self) -> Option<Result<T, Error>> {
         self.0.next().await
     }
@@ -65,8 +66,8 @@ impl<T> fmt::Debug for Watch<T> {
 }
 
 impl Client {
-    /// Follows the changes of some keys: in order, without a gap, and each once. The stream has
-    /// every change that is made after this call has returned.
+    /// Watches `keys` for changes. Each change is delivered exactly once and in order. The stream
+    /// includes every change that is made after this call has returned.
     ///
     /// ```no_run
     /// # use paxos_ssh::client::{Client, Error};
@@ -83,8 +84,8 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// Here or in the stream: [`Error::Denied`], and [`Error::Compacted`] for a watch that is
-    /// further behind than the history reaches.
+    /// Both this call and the stream can fail with [`Error::Denied`], or with [`Error::Compacted`]
+    /// if the watch has fallen behind the oldest revision in the history.
     pub async fn watch(&self, keys: KeyRange, options: WatchOptions) -> Result<Watch, Error> {
         let WatchOptions { from, initial, previous } = options;
         let plan = WatchPlan { keys, from, initial, previous, limit: None, progress: false };
@@ -98,14 +99,15 @@ impl Client {
         Ok(Watch(pages.map_ok(|events| stream::iter(events).map(Ok)).try_flatten().boxed()))
     }
 
-    /// Follows the leader of an election: its key, with its value. Its token is the key's create
-    /// revision. A leader that is gone again at once may be left out.
+    /// Streams the leaders of the election `name`. Each item has the leader's key and value, and
+    /// the key's create revision is the leader's fencing token. A very short-lived leader may be
+    /// skipped.
     pub fn observe(&self, name: impl AsRef<[u8]>) -> Watch<Item> {
         let leaders = self.observe_with_vacancies(name);
         Watch(leaders.try_filter_map(|leader| std::future::ready(Ok(leader))).boxed())
     }
 
-    /// The same, and `None` when there is no leader, also at first.
+    /// Like `observe`, but also yields `None` whenever there is no leader, including at the start.
     pub fn observe_with_vacancies(&self, name: impl AsRef<[u8]>) -> Watch<Option<Item>> {
         let state = (self.clone(), Observer::new(copy(name)));
         let leaders = stream::try_unfold(state, |(client, mut observer)| async {

@@ -1,5 +1,5 @@
-//! Transactions, watches, leases and locks without `async`. Each method is that of the same name
-//! of the [async client](other::Client), with the same errors.
+//! Blocking versions of transactions, watches, leases and locks. Each method has the same name,
+//! behaviour and errors as in the [async client](other::Client).
 
 use super::Client;
 use crate::client as other;
@@ -10,7 +10,7 @@ use crate::client::{
 };
 use std::time::Duration;
 
-/// The items of an [async watch](other::Watch); `next` waits for one.
+/// A blocking iterator over the items of an [async watch](other::Watch).
 #[derive(Debug)]
 pub struct Watch<T = Event>(other::Watch<T>, Client);
 
@@ -22,12 +22,12 @@ impl<T> Iterator for Watch<T> {
     }
 }
 
-/// An [async view](other::View) whose `changed` blocks.
+/// A wrapper around an [async view](other::View), with a blocking `changed` method.
 #[derive(Debug)]
 pub struct View(other::View, Client);
 
 impl View {
-    /// As [`other::View::changed`].
+    /// See [`other::View::changed`].
     pub fn changed(&mut self) -> Result<(), Error> {
         self.1.wait(self.0.changed())
     }
@@ -41,15 +41,18 @@ impl std::ops::Deref for View {
     }
 }
 
-/// A lease that is renewed in the background. Dropping it waits until it is revoked.
+/// A lease that is renewed in the background. Dropping it revokes the lease, and blocks until that
+/// is done.
 #[derive(Debug)]
 pub struct Lease(Option<other::Lease>, Client);
 
-/// A lock that is renewed in the background. Dropping it waits until it is released.
+/// A lock that is renewed in the background. Dropping it releases the lock, and blocks until that
+/// is done.
 #[derive(Debug)]
 pub struct Lock(Option<other::Lock>, Client);
 
-/// A key that is kept in the background. Dropping it waits until it is withdrawn.
+/// A key that is kept alive in the background. Dropping the registration removes the key, and
+/// blocks until that is done.
 #[derive(Debug)]
 pub struct Registration(Option<other::Registration>, Client);
 
@@ -62,22 +65,22 @@ impl Drop for Registration {
 const THERE: &str = "it is taken only at its end";
 
 impl Lease {
-    /// As [`other::Lease::id`].
+    /// See [`other::Lease::id`].
     pub fn id(&self) -> LeaseId {
         self.0.as_ref().expect(THERE).id()
     }
 
-    /// As [`other::Lease::is_lost`].
+    /// See [`other::Lease::is_lost`].
     pub fn is_lost(&self) -> bool {
         self.0.as_ref().expect(THERE).is_lost()
     }
 
-    /// Waits until it is lost.
+    /// Blocks until the lease is lost, and returns the reason.
     pub fn lost(&self) -> Error {
         self.1.wait(self.0.as_ref().expect(THERE).lost())
     }
 
-    /// As [`other::Lease::revoke`].
+    /// See [`other::Lease::revoke`].
     pub fn revoke(mut self) -> Result<(), Error> {
         self.1.wait(self.0.take().expect(THERE).revoke())
     }
@@ -90,32 +93,32 @@ impl Drop for Lease {
 }
 
 impl Lock {
-    /// As [`other::Lock::token`].
+    /// See [`other::Lock::token`].
     pub fn token(&self) -> u64 {
         self.0.as_ref().expect(THERE).token()
     }
 
-    /// As [`other::Lock::is_held`].
+    /// See [`other::Lock::is_held`].
     pub fn is_held(&self) -> Compare {
         self.0.as_ref().expect(THERE).is_held()
     }
 
-    /// As [`other::Lock::lease`].
+    /// See [`other::Lock::lease`].
     pub fn lease(&self) -> LeaseId {
         self.0.as_ref().expect(THERE).lease()
     }
 
-    /// As [`other::Lock::is_lost`].
+    /// See [`other::Lock::is_lost`].
     pub fn is_lost(&self) -> bool {
         self.0.as_ref().expect(THERE).is_lost()
     }
 
-    /// Waits until it is lost.
+    /// Blocks until the lock is lost, and returns the reason.
     pub fn lost(&self) -> Error {
         self.1.wait(self.0.as_ref().expect(THERE).lost())
     }
 
-    /// As [`other::Lock::release`].
+    /// See [`other::Lock::release`].
     pub fn release(mut self) -> Result<(), Error> {
         self.1.wait(self.0.take().expect(THERE).release())
     }
@@ -128,12 +131,12 @@ impl Drop for Lock {
 }
 
 impl Client {
-    /// As [`other::Client::txn`].
+    /// See [`other::Client::txn`].
     pub fn txn(&self, txn: Txn) -> Result<TxnResult, Error> {
         self.wait(self.client.txn(txn))
     }
 
-    /// As [`other::Client::put_with`].
+    /// See [`other::Client::put_with`].
     pub fn put_with(
         &self,
         key: impl AsRef<[u8]>,
@@ -143,67 +146,67 @@ impl Client {
         self.wait(self.client.put_with(key, value, lease))
     }
 
-    /// As [`other::Client::get_at`].
+    /// See [`other::Client::get_at`].
     pub fn get_at(&self, key: impl AsRef<[u8]>, revision: u64) -> Result<Entry, Error> {
         self.wait(self.client.get_at(key, revision))
     }
 
-    /// As [`other::Client::count`].
+    /// See [`other::Client::count`].
     pub fn count(&self, prefix: impl AsRef<[u8]>) -> Result<u64, Error> {
         self.wait(self.client.count(prefix))
     }
 
-    /// As [`other::Client::delete_prefix`].
+    /// See [`other::Client::delete_prefix`].
     pub fn delete_prefix(&self, prefix: impl AsRef<[u8]>) -> Result<u64, Error> {
         self.wait(self.client.delete_prefix(prefix))
     }
 
-    /// As [`other::Client::compact`].
+    /// See [`other::Client::compact`].
     pub fn compact(&self, revision: u64) -> Result<(), Error> {
         self.wait(self.client.compact(revision))
     }
 
-    /// As [`other::Client::export`].
+    /// See [`other::Client::export`].
     pub fn export(&self, prefix: impl AsRef<[u8]>) -> Result<Vec<u8>, Error> {
         self.wait(self.client.export(prefix))
     }
 
-    /// As [`other::Client::history`].
+    /// See [`other::Client::history`].
     pub fn history(&self, keys: KeyRange, options: HistoryOptions) -> Result<History, Error> {
         self.wait(self.client.history(keys, options))
     }
 
-    /// As [`other::Client::import`].
+    /// See [`other::Client::import`].
     pub fn import(&self, lines: &[u8]) -> Result<u64, Error> {
         self.wait(self.client.import(lines))
     }
 
-    /// As [`other::Client::watch`].
+    /// See [`other::Client::watch`].
     pub fn watch(&self, keys: KeyRange, options: WatchOptions) -> Result<Watch, Error> {
         Ok(Watch(self.wait(self.client.watch(keys, options))?, self.clone()))
     }
 
-    /// As [`other::Client::observe`].
+    /// See [`other::Client::observe`].
     pub fn observe(&self, name: impl AsRef<[u8]>) -> Watch<Item> {
         Watch(self.client.observe(name), self.clone())
     }
 
-    /// As [`other::Client::observe_with_vacancies`].
+    /// See [`other::Client::observe_with_vacancies`].
     pub fn observe_with_vacancies(&self, name: impl AsRef<[u8]>) -> Watch<Option<Item>> {
         Watch(self.client.observe_with_vacancies(name), self.clone())
     }
 
-    /// As [`other::Client::view`].
+    /// See [`other::Client::view`].
     pub fn view(&self, prefix: impl AsRef<[u8]>) -> View {
         View(self.client.view(prefix), self.clone())
     }
 
-    /// As [`other::Client::lease`].
+    /// See [`other::Client::lease`].
     pub fn lease(&self, ttl: Duration) -> Result<Lease, Error> {
         Ok(Lease(Some(self.wait(self.client.lease(ttl))?), self.clone()))
     }
 
-    /// As [`other::Client::register`].
+    /// See [`other::Client::register`].
     pub fn register(
         &self,
         key: impl AsRef<[u8]>,
@@ -213,22 +216,22 @@ impl Client {
         Ok(Registration(Some(self.wait(self.client.register(key, value, ttl))?), self.clone()))
     }
 
-    /// As [`other::Client::lease_info`].
+    /// See [`other::Client::lease_info`].
     pub fn lease_info(&self, id: LeaseId) -> Result<LeaseInfo, Error> {
         self.wait(self.client.lease_info(id))
     }
 
-    /// As [`other::Client::revoke`].
+    /// See [`other::Client::revoke`].
     pub fn revoke(&self, id: LeaseId) -> Result<(), Error> {
         self.wait(self.client.revoke(id))
     }
 
-    /// As [`other::Client::lock`].
+    /// See [`other::Client::lock`].
     pub fn lock(&self, name: impl AsRef<[u8]>, options: LockOptions) -> Result<Lock, Error> {
         Ok(Lock(Some(self.wait(self.client.lock(name, options))?), self.clone()))
     }
 
-    /// As [`other::Client::elect`].
+    /// See [`other::Client::elect`].
     pub fn elect(
         &self,
         name: impl AsRef<[u8]>,

@@ -1,6 +1,7 @@
-//! The [client for programs](super::Client) without `async`, for programs without a tokio runtime.
+//! A blocking version of the [async client](super::Client), for applications without a tokio
+//! runtime.
 //!
-//! It must not be called from async code, whose runtime it would block; such a call panics.
+//! Calling it from async code panics, because it would block that code's runtime.
 
 mod coordination;
 
@@ -15,7 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
 
-/// A cluster, reached over SSH. Clones share one connection and may be used by many threads.
+/// A blocking client for a cluster. Clones share one SSH connection and may be used by many
+/// threads.
 ///
 /// ```no_run
 /// use paxos_ssh::client::blocking::Client;
@@ -31,22 +33,24 @@ pub struct Client {
     background: Arc<Background>,
 }
 
-/// Runs the connection on a thread of its own.
+/// The runtime that drives the connection on a background thread.
 #[derive(Debug)]
 struct Background(Option<Runtime>);
 
 impl Drop for Background {
     fn drop(&mut self) {
-        // Without waiting: a look-up of a name cannot be cancelled and may take long.
+        // Do not wait for the shutdown, because a DNS lookup cannot be cancelled and may take a
+        // long time.
         self.0.take().into_iter().for_each(Runtime::shutdown_background);
     }
 }
 
 impl Client {
-    /// As [`kv::Client::open`].
+    /// Creates a client from an ssh_config file, like [`kv::Client::open`].
     ///
     /// # Errors
-    /// [`Error::Settings`]; [`Error::Other`] if no thread can be started.
+    /// [`Error::Settings`] if the configuration cannot be used, and [`Error::Other`] if the
+    /// background thread cannot be started.
     pub fn open(ssh_config: impl AsRef<Path>) -> Result<Client, Error> {
         let client = kv::Client::open(ssh_config)?;
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build();
@@ -58,38 +62,38 @@ impl Client {
         Ok(Client { client, background: Arc::new(Background(Some(runtime))) })
     }
 
-    /// As [`kv::Client::with_timeout`].
+    /// See [`kv::Client::with_timeout`].
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Client {
         Client { client: self.client.with_timeout(timeout), ..self.clone() }
     }
 
-    /// As [`kv::Client::with_request_id`].
+    /// See [`kv::Client::with_request_id`].
     #[must_use]
     pub fn with_request_id(&self, id: impl Into<String>) -> Client {
         Client { client: self.client.with_request_id(id), ..self.clone() }
     }
 
-    /// As [`kv::Client::get`].
+    /// See [`kv::Client::get`].
     ///
     /// # Errors
-    /// The same.
+    /// The same as for the async method.
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Entry, Error> {
         self.wait(self.client.get(key))
     }
 
-    /// As [`kv::Client::put`].
+    /// See [`kv::Client::put`].
     ///
     /// # Errors
-    /// The same.
+    /// The same as for the async method.
     pub fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<u64, Error> {
         self.wait(self.client.put(key, value))
     }
 
-    /// As [`kv::Client::cas`].
+    /// See [`kv::Client::cas`].
     ///
     /// # Errors
-    /// The same.
+    /// The same as for the async method.
     pub fn cas(
         &self,
         key: impl AsRef<[u8]>,
@@ -99,18 +103,18 @@ impl Client {
         self.wait(self.client.cas(key, revision, value))
     }
 
-    /// As [`kv::Client::delete`].
+    /// See [`kv::Client::delete`].
     ///
     /// # Errors
-    /// The same.
+    /// The same as for the async method.
     pub fn delete(&self, key: impl AsRef<[u8]>) -> Result<u64, Error> {
         self.wait(self.client.delete(key))
     }
 
-    /// As [`kv::Client::list`].
+    /// See [`kv::Client::list`].
     ///
     /// # Errors
-    /// The same.
+    /// The same as for the async method.
     pub fn list(&self, prefix: impl AsRef<[u8]>) -> Result<Vec<Entry>, Error> {
         self.wait(self.client.list(prefix))
     }

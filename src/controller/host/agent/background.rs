@@ -1,5 +1,8 @@
-//! Starts a service in the background, in a session of its own that outlives the controller; and
-//! how a process becomes a daemon, here or under systemd.
+//! Starts a node or a sidecar as a daemon, in its own Unix session so that it outlives the
+//! controller.
+//!
+//! This module also has the setup code that the new process runs before it executes the service,
+//! both with and without systemd.
 
 use crate::controller::host::names;
 use crate::transport::pki::certify;
@@ -14,17 +17,17 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// The hidden word that makes the program start a daemon; see [`become_daemon`].
+/// The hidden subcommand that starts a daemon. See [`become_daemon`].
 pub const DAEMONISE: &str = "become-daemon";
 
-/// The hidden word that makes the program watch over a node.
+/// The hidden subcommand that runs the built-in supervisor, which restarts a service that exits.
 pub const SUPERVISE: &str = "become-supervisor";
 
-/// A command of our program that is to run in a session of its own.
+/// A `paxos` command to run as a daemon, in its own Unix session.
 pub(crate) struct Daemon {
     pub(crate) executable: PathBuf,
     pub(crate) arguments: Vec<OsString>,
-    /// Whether our small supervisor starts it again when it ends by itself.
+    /// Whether the built-in supervisor restarts the process when it exits on its own.
     pub(crate) is_supervised: bool,
     pub(crate) pid_file: PathBuf,
     pub(crate) directory: PathBuf,
@@ -33,7 +36,7 @@ pub(crate) struct Daemon {
 }
 
 impl Daemon {
-    /// Returns the pid.
+    /// Starts the daemon and returns its pid.
     pub(super) fn spawn(self) -> io::Result<u32> {
         let mut command = Command::new(&self.executable);
         command.arg(DAEMONISE).arg(self.pid_file).arg("--").arg(&self.executable);
@@ -45,9 +48,10 @@ impl Daemon {
             command.uid(account.user).gid(account.group);
         }
         command.stdin(Stdio::null()).stdout(self.output.try_clone()?).stderr(self.output);
-        // Until it has a session of its own, an interrupt meant for this program would reach it.
+        // Use a new process group. Otherwise a Ctrl-C meant for this process would also reach the
+        // child until the child has called `setsid`.
         command.process_group(0);
-        // Settings in the operator's own environment are not the node's.
+        // The node must not inherit `PAXOS_*` settings from the operator's environment.
         let foreign = std::env::vars_os().map(|(name, _)| name);
         let ours = |name: &OsString| name.to_string_lossy().starts_with("PAXOS_");
         foreign.filter(ours).for_each(|name| {
@@ -55,22 +59,23 @@ impl Daemon {
         });
         let mut child = command.spawn()?;
         let pid = child.id();
-        // Waits for its end, so that it does not stay behind as a zombie.
+        // Reap the child when it exits, so that it does not become a zombie.
         let _reaper = std::thread::spawn(move || child.wait());
         Ok(pid)
     }
 }
 
-/// Turns this process into `command`, in a session of its own, so that neither a closed terminal
-/// nor an interrupt meant for the controller reaches it. Its pid, which stays the same, is noted
-/// first. Returns only if something failed.
+/// Writes the pid file and replaces this process with `command`, which keeps the same pid. Returns
+/// only on failure.
+///
+/// The command runs in a new Unix session, so closing the terminal or interrupting the controller
+/// does not affect it.
 pub fn become_daemon(pid_file: &Path, command: &[OsString]) -> io::Error {
     let Some((program, words)) = command.split_first() else {
         return io::Error::new(io::ErrorKind::InvalidInput, "no command was given");
     };
     let mut session = rustix::process::setsid();
-    // The leader of a process group cannot get a session. So it joins its parent's group for a
-    // moment.
+    // `setsid` fails for the leader of a process group, so join the parent's group and try again.
     if session == Err(Errno::PERM) && join_parent().is_ok() {
         session = rustix::process::setsid();
     }
@@ -79,7 +84,7 @@ pub fn become_daemon(pid_file: &Path, command: &[OsString]) -> io::Error {
     {
         return error.into();
     }
-    // As under systemd: only the node's account may use the files that the node makes.
+    // Use the same umask as the systemd unit, so that the node's files are private to its account.
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
     match note_pid(pid_file) {
         Ok(()) => Command::new(program).args(words).exec(),
@@ -91,18 +96,21 @@ fn join_parent() -> rustix::io::Result<()> {
     // An orphan is a child of init, which may have no process group.
     let parent =
         rustix::process::getppid().filter(|parent| !parent.is_init()).ok_or(Errno::PERM)?;
-    // A group outside of this pid namespace has the number 0, which rustix must not be given.
+    // A process group outside this pid namespace is reported as 0. rustix does not allow that
+    // value, so use nix for this call.
     let group = nix::unistd::getpgid(Some(nix::unistd::Pid::from_raw(parent.as_raw_pid())));
     let group = group.map_err(|errno| Errno::from_raw_os_error(errno as i32))?;
     rustix::process::setpgid(None, rustix::process::Pid::from_raw(group.as_raw()))
 }
 
-/// Turns this process, which systemd started as the node's account, into the node with these
-/// settings. Its output goes to the log in its directory, opened with no more rights than the
-/// node's; its pid is noted first. Returns only if something failed.
+/// Writes the pid file and replaces this process, which systemd started, with a node that uses the
+/// `settings` file. Returns only on failure.
+///
+/// The node's output goes to the log file in `directory`. This process already runs as the node's
+/// account, so it opens the log file with only that account's permissions.
 pub fn become_service(directory: &Path, settings: &Path) -> io::Error {
     let attempt = || -> io::Result<io::Error> {
-        // The very file that systemd started, whatever a link says by now.
+        // Run the same binary that systemd started, even if the symlink to it has changed since.
         let program = std::env::current_exe()?;
         let log = directory.join(names::OUTPUT);
         let output = OpenOptions::new().append(true).create(true).mode(0o600).open(&log);

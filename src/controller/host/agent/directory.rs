@@ -1,4 +1,4 @@
-//! Whether a node can keep its data in its directory, judged on its host.
+//! Checks, on a node's host, whether the node can use its data directory.
 
 use crate::controller::host::probed::DirectoryState;
 use crate::controller::host::{Layout, NodePaths, mount, system, unless_missing};
@@ -11,20 +11,20 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 impl DirectoryState {
-    /// Whether a deployment could use the data directory; `nearest` is its [`nearest`] existing
-    /// ancestor.
+    /// Checks whether a deployment could use the node's data directory. `nearest` must be the
+    /// result of [`nearest`] for that directory.
     pub(crate) fn of(paths: &NodePaths, nearest: &Path) -> DirectoryState {
         look(paths, nearest).unwrap_or_else(DirectoryState::Unusable)
     }
 }
 
-/// The directory itself, or the nearest above it that is there.
+/// Returns `directory` if it exists, and otherwise its nearest existing ancestor.
 pub(super) fn nearest(directory: &Path) -> PathBuf {
     let there = directory.ancestors().find(|path| path.is_dir());
     there.unwrap_or(Path::new("/")).to_owned()
 }
 
-/// The error is why it cannot be used.
+/// Returns the state of the data directory, or an error that explains why it is unusable.
 fn look(paths: &NodePaths, nearest: &Path) -> Result<DirectoryState, String> {
     if let Some(why) = hindrance(paths, nearest) {
         return Err(why);
@@ -37,7 +37,8 @@ fn look(paths: &NodePaths, nearest: &Path) -> Result<DirectoryState, String> {
     let mut found = fs::symlink_metadata(directory);
     let is_own = !matches!(paths.layout, Layout::System { .. });
     if is_own {
-        // A link to another directory of the same user is fine.
+        // Except in a system-wide installation, the data directory may be a symlink to another
+        // directory.
         found = fs::metadata(directory).or(found);
     }
     let Some(found) = unless_missing(found).map_err(|error| error.to_string())? else {
@@ -58,10 +59,11 @@ fn look(paths: &NodePaths, nearest: &Path) -> Result<DirectoryState, String> {
     }
 }
 
-/// Why a node could not be started in its directory, though that can be made and written.
+/// Returns the reason, if any, why the node could not start even with a writable data directory.
 fn hindrance(paths: &NodePaths, nearest: &Path) -> Option<String> {
     match paths.layout {
-        // The program is installed in it.
+        // In this layout the binary is installed in the data directory, so the mount must allow
+        // execution.
         Layout::Own => mount::noexec(nearest),
         Layout::Image => None,
         Layout::System { .. } => {
@@ -72,8 +74,8 @@ fn hindrance(paths: &NodePaths, nearest: &Path) -> Option<String> {
                     system::ACCOUNT
                 ));
             }
-            // A deployment makes the directories that it creates accessible, and the default
-            // location too.
+            // Skip the data directory and its default parent (`system::STATE`), because a
+            // deployment makes both accessible.
             let above = nearest.ancestors().skip(usize::from(nearest == paths.directory));
             let above = above.filter(|path| *path != Path::new(system::STATE));
             let closed = above.into_iter().find(|path| !may_enter(path, account))?;
@@ -82,8 +84,10 @@ fn hindrance(paths: &NodePaths, nearest: &Path) -> Option<String> {
     }
 }
 
-/// Whether the nodes' account may enter a directory. This asks the kernel, which knows more than
-/// the mode; for an account that is not there yet, only the mode tells.
+/// Returns whether `account`, which runs the nodes, may enter the directory `path`.
+///
+/// As root, this runs `test -x` as that account, because the kernel checks more than the mode bits.
+/// Without root, or if the account does not exist yet, only the mode bits are checked.
 fn may_enter(path: &Path, account: Option<Account>) -> bool {
     match account {
         Some(Account { user, group }) if rustix::process::geteuid().is_root() => {

@@ -1,7 +1,7 @@
-//! How much room a disk has, and how fast it makes blocks durable.
+//! Measures a disk's free space and fsync latency for `paxos-ctl check`.
 //!
-//! A scratch file is written and removed again. If the process is killed, the next check removes
-//! it.
+//! The measurement writes a scratch file and then removes it. If the process is killed first, a
+//! later check removes the file.
 
 use crate::controller::host::probed::{Disk, Syncs};
 use crate::transport::pki::no_follow::Confined;
@@ -13,32 +13,34 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// Blocks that are written and made durable, one by one. Of two hundred, the 99th percentile is the
-/// third slowest, which one hiccup does not make.
+/// The number of blocks to write and sync, one at a time. With 200 samples, the 99th percentile is
+/// the third slowest, so a single outlier does not affect it.
 const SYNCS: usize = 200;
 
-/// As much as a small batch of the log.
+/// The size of each write, which is similar to a small batch of write-ahead log records.
 const BLOCK_BYTES: usize = 4096;
 
-/// A disk that is not through by then is slow enough to be judged.
+/// The time limit for the measurement. If a disk needs longer, the samples taken so far already
+/// show that it is slow.
 const SYNC_LIMIT: Duration = Duration::from_secs(2);
 
-/// A check's file that was not written to for this long belongs to no running check, even on a disk
-/// that hangs now and then.
+/// A scratch file is considered abandoned if it has not been modified for this long. The value
+/// allows for a disk that stalls occasionally.
 const SCRATCH_IS_LEFT: Duration = Duration::from_secs(600);
 
-/// The content of the blocks: not zeros, which a file system may skip.
+/// The byte that fills each block. It is not zero because a file system may skip writing zeros.
 const PATTERN: u8 = 0x5a;
 
 impl Disk {
-    /// Examines an existing directory. Its speed is measured only if `is_usable`.
+    /// Examines the disk that holds `directory`, which must exist. Measures fsync latency only if
+    /// `is_usable` is true.
     pub(crate) fn of(directory: PathBuf, is_usable: bool) -> io::Result<Disk> {
         let measured = is_usable.then(|| measure(&directory).map_err(|error| error.to_string()));
         let found = statvfs(&directory)?;
         Ok(Disk {
             at: directory,
             free_bytes: found.f_bavail.saturating_mul(found.f_frsize),
-            // A file system without a table of files reports that it has no places.
+            // A file system without a fixed inode table reports a total of 0 inodes.
             free_files: (found.f_files > 0).then_some(found.f_favail),
             syncs: measured,
         })
@@ -53,7 +55,7 @@ struct Scratch {
     directory: Confined,
 }
 
-/// The prefix of its name; 16 hexadecimal digits follow.
+/// The prefix of a scratch file's name. The rest of the name is 16 hexadecimal digits.
 const SCRATCH: &str = ".paxos-check-";
 
 impl Scratch {
@@ -72,7 +74,7 @@ impl Drop for Scratch {
     }
 }
 
-/// Removes the files that checks left in a directory and have not written to for `age`.
+/// Removes the scratch files in `directory` that have not been modified for at least `age`.
 pub(crate) fn forget_scratch(directory: &Confined, age: Duration) {
     let is_ours = |name: &str| {
         let number = name.strip_prefix(SCRATCH).unwrap_or_default();
@@ -80,11 +82,11 @@ pub(crate) fn forget_scratch(directory: &Confined, age: Duration) {
     };
     let is_old = |name: &str| -> io::Result<bool> {
         let written = directory.file(name)?.metadata()?.modified()?;
-        // A time in the future counts as now; it will pass.
+        // Treat a modification time in the future as an age of zero.
         Ok(written.elapsed().unwrap_or_default() >= age)
     };
     for path in directory.names().unwrap_or_default() {
-        // A file that cannot be removed costs its space and no more.
+        // Ignore errors, because a leftover file only wastes disk space.
         if let Some(name) = path.to_str().filter(|name| is_ours(name))
             && is_old(name).unwrap_or(false)
         {
@@ -93,7 +95,8 @@ pub(crate) fn forget_scratch(directory: &Confined, age: Duration) {
     }
 }
 
-/// Writes over blocks that are there already, as the log does, and makes each durable.
+/// Measures fsync latency. Like the write-ahead log, it overwrites preallocated blocks and syncs
+/// after each write.
 fn measure(directory: &Path) -> io::Result<Syncs> {
     let scratch = Scratch::create(directory)?;
     scratch.file.write_all_at(&vec![0; SYNCS * BLOCK_BYTES], 0)?;
@@ -112,7 +115,7 @@ fn measure(directory: &Path) -> io::Result<Syncs> {
     Ok(summary(took))
 }
 
-/// At least one.
+/// Summarises latency samples, given in microseconds. `took` must not be empty.
 fn summary(mut took: Vec<u64>) -> Syncs {
     took.sort_unstable();
     let rank = (took.len() * 99).div_ceil(100).max(1);

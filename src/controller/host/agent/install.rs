@@ -1,4 +1,4 @@
-//! Puts a node's files on this host: its keys, its settings and its executable.
+//! Installs a node's keys, settings and executable on this host.
 
 use super::local::failed;
 use crate::controller::host::error::HostError;
@@ -16,7 +16,8 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Makes the node's directory, and what must be there before it.
+/// Creates and opens the node's data directory. For a system-wide installation, it first creates
+/// the service account and the shared directories.
 fn prepare(paths: &NodePaths) -> Result<Confined, HostError> {
     if !matches!(paths.layout, Layout::System { .. }) {
         let made = private_directory(&paths.directory).and_then(|()| paths.open());
@@ -27,12 +28,12 @@ fn prepare(paths: &NodePaths) -> Result<Confined, HostError> {
     failed(paths, format!("take {}", paths.directory.display()), taken)
 }
 
-/// Makes a directory that only its owner enters, with those above it that are missing.
+/// Creates a directory and its missing parents, accessible only to their owner.
 pub(super) fn private_directory(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
 
-/// The directory of its keys, in its own.
+/// Opens the keys directory inside the node's data directory, creating both if necessary.
 fn keys(paths: &NodePaths) -> Result<Confined, HostError> {
     let made = prepare(paths)?.make_folder(names::KEYS);
     failed(paths, format!("make {}", paths.path(names::KEYS).display()), made)
@@ -52,8 +53,11 @@ pub(crate) fn settle_node_key(paths: &NodePaths) -> Result<(), HostError> {
     failed(paths, "keep its next key only", node_key::settle(&keys(paths)?))
 }
 
-/// A file among the keys that gives its room to a trust bundle, so that a revocation reaches a node
-/// whose disk is full. The node keeps a second copy of the bundle.
+/// A placeholder file that reserves space in the keys directory.
+///
+/// If the disk is full, the file is deleted to make space for a new trust bundle (the CA keys and
+/// revocations), so that revocations still reach the node. The space must also hold the node's own
+/// second copy of the bundle.
 const RESERVE: &str = ".reserve";
 const RESERVE_BYTES: usize = 256 << 10;
 
@@ -65,7 +69,7 @@ pub(super) fn keep_reserve(paths: &NodePaths) {
     }
 }
 
-/// Writes a file whole.
+/// Atomically writes the node's file `name`.
 pub(crate) fn receive(
     paths: &NodePaths,
     name: &str,
@@ -81,7 +85,7 @@ pub(crate) fn receive(
         let folder = match above.strip_prefix(&paths.directory).map(Path::to_str) {
             Ok(Some("")) => directory,
             Ok(below) => directory.make_folder(below.unwrap_or_default())?,
-            // Where only root writes.
+            // The file is outside the data directory, in a directory that only root can write to.
             Err(_elsewhere) => Confined::open(above)?.owned_by(directory.owner()),
         };
         let mut written = folder.write(file, bytes, mode);
@@ -97,8 +101,12 @@ pub(crate) fn receive(
     failed(paths, format!("write {name}"), write())
 }
 
-/// Refuses a certificate of the node that is not valid by the clock of this host, unless it has
-/// expired and takes the place of no valid one.
+/// Rejects a node certificate that, according to this host's clock:
+///
+/// * is not valid yet, or
+/// * has expired and would replace a valid certificate.
+///
+/// Files other than the node's certificates are always accepted.
 fn must_be_valid_here(paths: &NodePaths, name: &str, bytes: &[u8]) -> Result<(), HostError> {
     if ![HOST_CERTIFICATE, PEER_CERTIFICATE].iter().any(|file| name == in_keys(file)) {
         return Ok(());
@@ -119,7 +127,8 @@ fn must_be_valid_here(paths: &NodePaths, name: &str, bytes: &[u8]) -> Result<(),
     Err(HostError::new(paths, format!("write {name}"), reason, hint))
 }
 
-/// Adds a part to a file that only the node's account may read.
+/// Appends a chunk to a file that only the node's account may read. An `offset` of 0 starts a new
+/// file.
 pub(crate) fn receive_part(
     paths: &NodePaths,
     name: &str,
@@ -143,7 +152,7 @@ pub(crate) fn receive_part(
     failed(paths, format!("write {name}"), write())
 }
 
-/// Copies an executable from a file of this machine, and reports the progress.
+/// Installs the local file `source` as the node's executable, and reports progress to `watched`.
 pub(crate) fn receive_executable(
     paths: &NodePaths,
     source: &Path,
@@ -176,7 +185,8 @@ pub(crate) fn receive_executable(
     failed(paths, format!("copy {} to {}", source.display(), target.display()), copy())
 }
 
-/// Makes an executable that is already on the host the node's program.
+/// Makes `executable`, which is already on the host, the current version of a system-wide
+/// installation.
 pub(crate) fn adopt(paths: &NodePaths, executable: &Path) -> Result<(), HostError> {
     if paths.layout == Layout::Own {
         return Ok(());
@@ -184,7 +194,7 @@ pub(crate) fn adopt(paths: &NodePaths, executable: &Path) -> Result<(), HostErro
     failed(paths, "make it the current version", system::adopt(executable))
 }
 
-/// Checks that programs can be executed in the directory of the node's program.
+/// Fails if the node's binary would be on a file system that is mounted with `noexec`.
 pub(super) fn must_run(paths: &NodePaths, what: &str) -> Result<(), HostError> {
     let directory = paths.directory.ancestors().find(|path| path.is_dir());
     match directory.and_then(mount::noexec) {

@@ -1,8 +1,11 @@
-//! Starts, stops and removes a node on this host, and has it reload its keys.
+//! Starts, stops and removes a node on this host, and signals the node to reload its keys.
 //!
-//! The host decides what supervises a node. A local node is a background process of the user who
-//! runs the controller, and is not restarted. On a host over SSH it is a unit if the host has
-//! [`systemd`] and we are root; otherwise it runs under our own small supervisor.
+//! How a node is supervised depends on its host:
+//!
+//! * On the controller's machine, the node is a background process of the current user and is not
+//!   restarted.
+//! * On a host reached over SSH, the node runs as a unit if the host has [`systemd`] and this
+//!   process is root. Otherwise it runs under the supervisor built into the `paxos` binary.
 
 use super::background::Daemon;
 use super::disk::forget_scratch;
@@ -24,18 +27,19 @@ use std::path::PathBuf;
 use std::time::Duration;
 use std::{fs, io};
 
-/// How long a node may take to hand its leadership over and end. A leadership transfer takes
-/// milliseconds, the last fsync of a bad disk seconds.
+/// How long a node may take to transfer its leadership and exit. The transfer takes milliseconds,
+/// but the final fsync can take seconds on a slow disk.
 pub const STOP_LIMIT: Duration = Duration::from_secs(20);
 
-/// How long the kernel may take to end a process; one that hangs in a dead disk outlives even this.
+/// How long to wait for a process to exit after SIGKILL. A process that is blocked on a failed disk
+/// can take longer.
 const KILL_LIMIT: Duration = Duration::from_secs(10);
 
-/// How long a node that is just starting may take until it handles SIGHUP: that is the first thing
-/// it does.
+/// How long to wait for a starting node to install its SIGHUP handler, which is the first thing a
+/// node does.
 const HANGUP_LIMIT: Duration = Duration::from_secs(2);
 
-/// How often it is looked at.
+/// The polling interval while waiting for the SIGHUP handler.
 const HANGUP_LOOK_EVERY: Duration = Duration::from_millis(10);
 
 impl Service for NodePaths {
@@ -50,7 +54,8 @@ impl Service for NodePaths {
 
     fn install_unit(&self, systemd: &Systemd) -> io::Result<bool> {
         let Some(cluster) = cluster_of(self) else { return Ok(false) };
-        // Not by the link: see the module `unit`.
+        // Use the binary's real path instead of the symlink to the current version. The `unit`
+        // module explains why.
         let (executable, directory, listen) = (&system::current()?, &self.directory, &self.listen);
         systemd.install(&systemd::Service { cluster, directory, listen, executable })
     }
@@ -62,15 +67,16 @@ impl Service for NodePaths {
     fn daemon(&self) -> io::Result<Daemon> {
         let account = system::account_of(&self.layout)?.or_else(|| ownership::runs_as(self));
         if let Some((cluster, account)) = cluster_of(self).zip(account) {
-            // Without it the node still serves the cluster, as on a host whose /run is read-only.
+            // This lets the host's Unix accounts connect to the node locally. Ignore a failure (for
+            // example, a read-only `/run`), because the node can still serve the cluster.
             let _only_for_accounts = system::open_to_accounts(cluster, account);
         }
         Ok(Daemon {
             output: self.open()?.owned_by(account).append(names::OUTPUT)?,
             executable: match self.layout {
                 Layout::Own | Layout::Image => self.executable(),
-                // Not the link: a node changes its version when the operator restarts it, and not
-                // when its supervisor does.
+                // Resolve the symlink to the current version now. A node should change version only
+                // when the operator restarts it, and not when its supervisor does.
                 Layout::System { .. } => system::current()?,
             },
             arguments: vec!["node".into(), "--config".into(), self.path(names::SETTINGS).into()],
@@ -82,18 +88,19 @@ impl Service for NodePaths {
     }
 }
 
-/// The cluster of a node in the system's directories.
+/// Returns the node's cluster name if the node is installed system-wide, and `None` otherwise.
 fn cluster_of(paths: &NodePaths) -> Option<&str> {
     let Layout::System { cluster } = &paths.layout else { return None };
     Some(cluster)
 }
 
-/// Whether a node is a unit of this machine's systemd, or will be.
+/// Returns whether the node runs, or will run, as a systemd unit.
 pub(crate) fn is_unit(paths: &NodePaths) -> bool {
     paths.unit().is_some()
 }
 
-/// Like [`failed`], with a hint at the unit if the node has one.
+/// Converts an error like [`failed`]. If the node has a systemd unit, the hint suggests `systemctl`
+/// and `journalctl`.
 fn failed_unit<T>(paths: &NodePaths, what: &str, result: io::Result<T>) -> Result<T, HostError> {
     failed(paths, what, result).map_err(|error| {
         let Some((_, unit)) = paths.unit() else { return error };
@@ -102,7 +109,7 @@ fn failed_unit<T>(paths: &NodePaths, what: &str, result: io::Result<T>) -> Resul
     })
 }
 
-/// Starts the node, and gives its pid.
+/// Starts the node and returns its pid.
 pub(crate) fn start(paths: &NodePaths) -> Result<u32, HostError> {
     must_run(paths, "start it")?;
     failed(paths, "note what it is started with", started::note(paths))?;
@@ -112,12 +119,12 @@ pub(crate) fn start(paths: &NodePaths) -> Result<u32, HostError> {
     failed_unit(paths, "start it", service::start(paths))
 }
 
-/// Ends the node's process, and waits for that.
+/// Stops or kills the node's process and waits for it to exit.
 pub(crate) fn halt(paths: &NodePaths, how: Halt) -> Result<Halted, HostError> {
     let identity = paths.identity();
     let (found, signal, limit) = match how {
         Halt::Gently => (identity.find(), Signal::TERM, STOP_LIMIT),
-        // Like a crash: what supervises the node starts it again.
+        // Simulate a crash: kill only the node, so that its supervisor restarts it.
         Halt::AtOnce => (identity.find_beneath(), Signal::KILL, KILL_LIMIT),
     };
     let told = how == Halt::Gently && failed_unit(paths, "stop it", service::begin_stop(paths))?;
@@ -143,7 +150,8 @@ pub(crate) fn halt(paths: &NodePaths, how: Halt) -> Result<Halted, HostError> {
     Ok(if gone { Halted::Stopped(pid) } else { Halted::StillRunning(pid) })
 }
 
-/// Signals the node to reload its keys. Returns its pid if it runs.
+/// Sends SIGHUP so that the node reloads its keys. Returns the pid, or `None` if the node is not
+/// running.
 pub(crate) fn reload(paths: &NodePaths) -> Result<Option<u32>, HostError> {
     let identity = paths.identity();
     let Some(pid) = identity.find().filter(|_| !started::waits(paths)) else { return Ok(None) };
@@ -172,8 +180,8 @@ pub(crate) fn reload(paths: &NodePaths) -> Result<Option<u32>, HostError> {
     }
 }
 
-/// Ends the node and its supervisor, and removes the node's files. Gives what was left because it
-/// is not a node's.
+/// Stops the node and its supervisor, and removes the node's files. Returns the paths that were
+/// kept because they do not belong to the node.
 pub(crate) fn remove(paths: &NodePaths) -> Result<Vec<PathBuf>, HostError> {
     failed_unit(paths, "take its unit away", service::remove_unit(paths))?;
     failed(paths, "end what still runs of it", service::kill(paths, KILL_LIMIT))?;
@@ -184,7 +192,8 @@ pub(crate) fn remove(paths: &NodePaths) -> Result<Vec<PathBuf>, HostError> {
     let left = failed(paths, format!("remove {}", paths.directory.display()), removed)?;
     let Some(cluster) = cluster_of(paths) else { return Ok(left) };
     system::close_to_accounts(cluster);
-    // The settings last: they are what says that the cluster is still there.
+    // Remove the settings file last, because its presence marks the cluster as installed on this
+    // host.
     for name in [names::STARTED, names::LOCK, names::SETTINGS] {
         let path = paths.path(name);
         let removed = unless_missing(fs::remove_file(&path));

@@ -1,8 +1,11 @@
-//! This machine as a host: for the controller, and for its agent on a host over ssh.
+//! Executes the controller's calls on this machine.
 //!
-//! [`look`] tells what is there of a node, [`install`] puts files there, and [`lifecycle`] starts
-//! and ends its process. What belongs to others is not touched: no process that is not the node's
-//! (see [`process`](crate::controller::host::process)), no file that a node does not make.
+//! The controller uses this module directly for local nodes. On a remote host it is used by the
+//! agent, a helper process that the controller starts over SSH.
+//!
+//! [`look`] inspects a node, [`install`] writes its files, and [`lifecycle`] starts and stops it.
+//! They touch only the node's own files and processes. See
+//! [`process`](crate::controller::host::process) for how those processes are identified.
 
 use super::ownership::{self, give_back};
 use super::remains::{SURVEY, survey};
@@ -22,9 +25,9 @@ use std::path::Path;
 /// The host on which this process runs.
 #[derive(Debug, Default)]
 pub struct LocalHost {
-    /// The locks that this program holds.
+    /// The host locks that this process holds to exclude other controllers.
     pub locks: Locks,
-    /// Gets the progress of copying an executable.
+    /// Receives progress reports while an executable is copied.
     pub watched: Watched,
 }
 
@@ -101,7 +104,7 @@ impl Host for LocalHost {
     }
 }
 
-/// The answer to what has no other result.
+/// Returns the response for a call that has no return value.
 fn done((): ()) -> Answer {
     Answer::Done
 }
@@ -120,7 +123,7 @@ impl LocalHost {
     /// Renews the lock on a node's host.
     ///
     /// # Errors
-    /// When another controller has it by now.
+    /// Fails if another controller has taken over the lock.
     pub(crate) fn renew(&self, paths: &NodePaths) -> Result<(), HostError> {
         let path = paths.path(names::LOCK);
         let renewed = self.locks.renew(&path);
@@ -141,7 +144,8 @@ impl LocalHost {
     }
 }
 
-/// The result of something done with files or processes of this machine; its error with what to do.
+/// Converts the error of a local file or process operation into a `HostError` with a hint for the
+/// operator. `what` describes the operation.
 pub(crate) fn failed<T, E: Error + 'static>(
     paths: &NodePaths,
     what: impl Into<String>,
@@ -232,20 +236,21 @@ mod tests {
         assert!(host().remove(&paths).unwrap().is_empty(), "twice is fine");
     }
 
-    /// The result of something that must not hang.
+    /// Runs `act` and returns its result. Panics if `act` hangs.
     fn soon<T: Send + 'static>(act: impl FnOnce() -> T + Send + 'static) -> T {
         let (sender, came) = std::sync::mpsc::sync_channel(1);
         std::thread::spawn(move || sender.send(act()));
         came.recv_timeout(Duration::from_secs(10)).expect("it hangs")
     }
 
-    /// All that is looked at on a host, or done there without a process.
+    /// Runs the host operations that need no node process, and returns the name and result of each.
     fn looks_and_works(paths: &NodePaths) -> Vec<(&'static str, Result<String, HostError>)> {
         let host = host();
         let files = ["keys/bundle".to_owned()];
         let wanted = Wanted { executable: None, files: &files };
         let (lines, key) = (host.log_tail(paths, 9), host.ensure_node_key(paths, "n1"));
-        // Otherwise it would start a process, and fail only then.
+        // Call `start` only if the log is not a regular file. Otherwise it would try to spawn a
+        // process.
         let log = fs::symlink_metadata(paths.path(names::OUTPUT));
         let start = if log.is_ok_and(|log| !log.is_file()) {
             host.start(paths).map(|pid| pid.to_string())
@@ -296,7 +301,7 @@ mod tests {
             std::os::unix::fs::symlink(&secret, paths.path(name)).unwrap();
             for (what, came) in looks_and_works(&paths) {
                 let told = came.unwrap_or_else(|error| error.to_string());
-                // The debug form of bytes, and of text.
+                // The secret could appear as text or as the `Debug` output of its bytes.
                 for form in ["root:x", "114, 111, 111, 116"] {
                     assert!(!told.contains(form), "{what} reads {name}: {told}");
                 }

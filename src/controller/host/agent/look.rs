@@ -25,10 +25,11 @@ use std::time::Duration;
 /// How long a node may take to report its status.
 const STATUS_LIMIT: Duration = Duration::from_secs(2);
 
-/// How far from its end a log is read for its last lines.
+/// The maximum number of bytes to read from the end of a node's log files.
 const TAIL_BYTES_MAX: u64 = 4 << 20;
 
-/// Everything there, with the bytes of these files, and its executable against the wanted one.
+/// Returns the node's state on this host, including the contents of `files`. If `wanted` is given,
+/// the node's executable is compared with that checksum.
 pub(crate) fn find(
     paths: &NodePaths,
     files: &[String],
@@ -67,7 +68,8 @@ pub(crate) fn find(
     };
     let held = match running {
         None => held(&paths.listen, &paths.node),
-        // Only if its settings were asked for, as by a plan.
+        // For a running node, ports are checked only if `files` includes its settings file, as it
+        // does when planning a deployment.
         Some(_) => listens_on(paths, settings_at.and_then(|at| files[at].as_deref()))
             .map_or_else(Vec::new, |now| held_elsewhere(&paths.listen, &now, &paths.node)),
     };
@@ -87,20 +89,23 @@ pub(crate) fn find(
     })
 }
 
-/// The addresses that a running node is to listen on after a restart, and this host lacks.
+/// Returns the new listen addresses of a running node that this host does not have. The node could
+/// not bind them after a restart.
 pub(super) fn missing_addresses(paths: &NodePaths) -> Vec<String> {
     let settings = paths.read(names::SETTINGS).ok().flatten();
     let now = listens_on(paths, settings.as_deref()).filter(|_| paths.identity().find().is_some());
     now.map_or_else(Vec::new, |now| missing(&paths.listen, &now))
 }
 
-/// Where a node with these settings listens. None in a pod, which gets its address from Kubernetes.
+/// Returns the listen addresses in `settings`. Returns `None` for a pod, which gets its address
+/// from Kubernetes.
 fn listens_on(paths: &NodePaths, settings: Option<&[u8]>) -> Option<Vec<String>> {
     let settings = settings.filter(|_| paths.layout != Layout::Image)?;
     Some(Loaded::parse(settings, &Environment::default()).ok()?.settings.listen)
 }
 
-/// Nothing instead of an error, for a file that is hidden because the node runs as another user.
+/// Replaces a permission error with the default value if the node runs as another user, whose files
+/// this process cannot read.
 fn unless_hidden<T: Default>(read: io::Result<T>, other_user: Option<&String>) -> io::Result<T> {
     match read {
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied && other_user.is_some() => {
@@ -110,7 +115,7 @@ fn unless_hidden<T: Default>(read: io::Result<T>, other_user: Option<&String>) -
     }
 }
 
-/// The node's status, as its own JSON.
+/// Queries the node's status over its local socket and returns the JSON response.
 pub(crate) fn status(paths: &NodePaths) -> Result<String, HostError> {
     let ask = || -> Result<String, Box<dyn Error>> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -125,7 +130,7 @@ pub(crate) fn status(paths: &NodePaths) -> Result<String, HostError> {
     })
 }
 
-/// The last lines of the node's output, from its log file and the rotated ones.
+/// Returns the last `lines` lines of the node's output, from the current and the rotated log files.
 pub(crate) fn log_tail(paths: &NodePaths, lines: usize) -> Result<Vec<String>, HostError> {
     let open = |name: &str| paths.open().and_then(|directory| directory.file(name));
     let read = unless_missing(open(names::OUTPUT)).and_then(|log| {
@@ -136,7 +141,7 @@ pub(crate) fn log_tail(paths: &NodePaths, lines: usize) -> Result<Vec<String>, H
     failed(paths, format!("read {}", paths.path(names::OUTPUT).display()), read)
 }
 
-/// The last lines of a text, whose last line may lack its end.
+/// Returns the last `lines` lines of `text`. The final newline is optional.
 pub(crate) fn last_lines(text: impl BufRead, lines: usize) -> io::Result<Vec<String>> {
     let mut last = VecDeque::new();
     for line in text.split(b'\n') {

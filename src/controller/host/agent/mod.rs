@@ -1,17 +1,21 @@
-//! The code that runs on the host of a node or a sidecar, and serves the controller's calls.
+//! The agent: a helper process that runs on the host of a node or a sidecar and executes the
+//! controller's calls.
 //!
-//! Only the controller starts the agent, over SSH, as the login account or as root. It does not
-//! authenticate its caller: anyone who can start it can do the same without it. It exits when its
-//! standard input closes, and leaves only the nodes running.
+//! The controller starts the agent over SSH, as the login account or as root. The agent does not
+//! authenticate its caller, because anyone who can start it already has the same permissions. It
+//! exits when its standard input closes; the nodes that it started keep running.
 //!
-//! * [`local`] answers each call on this machine; the controller also uses it directly.
-//! * `look` reports what is there, `ports` which process holds a port, and [`remains`] what the log
-//!   of a stopped node contains.
-//! * `install` writes files, and `ownership` gives files that root created to the right user.
-//! * [`lifecycle`] starts and stops a node. `service` runs it, like a sidecar, under [`systemd`] or
-//!   in the [`background`].
-//! * For `paxos-ctl check`, `probe` measures the host, with its `directory` and `disk`, and
-//!   `trial_login` logs in at the `test_listener` of other hosts.
+//! * [`local`] executes each call on this machine. The controller also uses it directly for local
+//!   nodes.
+//! * `look` inspects a node's files and process.
+//! * `ports` finds the process that holds a port.
+//! * [`remains`] summarises the write-ahead log of a stopped node.
+//! * `install` writes files, and `ownership` corrects the owner of files that root created.
+//! * [`lifecycle`] starts and stops a node.
+//! * `service` runs a node or a sidecar under [`systemd`] or in the [`background`].
+//! * `probe`, `directory` and `disk` measure the host for `paxos-ctl check`.
+//! * `trial_login` and `test_listener` test SSH connections between hosts, also for
+//!   `paxos-ctl check`.
 
 pub mod background;
 pub(crate) mod directory;
@@ -43,12 +47,13 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 
 pub use super::protocol::AGENT;
 
-/// Answers calls until there are no more.
+/// Reads calls from `input` and writes the responses to `output`, until `input` is closed.
 ///
 /// # Errors
-/// When the input is not a call, or the output is closed.
+/// Fails if the input is not a valid call, or if the output is closed.
 pub fn serve(mut input: impl Read, mut output: impl Write) -> io::Result<()> {
-    // Each file gets the mode that it is made with, whatever umask the login or sudo set.
+    // Override the umask of the login shell or sudo, so that files get the mode requested at
+    // creation.
     rustix::process::umask(Mode::WGRP | Mode::WOTH);
     write_frame(&mut output, &Hello { protocol: PROTOCOL, version: Build::own().version.clone() })?;
     let agent = Agent::default();
@@ -78,8 +83,11 @@ struct Agent {
 }
 
 impl Agent {
-    /// Renews the locks during a call, when the controller cannot. Between calls only the
-    /// controller does: it may be gone although its connection still looks open.
+    /// Renews the host locks while a call is in progress, because the controller cannot send
+    /// renewals then.
+    ///
+    /// Between calls, renewal is left to the controller. This lets the locks expire if the
+    /// controller has died but its connection still appears open.
     fn keep_renewing(&self, ended: Receiver<()>) {
         while let Err(RecvTimeoutError::Timeout) = ended.recv_timeout(RENEW_EVERY) {
             if self.works.load(Ordering::Relaxed) {
@@ -88,7 +96,8 @@ impl Agent {
         }
     }
 
-    /// Refuses changes by a controller that has lost the host's lock to another.
+    /// Executes a call. Rejects a call that changes the host if another controller has taken over
+    /// the host lock.
     fn answer(&self, call: Call) -> Result<Answer, HostError> {
         if call.is_change() {
             self.host.renew(&call.subject().0)?;

@@ -1,12 +1,11 @@
-//! Gives a user the files that root makes in their directory.
+//! Keeps an unprivileged user's cluster usable after `paxos-ctl` has run under `sudo`.
 //!
-//! With `sudo` a command acts as root on the cluster of a plain user. Files that root left there,
-//! and nodes that run as root, would be out of that user's reach from then on. So root starts such
-//! a node as the owner of its directory, and gives the owner what it made there.
+//! The user could not manage files or node processes that belong to root. So root starts such a
+//! node as the owner of its data directory, and transfers the files that it created to that owner.
 //!
-//! What must never happen: root changes the owner of a file that has a second hard link or is
-//! behind a symbolic link. So only directories and regular files with one link are changed, through
-//! an open descriptor.
+//! Security invariant: root must never change the owner of a file that has a second hard link or is
+//! reached through a symlink. So only directories and regular files with a single link are changed,
+//! always through an open file descriptor.
 
 use crate::controller::host::process::user_of;
 use crate::controller::host::system::{home_of, user_name};
@@ -17,11 +16,11 @@ use std::os::unix::fs::{MetadataExt, chown, fchown};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-/// The greatest depth of files in a node's directory or in the keys directory.
+/// The maximum nesting depth of files in a node's data directory or in the keys directory.
 const DEPTH_MAX: usize = 3;
 
-/// The owner of a directory in which this program works as root. None if this program is not root,
-/// if root owns the directory, or if the one above it has another owner.
+/// Returns the unprivileged owner of `directory`. Returns `None` if this process is not root, if
+/// root owns the directory, or if the parent directory has a different owner.
 fn owner_of(directory: &Path) -> Option<Account> {
     if !rustix::process::geteuid().is_root() {
         return None;
@@ -33,19 +32,19 @@ fn owner_of(directory: &Path) -> Option<Account> {
     (above.uid() == found.uid()).then_some(account)
 }
 
-/// The account as which root starts a node in a user's directory. None for ports below 1024, which
-/// need root.
+/// Returns the account that root should run the node as, which is the owner of the data directory.
+/// Returns `None` if the node listens on a port below 1024, because that requires root.
 pub(super) fn runs_as(paths: &NodePaths) -> Option<Account> {
     let low = paths.listen.iter().any(|address| is_low_port(address));
     owner_of(&paths.directory).filter(|_| !low)
 }
 
-/// Gives the owner of a directory those of the named entries that are root's.
+/// Recursively transfers the root-owned entries among `names` to the owner of `directory`.
 pub(crate) fn give_back(directory: &Path, names: &[&str]) {
     let Some(owner) = owner_of(directory) else { return };
     let Ok(folder) = Confined::open_own(directory) else { return };
     for name in names {
-        // A command that needs a file which stays root's reports that.
+        // Ignore errors. If a later command cannot access the file, that command reports it.
         let _left = give(&folder, name, owner, DEPTH_MAX);
     }
 }
@@ -68,7 +67,8 @@ fn give(folder: &Confined, name: &str, owner: Account, depth: usize) -> io::Resu
     if found.uid() == 0 && found.nlink() == 1 { fchown(&file, user, group) } else { Ok(()) }
 }
 
-/// The user that a process runs as, if this program may not signal it.
+/// Returns the name of the user who runs `pid`, but only if this process lacks permission to signal
+/// `pid`.
 pub(crate) fn other_user(pid: u32) -> Option<String> {
     let me = rustix::process::geteuid();
     let other = user_of(pid).filter(|user| !me.is_root() && *user != me.as_raw());
@@ -79,7 +79,7 @@ pub(crate) fn this_user() -> String {
     user_name(rustix::process::geteuid().as_raw())
 }
 
-/// The hint for a node's file that may not be accessed.
+/// Returns a hint on how to fix a permission error on one of the node's files.
 pub(crate) fn hint(paths: &NodePaths) -> Option<String> {
     if rustix::process::geteuid().is_root() || paths.layout != Layout::Own {
         return None;
@@ -102,12 +102,12 @@ pub(crate) fn hint(paths: &NodePaths) -> Option<String> {
     })
 }
 
-/// The home of the user whose directory this is.
+/// Returns the home directory of the user who owns `directory`.
 pub(crate) fn home_of_owner(directory: &Path) -> Option<PathBuf> {
     home_of(fs::metadata(directory).ok()?.uid())
 }
 
-/// The owner of a directory, if it can be looked at.
+/// Returns the name of the user who owns `directory`, or `None` if its metadata cannot be read.
 pub(crate) fn user_of_directory(directory: &Path) -> Option<String> {
     fs::metadata(directory).ok().map(|found| user_name(found.uid()))
 }

@@ -1,8 +1,8 @@
-//! Addresses of this machine that another process has, and whether that is a node of paxos.
+//! Finds the processes that hold a node's listen addresses, and detects whether they are other
+//! `paxos` nodes.
 //!
-//! Every user can see which user listens on a port, and with which arguments a process was started.
-//! So a node is recognised even if it runs as another account, or was started from another home
-//! directory.
+//! Any user can see which user listens on a port, and the arguments of every process. So a node is
+//! recognised even if it runs as another account or was started from another home directory.
 
 use crate::controller::host::found::{OtherNode, PortHolder};
 use crate::controller::host::process;
@@ -14,7 +14,7 @@ use std::io::{self, ErrorKind};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 
-/// The addresses that a node cannot bind because another process holds them.
+/// Returns the addresses in `listen` that are already in use, with the process that holds each.
 pub(crate) fn held(listen: &[String], node: &str) -> Vec<PortHolder> {
     let in_use = |address: &SocketAddr| match TcpListener::bind(address) {
         Err(error) if error.kind() == ErrorKind::AddrInUse => true,
@@ -33,15 +33,17 @@ pub(crate) fn held(listen: &[String], node: &str) -> Vec<PortHolder> {
     found.collect()
 }
 
-/// The held ports among those that a running node is to move to. `now` is where it listens.
+/// Returns the port conflicts that a running node would have after moving from its current
+/// addresses (`now`) to `listen`.
 pub(super) fn held_elsewhere(listen: &[String], now: &[String], node: &str) -> Vec<PortHolder> {
     let port = |text: &String| text.rsplit_once(':').map(|(_, port)| port.to_owned());
-    // On its present ports the node itself is the holder.
+    // Skip the node's current ports, which the node itself holds.
     let other_ports = listen.iter().filter(|it| now.iter().all(|old| port(old) != port(it)));
     held(&other_ports.cloned().collect::<Vec<_>>(), node)
 }
 
-/// The addresses that a running node is to move to, and that this machine does not have.
+/// Returns the addresses in `listen` that this machine does not have. The node's current addresses
+/// (`now`) are not checked.
 pub(super) fn missing(listen: &[String], now: &[String]) -> Vec<String> {
     let is_missing = |address: &SocketAddr| {
         let bound = TcpListener::bind((address.ip(), 0));
@@ -52,7 +54,8 @@ pub(super) fn missing(listen: &[String], now: &[String]) -> Vec<String> {
     new.filter(is_missing).map(|address| address.to_string()).collect()
 }
 
-/// No name is looked up but `localhost`, which every machine has: a lookup may take long.
+/// Parses `ip:port` or `localhost:port`. Returns `None` for other host names, because resolving
+/// them may be slow.
 fn address_of(text: &str) -> Option<SocketAddr> {
     let local = || {
         let port = text.strip_prefix("localhost:")?.parse().ok()?;
@@ -61,7 +64,9 @@ fn address_of(text: &str) -> Option<SocketAddr> {
     text.parse().ok().or_else(local)
 }
 
-/// The node of this name that listens on the port as another user, whose open files are hidden.
+/// Finds a node named `node` that runs as the user who listens on `port`, and returns its pid and
+/// process name. This is the fallback for another user's process, whose file descriptors cannot be
+/// read.
 fn hidden(port: u16, node: &str) -> Option<(u32, String)> {
     let users: Vec<u32> = listening(port).into_iter().map(|(_, user)| user).collect();
     let is_it = |pid: &u32| {
@@ -73,18 +78,20 @@ fn hidden(port: u16, node: &str) -> Option<(u32, String)> {
     Some((pid, process::name_of(pid)))
 }
 
-/// The node of paxos that a process is, if it is one.
+/// Describes the node that runs as process `pid`, or returns `None` if the process is not a node.
 fn node_of(pid: u32) -> Option<OtherNode> {
     let settings = process::settings_of(pid)?;
     let (cluster, name) = named(&settings)?;
-    // Its directory now; if that is hidden, the directory of its settings when it was started.
+    // The data directory is the process's working directory. If that cannot be read, use the parent
+    // of the settings file on its command line.
     let directory = fs::read_link(format!("/proc/{pid}/cwd")).ok().filter(|path| path.is_dir());
     let directory = directory.or_else(|| settings.parent().map(Path::to_owned))?;
     let user = process::user_of(pid).map(user_name)?;
     Some(OtherNode { cluster, name, directory, user })
 }
 
-/// The process that listens on the port of a TCP address, if we may see it: pid and name.
+/// Returns the pid and name of the process that listens on the port of `address`, if its file
+/// descriptors can be read.
 fn listener(address: SocketAddr) -> Option<(u32, String)> {
     let inodes = listening(address.port());
     let wanted: Vec<PathBuf> =
@@ -99,7 +106,7 @@ fn listener(address: SocketAddr) -> Option<(u32, String)> {
     None
 }
 
-/// Every socket that listens on a port: its inode, and the number of its user.
+/// Returns the inode and the owner's UID of every socket that listens on `port`.
 fn listening(port: u16) -> Vec<(u64, u32)> {
     let mut found = Vec::new();
     for table in ["/proc/net/tcp", "/proc/net/tcp6"] {
@@ -109,7 +116,8 @@ fn listening(port: u16) -> Vec<(u64, u32)> {
     found
 }
 
-/// Inode and user of a socket that listens on the port, from a line of the kernel's table.
+/// Parses a line of `/proc/net/tcp` or `/proc/net/tcp6`. Returns the socket's inode and UID if it
+/// listens on `port`.
 fn listening_socket(line: &str, port: u16) -> Option<(u64, u32)> {
     const LISTEN: &str = "0A";
     let fields: Vec<&str> = line.split_whitespace().collect();
@@ -128,19 +136,20 @@ pub(crate) struct SettingsOwner {
 }
 
 impl SettingsOwner {
-    /// The node that these settings are of, if they are of one.
+    /// Reads the node's identity from the contents of a settings file. Returns `None` if they are
+    /// missing or invalid.
     pub fn of(settings: Option<&[u8]>) -> Option<SettingsOwner> {
         serde_saphyr::from_str(std::str::from_utf8(settings?).ok()?).ok()
     }
 
-    /// The other node that these settings are of, if they are of one.
+    /// Returns the node name in `settings` if it differs from `node`.
     pub fn other_than(node: &str, settings: Option<&[u8]>) -> Option<String> {
         Some(SettingsOwner::of(settings)?.node).filter(|owner| owner != node)
     }
 }
 
-/// Cluster and name of the node with these settings; from the path of the file if it may not be
-/// read.
+/// Returns the cluster name and node name from a settings file. If the file cannot be read, derives
+/// them from its path.
 fn named(settings: &Path) -> Option<(String, String)> {
     let read = no_follow::read(settings).ok();
     if let Some(SettingsOwner { cluster, node, .. }) = SettingsOwner::of(read.as_deref()) {
@@ -167,7 +176,8 @@ mod tests {
         let by_name = format!("localhost:{}", socket.local_addr().unwrap().port());
         assert_eq!(held(&[by_name], "n1").len(), 1);
         drop(socket);
-        // A process that another test starts has the socket, too, until its program begins.
+        // Retry, because a child process forked by another test shares the socket until it calls
+        // `exec`.
         let free = |_| held(std::slice::from_ref(&address), "n1").is_empty();
         assert!((0..1000).any(free), "the port is free");
     }

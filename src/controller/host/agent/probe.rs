@@ -1,12 +1,12 @@
 //! Measures this host for `paxos-ctl check`.
 //!
-//! Facts only; what they mean is for [`machine`](crate::controller::tools::check::machine). Nothing
-//! is changed, but for a file that is written for a moment to see how fast the
-//! [`disk`](super::disk) is.
+//! This module only collects the measurements;
+//! [`machine`](crate::controller::tools::check::machine) evaluates them. The only change to the
+//! host is a temporary file for measuring the [`disk`](super::disk).
 //!
-//! The cost: some two hundred small syncs on that disk, for two seconds at most, which a node that
-//! runs there feels like so many writes more. A disk that hangs in one of them is given up by the
-//! controller, as is any call.
+//! The disk measurement performs about 200 small fsyncs, for at most two seconds. For a node on the
+//! same disk, this load is similar to 200 extra writes. If an fsync hangs, the controller's usual
+//! call timeout applies.
 
 use super::directory::nearest;
 use super::lifecycle::is_unit;
@@ -21,10 +21,10 @@ use rustix::process::{Resource, getrlimit};
 use std::fs;
 use std::process::Command;
 
-/// The pid of the systemd that runs a host.
+/// The pid of systemd when it is the init system.
 const SYSTEMD: u32 = 1;
 
-/// Looks at this machine as the host of a node. Fails when something of the node's is there and
+/// Measures this machine as the host of the given node. Fails if one of the node's files exists but
 /// cannot be read.
 pub(crate) fn probe(paths: &NodePaths) -> Result<Probed, HostError> {
     let came = wall_clock();
@@ -53,22 +53,25 @@ pub(crate) fn probe(paths: &NodePaths) -> Result<Probed, HostError> {
     })
 }
 
-/// The memory that the node can have. In a pod the agent has the node's limit.
+/// Returns the memory available to the node, in bytes. In a pod, this process has the same memory
+/// limit as the node.
 fn memory(paths: &NodePaths) -> Option<u64> {
     let of_host = fs::read_to_string("/proc/meminfo").ok().and_then(|text| available(&text));
     let of_pod = Environment::of_process().memory.filter(|_| paths.layout == Layout::Image);
     of_host.into_iter().chain(of_pod).min()
 }
 
-/// The memory that is available without swapping, from `/proc/meminfo`.
+/// Parses `/proc/meminfo` and returns the number of bytes available without swapping.
 fn available(text: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix("MemAvailable:"))?;
     let kibibytes: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
     kibibytes.checked_mul(1024)
 }
 
-/// How many files the node may have open: the limit of its process, if it runs; that of the unit,
-/// if it will be one of systemd; otherwise that of this process. None is no limit.
+/// Returns the node's limit on open files, or `None` if it is unlimited.
+///
+/// For a running node, the limit is read from its process. Otherwise the result is the limit that
+/// the node would inherit from its systemd unit or from this process.
 fn open_files_of(paths: &NodePaths, running: Option<u32>) -> Option<u64> {
     match running.and_then(limits_of) {
         Some(limits) => limits.at_first,
@@ -77,13 +80,14 @@ fn open_files_of(paths: &NodePaths, running: Option<u32>) -> Option<u64> {
     }
 }
 
-/// The unit's limit, capped by systemd's own hard limit, which it cannot exceed in a container.
+/// Returns the unit's limit on open files, capped at the hard limit of the systemd process. In a
+/// container, systemd cannot exceed that hard limit.
 fn unit_open_files(of_systemd: Option<Limits>) -> u64 {
     let most = of_systemd.and_then(|limits| limits.at_most).unwrap_or(u64::MAX);
     most.min(unit::FILES_MAX.into())
 }
 
-/// The soft and hard limits on open files; none means unlimited.
+/// The soft (`at_first`) and hard (`at_most`) limits on open files. `None` means unlimited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Limits {
     at_first: Option<u64>,
@@ -104,7 +108,7 @@ fn open_files(text: &str) -> Option<Limits> {
     Some(Limits { at_first: numbers.next()??, at_most: numbers.next()?? })
 }
 
-/// The C library that programs here are linked with.
+/// Returns the name of the host's C library, including the version for glibc.
 fn libc() -> Option<String> {
     let output = Command::new("getconf").arg("GNU_LIBC_VERSION").output();
     if let Ok(output) = output

@@ -1,8 +1,9 @@
-//! Reads the log of a stopped node, so that a recovery can choose among survivors.
+//! Summarises the write-ahead log of a stopped node, so that disaster recovery can choose among the
+//! surviving nodes.
 //!
-//! The node's own program reads it on its host, whole and without changing anything, and with no
-//! more rights than the node's: the account that wrote a log can read it. That takes as long as the
-//! node's start would.
+//! The node's own binary reads the whole log in a child process, without changing it. The child
+//! runs as the node's account, which wrote the log and so needs no extra permissions. Reading takes
+//! about as long as starting the node.
 
 use crate::controller::host::error::HostError;
 use crate::controller::host::reach::pipe::{Complaints, Inlet};
@@ -17,22 +18,24 @@ use std::time::{Duration, Instant};
 
 pub use crate::controller::host::remains::{Remains, VOTES_BYTES_MAX};
 
-/// The hidden word that makes the program read the log of the node with these settings.
+/// The hidden subcommand that summarises a node's write-ahead log. Its argument is the node's
+/// settings file.
 pub const SURVEY: &str = "survey-log";
 
-/// The same for the cluster version on its disk.
+/// The hidden subcommand that reads the cluster version from a node's disk.
 pub(crate) const SURVEY_VERSION: &str = "survey-version";
 
-/// How long the program may read a log: as long as a node in a pod may when it starts.
+/// The time limit for reading a log. It equals the startup time allowed for a node in a pod.
 const READ_LIMIT: Duration = Duration::from_secs(30 * 60);
 
-/// How long to wait for the end of a program that was killed: a disk that hangs holds it up.
+/// How long to wait for the child process to exit after killing it. A hung disk can delay the exit.
 const END_LIMIT: Duration = Duration::from_secs(5);
 
-/// Between two looks whether it has ended.
+/// The polling interval while waiting for the child process to exit.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
-/// Runs the node's program with one of these words, to read its disk.
+/// Runs the node's binary with the subcommand `word` (`SURVEY` or `SURVEY_VERSION`) and decodes its
+/// output.
 pub(crate) fn survey<T: DeserializeOwned>(paths: &NodePaths, word: &str) -> Result<T, HostError> {
     let failed = |reason: String| {
         let hint = format!(
@@ -47,7 +50,7 @@ pub(crate) fn survey<T: DeserializeOwned>(paths: &NodePaths, word: &str) -> Resu
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let account = system::account_of(&paths.layout).map_err(|error| failed(error.to_string()))?;
     if let Some(account) = account {
-        // Where its account may enter.
+        // Use a working directory that the node's account may enter.
         command.current_dir(&paths.directory).uid(account.user).gid(account.group);
     }
     let child = command.spawn().map_err(|error| {
@@ -56,7 +59,7 @@ pub(crate) fn survey<T: DeserializeOwned>(paths: &NodePaths, word: &str) -> Resu
     answer(child, READ_LIMIT).map_err(failed)
 }
 
-/// Waits this long for the program's answer, then kills it.
+/// Waits up to `limit` for the child's response, and then kills the child.
 fn answer<T: DeserializeOwned>(mut child: Child, limit: Duration) -> Result<T, String> {
     let (Some(output), Some(errors)) = (child.stdout.take(), child.stderr.take()) else {
         return Err("its program has no pipes".to_owned());
@@ -67,7 +70,8 @@ fn answer<T: DeserializeOwned>(mut child: Child, limit: Duration) -> Result<T, S
     if told.is_err() {
         complaints.finish();
     }
-    // It has sent its answer. Kill it, because its account may be compromised and keep it running.
+    // Kill the child even if it responded. If the node's account is compromised, the child might
+    // never exit.
     let _ended_already = child.kill();
     let _ended_or_hangs = poll_until(END_LIMIT, LOOK_EVERY, || child.try_wait());
     told.map_err(|error| match complaints.text() {

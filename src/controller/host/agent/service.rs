@@ -1,5 +1,7 @@
-//! The one way to run a node or a sidecar on this host: as a unit where root installs it and
-//! systemd runs, otherwise in the background.
+//! Starts and stops a service (a node or a sidecar) on this host.
+//!
+//! The service runs as a systemd unit if root installed it on a host with systemd. Otherwise it
+//! runs as a background process.
 
 use super::background::Daemon;
 use super::lifecycle::STOP_LIMIT;
@@ -9,25 +11,26 @@ use rustix::process::Signal;
 use std::io;
 use std::time::Duration;
 
-/// What differs between a node and a sidecar.
+/// The operations that differ between a node and a sidecar.
 pub(crate) trait Service {
-    /// How its process is recognised.
+    /// Returns the data that identifies the service's process.
     fn identity(&self) -> Identity;
 
-    /// The systemd that is to run it, and the name of its unit.
+    /// Returns the host's systemd and the unit's name, or `None` if the service does not run as a
+    /// unit.
     fn unit(&self) -> Option<(Systemd, String)>;
 
-    /// Writes the files of its unit, and says whether they changed.
+    /// Writes the unit files and returns whether they changed.
     fn install_unit(&self, systemd: &Systemd) -> io::Result<bool>;
 
-    /// Stops and disables its unit, and removes those files.
+    /// Stops and disables the unit, and removes the unit files.
     fn remove_unit(&self, systemd: &Systemd) -> io::Result<()>;
 
-    /// Prepares its start without systemd.
+    /// Prepares the command that starts the service without systemd.
     fn daemon(&self) -> io::Result<Daemon>;
 }
 
-/// Returns the pid.
+/// Starts the service and returns its pid.
 pub(crate) fn start(service: &impl Service) -> io::Result<u32> {
     match service.unit() {
         Some((systemd, name)) => {
@@ -37,13 +40,17 @@ pub(crate) fn start(service: &impl Service) -> io::Result<u32> {
     }
 }
 
-/// Tells its unit to stop, and says whether there was anything to stop. A process may run outside
-/// of the unit, and the unit may wait for a restart without a process.
+/// Requests that systemd stop the service's unit, without waiting. Returns whether the unit was
+/// active.
+///
+/// The result does not show whether a process is running: a process may run outside the unit, and a
+/// unit that is waiting to restart has no process.
 pub(crate) fn begin_stop(service: &impl Service) -> io::Result<bool> {
     service.unit().map_or(Ok(false), |(systemd, name)| systemd.begin_stop(&name))
 }
 
-/// Asks it to end and waits; then kills what is left, its supervisor too.
+/// Stops the service gracefully and waits for it to exit. Then kills any remaining processes,
+/// including the supervisor.
 pub(crate) fn stop(service: &impl Service) -> io::Result<()> {
     if let Some((systemd, name)) = service.unit() {
         systemd.stop_unit(&name)?;
@@ -57,13 +64,13 @@ pub(crate) fn stop(service: &impl Service) -> io::Result<()> {
     kill(service, STOP_LIMIT)
 }
 
-/// Kills its processes, and a supervisor that would start it again.
+/// Kills the service's processes, including any supervisor that would restart them.
 pub(crate) fn kill(service: &impl Service, limit: Duration) -> io::Result<()> {
     let is_gone = service.identity().end_all(limit)?;
     if is_gone { Ok(()) } else { Err(io::ErrorKind::TimedOut.into()) }
 }
 
-/// Takes its unit away, if it has one.
+/// Removes the service's systemd unit, if it has one.
 pub(crate) fn remove_unit(service: &impl Service) -> io::Result<()> {
     service.unit().map_or(Ok(()), |(systemd, _)| service.remove_unit(&systemd))
 }

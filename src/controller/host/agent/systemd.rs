@@ -1,13 +1,13 @@
-//! A node as a unit of systemd: installed when it differs, started, stopped, and taken away.
+//! Installs, starts, stops and removes the systemd units of nodes and sidecars.
 //!
-//! All is done through `systemctl`, with commands that a person can repeat. They never wait for a
-//! job of systemd's (`--no-block`), because a node may take minutes until it listens, and the
-//! controller has time limits of its own: it polls the unit instead. Units that do not begin as
-//! ours do belong to others, and are not touched.
+//! This module uses ordinary `systemctl` commands that an operator can repeat. It passes
+//! `--no-block` and polls the unit's state, because a node may take minutes to start listening and
+//! the controller has its own timeouts. A unit file is changed only if it begins with the marker
+//! comment that `paxos-ctl` writes.
 //!
-//! The process itself is found and signalled as every other node's, by what it runs (see
-//! [`Identity`]). So a look at a host needs no `systemctl`, and a node that an older version
-//! started without a unit is stopped as well.
+//! The node's process is found by its executable and arguments, just as without systemd (see
+//! [`Identity`]). So inspecting a host does not need `systemctl`, and a node that an older version
+//! started without a unit can still be stopped.
 
 use super::lifecycle::STOP_LIMIT;
 use crate::controller::host::process::Identity;
@@ -20,35 +20,35 @@ use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 use std::{fs, io};
 
-/// This directory is there if systemd runs the host; see sd_booted(3).
+/// This directory exists if the host was booted with systemd. See sd_booted(3).
 const BOOTED: &str = "/run/systemd/system";
 
-/// The directory of the administrator's units, and of ours.
+/// The directory in which the unit files are installed.
 const UNITS: &str = "/etc/systemd/system";
 
-/// The program that asks systemd.
 const SYSTEMCTL: &str = "systemctl";
 
-/// How long one question may take. Loading all units of a large host anew takes seconds; a systemd
-/// that hangs would keep the controller waiting for minutes.
+/// The timeout for one `systemctl` command. `daemon-reload` takes seconds on a large host, but a
+/// hung systemd would otherwise block the controller for minutes.
 const ASK_LIMIT: Duration = Duration::from_secs(30);
 
-/// How long systemd may take to start a process. What the process does then does not count.
+/// How long systemd may take to spawn a process. This excludes the process's own initialisation.
 const START_LIMIT: Duration = Duration::from_secs(15);
 
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
-/// From this exit status on, systemd could not start the program; see systemd.exec(5).
+/// An exit status of this value or higher means that systemd could not execute the binary. See
+/// systemd.exec(5).
 const STATUS_OF_SYSTEMD: u32 = 200;
 
 /// The properties that are read from a unit.
 const PROPERTIES: &str = "ActiveState,SubState,UnitFileState,NeedDaemonReload,InvocationID,\
                           MainPID,ExecMainPID,ExecMainCode,ExecMainStatus";
 
-/// `ExecMainCode` of a process that ended by itself (`CLD_EXITED`).
+/// The `ExecMainCode` of a process that exited without being killed (`CLD_EXITED`).
 const EXITED: u32 = 1;
 
-/// The systemd of a host.
+/// A handle for managing the host's systemd units.
 #[derive(Debug, Clone)]
 pub struct Systemd {
     systemctl: PathBuf,
@@ -56,15 +56,15 @@ pub struct Systemd {
     links: PathBuf,
 }
 
-/// What systemd reports of a unit.
+/// The state of a unit, as reported by `systemctl show`.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct UnitState {
     active: String,
     sub: String,
     enabled: bool,
-    /// Whether files changed since it read them.
+    /// Whether the unit files have changed since systemd loaded them.
     stale: bool,
-    /// Differs with each start.
+    /// The invocation ID, which changes each time the unit starts.
     invocation: String,
     pid: u32,
     last_pid: u32,
@@ -72,28 +72,28 @@ struct UnitState {
     last_status: u32,
 }
 
-/// A node that is to run as a unit.
+/// The parameters of a node's systemd unit.
 #[derive(Debug, Clone, Copy)]
 pub struct Service<'a> {
-    /// The unit's instance.
+    /// The cluster name, which is also the unit's instance name.
     pub cluster: &'a str,
     /// The node's data directory.
     pub directory: &'a Path,
-    /// Addresses that it binds.
+    /// The node's listen addresses.
     pub listen: &'a [String],
-    /// The real path of the version to run, not a link.
+    /// The path of the binary to run, with symlinks resolved.
     pub executable: &'a Path,
 }
 
 impl Systemd {
-    /// The one that runs this host, if one does.
+    /// Returns the host's systemd, or `None` if the host was not booted with systemd.
     pub fn running() -> Option<Systemd> {
         let booted = fs::symlink_metadata(BOOTED).is_ok_and(|found| found.is_dir());
         booted.then(|| Systemd::new(SYSTEMCTL, UNITS, SETTINGS))
     }
 
-    /// A systemd with this `systemctl`, this directory of units, and this directory of links to
-    /// versions.
+    /// Creates a handle that uses the given `systemctl` binary. Unit files go in the directory
+    /// `units`, and each cluster's symlink to its binary goes in `links`.
     pub fn new(
         systemctl: impl Into<PathBuf>,
         units: impl Into<PathBuf>,
@@ -102,22 +102,23 @@ impl Systemd {
         Systemd { systemctl: systemctl.into(), units: units.into(), links: links.into() }
     }
 
-    /// Installs a unit that is this one text, and says whether it changed.
+    /// Installs a unit that consists of a single file, and returns whether the file changed.
     pub(crate) fn install_unit(&self, name: &str, text: &str) -> io::Result<bool> {
         write_ours(&self.units.join(name), text)
     }
 
-    /// The text of such a unit. An error if paxos-ctl did not write it.
+    /// Returns the contents of the unit file `name`, if it exists. Fails if `paxos-ctl` did not
+    /// write it.
     pub(crate) fn unit_text(&self, name: &str) -> io::Result<Option<String>> {
         read_ours(&self.units.join(name))
     }
 
-    /// Stops such a unit if it is there, and waits for its end.
+    /// Stops the single-file unit `name`, if it is installed, and waits until it has stopped.
     pub(crate) fn stop_unit(&self, name: &str) -> io::Result<()> {
         self.unit_text(name)?.map_or(Ok(()), |_text| self.stop_and_wait(name).map(drop))
     }
 
-    /// Stops, disables and deletes such a unit if it is there.
+    /// Stops, disables and deletes the single-file unit `name`, if it is installed.
     pub(crate) fn remove_unit(&self, name: &str) -> io::Result<()> {
         if self.unit_text(name)?.is_none() {
             return Ok(());
@@ -133,8 +134,10 @@ impl Systemd {
         self.ask(&["daemon-reload"]).map(drop)
     }
 
-    /// Has the unit start with the host from now on, starts it, and returns the pid once that
-    /// process is ours. Also that of one that has ended again by then, for its log says why.
+    /// Enables and starts the unit, and returns the pid once the process matches `identity`.
+    ///
+    /// The pid is also returned if the process has already exited, because the caller can find the
+    /// reason in the service's log.
     pub(crate) fn launch(&self, name: &str, changed: bool, identity: &Identity) -> io::Result<u32> {
         let before = self.show(name)?;
         if changed || before.stale {
@@ -149,7 +152,7 @@ impl Systemd {
             if state.pid != 0 && identity.is_process(state.pid) {
                 return Ok(Some(state.pid));
             }
-            // Before the new start, these values are about the last one.
+            // Until the invocation ID changes, the state describes the unit's previous run.
             let ended = state.invocation != before.invocation && state.has_ended();
             ended.then(|| state.last_pid()).transpose()
         };
@@ -159,7 +162,8 @@ impl Systemd {
         })
     }
 
-    /// Does not wait. Says whether there was a process to stop, or the wait before the next one.
+    /// Requests that the unit stop, without waiting. Returns whether the unit was running or
+    /// waiting to restart.
     pub(crate) fn begin_stop(&self, name: &str) -> io::Result<bool> {
         if self.show(name)?.is_over() {
             return Ok(false);
@@ -176,11 +180,11 @@ impl Systemd {
         })
     }
 
-    /// Takes away what is the cluster's alone, once nothing of it runs.
+    /// Stops and disables the cluster's unit, and removes its drop-in and the symlink to its
+    /// binary. Keeps the unit template, which all clusters share.
     ///
     /// # Errors
-    /// When the unit does not stop, systemd cannot be asked or refuses, or a file cannot be
-    /// removed.
+    /// Fails if the unit does not stop, a `systemctl` command fails, or a file cannot be removed.
     pub fn forget(&self, cluster: &str) -> io::Result<()> {
         let name = unit::name(cluster);
         if self.stop_and_wait(&name)?.enabled {
@@ -188,7 +192,7 @@ impl Systemd {
         }
         let folder = self.units.join(unit::drop_in_folder(cluster));
         if remove_ours(&folder.join(unit::DROP_IN))? {
-            // The operator's own drop-ins may be left.
+            // The directory may still contain the operator's own drop-ins.
             let _not_empty = fs::remove_dir(&folder);
             self.ask(&["daemon-reload"])?;
         }
@@ -196,10 +200,10 @@ impl Systemd {
         unless_missing(fs::remove_file(link)).map(|_removed| ())
     }
 
-    /// Takes the template away, once no cluster has a node here.
+    /// Removes the unit template. Call this only when no cluster has a node on this host.
     ///
     /// # Errors
-    /// As [`Systemd::forget`].
+    /// The same as for [`Systemd::forget`].
     pub fn remove_template(&self) -> io::Result<()> {
         if remove_ours(&self.units.join(unit::TEMPLATE))? {
             self.ask(&["daemon-reload"])?;
@@ -207,8 +211,8 @@ impl Systemd {
         Ok(())
     }
 
-    /// Installs the unit and the link to the version. Says whether the unit changed; the link does
-    /// not count.
+    /// Installs a node's unit files and the symlink to its binary. Returns whether the unit files
+    /// changed.
     pub(crate) fn install(&self, service: &Service<'_>) -> io::Result<bool> {
         let mut changed = write_ours(&self.units.join(unit::TEMPLATE), &unit::template())?;
         let folder = self.units.join(unit::drop_in_folder(service.cluster));
@@ -232,18 +236,19 @@ impl Systemd {
         Ok(UnitState::parse(&text))
     }
 
-    /// Runs systemctl and returns its output. It is killed if it takes too long, and quoted if it
-    /// fails.
+    /// Runs `systemctl` and returns its standard output. Kills the command on a timeout. If the
+    /// command fails, the error includes its standard error.
     fn ask(&self, words: &[&str]) -> io::Result<String> {
         let asked = format!("systemctl {}", words.join(" "));
         let mut command = Command::new(&self.systemctl);
-        // Its messages are quoted in ours, so they must be in English.
+        // Force English, because our error messages quote the output of `systemctl`.
         command.args(words).arg("--no-ask-password").env("LC_ALL", "C");
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().map_err(|error| {
             io::Error::new(error.kind(), format!("cannot run {asked}: {error}"))
         })?;
-        // Its output is a few lines, which fit into a pipe, so it is read after the end.
+        // The output is short enough to fit in the pipe buffer, so it can be read after the command
+        // exits.
         if poll_until(ASK_LIMIT, LOOK_EVERY, || child.try_wait())?.is_none() {
             let _ended_already = child.kill();
             let _status = child.wait();
@@ -263,7 +268,7 @@ impl Systemd {
 }
 
 impl UnitState {
-    /// From the lines that `systemctl show` prints. What is not among them is as in a unit that was
+    /// Parses the output of `systemctl show`. Missing properties get the values of a unit that was
     /// never started.
     fn parse(text: &str) -> UnitState {
         let mut state = UnitState::default();
@@ -285,17 +290,17 @@ impl UnitState {
         state
     }
 
-    /// Whether nothing runs and nothing will.
+    /// Returns whether the unit has stopped and will not be restarted.
     fn is_over(&self) -> bool {
         matches!(self.active.as_str(), "" | "inactive" | "failed")
     }
 
-    /// Whether the process ended; another may follow.
+    /// Returns whether the unit's process has exited, even if systemd will restart it.
     fn has_ended(&self) -> bool {
         self.is_over() || self.sub.starts_with("auto-restart")
     }
 
-    /// The process that ended.
+    /// Returns the pid of the process that exited. Fails if systemd could not execute the binary.
     fn last_pid(&self) -> io::Result<u32> {
         let by_systemd = self.last_code == EXITED && self.last_status >= STATUS_OF_SYSTEMD;
         if by_systemd || self.last_pid == 0 {
@@ -309,17 +314,18 @@ impl UnitState {
     }
 }
 
-/// Writes a text of ours unless it is there already. Says whether it was written.
+/// Writes a unit file unless it already contains `text`, and returns whether it was written.
+/// Refuses to overwrite a file that `paxos-ctl` did not write.
 fn write_ours(path: &Path, text: &str) -> io::Result<bool> {
     match read_ours(path)? {
         Some(old) if old == text => Ok(false),
-        // On a full disk a node starts under the template that it had.
+        // If the disk is full, keep the old template so that the node can still start.
         Some(_) if path.ends_with(unit::TEMPLATE) => write_if_room(path, text.as_bytes(), 0o644),
         _ => write_file(path, text.as_bytes(), 0o644).map(|()| true).map_err(io::Error::other),
     }
 }
 
-/// Removes a text of ours. Says whether there was one.
+/// Removes a unit file that `paxos-ctl` wrote, and returns whether it existed.
 fn remove_ours(path: &Path) -> io::Result<bool> {
     let is_there = read_ours(path)?.is_some();
     if is_there {
@@ -328,7 +334,7 @@ fn remove_ours(path: &Path) -> io::Result<bool> {
     Ok(is_there)
 }
 
-/// The text of a file that paxos-ctl wrote; an error for any other file.
+/// Reads a unit file, if it exists. Fails if `paxos-ctl` did not write it.
 fn read_ours(path: &Path) -> io::Result<Option<String>> {
     let text = unless_missing(fs::read_to_string(path))?;
     if text.as_ref().is_some_and(|text| !text.starts_with(unit::MARK)) {
@@ -344,8 +350,8 @@ mod tests {
     use rustix::process::{Pid, Signal, kill_process};
     use std::cell::Cell;
 
-    /// Stands for systemctl: notes what it is asked, shows what is in a file, and does on `start`
-    /// what is in another.
+    /// A fake `systemctl` that records its arguments. `show` prints the `.state` file, and `start`
+    /// runs the `.start` script.
     const FAKE: &str = r#"#!/bin/sh
 echo "$*" | sed "s/ --no-ask-password//" >> "$0.calls"
 case "$1" in
@@ -375,8 +381,9 @@ esac
         fn new() -> FakeSystemd {
             let folder = tempfile::tempdir().unwrap();
             let path = |name: &str| folder.path().join(name);
-            // By another process: what is open for writing here may be so in one that another test
-            // forks, and cannot be executed then.
+            // Copy executables in a child process. If this process opened one for writing, a child
+            // forked by another test could inherit the descriptor, and executing the file would
+            // fail.
             let paths = |source: &Path, name: &str| {
                 let mut install = Command::new("install");
                 let placed = install.args(["-m", "755"]).arg(source).arg(path(name)).status();
@@ -413,7 +420,7 @@ esac
             fs::write(self.path("systemctl.start"), script).unwrap();
         }
 
-        /// The commands since the last call, except those that only read.
+        /// Returns the `systemctl` commands that ran since the last call, except `show`.
         fn asked(&self) -> Vec<String> {
             let path = self.path("systemctl.calls");
             let text = fs::read_to_string(&path).unwrap_or_default();
@@ -431,7 +438,7 @@ esac
         }
     }
 
-    /// Starts what stands for the node, and says so.
+    /// A start script that launches a fake node and writes its pid to the unit's state.
     const RUNS: &str = "\"${0%/*}/paxos\" 600 >/dev/null 2>&1 &
 printf 'ActiveState=activating\nInvocationID=2\nUnitFileState=enabled\nMainPID=%s\n' $! \
     > \"$0.state\"";

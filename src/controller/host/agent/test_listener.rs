@@ -1,11 +1,14 @@
-//! Listens on a node's addresses before the node exists: the node's own SSH server, with keys that
-//! were created for this check.
+//! A temporary SSH server that lets `paxos-ctl check` test a node's addresses before the node is
+//! deployed. It is the same server that nodes use, with throwaway keys.
 //!
-//! What must never happen: a test listener runs something for a client (clients have no rights, and
-//! their requests are dropped unread); it outlives its purpose (it ends when it is dismissed, with
-//! its process, and after [`LISTEN_LIMIT`]).
+//! Invariants:
 //!
-//! The cost: one thread on each host, and a port that is open for some seconds.
+//! * The listener never executes anything for a client. Clients have no permissions, and their
+//!   requests are dropped unread.
+//! * The listener never stays open indefinitely. It stops on the controller's request, when its
+//!   process exits, or after [`LISTEN_LIMIT`].
+//!
+//! The cost is one thread on each host, and a port that is open for a few seconds.
 
 use super::trial_login::event_loop;
 use crate::controller::host::NodePaths;
@@ -33,15 +36,14 @@ use std::thread::JoinHandle;
 use std::time::{Duration, UNIX_EPOCH};
 use tokio_util::sync::CancellationToken;
 
-/// How long a test listener listens at most, if the controller cannot dismiss it.
+/// The maximum lifetime of a test listener, in case the controller fails to stop it.
 pub const LISTEN_LIMIT: Duration = Duration::from_secs(60);
 
-/// How long a test listener may take until it listens: a name among its addresses is looked up
-/// first.
+/// How long a test listener may take to bind its addresses, including host name resolution.
 const BIND_LIMIT: Duration = Duration::from_secs(10);
 
-/// A test listener's certificates are valid for a hundred years around 2020: whether the clocks
-/// agree is checked separately.
+/// The validity period of a test listener's certificates: 100 years from 1970. This makes the test
+/// independent of clock skew, which is checked separately.
 const VALID_FOR: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
 /// Drops all messages and requests to a test listener.
@@ -61,7 +63,7 @@ impl Sessions for Nobody {
     }
 }
 
-/// Listens in a node's place, until it is dropped.
+/// An SSH server that listens on a node's addresses until it is dropped.
 pub struct TestListener {
     ca: String,
     stop: CancellationToken,
@@ -69,9 +71,10 @@ pub struct TestListener {
 }
 
 impl TestListener {
-    /// Listens on these addresses as a node of this name, and lets clients in that have one of the
-    /// keys with these public lines. Fails when one of the addresses cannot be bound, in the words
-    /// of a node that cannot.
+    /// Starts a listener on the `listen` addresses that identifies itself as `node`. It accepts the
+    /// public keys in `callers`, which are in OpenSSH format.
+    ///
+    /// If an address cannot be bound, this fails with the same message as a real node would.
     pub fn open(
         listen: &[String],
         node: &str,
@@ -90,15 +93,16 @@ impl TestListener {
             Ok(Ok(())) => Ok(test_listener),
             Ok(Err(reason)) => Err(reason),
             Err(_timed_out_or_gone) => {
-                // The thread still looks up a name, and is not waited for. It ends as soon as it is
-                // through.
+                // The thread is still resolving a host name, so detach it. It exits when the lookup
+                // finishes.
                 test_listener.thread = None;
                 Err(format!("it did not listen within {} s", BIND_LIMIT.as_secs()))
             }
         }
     }
 
-    /// The public line of the CA that signed its host certificate.
+    /// Returns the public key, in OpenSSH format, of the CA that signed the listener's host
+    /// certificate.
     pub fn ca(&self) -> &str {
         &self.ca
     }
@@ -107,14 +111,15 @@ impl TestListener {
 impl Drop for TestListener {
     fn drop(&mut self) {
         self.stop.cancel();
-        // The server gives its connections a moment to say goodbye, and no more.
+        // This does not block for long, because the server waits only briefly for its connections
+        // to close.
         if let Some(thread) = self.thread.take() {
             let _nothing_panics_there = thread.join();
         }
     }
 }
 
-/// A server with keys of its own, and the public line of the CA behind them.
+/// Generates throwaway keys. Returns the server options and the CA's public key in OpenSSH format.
 fn options(
     node: &str,
     cluster: &str,
@@ -156,14 +161,14 @@ fn options(
     Ok((options, certify::public_line(signer.public_key())))
 }
 
-/// The thread of a test listener.
+/// Runs the server on the listener's thread, and reports the result of binding through `listens`.
 fn serve(
     listen: &[String],
     options: ServerOptions,
     stop: &CancellationToken,
     listens: &SyncSender<Result<(), String>>,
 ) {
-    // The receiver may have timed out and be gone; then this has no effect.
+    // Ignore a send error, because the receiver may have timed out.
     let say = |word: Result<(), String>| _ = listens.send(word);
     let runtime = match event_loop() {
         Ok(runtime) => runtime,
@@ -184,15 +189,16 @@ fn serve(
     runtime.shutdown_background();
 }
 
-/// The test listeners on this machine, by node. An agent serves one controller, and ends with it.
+/// The running test listeners, by node name. A global is sufficient because this process serves
+/// only one controller and exits with it.
 static LISTENERS: Mutex<BTreeMap<String, TestListener>> = Mutex::new(BTreeMap::new());
 
 fn listeners() -> MutexGuard<'static, BTreeMap<String, TestListener>> {
     LISTENERS.lock().expect("no holder of this lock panics")
 }
 
-/// Starts a test listener in the node's place, and gives the public line of the CA behind its host
-/// certificate.
+/// Starts a test listener on the node's addresses. Returns the public key, in OpenSSH format, of
+/// the CA that signed its host certificate.
 pub(crate) fn listen(
     paths: &NodePaths,
     cluster: &str,
@@ -205,13 +211,13 @@ pub(crate) fn listen(
         HostError::new(paths, "listen for it", reason, hint)
     })?;
     let ca = test_listener.ca().to_owned();
-    // The old listener takes a moment to stop; other callers need not wait for that.
+    // Drop the old listener after releasing the mutex, because stopping it takes a moment.
     let older = listeners().insert(paths.node.clone(), test_listener);
     drop(older);
     Ok(ca)
 }
 
-/// Ends the test listener, if there is one.
+/// Stops the node's test listener, if there is one.
 pub(crate) fn dismiss(paths: &NodePaths) {
     let test_listener = listeners().remove(&paths.node);
     drop(test_listener);

@@ -1,14 +1,16 @@
-//! A login from host to host, tried before nodes run there.
+//! Tests SSH logins between hosts for `paxos-ctl check`.
 //!
-//! On one host a [test listener](super::test_listener) listens where the node is to listen. The
-//! other hosts dial it by the address that nodes will use, check its host certificate and log in. A
-//! network that lets this pass lets nodes pass: it is the same ports, and the same handshake. A
-//! node that runs already is dialled itself, with the keys of the node on the dialling host, if it
-//! has some. After the login it sends more than a full packet, which a wrong MTU loses.
+//! A [test listener](super::test_listener) listens on the address of a node that is not running
+//! yet. The other hosts connect to that address, verify the host certificate and log in. The ports
+//! and the handshake are the same as between real nodes, so a network that passes this test also
+//! works for the cluster.
 //!
-//! What must never happen: a private key leaves the process that made it.
+//! If the target node is already running, the test connects to the node itself, using the keys of
+//! the local node if they are installed. After logging in, the test sends more than a full packet
+//! of data to detect a wrong MTU.
 //!
-//! The cost: a handshake for each pair of hosts and direction.
+//! Private keys never leave this process. The cost is one handshake in each direction for every
+//! pair of hosts.
 
 use crate::controller::host::error::HostError;
 use crate::controller::host::probed::{DIAL_LIMIT, Dial, Dialled, Outcome};
@@ -23,21 +25,22 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
-/// Concurrent dials from one host. A few hundred hosts fit into one call, and no handshake waits
-/// for the processor longer than [`DIAL_LIMIT`].
+/// The maximum number of concurrent connection attempts from one host. It is high enough to test a
+/// few hundred hosts in one call, and low enough that no handshake waits longer than [`DIAL_LIMIT`]
+/// for the CPU.
 const DIALS_AT_ONCE: usize = 32;
 
-/// The least time for large packets to be confirmed after a login.
+/// The minimum time to wait for the peer to acknowledge the large packets of the MTU test.
 const PROBE_LIMIT_MIN: Duration = Duration::from_secs(1);
 
-/// The key with which this process logs in at test listeners. Never written down, never sent.
+/// The private key that this process uses to log in to test listeners. It exists only in memory.
 static CALLER: LazyLock<Result<Arc<PrivateKey>, String>> = LazyLock::new(|| {
     let key = certify::new_key("paxos-ctl check");
     key.map(Arc::new).map_err(|error| error.to_string())
 });
 
-/// The public line of the key with which this process will log in. Fails when no key can be made,
-/// which would be a defect.
+/// Returns the public key, in OpenSSH format, that this process logs in with. Fails only if key
+/// generation fails, which would be a bug.
 pub fn caller() -> Result<String, String> {
     CALLER.clone().map(|key| certify::public_line(key.public_key()))
 }
@@ -71,7 +74,7 @@ pub fn dial_all(paths: &NodePaths, to: &[Dial]) -> Result<Vec<Dialled>, HostErro
         try_one(dial, identity, may_log_in, &settings)
     });
     let dialled = runtime.block_on(stream::iter(dials).buffered(DIALS_AT_ONCE).collect());
-    // A name that is still looked up is not waited for.
+    // Do not wait for host name lookups that are still running.
     runtime.shutdown_background();
     Ok(dialled)
 }
@@ -120,8 +123,8 @@ async fn try_one(
     Dialled { node: to.node.clone(), from, micros, outcome, loses_large_packets }
 }
 
-/// `known` says whether there was a CA to verify the host by, `may_log_in` whether the host should
-/// accept the login.
+/// Classifies a connection error. `known` is true if a CA was available to verify the host, and
+/// `may_log_in` is true if the host was expected to accept the login.
 fn judge(error: &DialError, known: bool, may_log_in: bool) -> Outcome {
     match error {
         DialError::Resolve { source, .. } => Outcome::Unresolved(source.to_string()),
@@ -145,8 +148,8 @@ fn judge(error: &DialError, known: bool, may_log_in: bool) -> Outcome {
     }
 }
 
-/// The address from which this host would connect to that one, by the kernel's routes. Sends
-/// nothing.
+/// Returns the source address that the kernel would use for a connection to `host`. Sends no
+/// packets to `host`.
 async fn source(host: &str, port: u16) -> Option<IpAddr> {
     let looked_up = tokio::time::timeout(DIAL_LIMIT, crate::names::look_up(host, port));
     let address = *looked_up.await.ok()?.ok()?.first()?;
@@ -167,7 +170,7 @@ mod tests {
     use std::io::{Read, Write};
     use std::net::{Shutdown, TcpListener, TcpStream};
 
-    /// An address that was free a moment ago.
+    /// Returns an address that was free a moment ago, and its port.
     fn free_address() -> (String, u16) {
         let socket = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = socket.local_addr().unwrap();
@@ -197,7 +200,8 @@ mod tests {
         dialled[0].clone()
     }
 
-    /// Dials through a proxy that passes nothing on from the first large packet, and calls `then`.
+    /// Dials through a proxy that stops forwarding at the first large packet. At that point the
+    /// proxy calls `then` with the client's connection.
     fn through_narrow_proxy(then: fn(&TcpStream)) -> Dialled {
         let listen = [free_address().0];
         let listener = TestListener::open(&listen, "n2", "c", &[caller().unwrap()]).unwrap();
@@ -254,7 +258,8 @@ mod tests {
         let taken = TestListener::open(listen, "n3", "c", &callers);
         assert!(taken.is_err_and(|reason| reason.contains(&address)), "the port is taken");
         drop(test_listener);
-        // A process that another test starts has the socket, too, until its program begins.
+        // Retry, because a child process forked by another test shares the socket until it calls
+        // `exec`.
         let is_refused = |_| outcome(right.clone()) == Outcome::Refused;
         assert!((0..100).any(is_refused), "{:?}", outcome(right.clone()));
         let again = TestListener::open(listen, "n2", "c", &[]).unwrap();

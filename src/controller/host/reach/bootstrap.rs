@@ -1,13 +1,14 @@
-//! The first exchange with a host: a few lines of POSIX shell that report what machine it is,
-//! receive an executable or give one out, and become the agent.
+//! The POSIX shell script that the controller runs first on an SSH host, and the client for that
+//! script.
 //!
-//! What must never happen: a partial executable is installed, or the shell reads its bytes as
-//! commands.
+//! The script describes the machine, uploads or downloads the `paxos` binary, and finally executes
+//! the binary as the agent (the controller's helper process on the host). It must work before
+//! anything is installed, so it uses only standard tools such as `sh`, `uname`, `id`, `test`, `ls`,
+//! `head`, `tee`, `cut`, `sha256sum`, `mkdir`, `chmod` and `mv`.
 //!
-//! They run before anything of ours is there, so they use only what every Linux has: `sh`, `uname`,
-//! `id`, `test`, `ls`, `head`, `tee`, `cut`, `sha256sum`, `mkdir`, `chmod`, `mv`. An executable
-//! arrives beside its place, is compared with its checksum, and appears there whole; one that is
-//! there already is not sent.
+//! A partial upload must never be installed, and the shell must never interpret uploaded bytes as
+//! commands. An upload goes to a temporary file, is verified against its checksum, and is then
+//! renamed into place. The upload is skipped if the host already has an identical file.
 
 use super::connect_error::{ConnectError, SshEnd};
 use super::login::Login;
@@ -20,32 +21,36 @@ use std::io::{self, ErrorKind, Read, Seek};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// How long it may take until a host has reported what it is: the way there, a bastion, a slow
-/// `sudo`.
+/// The timeout for logging in and receiving the host's description. It allows for network latency,
+/// a bastion and a slow `sudo`.
 const GREETING_LIMIT: Duration = Duration::from_secs(30);
 
-/// How long one of the shell's small answers may take.
+/// The timeout for a one-line response from the script.
 const ANSWER_LIMIT: Duration = Duration::from_secs(30);
 
-/// How long an executable may take to arrive: fifty megabytes at a hundred kilobytes a second.
+/// The timeout for transferring an executable. It allows for 50 MB at 100 kB/s.
 const UPLOAD_LIMIT: Duration = Duration::from_secs(600);
 
-/// Far more than a program has with all its symbols.
+/// The size limit for a downloaded executable. Even a binary with all its symbols is much smaller.
 const FETCHED_BYTES_MAX: usize = 1 << 30;
 
-/// Pieces in which an executable is sent.
+/// The chunk size for uploading an executable.
 const PIECE_BYTES: usize = 256 << 10;
 
-/// Begins the script's output, to set it apart from what a login shell prints before.
+/// The line that marks the start of the script's output. Anything before it comes from the login
+/// shell.
 const GREETING: &str = "paxos-landing 1";
 
-/// What the host runs, as one word between single quotes and on one line: the login shell,
-/// whichever it is, only has to hand it on, so there are no quotes and no line breaks in it (csh
-/// ends a word there), and no exclamation marks, which some expand. [`script`] joins its lines.
-/// `$1` says whether to become root, `$2` is the umask, the others are executables that may be the
-/// agent. What a login shell printed may lack its line break, so the greeting begins with one. The
-/// rest of an executable that did not arrive whole is not one of the script's commands: then the
-/// script ends.
+/// The bootstrap script. `$1` selects whether to use `sudo`, `$2` is the umask, and the remaining
+/// arguments are candidate paths of the agent's executable.
+///
+/// The script is passed through an arbitrary login shell as one single-quoted argument. It
+/// therefore must not contain single quotes, or exclamation marks (which some shells expand). It
+/// also must not contain newlines (which end an argument in csh), so [`script`] joins the lines.
+///
+/// The script prints a newline before its greeting, in case the login shell's own output does not
+/// end with one. After a failed upload the script exits, so that it never reads the remaining bytes
+/// as commands.
 const SCRIPT: &str = r#"
 become=$1; umask "$2"; shift 2;
 say() { printf "%s\n" "$*"; };
@@ -97,12 +102,12 @@ while read -r word size sum path; do
 done
 "#;
 
-/// The script on one line.
+/// Returns the script joined into one line.
 fn script() -> String {
     SCRIPT.lines().map(str::trim).filter(|line| !line.is_empty()).collect::<Vec<_>>().join(" ")
 }
 
-/// The script as a command for whichever login shell the account has.
+/// Returns a command line that runs the script under any login shell.
 fn command_line(becomes_root: bool, private: bool, candidates: &[PathBuf]) -> String {
     let become_root = if becomes_root { "yes" } else { "no" };
     let umask = if private { "077" } else { "022" };
@@ -114,21 +119,21 @@ fn command_line(becomes_root: bool, private: bool, candidates: &[PathBuf]) -> St
     command
 }
 
-/// What a host reports of itself.
+/// The description of a host that the script reports.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Machine {
-    /// Such as `Linux`.
+    /// The operating system, such as `Linux`.
     pub system: String,
-    /// Such as `x86_64` or `aarch64`.
+    /// The CPU architecture, such as `x86_64` or `aarch64`.
     pub architecture: String,
     /// The account that logged in.
     pub user: String,
-    /// Its home directory.
+    /// The login account's home directory.
     pub home: PathBuf,
 }
 
 pub(crate) enum LoginError {
-    /// The sshd had too many logins under way; another try may succeed.
+    /// The sshd had too many logins in progress. A retry may succeed.
     Crowded(ConnectError),
     Failed(ConnectError),
 }
@@ -145,21 +150,23 @@ impl From<LoginError> for ConnectError {
     }
 }
 
-/// A host on which the script waits for a command.
+/// A connection to a host on which the bootstrap script is waiting for a command.
 pub struct Bootstrap {
     ssh: RemoteProcess,
     /// The host's description of itself.
     pub machine: Machine,
-    /// The first of the executables that is there.
+    /// The first candidate executable that exists on the host.
     pub found: Option<PathBuf>,
 }
 
 impl Bootstrap {
-    /// Logs in and looks. `candidates` are executables that may be the agent, the best first; with
-    /// `private` only this user may read what is made.
+    /// Logs in, starts the script and reads the host's description.
+    ///
+    /// `candidates` lists the possible paths of the agent's executable, in order of preference. If
+    /// `private` is true, the script runs with umask 077.
     ///
     /// # Errors
-    /// When the host cannot be reached, rejects the login, or cannot run nodes.
+    /// Fails if the host is unreachable, rejects the login, or cannot run nodes.
     pub(crate) fn log_in(
         login: &Login,
         private: bool,
@@ -217,10 +224,10 @@ impl Bootstrap {
         answer.map_err(|error| self.ssh.explain(&error))
     }
 
-    /// Whether a directory is there, and whether it has a log in it.
+    /// Returns whether `directory` exists, and whether it contains a write-ahead log.
     ///
     /// # Errors
-    /// When the connection is gone, or the directory may not be entered.
+    /// Fails if the connection is lost or the directory is inaccessible.
     pub fn look(&mut self, directory: &Path) -> Result<(bool, bool), ConnectError> {
         let answer = self.ask(&format!("look - - {}", directory.display()))?;
         let (directory, log) = answer.split_once(' ').unwrap_or_default();
@@ -234,11 +241,11 @@ impl Bootstrap {
         Ok((directory == "yes", log == "yes"))
     }
 
-    /// Puts an executable at its path unless it is there already. Calls `sent` meanwhile with the
-    /// number of bytes that are sent, and of all.
+    /// Uploads the executable `source` to `path`, unless an identical file is already there.
+    /// Reports progress by calling `sent` with the bytes sent so far and the total size.
     ///
     /// # Errors
-    /// When it cannot be read here, or not be put there.
+    /// Fails if the file cannot be read locally or cannot be installed on the host.
     pub fn put(
         &mut self,
         source: &Path,
@@ -272,7 +279,8 @@ impl Bootstrap {
             let piece = PIECE_BYTES.min(usize::try_from(left).unwrap_or(PIECE_BYTES));
             file.read_exact(&mut buffer[..piece]).map_err(here)?;
             if self.ssh.send(&buffer[..piece]).is_err() {
-                // The host's answer below says why it reads no more.
+                // The host has stopped reading. Its response, which is read below, gives the
+                // reason.
                 break;
             }
             left -= piece as u64;
@@ -296,7 +304,7 @@ impl Bootstrap {
         }
     }
 
-    /// Copies the executable that was found to a file here, and ends the shell.
+    /// Downloads the executable `self.found` to the local file `to`. The script then exits.
     pub(super) fn get_found(mut self, to: &Path) -> Result<(), ConnectError> {
         let failed = |reason: String| ConnectError::new(reason, "try again");
         let path = self.found.take().ok_or_else(|| failed("there is none".to_owned()))?;
@@ -314,7 +322,8 @@ impl Bootstrap {
         Ok(())
     }
 
-    /// Turns the shell into the agent that this hidden word starts.
+    /// Replaces the script's process with the agent, by running `executable` with the hidden
+    /// subcommand `word`.
     pub(super) fn become_agent(
         mut self,
         executable: &Path,
@@ -330,7 +339,7 @@ impl Bootstrap {
     }
 }
 
-/// The error for an executable that cannot be read on this machine.
+/// Returns the error for an executable that cannot be read on this machine.
 pub(super) fn unreadable(source: &Path, error: &io::Error) -> ConnectError {
     let reason = format!("cannot read {}: {error}", source.display());
     ConnectError::new(reason, "give the path of the program with paxos_binary")
@@ -351,7 +360,7 @@ mod tests {
         assert!(SCRIPT.contains(&greeting));
     }
 
-    /// Tests the shells that are installed here; there is always `sh`.
+    /// Skips any shell that is not installed, except `sh`.
     #[test]
     fn every_login_shell_hands_the_script_on() {
         let path = PathBuf::from("/bin/sh");

@@ -1,15 +1,15 @@
-//! Child processes, above all `ssh`, that a Ctrl-C does not end.
+//! Starts child processes, mainly `ssh`, that survive Ctrl-C.
 //!
-//! A terminal sends SIGINT to its whole foreground group, which would end `ssh` in the middle of a
-//! step. So children start with that signal ignored; this survives `exec`, and the stock client
-//! respects it. A separate process group would also block the signal, but would lose the terminal:
-//! our `ssh` never prompts (see [`login`](super::login)), but the one for a jump host may, and a
-//! security key may need its PIN. In a background group they would be stopped.
+//! A terminal sends SIGINT to the whole foreground process group, which would kill `ssh` in the
+//! middle of a deployment step. So each child is started through a short shell script that ignores
+//! SIGINT. That setting survives `exec`, and OpenSSH respects it.
 //!
-//! What must never happen: a child outlives this program. Each exits when its standard input
-//! closes; [`end_all`] kills them without waiting for that.
+//! A separate process group would also avoid the signal, but a background group is stopped when it
+//! reads from the terminal. The `ssh` that we start never prompts (see [`login`](super::login)),
+//! but the `ssh` for a jump host may, and a security key may need its PIN.
 //!
-//! The cost: a shell that turns into the program at once.
+//! A child must never outlive this process. Each child exits when its standard input closes, and
+//! [`end_all`] kills all children immediately.
 
 use crate::controller::host::wait::poll_until;
 use rustix::process::{Pid, Signal, kill_process};
@@ -19,16 +19,16 @@ use std::process::{Child, Command};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
-/// The script that ignores SIGINT and then executes the program, which inherits that.
+/// A shell script that executes its arguments with SIGINT ignored.
 const DEAF: &str = r#"trap "" INT; exec "$0" "$@""#;
 
-/// The text before the reason in a shell's message that it did not find the program.
+/// The text that precedes the command's name in the shell's "not found" error.
 pub(crate) const NOT_FOUND: &str = "exec: ";
 
-/// How long a program may take to end that has closed its output.
+/// How long to wait for a child to exit after it has closed its output.
 const END_LIMIT: Duration = Duration::from_secs(5);
 
-/// Between two looks whether it has.
+/// The polling interval while waiting for a child to exit.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 /// The pids of the running children.
@@ -38,32 +38,32 @@ fn running() -> MutexGuard<'static, BTreeSet<u32>> {
     RUNNING.lock().expect("no holder of this lock panics")
 }
 
-/// The program as a command that the terminal's interrupt does not reach.
+/// Returns a command that runs `program` with SIGINT ignored.
 pub fn deaf(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new("sh");
     command.args(["-c", DEAF]).arg(program);
     command
 }
 
-/// A child that ends with this program, in good order or not.
+/// A child process that is killed when this value is dropped or `end_all` is called.
 pub struct Tethered(Child);
 
 impl Tethered {
-    /// To be called right after it was started.
+    /// Registers a child process. Call this immediately after spawning the child.
     pub fn new(child: Child) -> Tethered {
         running().insert(child.id());
         Tethered(child)
     }
 
-    /// Ends it at once, if it has not ended.
+    /// Kills the child if it is still running.
     pub(crate) fn kill(&mut self) {
         let _ended_already = self.0.kill();
     }
 
-    /// Waits for its end, which must be near, and checks that it succeeded.
+    /// Waits briefly for the child to exit, and checks that it succeeded.
     ///
     /// # Errors
-    /// How it ended.
+    /// Returns a description of the failure if the child failed or did not exit in time.
     pub fn must_have_succeeded(&mut self) -> Result<(), String> {
         let failed = |error| format!("cannot be waited for: {error}");
         let ended = poll_until(END_LIMIT, LOOK_EVERY, || self.0.try_wait().map_err(failed))?;
@@ -72,14 +72,14 @@ impl Tethered {
         if status.success() { Ok(()) } else { Err(format!("ended with {status}")) }
     }
 
-    /// Waits for its end.
+    /// Waits for the child to exit.
     pub(crate) fn wait(&mut self) {
-        // Once it was waited for, its number may be another's.
+        // Unregister the pid first, because it may be reused once the child has been reaped.
         running().remove(&self.0.id());
         let _ended_already = self.0.wait();
     }
 
-    /// Its pid.
+    /// Returns the child's pid.
     pub(crate) fn id(&self) -> u32 {
         self.0.id()
     }
@@ -92,7 +92,7 @@ impl Drop for Tethered {
     }
 }
 
-/// Ends all children at once, for this program ends at once.
+/// Kills all registered children. Call this before the process exits abruptly.
 pub fn end_all() {
     for number in running().iter() {
         if let Some(pid) = i32::try_from(*number).ok().and_then(Pid::from_raw) {
@@ -109,7 +109,7 @@ mod tests {
 
     #[test]
     fn a_child_ignores_sigint_and_keeps_its_arguments() {
-        // It would print nothing if the signal ended it.
+        // The child sends SIGINT to itself, and prints its argument only if it survives.
         let mut command = deaf("sh");
         command.args(["-c", r#"kill -INT $$; printf "%s" "$1""#, "sh", "a b; $c"]);
         let output = command.output().unwrap();

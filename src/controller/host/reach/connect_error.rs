@@ -1,5 +1,5 @@
-//! Why a host could not be worked on, from what `ssh` and the account's login shell printed, or
-//! `kubectl`.
+//! Explains why connecting to a host failed, based on the output of `ssh`, the remote login shell
+//! or `kubectl`.
 
 use super::child;
 use super::login::{Login, SSH};
@@ -15,7 +15,8 @@ pub(crate) const NO_CLIENT: &str = "install the OpenSSH client (the package open
 /// The hint for a missing `kubectl`.
 pub(crate) const NO_KUBECTL: &str = "install kubectl, and see that it is on the PATH";
 
-/// Why `ssh` ended, by its error output, which is all that it tells.
+/// The reason why `ssh` exited. It is inferred from standard error, because `ssh` reports it
+/// nowhere else.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SshEnd {
     HostKeyChanged,
@@ -25,17 +26,19 @@ pub(crate) enum SshEnd {
     Denied,
     UnknownName,
     Unreachable,
-    /// The sshd closed the connection before it authenticated us, as it does at random while many
-    /// logins are under way (MaxStartups of sshd_config).
+    /// The sshd closed the connection before authentication. It does so at random when too many
+    /// logins are in progress (see `MaxStartups` in `sshd_config`).
     Crowded,
-    /// It printed nothing.
+    /// `ssh` printed no error message.
     Silent,
     Other,
 }
 
 impl SshEnd {
-    /// After the first answer of the host, which `answered` says, errors come from commands there
-    /// and not from ssh.
+    /// Classifies the error output `said`.
+    ///
+    /// `answered` is true if the host has already responded. In that case, messages such as
+    /// "Permission denied" come from remote commands and not from `ssh`.
     pub(crate) fn of(said: &str, answered: bool) -> SshEnd {
         let Some(last) = last_line(said) else { return SshEnd::Silent };
         let no_client = format!("{}{SSH}", child::NOT_FOUND);
@@ -64,20 +67,21 @@ fn last_line(said: &str) -> Option<&str> {
     said.lines().rev().find(|line| !line.trim().is_empty())
 }
 
-/// Whether a container runtime says that the image does not have the program. The words of kubectl
-/// about a missing kubeconfig or credential plugin are nearly the same.
+/// Returns whether the error output `said` shows that the container image lacks the requested
+/// executable. Excludes the similar messages that `kubectl` prints for a missing kubeconfig or
+/// credential plugin.
 pub(crate) fn lacks_program(said: &str) -> bool {
     let is_missing = said.contains("executable file")
         || (said.contains("exec: ") && said.contains("no such file or directory"));
     is_missing && !said.contains("getting credentials")
 }
 
-/// Why a host could not be worked on.
+/// A failure to connect to a host or to communicate with it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConnectError {
-    /// What went wrong.
+    /// The cause of the failure.
     pub reason: String,
-    /// What to do.
+    /// Advice for the operator on how to fix the problem.
     pub hint: String,
 }
 
@@ -86,12 +90,12 @@ impl ConnectError {
         ConnectError { reason: reason.into(), hint: hint.into() }
     }
 
-    /// This error as the failure of an action for a node.
+    /// Converts this error into a `HostError` for the given node and the operation `what`.
     pub(crate) fn on_host(self, paths: &NodePaths, what: impl Into<String>) -> HostError {
         HostError::new(paths, what, self.reason, self.hint)
     }
 
-    /// From the error output of ssh; see [`SshEnd::of`].
+    /// Builds an error from `said`, the error output of `ssh`. See [`SshEnd::of`].
     pub(crate) fn explain(
         login: &Login,
         said: &str,
@@ -142,8 +146,9 @@ impl ConnectError {
         }
     }
 
-    /// From the error output of `kubectl exec` and `kubectl logs`. Its words come from kubectl, the
-    /// API server and the container runtime, and differ between versions.
+    /// Builds an error from `said`, the error output of `kubectl exec` or `kubectl logs`. The
+    /// messages can come from `kubectl`, the API server or the container runtime, and vary between
+    /// versions.
     pub(crate) fn of_pod(pod: &Pod, said: &str, error: &io::Error) -> ConnectError {
         let has = |words: &[&str]| words.iter().any(|words| said.contains(words));
         let container = &pod.container;
@@ -179,7 +184,8 @@ impl ConnectError {
         ConnectError::new(format!("{KUBECTL} ended: {last}"), hint)
     }
 
-    /// The account's login shell printed this, and ssh reported no error.
+    /// Builds the error for a successful login whose shell only printed a message and did not run
+    /// the command.
     pub(crate) fn of_login_shell(printed: &str) -> ConnectError {
         ConnectError::new(
             format!("the account's login shell ran no command and printed \"{}\"", printed.trim()),

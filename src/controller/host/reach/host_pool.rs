@@ -1,16 +1,20 @@
-//! Hosts that are reached over their own sshd, and pods.
+//! Routes each of the controller's calls to the right host, and keeps one connection for each host.
 //!
-//! The stock `ssh` program makes the connection, so that an operator's `~/.ssh/config`, agent,
-//! hardware key, bastion and `known_hosts` work as always. On the host the same program as here
-//! runs under a hidden word: an agent that does what [`LocalHost`] does and answers in frames over
-//! standard input and output.
+//! SSH connections use the system's `ssh` binary, so the operator's `~/.ssh/config`, ssh-agent,
+//! hardware keys, bastions and `known_hosts` work as usual. On the host, a hidden subcommand of the
+//! `paxos` binary runs the *agent*. The agent executes calls with [`LocalHost`] and exchanges
+//! frames over standard input and output. If `paxos` is not installed yet, a shell script inspects
+//! the host instead.
 //!
-//! What must never happen: a host key is trusted on first use; ssh asks a question in the middle of
-//! a run; a look changes the host; a wait has no end. Looking at a host on which nothing was
-//! installed is done by the shell alone.
+//! Invariants:
 //!
-//! The cost: one `ssh` process and one connection for each host and run, and `ssh` on the
-//! operator's machine. For [pods](super::pod_host) the same with `kubectl`.
+//! * A host key is never trusted on first use.
+//! * `ssh` never prompts in the middle of a command.
+//! * Inspecting a host never changes it.
+//! * Every wait has a timeout.
+//!
+//! The operator's machine must have `ssh` installed, and runs one `ssh` process for each host.
+//! [Pods](super::pod_host) use `kubectl` in the same way.
 
 use super::login;
 use super::pod_host::PodHost;
@@ -29,8 +33,8 @@ use std::collections::HashMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-/// Every host of an inventory: this machine, and those over ssh and pods, each connected when it is
-/// first needed and then for the rest of the run.
+/// All hosts of an inventory: this machine, SSH hosts and pods. Each connection is opened on first
+/// use and kept until the pool is dropped.
 pub struct HostPool {
     hosts: Mutex<HashMap<Connection, Arc<dyn Host>>>,
     watched: Watched,
@@ -38,7 +42,8 @@ pub struct HostPool {
 
 impl Drop for HostPool {
     fn drop(&mut self) {
-        // The programs that share connections end with their hosts.
+        // Drop the hosts first, so that their `ssh` processes exit before the control sockets are
+        // removed.
         if let Ok(hosts) = self.hosts.get_mut() {
             hosts.clear();
         }
@@ -47,12 +52,13 @@ impl Drop for HostPool {
 }
 
 impl HostPool {
-    /// Hosts whose longer work is reported to `watched` while it lasts.
+    /// Creates a pool that reports the progress of slow operations to `watched`.
     pub fn watched(watched: Watched) -> HostPool {
         HostPool { hosts: Mutex::default(), watched }
     }
 
-    /// The host of a node. Other hosts need not wait for this one.
+    /// Returns the node's host. This does not connect, so a slow host cannot block calls to other
+    /// hosts.
     fn host(&self, paths: &NodePaths) -> Arc<dyn Host> {
         let new = || -> Arc<dyn Host> {
             let watched = self.watched.clone();

@@ -1,8 +1,8 @@
-//! How to reach a host's sshd: the arguments of the stock `ssh` program.
+//! Builds the `ssh` command lines for logging in to a host's sshd.
 //!
-//! The options here come first on the command line, and OpenSSH uses the first value of an option.
-//! So an inventory that switches the check of host keys off, as many do, has no effect. Everything
-//! else is left to the operator's own configuration.
+//! The mandatory options come first on the command line, and OpenSSH uses the first value given for
+//! an option. So an inventory cannot disable host key checking, as many Ansible inventories try to.
+//! All other options come from the operator's own configuration.
 
 use super::child::deaf;
 use crate::transport::client::config_text::escape_tokens;
@@ -17,59 +17,61 @@ use std::process::Stdio;
 use std::sync::{Arc, LazyLock, Mutex, OnceLock, mpsc};
 use std::time::Duration;
 
-/// The program; found on the PATH.
+/// The name of the `ssh` binary, which is looked up in `PATH`.
 pub const SSH: &str = "ssh";
 
-/// The options of every login, and why.
+/// The mandatory options for every login.
 const ALWAYS: [&str; 10] = [
-    // Connect only to known hosts, and ask nothing in the middle of a run.
+    // Connect only to known hosts, and never prompt.
     "StrictHostKeyChecking=yes",
     "BatchMode=yes",
-    // A host that goes away later is noticed after 15 s.
+    // Detect a dead connection after 15 s.
     "ServerAliveInterval=5",
     "ServerAliveCountMax=3",
-    // Forward nothing of the operator's to the host.
+    // Do not expose the operator's agent, display or ports to the host.
     "ForwardAgent=no",
     "ForwardX11=no",
     "ClearAllForwardings=yes",
     "PermitLocalCommand=no",
-    // A connection ends with this program, and runs only this program's commands.
+    // The connection must close when this process exits, and must run only the command that we
+    // pass.
     "ControlPersist=no",
     "RemoteCommand=none",
 ];
 
-/// Gives up on a host that is gone. It comes after the inventory's own options, which may allow
-/// more time, for a long way or a busy bastion.
+/// The default connection timeout. It is placed after the inventory's options, so that the
+/// inventory can raise it for a slow link or a busy bastion.
 const PATIENCE: &str = "ConnectTimeout=5";
 
-/// For a login and the answer to a forwarding. A suspended node would keep it open for ever.
+/// The timeout for testing port forwarding, including the login. Without a timeout, a suspended
+/// node would keep the test connection open forever.
 const FORWARDING_TRIAL_LIMIT: Duration = Duration::from_secs(5);
 
 /// How to reach a host's own sshd.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Login {
-    /// Its name or address, or an alias of the operator's `~/.ssh/config`.
+    /// The host name, the IP address, or an alias from the operator's `~/.ssh/config`.
     pub host: String,
-    /// Its sshd's port, where the inventory gives one.
+    /// The port of the sshd, if the inventory sets it.
     pub port: Option<u16>,
-    /// The account, where the inventory gives one.
+    /// The login user, if the inventory sets it.
     pub user: Option<String>,
-    /// The private key, where the inventory gives one.
+    /// The path of the private key, if the inventory sets it.
     pub key: Option<PathBuf>,
-    /// Further arguments of ssh from the inventory.
+    /// Additional `ssh` arguments from the inventory.
     pub arguments: Vec<String>,
-    /// Whether to become root there, by `sudo` without a password.
+    /// Whether to become root on the host with passwordless `sudo`.
     pub becomes_root: bool,
 }
 
 impl Login {
-    /// The words for `ssh` up to and with the host.
+    /// Returns the `ssh` arguments, up to and including the host name.
     pub fn words(&self) -> Vec<OsString> {
         self.words_with(&[])
     }
 
-    /// Like [`Login::words`], for a connection that others may share: each further login would also
-    /// be one at the bastion, whose sshd rejects some when ten come at once.
+    /// Like [`Login::words`], but enables connection sharing (`ControlMaster`). Sharing avoids
+    /// extra logins at a bastion, whose sshd starts rejecting them when ten are in progress.
     pub fn words_of_master(&self) -> Vec<OsString> {
         match control_path() {
             Some(path) => self.words_with(&["-o", "ControlMaster=auto", "-o", &path]),
@@ -77,7 +79,7 @@ impl Login {
         }
     }
 
-    /// Like [`Login::words`], with words of ours before the host.
+    /// Like [`Login::words`], but inserts the arguments `ours` after the mandatory options.
     pub fn words_with(&self, ours: &[&str]) -> Vec<OsString> {
         let always = ALWAYS.into_iter().flat_map(|option| ["-o", option]);
         let mut words: Vec<OsString> = always.map(OsString::from).collect();
@@ -97,8 +99,8 @@ impl Login {
         words
     }
 
-    /// The command with which a person can try the login. It asks about an unknown host key, no
-    /// matter what options the inventory has.
+    /// Returns a command that the operator can run to test the login. The command prompts for an
+    /// unknown host key, regardless of the inventory's options.
     pub fn to_command(&self) -> String {
         let mut words = [SSH, "-o", "StrictHostKeyChecking=ask"].map(str::to_owned).to_vec();
         words.extend(self.arguments.iter().cloned());
@@ -110,15 +112,17 @@ impl Login {
         shell_words::join(words)
     }
 
-    /// A ProxyCommand that reaches `%h:%p` from the host itself. No other word of it is changed by
-    /// the `ssh` that runs it: tokens in the inventory's arguments, such as those of a bastion's
-    /// ProxyCommand, are for the login to the host.
+    /// Returns a `ProxyCommand` that connects to `%h:%p` through this host.
+    ///
+    /// All other `%` tokens are escaped, so that the outer `ssh` does not expand them. Tokens in
+    /// the inventory's arguments, such as in a bastion's `ProxyCommand`, must refer to this host
+    /// and not to the final target.
     pub fn proxy_command(&self) -> Vec<String> {
         self.forwarding(&[])
     }
 
-    /// Like [`Login::proxy_command`], over the connection that this program has there, if it has
-    /// one.
+    /// Like [`Login::proxy_command`], but reuses this process's connection to the host if one is
+    /// open.
     pub fn shared_proxy_command(&self) -> Vec<String> {
         match control_path() {
             Some(path) => self.forwarding(&["-o", "ControlMaster=no", "-o", &path]),
@@ -126,8 +130,9 @@ impl Login {
         }
     }
 
-    /// Like [`Login::shared_proxy_command`], by loopback if the node listens there: its address may
-    /// be that of a router, which leads nowhere from inside.
+    /// Like [`Login::shared_proxy_command`], but connects to the loopback address if the node
+    /// listens on `0.0.0.0`. The node's advertised address may belong to a NAT router and be
+    /// unreachable from the host itself.
     pub(crate) fn way_to_own_port(&self, listen: &[String]) -> Vec<String> {
         let mut words = self.shared_proxy_command();
         if listen.iter().any(|address| address.starts_with("0.0.0.0:"))
@@ -138,8 +143,11 @@ impl Login {
         words
     }
 
-    /// Whether the host's sshd refuses to forward to this port of its own. Asks once in the life of
-    /// this program, by a login of its own: over a shared one, ssh does not print the reason.
+    /// Returns whether the host's sshd refuses to forward connections to its local `port`. The
+    /// result is cached for the life of the process.
+    ///
+    /// The test uses a separate login, because `ssh` does not print the reason for a refusal on a
+    /// shared connection.
     pub(crate) fn forbids_forwarding(&self, port: u16) -> bool {
         type Answers = HashMap<(Login, u16), Arc<OnceLock<bool>>>;
         static KNOWN: LazyLock<Mutex<Answers>> = LazyLock::new(Mutex::default);
@@ -150,7 +158,8 @@ impl Login {
         *answer.get_or_init(|| self.try_forwarding(port).is_some_and(is_refusal))
     }
 
-    /// What ssh complains about, if it ends in time.
+    /// Tries to forward a connection to `port`. Returns the error output of `ssh`, or `None` on a
+    /// timeout.
     fn try_forwarding(&self, port: u16) -> Option<String> {
         let mut ssh = deaf(SSH);
         ssh.args(["-W", &format!("127.0.0.1:{port}"), "-S", "none", "-o", "LogLevel=INFO"]);
@@ -169,19 +178,19 @@ impl Login {
         let no_forwardings = |word: &String| word == "ClearAllForwardings=yes";
         let forward = [SSH, "-W", "%h:%p"].map(str::to_owned);
         let mut all: Vec<String> = forward.into_iter().chain(words).collect();
-        // It would cancel the forwarding of -W.
+        // Remove `ClearAllForwardings`, which would also cancel the forwarding requested by `-W`.
         if let Some(paths) = all.iter().position(no_forwardings) {
             all.drain(paths - 1..=paths);
         }
         all
     }
 
-    /// Whether the operator's configuration or the inventory reaches the host through another one;
-    /// then the nodes on it are reached that way, too. Asks `ssh -G`, once in the life of this
-    /// program.
+    /// Returns whether the host is reached through a `ProxyJump` or `ProxyCommand`. If so,
+    /// connections to its nodes must take the same route. The result comes from `ssh -G` and is
+    /// cached for the life of the process.
     ///
     /// # Errors
-    /// The message of ssh when it rejects its arguments, or that it is not there.
+    /// Returns an error message if `ssh` is missing or rejects its arguments.
     pub fn is_behind_another(&self) -> Result<bool, String> {
         static KNOWN: LazyLock<Mutex<HashMap<Login, Result<bool, String>>>> =
             LazyLock::new(Mutex::default);
@@ -204,23 +213,24 @@ impl Login {
     }
 }
 
-/// The directory with the sockets of shared connections, for this program alone.
+/// This process's private directory for the control sockets of shared SSH connections.
 static CONTROL: LazyLock<Option<PathBuf>> = LazyLock::new(|| {
     let runtime = std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from);
     let bases = runtime.into_iter().chain([std::env::temp_dir(), "/tmp".into()]);
     let name = format!("paxos-ctl-{:016x}", rand::rng().random::<u64>());
-    // The path of a socket has room for a hundred characters, with ssh's own additions; the usual
-    // TMPDIR of macOS is too long. Without a directory no connection is shared.
+    // A socket path is limited to about 100 characters, including the suffix that `ssh` adds, so
+    // the usual `TMPDIR` of macOS is too long. If no directory fits, connections are not shared.
     bases.filter(|base| base.is_absolute()).map(|base| base.join(&name)).find(|directory| {
         let fits = directory.as_os_str().len() + CONTROL_NAME_CHARS <= CONTROL_PATH_CHARS_MAX;
         fits && DirBuilder::new().mode(0o700).create(directory).is_ok()
     })
 });
 
-/// `/`, a hash in hexadecimal, and what ssh adds while the socket comes into being.
+/// The length of a control socket's name: a `/`, a hexadecimal hash, and the temporary suffix that
+/// `ssh` adds while creating the socket.
 const CONTROL_NAME_CHARS: usize = 1 + 40 + 17;
 
-/// How long the path of a socket may be, without the zero at its end.
+/// The maximum length of a Unix socket path, excluding the terminating NUL.
 const CONTROL_PATH_CHARS_MAX: usize = if cfg!(target_os = "macos") { 103 } else { 107 };
 
 fn control_path() -> Option<String> {

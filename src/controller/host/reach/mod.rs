@@ -1,9 +1,11 @@
-//! Implements [`Host`](super::interface::Host) for other machines, by calling the agent there.
+//! Implements [`Host`](super::interface::Host) for remote machines, by sending calls to the agent
+//! (a helper process that the controller starts on each machine).
 //!
-//! * [`host_pool`] passes each call to the right kind of host: this machine, a [`remote`] host over
-//!   SSH, or a [`pod_host`] through `kubectl`.
-//! * A `session` is the connection to one host. `remote_process` runs `ssh` or `kubectl` for it,
-//!   and [`bootstrap`] installs the program that becomes the agent.
+//! * [`host_pool`] routes each call to this machine, to a [`remote`] host over SSH, or to a
+//!   [`pod_host`] through `kubectl`.
+//! * `session` manages the connection to one host.
+//! * `remote_process` runs the `ssh` or `kubectl` process for a connection.
+//! * [`bootstrap`] uploads the `paxos` binary and starts it as the agent.
 
 pub mod bootstrap;
 pub mod child;

@@ -1,7 +1,8 @@
-//! Reads the output of another process, with a time limit.
+//! Reads the output of another process with a timeout.
 //!
-//! A pipe cannot be read with a deadline, so a thread reads it and hands on what came, at most
-//! [`PIECES_MAX`] pieces ahead; it ends with the pipe.
+//! A blocking read from a pipe has no timeout. So a background thread reads the pipe and sends the
+//! data through a channel that buffers up to [`PIECES_MAX`] chunks. The thread exits when the pipe
+//! closes.
 
 use crate::wire::show::redact::without_private_keys;
 use std::collections::VecDeque;
@@ -10,22 +11,22 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-/// How much is read at once.
+/// The maximum size of one chunk.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// How many pieces may wait for the reader.
+/// The maximum number of buffered chunks.
 const PIECES_MAX: usize = 16;
 
-/// A longer line is an error: ours are shorter.
+/// The maximum length of a line. Valid responses are shorter, so a longer line is an error.
 const LINE_BYTES_MAX: usize = 16 << 10;
 
-/// How much of a program's error output is kept: the end of it.
+/// The number of bytes to keep from the end of a process's standard error.
 const COMPLAINT_BYTES_MAX: usize = 16 << 10;
 
-/// How long to wait for the rest of the error output of a program that has ended.
+/// How long to wait for the rest of a process's standard error after it has exited.
 pub(crate) const LAST_WORDS_LIMIT: Duration = Duration::from_secs(1);
 
-/// Hands on each piece as soon as it is read, up to the end or the first error.
+/// Calls `take` with each chunk as soon as it is read, until end of file or the first error.
 pub(super) fn each_piece(
     mut from: impl Read,
     mut take: impl FnMut(&[u8]) -> io::Result<()>,
@@ -41,7 +42,7 @@ pub(super) fn each_piece(
     }
 }
 
-/// The output of a program.
+/// A reader for a process's standard output that supports deadlines.
 pub(crate) struct Inlet {
     pieces: Receiver<Vec<u8>>,
     rest: Vec<u8>,
@@ -58,7 +59,7 @@ impl Inlet {
         Inlet { pieces, rest: Vec::new(), at: 0 }
     }
 
-    /// At least one more byte, or why there is none.
+    /// Waits until at least one byte is buffered. Fails at the deadline or at end of file.
     fn fill(&mut self, deadline: Instant) -> io::Result<()> {
         if self.at < self.rest.len() {
             return Ok(());
@@ -86,7 +87,7 @@ impl Inlet {
         Ok(())
     }
 
-    /// Passes all on until the end, and fails after so many bytes.
+    /// Copies the remaining output to `to`. Fails if there are more than `bytes_max` bytes.
     pub(crate) fn copy_to(
         &mut self,
         to: &mut impl io::Write,
@@ -105,7 +106,7 @@ impl Inlet {
         }
     }
 
-    /// A line without its end.
+    /// Reads a line and returns it without the newline.
     pub(crate) fn read_line(&mut self, deadline: Instant) -> io::Result<String> {
         let mut line = Vec::new();
         loop {
@@ -123,7 +124,7 @@ impl Inlet {
         }
     }
 
-    /// Reads to the end, and keeps at most so many of the last bytes.
+    /// Reads to end of file and returns at most the last `bytes_max` bytes.
     pub(crate) fn read_tail(
         &mut self,
         bytes_max: usize,
@@ -142,10 +143,11 @@ impl Inlet {
     }
 }
 
-/// The error output of a program, as far as it came.
+/// Collects the tail of a process's standard error in the background.
 pub(crate) struct Complaints {
     text: Arc<Mutex<Vec<u8>>>,
-    /// Closed when all was read; nothing comes from it before.
+    /// A channel that disconnects when the reader thread reaches end of file. It carries no
+    /// messages.
     end: Receiver<()>,
 }
 
@@ -172,9 +174,11 @@ impl Complaints {
         without_private_keys(String::from_utf8_lossy(&text).trim()).into_owned()
     }
 
-    /// Waits for the rest of the error output of a program that is known to have ended. A child of
-    /// it may live on and keep the pipe open: the `ssh` to a jump host does, while the host behind
-    /// it is cut off, if it gets no hang-up signal or was started to ignore one (`nohup`).
+    /// Waits briefly for the rest of the standard error of a process that has exited.
+    ///
+    /// The wait needs a timeout because a child of that process may keep the pipe open. For
+    /// example, the `ssh` for a jump host keeps running while the target host is unreachable, if it
+    /// receives no SIGHUP or ignores it (as under `nohup`).
     pub(crate) fn finish(&self) {
         let _ended_or_too_late = self.end.recv_timeout(LAST_WORDS_LIMIT);
     }

@@ -1,9 +1,10 @@
-//! A pod as a [`Host`]: the agent in the container does what concerns the node's files, and the
-//! kubelet what concerns its process.
+//! Implements [`Host`] for a Kubernetes pod.
 //!
-//! A node there is process 1 of its container, and everything in the container ends with it, the
-//! agent too. So a restart is a signal to process 1, and waiting until an agent answers beside
-//! another process.
+//! The agent, a helper process started with `kubectl exec`, manages the node's files. The kubelet
+//! manages the node's process.
+//!
+//! The node is pid 1 of its container, so the agent is killed when the node exits. To restart the
+//! node, the controller signals pid 1 and then reconnects until it finds a new node process.
 
 use super::connect_error::ConnectError;
 use super::remote::RemoteHost;
@@ -22,20 +23,22 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// How long the kubelet may take to start a container again. After several ends in a row it waits
-/// for five minutes.
+/// How long to wait for the kubelet to restart a container. After repeated exits, the kubelet backs
+/// off for five minutes.
 const NEXT_LIMIT: Duration = Duration::from_secs(330);
 
-/// Between two looks at a pod: each starts a `kubectl`.
+/// The interval for polling a pod. It is fairly long because each poll may start `kubectl`.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// How long the last lines of a log may take to arrive.
+/// The timeout for `kubectl logs`.
 const LOGS_LIMIT: Duration = Duration::from_secs(30);
 
-/// More lines are not asked for: some megabytes, as much as is read of a log file.
+/// The maximum number of log lines to request. This amounts to a few megabytes, similar to the
+/// limit for log files on other hosts.
 const LOG_LINES_MAX: usize = 50_000;
 
-/// How much of the end of those lines is kept, however long they are: as much as of a log file.
+/// The number of bytes to keep from the end of the log output. It equals the limit for log files on
+/// other hosts.
 const LOG_BYTES_MAX: usize = 4 << 20;
 
 /// A pod that runs a node.
@@ -75,7 +78,7 @@ impl Host for PodHost {
 }
 
 impl PodHost {
-    /// Does not connect until the first call.
+    /// Creates the host. It does not connect until the first call.
     pub(crate) fn new(pod: Pod, watched: Watched) -> PodHost {
         PodHost { agent: RemoteHost::new(Destination::Pod(pod.clone()), watched), pod }
     }
@@ -88,12 +91,12 @@ impl PodHost {
         }
     }
 
-    /// Stops the node, and waits until the kubelet has started its successor.
+    /// Stops the node, and waits until the kubelet has restarted it.
     fn replace(&self, paths: &NodePaths) -> Result<Halted, HostError> {
         let before = self.look(paths)?;
         let Some(pid) = before.running.or(before.waiting) else { return Ok(Halted::WasNotRunning) };
-        // The agent ends with the node, mostly before it has answered. Whether the node ended is
-        // seen by the next one.
+        // Ignore errors, because the agent is usually killed with the node before it can respond.
+        // The wait below checks whether the node has really restarted.
         if let Ok(Answer::Halted(Halted::StillRunning(pid))) =
             self.agent.call(Call::Halt(paths.clone(), Halt::Gently))
         {
@@ -102,8 +105,8 @@ impl PodHost {
         self.next(paths, "restart it", before.began).map(|_next| Halted::Stopped(pid))
     }
 
-    /// Waits until the container runs with another process than the one that began then, and gives
-    /// its pid.
+    /// Waits until the container runs a node process whose start time differs from `old`, and
+    /// returns its pid.
     fn next(&self, paths: &NodePaths, what: &str, old: Option<u64>) -> Result<u32, HostError> {
         let failed = |reason: &str| {
             let hint = format!("see why: {}", self.pod.to_command("describe pod"));
@@ -115,7 +118,7 @@ impl PodHost {
             self.agent.try_again();
             let found = match self.look(paths) {
                 Ok(found) => found,
-                // The container is about to end, or to start.
+                // The container is stopping or has not started yet.
                 Err(error) => {
                     (last, unchanged_since) = (error.reason, None);
                     return Ok(None);
@@ -126,7 +129,8 @@ impl PodHost {
                 Some(_) => "the same process still runs".to_owned(),
                 None => format!("its container does not run {PROGRAM} node --config {SETTINGS}"),
             };
-            // The connection may have broken before the signal was sent.
+            // Give up if nothing changes. The connection may have failed before the stop signal was
+            // sent.
             if unchanged_since.get_or_insert_with(Instant::now).elapsed() > STOP_LIMIT {
                 Err(failed(&last))
             } else {
@@ -139,7 +143,7 @@ impl PodHost {
         })
     }
 
-    /// The last lines of the container's output, which the kubelet keeps.
+    /// Returns the last lines of the container's output, using `kubectl logs`.
     fn log_tail(&self, lines: usize) -> Result<Vec<String>, ConnectError> {
         let words = self.pod.logs(lines.min(LOG_LINES_MAX));
         let mut kubectl = RemoteProcess::at_pod(&self.pod, &words)?;

@@ -1,10 +1,12 @@
-//! A host over ssh, or a pod: a [`Host`] whose calls the agent there answers.
+//! Implements [`Host`] for an SSH host or a pod, by sending calls to the agent (the controller's
+//! helper process on that host).
 //!
-//! Connects when it is first needed. Where nothing of ours is installed there is no agent, and the
-//! shell of the [`bootstrap`](super::bootstrap) answers the few questions that there are. A
-//! connection that broke is given up with the call that noticed it; the next call makes a new one.
+//! The connection is opened on first use. If it breaks, the current call fails and the next call
+//! reconnects. A host without the `paxos` binary has no agent, so the
+//! [`bootstrap`](super::bootstrap) shell script handles the few queries that apply to such a host.
 //!
-//! What must never happen: it reports that nothing runs on a host that it could not ask.
+//! A host that could not be queried must cause an error. It must never be reported as having no
+//! running node.
 
 use super::connect_error::ConnectError;
 use super::login::Login;
@@ -29,27 +31,29 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-/// A host that could not be reached is not tried again for this long: a command looks at it more
-/// than once, and a person waits.
+/// How long a connection failure is cached. One command inspects a host several times, and the
+/// operator should not have to wait for a timeout each time.
 const TRY_AGAIN_AFTER: Duration = Duration::from_secs(5);
 
-/// How long a release waits for another node's call over the same connection.
+/// How long releasing a host lock waits for the connection, which may be busy with a call for
+/// another node.
 const RELEASE_LIMIT: Duration = Duration::from_secs(2);
 
-/// Between two looks whether it is over.
+/// The polling interval while waiting for the connection to become free.
 const RELEASE_LOOK_EVERY: Duration = Duration::from_millis(10);
 
-/// A host over ssh, or a pod.
+/// A host that is reached over SSH or through `kubectl`.
 pub struct RemoteHost {
     target: Destination,
     watched: Watched,
     session: Mutex<Option<Session>>,
-    /// With the program of a sidecar, which may be another than that of a node.
+    /// A separate session for sidecar calls, and the path of the binary that it runs. A sidecar's
+    /// binary may differ from a node's.
     sidecar: Mutex<Option<(PathBuf, Session)>>,
-    /// The lock on each node's directory there, if this program holds it: a new connection takes
-    /// these again before all else.
+    /// The locks that this process holds on the host, by node data directory. A new connection
+    /// reacquires them before any other call.
     holders: Mutex<BTreeMap<PathBuf, (NodePaths, LockOwner)>>,
-    /// When the last try failed, and why.
+    /// The time and error of the last connection attempt, if it failed.
     failed: Mutex<Option<(Instant, ConnectError)>>,
 }
 
@@ -104,7 +108,7 @@ impl Host for RemoteHost {
     }
 
     fn architecture(&self, paths: &NodePaths) -> Option<String> {
-        // The next call reports a host that cannot be reached.
+        // Ignore a connection error, because the next call reports it.
         let session = self.connected(paths, "look at the host").ok()?;
         session.as_ref()?.architecture().map(str::to_owned)
     }
@@ -117,13 +121,14 @@ impl Host for RemoteHost {
 
     fn examine(&self, paths: &NodePaths, source: &Path) -> Result<Examined, Unexamined> {
         self.ensure_agent(paths, source)?;
-        // Only now, because the time for the login would distort the comparison of clocks.
+        // Start timing only after connecting, because the login time would distort the measurement
+        // of clock skew.
         Examined::by(|call| self.call(call), paths)
     }
 }
 
 impl RemoteHost {
-    /// Does not connect until the first call.
+    /// Creates the host. It does not connect until the first call.
     pub(crate) fn new(target: Destination, watched: Watched) -> RemoteHost {
         let (session, sidecar, holders, failed) = Default::default();
         RemoteHost { target, watched, session, sidecar, holders, failed }
@@ -163,13 +168,14 @@ impl RemoteHost {
         Ok(session)
     }
 
-    /// Sends a call to the agent; none if there is no agent.
+    /// Sends a call to the agent. Returns `None` if the host has no agent.
     fn ask(&self, call: &Call) -> Result<Option<Answer>, HostError> {
         let (ref paths, what) = call.subject();
         Session::ask(&mut *self.connected(paths, &what)?, call)
     }
 
-    /// The sidecars of a host take turns.
+    /// Runs `work` with a session for the given sidecar. Operations on the sidecars of one host run
+    /// one at a time.
     fn with_sidecar<T>(
         &self,
         at: &Connection,
@@ -205,8 +211,8 @@ impl RemoteHost {
                 }
                 _ => Err(ConnectError::new("its program is not installed", "deploy again")),
             };
-            // `ssh` shares one connection among the logins to a host, and ends it with the first of
-            // them. So the session stays only for a task that another one follows at once.
+            // All logins to a host share one SSH connection, which closes when the first login
+            // exits. So keep this session open only if another task follows immediately.
             if !matches!(about.action, Task::Prepare { .. } | Task::Install { reload: false, .. }) {
                 *session = None;
             }
@@ -215,8 +221,8 @@ impl RemoteHost {
         })
     }
 
-    /// Takes the locks again. They were released when the old connection ended, and another run may
-    /// have them by now.
+    /// Reacquires the host locks after reconnecting. They were released when the old connection
+    /// closed, so this fails if another controller has taken one since.
     fn acquire_again(
         &self,
         session: &mut Option<Session>,
@@ -245,9 +251,10 @@ impl RemoteHost {
         self.holders.lock().expect("no holder of this lock panics")
     }
 
-    /// `was_held` says that an agent took the lock; there is none on a host with nothing installed.
+    /// Records a lock so that it is reacquired after reconnecting. `was_held` is false if the host
+    /// had no agent yet, so that no lock file was written.
     fn note_held(&self, paths: &NodePaths, holder: &LockOwner, was_held: bool) {
-        // A new connection takes back this run's own lock, and never one of another run.
+        // Clear `force`, so that reconnecting never takes the lock from another controller.
         let comes_again = holder.comes_again || was_held;
         let own = LockOwner { force: false, comes_again, ..holder.clone() };
         self.holders().insert(paths.directory.clone(), (paths.clone(), own));
@@ -264,7 +271,8 @@ impl RemoteHost {
         Ok(answer.unwrap_or(Answer::Held(None)))
     }
 
-    /// During a call the agent renews the lock itself, and without a connection there is no lock.
+    /// Renews the lock if the connection is open and idle. During a call the agent renews the lock
+    /// itself, and without a connection no lock is held.
     fn renew(&self, call: &Call) -> Result<Answer, HostError> {
         if let Ok(mut session) = self.session.try_lock() {
             Session::ask(&mut session, call)?;
@@ -274,8 +282,8 @@ impl RemoteHost {
 
     fn release(&self, paths: &NodePaths, call: &Call) -> Result<Answer, HostError> {
         self.holders().remove(&paths.directory);
-        // Does not wait for as long as a call may hang: the end of the connection releases the lock
-        // as well.
+        // Wait only briefly, because another call may be hanging. Closing the connection also
+        // releases the lock.
         let free = || Ok::<_, Infallible>(self.session.try_lock().ok());
         if let Ok(Some(mut session)) = poll_until(RELEASE_LIMIT, RELEASE_LOOK_EVERY, free) {
             Session::ask(&mut session, call)?;
@@ -283,7 +291,7 @@ impl RemoteHost {
         Ok(Answer::Done)
     }
 
-    /// The answer of a host on which nothing is installed.
+    /// Builds the response to a call for a host that has no `paxos` binary, and therefore no agent.
     fn answer_bare(&self, call: &Call) -> Result<Answer, HostError> {
         let (ref paths, what) = call.subject();
         let none = match call {
@@ -323,15 +331,18 @@ impl RemoteHost {
         Ok(HostState { directory, log, ..HostState::default() })
     }
 
-    /// Makes sure that an agent answers, and installs nothing but the program, at the place where a
-    /// deployment puts it. A node's own directory keeps the program that is in it.
+    /// Ensures that an agent is running on the host.
+    ///
+    /// If necessary, this uploads the binary to the path that a deployment would use, but installs
+    /// nothing else. It does not replace a working binary in the node's data directory.
     fn ensure_agent(&self, paths: &NodePaths, source: &Path) -> Result<(), Unexamined> {
         let mut session = self.session();
         // Nodes of one host share its agent.
         if matches!(*session, Some(Session::Agent(_))) {
             return Ok(());
         }
-        // Beside the current version of a host there may be another, which is the one to bring.
+        // A system-wide installation keeps versions side by side. So ignore its current version,
+        // and upload `source` next to it.
         let agents = match paths.layout {
             Layout::Own | Layout::Image => vec![paths.executable()],
             Layout::System { .. } => Vec::new(),

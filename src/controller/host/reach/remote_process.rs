@@ -26,32 +26,34 @@ pub(crate) enum Destination {
     Pod(Pod),
 }
 
-/// The process. It ends when this is dropped.
+/// A running `ssh` or `kubectl` process, which is killed when this value is dropped.
 pub(crate) struct RemoteProcess {
     target: Destination,
-    /// Dropped first: the remote end exits when its standard input closes.
+    /// The process's standard input. This field is dropped before `child`, because closing it makes
+    /// the remote command exit.
     input: Option<ChildStdin>,
-    /// Killed then, for it may hang on a host that is gone.
+    /// The local process. It is killed on drop, because it could hang if the host is unreachable.
     pub(super) child: Tethered,
     pub(crate) output: Inlet,
     complaints: Complaints,
-    /// Whether a host over ssh has answered; errors before that are ssh's.
+    /// Whether an SSH host has responded yet. Until it has, any error output comes from `ssh`
+    /// itself.
     pub(crate) answered: bool,
-    /// The home directory on a host over ssh.
+    /// The login account's home directory on an SSH host.
     pub(crate) home: Option<PathBuf>,
-    /// Its `uname -m`.
+    /// The output of `uname -m` on an SSH host.
     pub(super) architecture: Option<String>,
 }
 
 impl RemoteProcess {
-    /// Runs a line of shell on a host over ssh.
+    /// Runs a shell command on a host over SSH.
     pub(super) fn over_ssh(login: &Login, command: &str) -> Result<RemoteProcess, ConnectError> {
         let mut ssh = child::deaf(SSH);
         ssh.arg("-T").args(login.words_of_master()).arg(command);
         RemoteProcess::spawn(Destination::Host(login.clone()), ssh, SSH, NO_CLIENT)
     }
 
-    /// Runs `kubectl` with these arguments, which are about this pod.
+    /// Runs `kubectl` with the arguments `words`. `pod` is used for error messages.
     pub(super) fn at_pod(pod: &Pod, words: &[String]) -> Result<RemoteProcess, ConnectError> {
         let mut kubectl = child::deaf(KUBECTL);
         kubectl.args(words);
@@ -86,8 +88,8 @@ impl RemoteProcess {
         })
     }
 
-    /// Ends the process unless the returned sender is dropped within this time: nothing else ends a
-    /// write to a host that reads nothing.
+    /// Starts a watchdog that kills the process unless the returned sender is dropped within
+    /// `limit`. This is the only way to interrupt a write to a host that has stopped reading.
     pub(super) fn ends_within(&self, limit: Duration) -> SyncSender<()> {
         let (kept, dropped) = sync_channel::<()>(0);
         let number = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw);
@@ -95,8 +97,7 @@ impl RemoteProcess {
             if let (Err(RecvTimeoutError::Timeout), Some(pid)) =
                 (dropped.recv_timeout(limit), number)
             {
-                // The holder of the sender has not waited for the process yet, so its pid was not
-                // reused.
+                // The caller has not reaped the process yet, so its pid cannot have been reused.
                 let _ended_already = kill_process(pid, Signal::KILL);
             }
         });
@@ -109,17 +110,17 @@ impl RemoteProcess {
         input.flush()
     }
 
-    /// Like [`RemoteProcess::send`], but not for longer than this.
+    /// Like [`RemoteProcess::send`], but times out after `limit`.
     pub(super) fn send_within(&mut self, bytes: &[u8], limit: Duration) -> io::Result<()> {
         let (begun, _ends) = (Instant::now(), self.ends_within(limit));
         match self.send(bytes) {
-            // The end of the process broke the write.
+            // The write failed because the watchdog killed the process.
             Err(_) if begun.elapsed() >= limit => Err(io::ErrorKind::TimedOut.into()),
             sent => sent,
         }
     }
 
-    /// Sends a call to an agent and reads its answer, both within this time.
+    /// Sends a request frame and reads the response frame, within a total time of `limit`.
     pub(crate) fn exchange<A: DeserializeOwned>(
         &mut self,
         call: &impl Serialize,
@@ -131,11 +132,11 @@ impl RemoteProcess {
         read_frame(|into| self.output.read_exact(into, deadline))
     }
 
-    /// Ends the process, and says why it failed, in words for people.
+    /// Shuts the process down and returns a user-facing explanation of `error`.
     pub(crate) fn explain(&mut self, error: &io::Error) -> ConnectError {
         let timed_out = error.kind() == io::ErrorKind::TimedOut;
         self.input = None;
-        // A process that hangs or sends garbage would not end by itself.
+        // A process that hangs or sends invalid data would not exit on its own.
         if timed_out || error.kind() == io::ErrorKind::InvalidData {
             self.child.kill();
         }
@@ -156,12 +157,12 @@ impl RemoteProcess {
         }
     }
 
-    /// Why `ssh` ended; to be asked after [`RemoteProcess::explain`].
+    /// Returns the reason why `ssh` exited. Call [`RemoteProcess::explain`] first.
     pub(super) fn end(&self) -> SshEnd {
         SshEnd::of(&self.complaints.text(), self.answered)
     }
 
-    /// The last line of its error output.
+    /// Returns the last line of the process's standard error.
     pub(super) fn complaint(&self) -> String {
         let text = self.complaints.text();
         text.lines().last().unwrap_or("it did not say why").to_owned()
@@ -179,7 +180,7 @@ mod tests {
         sleep.arg("600");
         let mut process =
             RemoteProcess::spawn(Destination::Pod(pod()), sleep, "sleep", "").unwrap();
-        // More than a pipe holds.
+        // Send more data than the pipe buffer holds.
         let sent = process.send_within(&vec![0; 4 << 20], Duration::from_millis(50));
         assert_eq!(sent.unwrap_err().kind(), io::ErrorKind::TimedOut);
     }

@@ -1,8 +1,9 @@
-//! A command on a host, read by a shell there: by the host's own sshd, or here. A pod has no shell:
-//! its command is split into words here, and runs by itself.
+//! Runs a shell command on a host, either over SSH or locally. A pod has no shell, so its command
+//! is split into arguments locally and executed directly.
 //!
-//! Its output is kept up to a bound, and drained beyond it so that the command does not block. It
-//! has no standard input and no time limit: the operator can interrupt it.
+//! Output is captured up to a size limit. Further output is read and discarded, so that the command
+//! does not block. The command has no standard input, and it has no timeout because the operator
+//! can interrupt it.
 
 use super::connect_error::{ConnectError, NO_KUBECTL, lacks_program};
 use super::login::SSH;
@@ -14,34 +15,37 @@ use std::process::{Command, Stdio};
 use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// How much of each output is kept. Commands with more should write to a file.
+/// The maximum number of bytes to capture from each output stream. Commands with more output should
+/// write to a file.
 const KEPT_BYTES_MAX: usize = 4 << 20;
 
 /// The exit status of ssh when it could not run the command; the reason is on standard error.
 const SSH_FAILED: i32 = 255;
 
-/// The exit status of kubectl when it could not run the command. The command itself may exit with
-/// it too.
+/// The exit status of `kubectl` when it could not run the command. The command itself may also exit
+/// with this status.
 const KUBECTL_FAILED: i32 = 1;
 
-/// The end of what kubectl prints after a command that ended with [`KUBECTL_FAILED`].
+/// The message that `kubectl` prints last if the command itself exited with status
+/// [`KUBECTL_FAILED`].
 const COMMAND_FAILED: &str = "command terminated with exit code 1";
 
-/// What a command on a host or a node printed, and how it ended.
+/// The output and exit status of a command that ran on a host or a node.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct CommandOutput {
-    /// Its exit status; none if a signal ended it, or none arrived.
+    /// The exit status. `None` if the command was killed by a signal or no status was received.
     pub exit: Option<i32>,
-    /// Its standard output.
+    /// The command's standard output.
     pub stdout: Vec<u8>,
-    /// Its standard error.
+    /// The command's standard error.
     pub stderr: Vec<u8>,
 }
 
-/// Runs a line of shell on a host; as root by `sudo`, if so wanted.
+/// Runs the shell command `line` on a host. If `sudo` is true, the command runs as root.
 ///
 /// # Errors
-/// When the host cannot be reached, in the words of ssh or kubectl, or nothing can be run here.
+/// Fails if the local process cannot be started, or if the host is unreachable. In the latter case
+/// the error contains the message from `ssh` or `kubectl`.
 pub fn run(on: &Connection, sudo: bool, line: &str) -> Result<CommandOutput, String> {
     if let Connection::Kubectl(pod) = on {
         return run_in_pod(pod, sudo, line);
@@ -91,9 +95,10 @@ fn run_in_pod(pod: &Pod, sudo: bool, line: &str) -> Result<CommandOutput, String
     Ok(ran)
 }
 
-/// Whether the exit status is that of a kubectl that could not run the command, or lost it.
+/// Returns whether the exit status shows a failure of `kubectl` itself, such as a lost connection,
+/// and not a failure of the command.
 fn kubectl_failed(ran: &CommandOutput) -> bool {
-    // Of a longer output the end is not kept.
+    // If the output was truncated, its last line is unknown.
     let is_whole = ran.stderr.len() < KEPT_BYTES_MAX;
     let said = ran.stderr.trim_ascii_end();
     ran.exit == Some(KUBECTL_FAILED) && is_whole && !said.ends_with(COMMAND_FAILED.as_bytes())
@@ -113,7 +118,7 @@ fn watch(command: &mut Command) -> io::Result<CommandOutput> {
     let kept_output = Mutex::new(Vec::new());
     keep(output, &kept_output);
     let exit = child.wait()?.code();
-    // A jump host's `ssh` may live on and keep the pipe open. Its output is not waited for.
+    // Wait only briefly, because the `ssh` for a jump host may keep running and hold the pipe open.
     let _ended_or_too_late = ended.recv_timeout(LAST_WORDS_LIMIT);
     let stderr = std::mem::take(&mut *whole(&kept_errors));
     let stdout = std::mem::take(&mut *whole(&kept_output));
@@ -121,11 +126,12 @@ fn watch(command: &mut Command) -> io::Result<CommandOutput> {
 }
 
 fn whole(kept: &Mutex<Vec<u8>>) -> MutexGuard<'_, Vec<u8>> {
-    // After a panic it still holds what came.
+    // The captured output is still valid if the mutex is poisoned.
     kept.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Reads to the end or to an error: what came before an error is worth showing.
+/// Reads `from` into `into` until end of file. A read error is ignored, because partial output is
+/// still worth showing.
 fn keep(from: Option<impl Read>, into: &Mutex<Vec<u8>>) {
     let Some(from) = from else { return };
     let _broken = each_piece(from, |piece| {

@@ -1,5 +1,8 @@
-//! A connection to a host over ssh, which goes as far as what is installed there allows, or to a
-//! pod, where the image has the program.
+//! A connection to an SSH host or a pod.
+//!
+//! A session normally talks to the agent, which is the `paxos` binary running as the controller's
+//! helper. If an SSH host does not have the binary yet, the session talks to a bootstrap shell
+//! script that can install it. In a pod, the image always provides the binary.
 
 use super::bootstrap::{Bootstrap, LoginError, unreadable};
 use super::connect_error::ConnectError;
@@ -18,32 +21,33 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// How long most calls may take. The longest waits until a node has ended, which has limits of its
-/// own.
+/// The default timeout for a call. The slowest call waits for a node to exit, and that wait has its
+/// own timeout.
 const CALL_LIMIT: Duration = Duration::from_secs(60);
 
-/// How long a call may take that only looks, signals or locks: the longest reads an executable for
-/// its checksum. A host that hangs must not hold up a revocation for longer.
+/// The timeout for calls that only inspect, signal or lock. The slowest of them computes an
+/// executable's checksum. The timeout is short so that a hung host cannot delay a key revocation
+/// for long.
 const LOOK_LIMIT: Duration = Duration::from_secs(15);
 
-/// How long to repeat a login that the sshd rejected because too many came at once.
+/// How long to retry a login that the sshd rejected because too many logins were in progress.
 const CROWD_LIMIT: Duration = Duration::from_secs(5);
 
-/// Between two such logins, give or take a half, so that those rejected together do not come again
-/// together.
+/// The delay between login retries. A jitter of ±50% prevents logins that were rejected together
+/// from retrying together.
 const CROWD_PAUSE: Duration = Duration::from_millis(500);
 
-/// How far the connection has come.
+/// An open connection to a host.
 pub(crate) enum Session {
-    /// Nothing of ours was found there.
+    /// The host has no usable `paxos` binary, so only the bootstrap script is running.
     Bare(Box<Bootstrap>),
-    /// The agent answers.
+    /// The agent is running.
     Agent(Box<RemoteProcess>),
 }
 
 impl Session {
-    /// Connects to the host of a node. `agents` are executables that may be the agent on a host
-    /// over ssh, the best first.
+    /// Connects to a node's host. For an SSH host, `agents` lists the possible paths of the agent's
+    /// executable, in order of preference.
     pub(crate) fn open(
         target: &Destination,
         paths: &NodePaths,
@@ -60,7 +64,7 @@ impl Session {
         }
     }
 
-    /// The host's `uname -m`; none for a pod.
+    /// Returns the output of `uname -m` on the host, or `None` for a pod.
     pub(crate) fn architecture(&self) -> Option<&str> {
         match self {
             Session::Bare(bootstrap) => Some(&bootstrap.machine.architecture),
@@ -68,7 +72,8 @@ impl Session {
         }
     }
 
-    /// Logs in, and starts the first of `agents` that is there with the hidden `word`.
+    /// Logs in, and runs the first existing executable in `agents` with the hidden subcommand
+    /// `word`.
     pub(crate) fn over_ssh(
         login: &Login,
         private: bool,
@@ -79,15 +84,16 @@ impl Session {
         if let Some(executable) = bootstrap.found.take() {
             match greet(bootstrap.become_agent(&executable, word)?)? {
                 Ok(agent) => return Ok(Session::Agent(agent)),
-                // A file that cannot run, because it is truncated or for another machine, counts as
-                // missing. The next deployment replaces it.
+                // Treat a binary that cannot run (because it is truncated or built for another
+                // architecture) as missing. The next deployment replaces it.
                 Err(_) => bootstrap = log_in(login, private, &[])?,
             }
         }
         Ok(Session::Bare(Box::new(bootstrap)))
     }
 
-    /// Sends an executable to where a deployment puts it, makes it the agent and gives its path.
+    /// Uploads `source` to the node's installation path and starts it as the agent. Returns the
+    /// path on the host.
     pub(crate) fn install(
         session: &mut Option<Session>,
         target: &Destination,
@@ -115,7 +121,7 @@ impl Session {
         Ok(executable)
     }
 
-    /// Sends the file `source` to the path `executable`, and starts it with the hidden `word`.
+    /// Uploads `source` to the path `executable`, and runs it with the hidden subcommand `word`.
     pub(crate) fn put(
         session: &mut Option<Session>,
         login: &Login,
@@ -129,7 +135,8 @@ impl Session {
         let mut bootstrap = match session.take() {
             Some(Session::Bare(bootstrap)) => *bootstrap,
             older => {
-                // The old connection first: the new one would share it, and end with it.
+                // Close the old session first. Otherwise the new login would share its SSH
+                // connection and be closed along with it.
                 drop(older);
                 log_in(login, private, &[])?
             }
@@ -139,7 +146,8 @@ impl Session {
         Ok(())
     }
 
-    /// Sends a call to the agent; none if there is no agent. A failed connection is closed.
+    /// Sends a call to the agent. Returns `None` if no agent is running. Closes the session if the
+    /// connection fails.
     pub(crate) fn ask(
         session: &mut Option<Session>,
         call: &Call,
@@ -147,7 +155,7 @@ impl Session {
         Ok(Session::exchange(session, call)?.map(|reply| reply.answer))
     }
 
-    /// Like [`Session::ask`], with all that the agent replied.
+    /// Like [`Session::ask`], but returns the full `Reply`.
     pub(super) fn exchange(
         session: &mut Option<Session>,
         call: &Call,
@@ -161,7 +169,8 @@ impl Session {
             | Call::Reload(_)
             | Call::Status(_) => LOOK_LIMIT,
             Call::Sidecar(call) if matches!(call.action, Task::Look(_)) => LOOK_LIMIT,
-            // A restart waits for the stop, for systemd and for a node.
+            // Restarting a sidecar takes longer: it must stop, be started by systemd, and connect
+            // to a node.
             Call::Sidecar(_) => 2 * CALL_LIMIT,
             _ => CALL_LIMIT,
         };
@@ -179,7 +188,8 @@ impl Session {
     }
 }
 
-/// When many logins come at once an sshd rejects some, and these are repeated.
+/// Logs in to a host. Retries if the sshd rejects the connection because too many logins are in
+/// progress.
 pub(super) fn log_in(
     login: &Login,
     private: bool,
@@ -198,8 +208,8 @@ pub(super) fn log_in(
     logged_in.ok_or_else(|| rejected.expect("it tried at least once"))
 }
 
-/// Reads the agent's first message. The inner error is that of an executable that does not answer
-/// as an agent.
+/// Reads the agent's `Hello`. The inner error means that the executable did not start as an agent.
+/// The outer error means a timeout or a protocol version mismatch.
 fn greet(
     mut agent: RemoteProcess,
 ) -> Result<Result<Box<RemoteProcess>, ConnectError>, ConnectError> {
@@ -213,7 +223,7 @@ fn greet(
             );
             Err(ConnectError::new(reason, format!("use the paxos-ctl of version {version}")))
         }
-        // It may only be slow, and then the host must not count as empty.
+        // The agent may just be slow, so a timeout must not be treated as a missing binary.
         Err(error) if error.kind() == io::ErrorKind::TimedOut => Err(agent.explain(&error)),
         Err(error) => Ok(Err(agent.explain(&error))),
     }

@@ -1,37 +1,37 @@
-//! The way to a node's port from outside of its network: this program, started where the node is,
-//! passes its standard input on to the port and prints what comes back.
+//! Forwards standard input and output to a local TCP port, like `nc`.
 //!
-//! For pods, whose addresses are known inside of Kubernetes only; hosts over ssh have `ssh -W`. The
-//! SSH connection goes through it unread, so the node is the one whose certificate it has, and the
-//! client needs a key as ever.
+//! The controller runs this inside a pod to reach the node, because a pod's address works only
+//! inside Kubernetes. For SSH hosts it uses `ssh -W` instead. The tunnel only relays the encrypted
+//! SSH stream, so the client and the node still authenticate each other as usual.
 
 use super::pipe::each_piece;
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr, TcpStream};
 
-/// The hidden word that makes the program a tunnel; the port follows it.
+/// The hidden subcommand that runs the tunnel. Its argument is the port.
 pub const TUNNEL: &str = "become-tunnel";
 
-/// Connects to a port of this machine and passes bytes on both ways, until the node ends the
+/// Connects to a local port and relays data in both directions until the node closes the
 /// connection.
 ///
 /// # Errors
-/// When nothing listens on the port, or a stream breaks.
+/// Fails if nothing listens on the port, or on an I/O error.
 pub fn run(port: u16, input: impl Read + Send + 'static, output: impl Write) -> io::Result<()> {
-    // Not by name: an image may lack the file that has it.
+    // Avoid the name `localhost`, because a container image may have no `/etc/hosts`.
     let here: [IpAddr; 2] = [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
     let stream = TcpStream::connect(&here.map(|ip| SocketAddr::new(ip, port))[..])?;
     stream.set_nodelay(true)?;
     let to_node = stream.try_clone()?;
     std::thread::spawn(move || {
-        // A stream that broke is noticed at its other end.
+        // Ignore errors in this direction. The other end of the stream detects the failure.
         let _broken = pass(input, &to_node);
         let _closed_already = to_node.shutdown(Shutdown::Write);
     });
     pass(stream, output)
 }
 
-/// Passes on what comes at once: both ends wait for answers.
+/// Copies `from` to `to`. Flushes after every chunk, because the sender may be waiting for a
+/// response.
 fn pass(from: impl Read, mut to: impl Write) -> io::Result<()> {
     each_piece(from, |piece| to.write_all(piece).and_then(|()| to.flush()))
 }

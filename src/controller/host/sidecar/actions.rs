@@ -1,6 +1,7 @@
-//! The agent's work on the host of a sidecar.
+//! Executes the controller's requests on a sidecar's host: inspecting, installing, starting and
+//! removing the sidecar.
 //!
-//! What must never happen: a private key, a password or the token is part of an answer.
+//! A response must never contain a private key, a password or the sidecar's access token.
 
 use super::call::{Files, Setup, SidecarCall, SidecarState, Task};
 use super::paths::{ACCOUNT, CERTIFICATE, KEY, KNOWN_HOSTS, OWNER, SSH_CONFIG, SidecarPaths};
@@ -18,8 +19,8 @@ use std::os::unix::fs::{PermissionsExt, lchown};
 use std::time::Duration;
 use std::{fs, io};
 
-/// How long a sidecar may take to reach a node, or to load new keys. It looks at its files every
-/// two seconds, and gives each node five to answer.
+/// How long to wait for a sidecar to connect to a node or to load new keys. A sidecar checks its
+/// key files every two seconds, and waits up to five seconds for each node.
 const WAIT_LIMIT: Duration = Duration::from_secs(20);
 
 const LOOK_EVERY: Duration = Duration::from_millis(50);
@@ -108,7 +109,8 @@ fn look(paths: &SidecarPaths, setup: Option<&Setup>) -> io::Result<SidecarState>
     (found.settings, found.users) = (read(paths::SETTINGS)?, read(copies::USERS)?);
     found.group_record = read(paths::GROUP_RECORD)?.and_then(|it| serde_json::from_str(&it).ok());
     let Some(setup) = setup else { return Ok(found) };
-    // These are written while the sidecar is stopped, so a running one uses them.
+    // These files are written only while the sidecar is stopped, so they show the configuration
+    // that a running sidecar uses.
     let has_setup = (found.settings.as_ref(), &found.users)
         == (Some(&setup.settings), &setup.users)
         && found.group() == setup.group.as_deref()
@@ -118,7 +120,7 @@ fn look(paths: &SidecarPaths, setup: Option<&Setup>) -> io::Result<SidecarState>
         && service::has_unit(paths, setup)?;
     if let Some(digest) = unless_missing(sha256(&paths.program()))? {
         found.program = Some(hex(&digest));
-        // The process may have ended since it was found.
+        // The process may have exited since it was found.
         let runs = unless_missing(compare(&paths.program(), pid, &digest))?;
         found.is_current = has_setup && runs == Some(FileState::Same);
     }
@@ -130,7 +132,8 @@ fn prepare(paths: &SidecarPaths, owner: &str) -> io::Result<SidecarState> {
     if paths.is_system_wide() {
         account = Some(system::make_account(ACCOUNT, "/nonexistent")?);
         system::make_public(&paths.settings_directory())?;
-        // The program arrived under the umask of sudo.
+        // Fix the modes of these directories, which were created under sudo's umask when the binary
+        // was uploaded.
         for directory in paths.program_directory().ancestors().take(2) {
             fs::set_permissions(directory, fs::Permissions::from_mode(0o755))?;
         }
@@ -147,7 +150,7 @@ fn prepare(paths: &SidecarPaths, owner: &str) -> io::Result<SidecarState> {
     Ok(SidecarState { key: public_key(paths)?, ..SidecarState::default() })
 }
 
-/// Returns whether any file was different.
+/// Writes the files that the controller sent. Returns whether any file in `SENT` changed.
 fn install(paths: &SidecarPaths, files: &Files) -> io::Result<bool> {
     let directory = Confined::open_own(&paths.settings_directory())?;
     files
@@ -168,7 +171,8 @@ fn not_working(paths: &SidecarPaths, what: &str) -> Failure {
     Failure::new(Code::Internal, message, service::log_hint(paths))
 }
 
-/// Waits until the sidecar has loaded keys this many times, and uses the newest.
+/// Waits until the sidecar's count of key reloads reaches `reloads` and its last reload has
+/// succeeded.
 fn wait_for_reload(paths: &SidecarPaths, reloads: u64) -> Result<(), Failure> {
     let has_loaded = |report: &Report| report.reloads >= reloads && !report.refuses_keys;
     let look = || Ok::<_, Failure>(Report::of(paths).filter(has_loaded));
@@ -176,7 +180,8 @@ fn wait_for_reload(paths: &SidecarPaths, reloads: u64) -> Result<(), Failure> {
     poll_until(WAIT_LIMIT, LOOK_EVERY, look)?.map(drop).ok_or_else(late)
 }
 
-/// Waits for a node and not for a quorum, which the sidecar has no part in.
+/// Waits until the sidecar has connected to a node. This does not require the cluster to have a
+/// quorum, because that does not depend on the sidecar.
 fn wait_for_node(paths: &SidecarPaths) -> Result<(), Failure> {
     let mut trouble = None;
     let look = || match Report::of(paths) {

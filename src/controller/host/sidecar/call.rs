@@ -1,7 +1,8 @@
-//! What a [`Call`](crate::controller::host::protocol::Call) about a sidecar carries, and its
-//! answer.
+//! The request and response types of a [`Call`](crate::controller::host::protocol::Call) that
+//! operates on a sidecar.
 //!
-//! Controller and agent may be of different versions, so new fields need a default.
+//! The controller and the agent (its helper process on the host) may have different versions, so
+//! every new field needs a default.
 
 use super::paths::SidecarPaths;
 use super::report::Report;
@@ -11,120 +12,133 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-/// Another word for the agent. Programs of 0.3.0 answer calls about sidecars only under this one.
+/// An alias for the hidden subcommand that runs the agent. Version 0.3.0 handles sidecar calls only
+/// under this name.
 pub(crate) const AGENT: &str = "become-sidecar-agent";
 
-/// The hidden word that makes the program a sidecar under our own supervisor.
+/// The hidden subcommand that runs a sidecar under the built-in supervisor.
 pub(crate) const SUPERVISED_SIDECAR: &str = "become-sidecar";
 
-/// Starts a comment in the settings file. Programs up to 0.4.0 know the group only from this
-/// comment, and restart a sidecar whose file differs from theirs, so it is still written.
+/// The prefix of a comment in the settings file that gives the Unix group of the sockets.
+///
+/// The comment is still written for compatibility with versions up to 0.4.0. They read the group
+/// only from this comment, and they restart a sidecar whose settings file differs from the file
+/// that they would write.
 pub(crate) const GROUP_NOTE: &str = "# The sockets belong to the group ";
 
-/// Texts by the names of their files.
+/// Maps file names to file contents.
 pub(crate) type Files = BTreeMap<String, String>;
 
-/// A request. Its answer is a [`SidecarState`] or a failure.
+/// A request to operate on a sidecar. The response is a [`SidecarState`] or a failure.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SidecarCall {
     #[serde(skip)]
     pub(crate) connection: Connection,
     #[serde(rename = "place")]
     pub(crate) paths: SidecarPaths,
-    /// A sidecar that has another owner than one of these is left alone.
+    /// The accepted contents of the sidecar's `owner` file, which identifies its cluster and host.
+    /// The call is refused if the sidecar has a different owner.
     pub(crate) owners: Vec<String>,
     pub(crate) action: Task,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Task {
-    /// Changes nothing. With a setup, also compares that and the program.
+    /// Inspects the sidecar without changing anything. Given a `Setup`, it also checks whether the
+    /// sidecar runs with that setup and with the installed binary.
     Look(Option<Setup>),
-    /// Makes the account, the directories and the key, unless they are there.
+    /// Creates the sidecar's account, directories and key, unless they exist.
     Prepare { owner: String },
     /// Writes files. With `reload`, waits until a running sidecar uses them.
     Install {
         files: Files,
         reload: bool,
-        /// Also copies again from the sources that the last start recorded.
+        /// Whether to also refresh the sidecar's copies of TLS and password files, from the source
+        /// paths recorded at its last start.
         #[serde(default)]
         refresh: bool,
     },
     /// Starts or restarts the sidecar, and waits until it has reached a node.
     Start(Setup),
-    /// Stops it and deletes its files.
+    /// Stops the sidecar and deletes its files.
     Remove,
 }
 
-/// All that changes only with a restart.
+/// The part of a sidecar's configuration that takes a restart to change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Setup {
     /// The text of the settings file.
     pub(crate) settings: String,
-    /// The group of the sockets and the token, if not the sidecar's own.
+    /// The Unix group that owns the sockets and the token file. `None` selects the sidecar's own
+    /// group.
     pub(crate) group: Option<String>,
     pub(crate) needs_token: bool,
-    /// Files on the host, by the names of their copies in the sidecar's directory.
+    /// The TLS and password files to copy into the sidecar's directory. Maps the name of each copy
+    /// to its source path on the host.
     #[serde(default)]
     pub(crate) copies: BTreeMap<String, PathBuf>,
-    /// The text of its list of users.
+    /// The contents of the file that lists the etcd users.
     #[serde(default)]
     pub(crate) users: Option<String>,
 }
 
-/// The group with which the agent started a sidecar.
+/// Records the Unix group with which the agent started a sidecar.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct GroupRecord {
-    /// As in [`Setup`].
+    /// The `group` from the [`Setup`].
     pub(crate) group: Option<String>,
-    /// The settings of that start. An older agent replaces the settings file and leaves this
-    /// record, which then no longer applies.
+    /// The contents of the settings file at that time. If the file now differs, an older agent has
+    /// replaced it without updating this record, and the record is stale.
     pub(crate) settings: String,
 }
 
-/// What is on the host. An action fills in only the fields that it is about.
+/// The state of a sidecar on its host. Each task fills in only the fields that are relevant to it.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct SidecarState {
-    /// The public line of its key.
+    /// The sidecar's public key in OpenSSH format.
     pub(crate) key: Option<String>,
-    /// Its ssh_config, known_hosts and certificate.
+    /// The sidecar's `ssh_config`, `known_hosts` and certificate.
     pub(crate) files: Files,
-    /// SHA-256 of the installed program, in hexadecimal.
+    /// The SHA-256 checksum of the installed binary, in hexadecimal.
     pub(crate) program: Option<String>,
     pub(crate) pid: Option<u32>,
-    /// Whether it runs the installed program with the setup that was asked about.
+    /// Whether the sidecar runs the installed binary with the `Setup` given in the request.
     pub(crate) is_current: bool,
-    /// The texts of its settings and its users. Programs of 0.3.0 report neither, and no copies.
+    /// The contents of the settings file. Version 0.3.0 does not report `settings`, `users` or
+    /// `copies`.
     pub(crate) settings: Option<String>,
     pub(crate) users: Option<String>,
     pub(crate) copies: Vec<CopyState>,
-    /// Programs up to 0.4.0 neither write nor report it. Use [`SidecarState::group`].
+    /// The recorded group. Versions up to 0.4.0 do not write or report it, so use
+    /// [`SidecarState::group`] instead of this field.
     pub(crate) group_record: Option<GroupRecord>,
-    /// None if it does not answer.
+    /// The sidecar's own status report, or `None` if it does not respond.
     pub(crate) report: Option<Report>,
-    /// The `uname -m` of a host over ssh.
+    /// The output of `uname -m`, for an SSH host.
     pub(crate) architecture: Option<String>,
-    /// Whether the host has its directory, and no program to answer for it.
+    /// Whether the sidecar's directory exists but its binary is missing, so that no agent could
+    /// inspect it.
     pub(crate) lacks_program: bool,
-    /// Files that a removal left, because paxos-ctl did not create them.
+    /// The files that `Task::Remove` kept because `paxos-ctl` did not create them.
     pub(crate) left: Vec<String>,
 }
 
-/// A copy of a TLS file or a password.
+/// The state of the sidecar's copy of a TLS file or a password file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CopyState {
     pub name: String,
     pub source: PathBuf,
     pub differs: bool,
-    /// In seconds since 1970.
+    /// When the copied certificate expires, in seconds since the Unix epoch.
     pub expires: Option<u64>,
-    /// Why the source cannot be used.
+    /// The reason why the source file is unusable, if it is.
     pub fault: Option<String>,
 }
 
 impl SidecarState {
-    /// The group of the sockets and the token, if not the sidecar's own.
+    /// Returns the Unix group that owns the sockets and the token file, or `None` for the sidecar's
+    /// own group.
     pub(crate) fn group(&self) -> Option<&str> {
         let settings = self.settings.as_ref()?;
         match &self.group_record {
@@ -133,7 +147,8 @@ impl SidecarState {
         }
     }
 
-    /// The sources that cannot be used, as one failure of the sidecar on this host.
+    /// Combines the errors of all unusable source files into one failure for the sidecar on host
+    /// `name`.
     pub(crate) fn fault(&self, name: &str) -> Option<Failure> {
         let faults = BTreeSet::from_iter(self.copies.iter().filter_map(|it| it.fault.as_deref()));
         faults.first()?;

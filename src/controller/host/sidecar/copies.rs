@@ -1,5 +1,7 @@
-//! The keys and passwords of a sidecar's etcd port. The agent copies them from where they are on
-//! the host to the sidecar's directory, for its account alone.
+//! Manages the TLS files and passwords for a sidecar's etcd port.
+//!
+//! The source files are already on the host. This module copies them into the sidecar's directory,
+//! where only the sidecar's account can read them.
 
 use super::call::{CopyState, Setup};
 use super::paths::{KEY, SidecarPaths};
@@ -18,20 +20,21 @@ pub(crate) const CERT: &str = "etcd_cert.pem";
 const CERT_KEY: &str = "etcd_key.pem";
 pub(crate) const CLIENT_CA: &str = "etcd_client_ca.pem";
 pub(crate) const CLIENT_CRL: &str = "etcd_client_crl.pem";
-/// Where the last deployment took the copies from.
+/// The file that records the source paths used by the last deployment.
 const SOURCES: &str = "etcd_sources.json";
 
-/// Files on the host, by the names of their copies.
+/// Maps the name of each copy to its source path on the host.
 pub(crate) type Originals = BTreeMap<String, PathBuf>;
 
-/// The content of each, or why a sidecar could not use it.
+/// Maps the name of each copy to the contents of its source, or to the reason why the source is
+/// unusable.
 type Contents = BTreeMap<String, Result<Pem, String>>;
 
 pub(crate) fn password_file(number: usize) -> String {
     format!("etcd_password_{number}")
 }
 
-/// The name of every file that this module may write.
+/// Returns the name of every file that this module may write.
 pub(super) fn names() -> impl Iterator<Item = String> {
     let fixed = [SOURCES, CERT, CERT_KEY, CLIENT_CA, CLIENT_CRL, USERS].map(str::to_owned);
     fixed.into_iter().chain((0..USERS_MAX).map(password_file))
@@ -42,7 +45,8 @@ pub(super) fn recorded(paths: &SidecarPaths) -> io::Result<Originals> {
     Ok(bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default())
 }
 
-/// From when on a file lets no client in. One valid CA is enough.
+/// Returns the Unix time at which a certificate file expires. For a bundle of client CAs this is
+/// the latest expiry, because one valid CA is enough.
 fn expiry(name: &str, file: &Pem) -> Option<u64> {
     match name {
         CERT => file.ends().first().copied(),
@@ -67,7 +71,7 @@ pub(super) fn read(originals: &Originals) -> Contents {
     };
     let mut all: Contents =
         originals.iter().map(|(name, path)| (name.clone(), checked(name, path))).collect();
-    // Either of the two is of no use without the other.
+    // The certificate and its key work only as a pair, so an error in either invalidates both.
     if let Some((cert, key)) = all.get(CERT).zip(all.get(CERT_KEY))
         && let Err(why) =
             cert.as_ref().map_err(Clone::clone).and_then(|it| tls::identity(it, key.as_ref()?))
@@ -77,7 +81,8 @@ pub(super) fn read(originals: &Originals) -> Contents {
     all
 }
 
-/// Compares each copy with its source. With `refresh` it replaces those whose source is sound.
+/// Compares each copy with its source. If `refresh` is true, also updates each outdated copy whose
+/// source is valid.
 pub(super) fn compare(
     paths: &SidecarPaths,
     originals: &Originals,
@@ -95,14 +100,14 @@ pub(super) fn compare(
     Ok(states)
 }
 
-/// Writes a file for the account that has the sidecar's key.
+/// Writes a private file with the same owner as the sidecar's SSH key.
 pub(super) fn write(paths: &SidecarPaths, name: &str, bytes: &[u8]) -> io::Result<()> {
     let key = fs::metadata(paths.file(KEY))?;
     let owner = paths.is_system_wide().then(|| Account { user: key.uid(), group: key.gid() });
     Confined::open_own(&paths.settings_directory())?.owned_by(owner).write(name, bytes, 0o600)
 }
 
-/// Replaces all files of a stopped sidecar.
+/// Replaces all copies and the list of etcd users. The sidecar must be stopped.
 pub(super) fn replace(paths: &SidecarPaths, setup: &Setup, contents: &Contents) -> io::Result<()> {
     names().try_for_each(|name| unless_missing(fs::remove_file(paths.file(&name))).map(drop))?;
     for (name, content) in contents {
@@ -112,7 +117,8 @@ pub(super) fn replace(paths: &SidecarPaths, setup: &Setup, contents: &Contents) 
     if setup.copies.is_empty() {
         return Ok(());
     }
-    // Not for the sidecar's account: it could have root copy any file for it.
+    // The sidecar's account must not own the list of sources. Otherwise it could edit the list and
+    // make root copy any file for it.
     Confined::open_own(&paths.settings_directory())?.write(
         SOURCES,
         &serde_json::to_vec(&setup.copies)?,

@@ -1,10 +1,17 @@
-//! A sidecar on its host. To the cluster it is an application with a certificate in `people/`, so
-//! it is listed, revoked and signed by a new CA like any other.
+//! Manages a sidecar on its host.
 //!
-//! `paths` says where its files are, and `actions` answers each `call`. `service` runs the process
-//! as nodes are run, `copies` gives it TLS keys and passwords, and `report` asks it for its state.
+//! To the cluster, a sidecar is an ordinary client whose certificate is kept in the controller's
+//! `people/` directory. So its certificate is listed, revoked and reissued after a CA rotation like
+//! any other client's.
 //!
-//! What must hold: its key and token never leave its host; that of another cluster is not touched.
+//! * `call` defines the controller's requests, and `actions` executes them.
+//! * `paths` defines the locations of the sidecar's files.
+//! * `service` starts and stops the process, in the same way as for a node.
+//! * `copies` installs TLS files and passwords.
+//! * `report` queries the state of a running sidecar.
+//!
+//! A sidecar's private key and access token never leave its host. A sidecar that belongs to another
+//! cluster is never changed.
 
 pub(crate) mod actions;
 pub(crate) mod call;

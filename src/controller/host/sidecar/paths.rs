@@ -1,7 +1,8 @@
-//! Where the files of a sidecar are on its host, and the text of its systemd unit.
+//! Defines the locations of a sidecar's files on its host, and generates its systemd unit.
 //!
-//! With root they are apart from those of nodes, so that either can be upgraded and removed without
-//! the other. Only root writes to the directories of the program and the settings.
+//! In a system-wide installation, sidecars and nodes use separate directories, so that they can be
+//! upgraded and removed independently. Only root can write to the directories of the binary and the
+//! settings.
 
 use crate::controller::host::connection::Connection;
 use crate::controller::host::process::Identity;
@@ -11,29 +12,30 @@ use crate::wire::error::Code;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 
-/// The account that runs sidecars, its group, and the name of their directories.
+/// The name of the account that runs sidecars. Its group and the sidecars' directories have the
+/// same name.
 pub(crate) const ACCOUNT: &str = "paxos-sidecar";
 
 pub(crate) const SETTINGS: &str = "sidecar.yaml";
-/// Holds a [`GroupRecord`](super::call::GroupRecord). Every release removes a file with such a name
-/// together with the settings.
+/// The file that holds a [`GroupRecord`](super::call::GroupRecord). It is named like a temporary
+/// copy of the settings file, so that older releases also delete it when they remove the sidecar.
 pub(crate) const GROUP_RECORD: &str = ".sidecar.yaml.group";
 pub(crate) const SSH_CONFIG: &str = "ssh_config";
 pub(crate) const KNOWN_HOSTS: &str = "known_hosts";
 pub(crate) const KEY: &str = "key";
 pub(crate) const CERTIFICATE: &str = "key-cert.pub";
 pub(crate) const TOKEN: &str = "token";
-/// Names the cluster and the host that the sidecar belongs to.
+/// The file that identifies the cluster and the host that the sidecar belongs to.
 pub(crate) const OWNER: &str = "owner";
 pub(crate) const SOCKET: &str = "paxos.sock";
 pub(crate) const HTTP_SOCKET: &str = "http.sock";
 pub(crate) const ETCD_SOCKET: &str = "etcd.sock";
-/// The output of a sidecar that systemd does not run.
+/// The log file of a sidecar that does not run under systemd.
 pub(crate) const LOG: &str = crate::telemetry::log_file::OF_SIDECAR;
 pub(crate) const PID: &str = "sidecar.pid";
 
-/// All that a sidecar has in its directories, in the order of removal. The program is the agent, so
-/// an interrupted removal can be repeated.
+/// The sidecar's files, in the order of removal. The binary comes last because it performs the
+/// removal, and is needed again if an interrupted removal is retried.
 pub(crate) const ALL: [&str; 13] = [
     SOCKET,
     HTTP_SOCKET,
@@ -50,15 +52,16 @@ pub(crate) const ALL: [&str; 13] = [
     names::EXECUTABLE,
 ];
 
-/// A sidecar on its host.
+/// Identifies a sidecar and the locations of its files.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SidecarPaths {
-    /// The name of its host in the inventory.
+    /// The name of the sidecar's host in the inventory.
     pub(crate) name: String,
     pub(crate) cluster: String,
-    /// The directory with all its files; none where root installs it.
+    /// The directory that holds all of the sidecar's files, or `None` for a system-wide
+    /// installation.
     pub(crate) directory: Option<PathBuf>,
-    /// Whether it is restarted after a crash.
+    /// Whether the sidecar is restarted after a crash.
     pub(crate) supervised: bool,
 }
 
@@ -71,12 +74,13 @@ impl SidecarPaths {
         self.directory.clone().unwrap_or_else(|| Path::new(top).join(ACCOUNT).join(&self.cluster))
     }
 
-    /// The directory with its settings, keys and token.
+    /// Returns the directory of the sidecar's settings, keys and token.
     pub(crate) fn settings_directory(&self) -> PathBuf {
         self.below("/etc")
     }
 
-    /// The directory with its sockets, the only one that it writes to.
+    /// Returns the directory of the sidecar's sockets. It is the only directory that the sidecar
+    /// writes to.
     pub(crate) fn run_directory(&self) -> PathBuf {
         self.below("/run")
     }
@@ -85,7 +89,7 @@ impl SidecarPaths {
         self.below("/opt")
     }
 
-    /// A file in the directory of its settings.
+    /// Returns the path of the file `name` in the settings directory.
     pub(crate) fn file(&self, name: &str) -> PathBuf {
         self.settings_directory().join(name)
     }
@@ -103,7 +107,8 @@ impl SidecarPaths {
         }
     }
 
-    /// For the code that copies programs and describes errors, which is written for nodes.
+    /// Describes the sidecar as a `NodePaths`, so that the code for uploading binaries and
+    /// reporting errors can be shared with nodes.
     pub(crate) fn as_node(&self, connection: &Connection) -> NodePaths {
         NodePaths {
             node: format!("sidecar {}", self.name),
@@ -119,7 +124,7 @@ impl SidecarPaths {
         format!("{ACCOUNT}@{}.service", self.cluster)
     }
 
-    /// The unit of a sidecar whose sockets belong to this group.
+    /// Returns the text of the sidecar's systemd unit. The sockets will belong to `group`.
     pub(crate) fn unit(&self, group: &str) -> String {
         let (cluster, name) = (&self.cluster, self.unit_name());
         let (program, settings) = (self.program(), self.file(SETTINGS));

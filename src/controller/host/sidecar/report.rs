@@ -1,4 +1,4 @@
-//! Asks a running sidecar for its state, on the HTTP socket of its own host.
+//! Queries the state of a running sidecar over its local HTTP socket.
 
 use super::paths::{HTTP_SOCKET, SidecarPaths};
 use crate::transport::pki::no_follow::Confined;
@@ -7,32 +7,33 @@ use std::io::{self, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-/// A sidecar answers these pages from memory.
+/// The timeout for HTTP requests. It is short because the sidecar serves these endpoints from
+/// memory.
 const ANSWER_LIMIT: Duration = Duration::from_secs(3);
 
-/// Far more than the page of metrics has.
+/// The size limit for a response. The metrics page is much smaller.
 const PAGE_BYTES_MAX: u64 = 1 << 20;
 
-/// What a sidecar reports of itself.
+/// A sidecar's state, taken from its metrics and readiness endpoints.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Report {
     pub(crate) version: Option<String>,
-    /// Whether it reaches a node.
+    /// Whether the sidecar is connected to a node.
     pub(crate) is_connected: bool,
-    /// Why it serves no requests, if it does not.
+    /// The reason why the sidecar is not ready, or `None` if it is ready.
     pub(crate) trouble: Option<String>,
     pub(crate) awaits_import: bool,
-    /// The end of the certificate in use, as Unix time.
+    /// When the certificate in use expires, as Unix time.
     pub(crate) expiry: Option<u64>,
-    /// How often it has loaded new keys.
+    /// The number of times that the sidecar has reloaded its keys.
     pub(crate) reloads: u64,
-    /// Whether it has new key files that it cannot use.
+    /// Whether the sidecar failed to load its newest key files.
     pub(crate) refuses_keys: bool,
 }
 
 impl Report {
-    /// None if the sidecar does not answer.
+    /// Queries the sidecar. Returns `None` if it does not respond.
     pub(crate) fn of(paths: &SidecarPaths) -> Option<Report> {
         let metrics = page(paths, "/metrics").ok()?;
         let readiness = page(paths, "/readyz?verbose").ok()?;
@@ -56,7 +57,8 @@ impl Report {
     }
 }
 
-/// The answer with its head, whose lines look like none of a page.
+/// Fetches `path` and returns the raw HTTP response. The headers are left in, because they cannot
+/// be mistaken for metrics or readiness lines.
 fn page(paths: &SidecarPaths, path: &str) -> io::Result<String> {
     // The sidecar's account can write to this directory, so links are not followed.
     let (socket, _held) = Confined::open_own(&paths.run_directory())?.socket(HTTP_SOCKET)?;

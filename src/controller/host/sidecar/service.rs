@@ -1,4 +1,5 @@
-//! A sidecar as a service of this host: its account, token, unit and command line.
+//! Runs a sidecar as a service on this host, and sets up its account, access token and systemd
+//! unit.
 
 use super::call::{GroupRecord, SUPERVISED_SIDECAR, Setup};
 use super::copies;
@@ -15,7 +16,7 @@ use std::os::unix::fs::{PermissionsExt, lchown};
 use std::process::Command;
 use std::{fs, io};
 
-/// More than a start usually writes.
+/// The free disk space required before a restart. It is more than a restart usually writes.
 const ROOM_BYTES: usize = 1 << 20;
 
 fn systemd(paths: &SidecarPaths) -> Option<Systemd> {
@@ -26,7 +27,8 @@ fn group_name(setup: &Setup) -> &str {
     setup.group.as_deref().unwrap_or(ACCOUNT)
 }
 
-/// The user and the group that the sidecar runs as, where root installs it.
+/// Returns the user and group that a system-wide sidecar runs as, creating the user if necessary.
+/// Returns `None` for other installations.
 fn account(paths: &SidecarPaths, setup: &Setup) -> io::Result<Option<Account>> {
     if !paths.is_system_wide() {
         return Ok(None);
@@ -43,16 +45,18 @@ pub(super) fn has_unit(paths: &SidecarPaths, setup: &Setup) -> io::Result<bool> 
     Ok(systemd.unit_text(&paths.unit_name())? == Some(paths.unit(group_name(setup))))
 }
 
-/// Starts the sidecar with this setup, and first stops it if it runs.
+/// Stops the sidecar if it is running, and starts it with `setup`.
 pub(crate) fn restart(paths: &SidecarPaths, setup: &Setup) -> io::Result<()> {
-    // Before the stop: a wrong group or file must not end a sidecar that works.
+    // Validate the group and the source files first, so that a mistake does not take down a working
+    // sidecar.
     let (account, contents) = (account(paths, setup)?, copies::read(&setup.copies));
     if let Some(why) = contents.values().find_map(|content| content.as_ref().err()) {
         return Err(io::Error::other(why.clone()));
     }
     let sidecar = Sidecar { paths, group: group_name(setup), account };
     let directory = Confined::open_own(&paths.settings_directory())?;
-    // Nor must a full disk. A removal takes what a crash leaves under this name.
+    // For the same reason, check for free disk space by writing a test file. If a crash leaves the
+    // file behind, it is deleted when the sidecar is removed.
     let trial = format!(".{SETTINGS}.room");
     if paths.identity().find().is_some() {
         directory.write(&trial, &vec![0; ROOM_BYTES], 0o600)?;
@@ -80,7 +84,7 @@ pub(super) fn write_settings(directory: &Confined, setup: &Setup) -> io::Result<
     directory.write(SETTINGS, setup.settings.as_bytes(), 0o644)
 }
 
-/// Ends the sidecar for good.
+/// Removes the sidecar's systemd unit and stops the sidecar.
 pub(crate) fn remove(paths: &SidecarPaths) -> io::Result<()> {
     let sidecar = Sidecar { paths, group: ACCOUNT, account: None };
     service::remove_unit(&sidecar)?;
@@ -132,7 +136,7 @@ impl Service for Sidecar<'_> {
     }
 }
 
-/// The hint that leads to the sidecar's output.
+/// Returns a hint that tells the operator how to read the sidecar's log.
 pub(crate) fn log_hint(paths: &SidecarPaths) -> String {
     let command = match systemd(paths) {
         Some(_) => format!("sudo journalctl -u {}", paths.unit_name()),

@@ -1,4 +1,5 @@
-//! How the controller reaches a node's host, and the node itself by way of it.
+//! Describes how the controller connects to a node's host, and how it tunnels through that host to
+//! the node.
 
 use super::pod::Pod;
 use super::reach::login::Login;
@@ -9,17 +10,17 @@ use std::fmt;
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Connection {
-    /// It is this machine.
+    /// The host is the controller's own machine.
     #[default]
     Local,
-    /// Over its own sshd.
+    /// The controller logs in through the host's sshd.
     Ssh(Login),
-    /// It is a container of a pod, reached by `kubectl exec`.
+    /// The host is a container in a Kubernetes pod, reached with `kubectl exec`.
     Kubectl(Pod),
 }
 
 impl Connection {
-    /// The login, where it is over ssh.
+    /// Returns the login parameters if the host is reached over SSH.
     pub fn login(&self) -> Option<&Login> {
         match self {
             Connection::Ssh(login) => Some(login),
@@ -27,7 +28,7 @@ impl Connection {
         }
     }
 
-    /// The pod, where the host is one.
+    /// Returns the pod if the node runs in Kubernetes.
     pub fn pod(&self) -> Option<&Pod> {
         match self {
             Connection::Kubectl(pod) => Some(pod),
@@ -35,13 +36,15 @@ impl Connection {
         }
     }
 
-    /// The program that connects to the node's own port (see [`Login::proxy_command`]); none where
-    /// the port is reached directly. Pods' addresses are known inside of Kubernetes only.
+    /// Returns the proxy command that connects to the node's port (see [`Login::proxy_command`]),
+    /// or `None` if the port can be reached directly. A pod always needs a proxy, because its
+    /// address works only inside Kubernetes.
     pub fn proxy_command(&self) -> Option<Vec<String>> {
         self.way(Login::proxy_command)
     }
 
-    /// Like [`Connection::proxy_command`], over a connection that this program has there already.
+    /// Like [`Connection::proxy_command`], but the command reuses this process's existing SSH
+    /// connection to the host.
     pub fn shared_proxy_command(&self) -> Option<Vec<String>> {
         self.way(Login::shared_proxy_command)
     }
@@ -49,7 +52,8 @@ impl Connection {
     fn way(&self, of_login: fn(&Login) -> Vec<String>) -> Option<Vec<String>> {
         match self {
             Connection::Local => None,
-            // Where ssh cannot be asked for the way to a host, the first login fails and says so.
+            // If the ssh configuration cannot be queried, assume a direct route. The first login
+            // will then fail and report the problem.
             Connection::Ssh(login) => {
                 login.is_behind_another().unwrap_or(false).then(|| of_login(login))
             }

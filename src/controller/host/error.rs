@@ -1,21 +1,22 @@
-//! The error of a call to a host, and how an agent sends it to the controller.
+//! The error type for operations on a host, and its encoding in the responses of the agent (the
+//! controller's helper process on that host).
 
 use super::NodePaths;
 use super::protocol::Answer;
 use crate::wire::error::{Code, Failure};
 use thiserror::Error;
 
-/// Something that a host could not do.
+/// An operation on a host failed.
 #[derive(Debug, Error)]
 #[error("{node}: cannot {what}: {reason}")]
 pub struct HostError {
-    /// For which node.
+    /// The name of the affected node.
     pub node: String,
-    /// What was tried.
+    /// The operation that failed, worded to follow "cannot".
     pub what: String,
-    /// What went wrong.
+    /// The cause of the failure.
     pub reason: String,
-    /// What to do.
+    /// Advice for the operator on how to fix the problem.
     pub hint: String,
     /// Whether the cause is a full disk or an exhausted disk quota.
     pub is_disk_full: bool,
@@ -33,7 +34,8 @@ impl HostError {
     }
 }
 
-/// Agents up to 0.4.0 report a full disk only through the operating system's error message.
+/// Returns whether `reason` describes a full disk. Agents up to version 0.4.0 report a full disk
+/// only through the operating system's error message.
 pub(crate) fn older_agent_means_full_disk(reason: &str) -> bool {
     ["No space left", "quota exceeded"].iter().any(|words| reason.contains(words))
 }
@@ -45,7 +47,7 @@ impl From<HostError> for Answer {
 }
 
 impl Answer {
-    /// Turns [`Answer::Failed`] back into the error that the agent had.
+    /// Converts [`Answer::Failed`] back into a `HostError`. Returns any other response unchanged.
     pub(crate) fn into_result(self, paths: &NodePaths) -> Result<Answer, HostError> {
         let Answer::Failed { what, reason, hint, is_disk_full } = self else { return Ok(self) };
         let is_disk_full = is_disk_full.unwrap_or_else(|| older_agent_means_full_disk(&reason));

@@ -1,8 +1,9 @@
-//! How a check examines a host.
+//! Requests a host's measurements for `paxos-ctl check`.
 //!
-//! On a host over ssh this very program answers: it is sent to the place where a deployment will
-//! put it, which is all that an examination leaves behind. A node's own directory may have another
-//! version already. Then that one answers, for only a deployment replaces it.
+//! On a host reached over SSH, the `paxos` binary takes the measurements. The controller uploads it
+//! to the path that a deployment would use, and leaves nothing else behind. If the node's data
+//! directory already contains another version, the check uses that version, because only a
+//! deployment may replace it.
 
 use super::NodePaths;
 use super::error::HostError;
@@ -10,27 +11,28 @@ use super::interface::unexpected;
 use super::probed::{Probed, wall_clock};
 use super::protocol::{Answer, Call};
 
-/// The facts about a host, and when it was asked, by the clock of this machine.
+/// A host's measurements, with the times of the request and the response on the controller's clock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Examined {
     pub probed: Probed,
-    /// When it was asked, in microseconds since 1970.
+    /// When the request was sent, in microseconds since the Unix epoch.
     pub asked: i64,
     pub answered: i64,
 }
 
-/// How far an examination came.
+/// The stage at which the examination of a host failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FailedAt {
-    /// The host was not reached, or does not let us work on it.
+    /// The host was unreachable or denied access.
     Reach,
-    /// The program cannot be put there, or does not run there.
+    /// The binary could not be installed or executed on the host.
     Program,
-    /// The program runs there, and cannot look.
+    /// The binary ran, but could not inspect the host.
     Look,
 }
 
-/// Why a host could not be examined. The released interface to hosts has its own error type.
+/// The reason why a host could not be examined. The type is generic because the API kept for
+/// compatibility with earlier releases has its own error type.
 #[derive(Debug)]
 pub struct Unexamined<E = HostError> {
     pub failed_at: FailedAt,
@@ -38,7 +40,7 @@ pub struct Unexamined<E = HostError> {
 }
 
 impl Examined {
-    /// Asks a host to measure itself.
+    /// Sends a probe request through `call`, and records the times of the request and the response.
     pub(crate) fn by(
         call: impl FnOnce(Call) -> Result<Answer, HostError>,
         paths: &NodePaths,

@@ -1,4 +1,4 @@
-//! Tells executables apart: by their checksums, and by the machines that they are for.
+//! Compares executables by checksum, and checks which CPU architecture they were built for.
 
 use super::found::FileState;
 use super::protocol::Digest;
@@ -13,17 +13,17 @@ use std::path::{Path, PathBuf};
 use std::sync::{LazyLock, Mutex};
 use std::time::{Duration, SystemTime};
 
-/// Pieces in which executables are read and copied.
+/// The chunk size for reading and copying executables.
 pub(crate) const PIECE_BYTES: usize = 1 << 20;
 
-/// The checksum of an executable, and its version if it is one of ours.
+/// The checksum of an executable, and its version if it is a `paxos` binary.
 type Checked = (Digest, Option<String>);
 
-/// Executables that were read already, by path, with what tells whether they changed since.
+/// Cached results by path. The file's size and modification time are stored to detect changes.
 type Cache = HashMap<PathBuf, (u64, Option<SystemTime>, Checked)>;
 
-/// Reads an executable that is to be sent. Many hosts get the same one, and it is read once for all
-/// of them.
+/// Returns the checksum and version of an executable. The result is cached, because the same file
+/// is usually sent to many hosts.
 pub(crate) fn checked(path: &Path) -> io::Result<Checked> {
     static CACHE: LazyLock<Mutex<Cache>> = LazyLock::new(Mutex::default);
     let metadata = fs::metadata(path)?;
@@ -45,7 +45,7 @@ fn bytes_of(digest: digest::Digest) -> Digest {
     digest.as_ref().try_into().expect("SHA-256 has 32 bytes")
 }
 
-/// SHA-256 of a file.
+/// Returns the SHA-256 checksum of a file.
 pub fn sha256(path: &Path) -> io::Result<Digest> {
     let mut file = File::open(path)?;
     let mut hash = Context::new(&SHA256);
@@ -58,7 +58,8 @@ pub fn sha256(path: &Path) -> io::Result<Digest> {
     }
 }
 
-/// Compares the installed executable and the running one with the desired one.
+/// Compares both the `installed` file and the executable of the `running` process with the `wanted`
+/// checksum.
 pub(crate) fn compare(
     installed: &Path,
     running: Option<u32>,
@@ -70,7 +71,8 @@ pub(crate) fn compare(
     let mut same = sha256(installed)? == *wanted;
     // An interrupted deployment may have installed the file and not restarted the node.
     if let Some(pid) = running.filter(|_| same && ps::IS_NEEDED) {
-        // A second allows for the rounding of `ps`.
+        // Without `/proc`, check that the process started after the file was written. Subtract a
+        // second because `ps` rounds the age.
         let process = ps::one(pid).map(|it| it.age.saturating_sub(Duration::from_secs(1)));
         same = process <= fs::metadata(installed)?.modified()?.elapsed().ok();
     } else if let Some(pid) = running.filter(|_| same) {
@@ -81,15 +83,15 @@ pub(crate) fn compare(
     Ok(if same { FileState::Same } else { FileState::Differs })
 }
 
-/// Bytes in hexadecimal, as `sha256sum` prints them.
+/// Formats bytes in hexadecimal, as `sha256sum` does.
 pub(crate) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// The bytes at the start of an executable that name its architecture.
+/// The number of bytes of an ELF header needed to identify the architecture.
 pub(crate) const ELF_HEADER_BYTES: usize = 20;
 
-/// Machines by their names in `uname -m` and their numbers in the ELF header (`e_machine`).
+/// Maps architecture names from `uname -m` to their `e_machine` values in the ELF header.
 pub(crate) const MACHINES: [(&str, u16); 6] = [
     ("x86_64", 62),
     ("aarch64", 183),
@@ -99,14 +101,15 @@ pub(crate) const MACHINES: [(&str, u16); 6] = [
     ("s390x", 22),
 ];
 
-/// Why an executable cannot run on such a machine, as far as its header says.
+/// Returns the reason, if any, why an executable with this ELF `header` cannot run on
+/// `architecture`.
 pub(crate) fn misfit(header: &[u8; ELF_HEADER_BYTES], architecture: &str) -> Option<String> {
     if !header.starts_with(b"\x7fELF") {
         return Some("is no program for Linux".to_owned());
     }
     let (_, wanted) = MACHINES.iter().find(|(name, _)| *name == architecture)?;
     let number = match header[5] {
-        // The other order of bytes.
+        // The file is big-endian.
         2 => u16::from_be_bytes([header[18], header[19]]),
         _ => u16::from_le_bytes([header[18], header[19]]),
     };

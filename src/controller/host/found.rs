@@ -1,41 +1,41 @@
-//! Parts of a [`HostState`](super::HostState): how a file compares, and which process holds a port.
+//! Types used in [`HostState`](super::HostState) to describe file comparisons and port conflicts.
 
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
-/// How a file on a host compares with what it should be.
+/// The result of comparing a file on a host with the desired file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum FileState {
-    /// There is none.
+    /// The file does not exist.
     #[default]
     Absent,
-    /// It differs from the desired file.
+    /// The file differs from the desired file.
     Differs,
-    /// It equals the desired file.
+    /// The file equals the desired file.
     Same,
 }
 
-/// An address of a node that another process has.
+/// A process that is using one of a node's listen addresses.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PortHolder {
-    /// `ip:port`.
+    /// The address, as `ip:port`.
     pub address: String,
-    /// Its pid and name, as far as we may see them.
+    /// The pid and name of the process, if they could be determined.
     pub process: Option<(u32, String)>,
-    /// The node, if the process is one of ours.
+    /// The node's details, if the process is itself a `paxos` node.
     #[serde(default)]
     pub node: Option<OtherNode>,
 }
 
-/// A node of paxos that runs on a host, by what its process shows.
+/// A running `paxos` node that was discovered by inspecting its process.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OtherNode {
-    /// Its cluster.
+    /// The name of the node's cluster.
     pub cluster: String,
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// Its data directory.
+    /// The node's data directory.
     pub directory: PathBuf,
-    /// The user that it runs as.
+    /// The user that the node runs as.
     pub user: String,
 }

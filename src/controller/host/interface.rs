@@ -1,8 +1,10 @@
-//! What the controller does on hosts: the one interface to them, and a method for each [`Call`].
+//! The `Host` trait, through which the controller operates on a node's machine, and a typed wrapper
+//! method for each [`Call`].
 //!
-//! A host answers calls. This machine and a remote agent use the same function; see
-//! [`LocalHost`](super::agent::local::LocalHost). Sending an executable is not a call,
-//! because it takes long and is too large for a message.
+//! Calls are executed by [`LocalHost`](super::agent::local::LocalHost), either in the controller
+//! itself or in the agent (the controller's helper process on a remote host). Transferring an
+//! executable is a separate trait method, because it is slow and the file is too large for one
+//! message.
 
 use super::connection::Connection;
 use super::error::HostError;
@@ -18,18 +20,19 @@ use crate::wire::error::REPORT_DEFECT;
 use crate::wire::show::report::StatusReport;
 use std::path::{Path, PathBuf};
 
-/// What [`Host::fetch_executable`] tries.
+/// Describes [`Host::fetch_executable`] in error and progress messages.
 pub(crate) const FETCH: &str = "copy its program";
 
-/// A host of nodes and sidecars.
+/// A machine or pod that runs nodes or sidecars.
 pub(crate) trait Host: Send + Sync {
-    /// Does what a call says.
+    /// Executes a call on the host and returns the response.
     fn call(&self, call: Call) -> Result<Answer, HostError>;
 
-    /// Installs an executable as the node's.
+    /// Installs the local file `source` as the node's executable.
     fn receive_executable(&self, paths: &NodePaths, source: &Path) -> Result<(), HostError>;
 
-    /// Installs an executable as a sidecar's. A running one keeps the old one until its next start.
+    /// Installs the local file `source` as a sidecar's executable. A running sidecar keeps using
+    /// the old executable until it restarts.
     fn receive_for_sidecar(
         &self,
         at: &Connection,
@@ -39,7 +42,8 @@ pub(crate) trait Host: Send + Sync {
         self.receive_executable(&paths.as_node(at), source)
     }
 
-    /// Copies the program of the process `running`, or else the installed one, to a file here.
+    /// Downloads the node's executable to a local file. Prefers the executable of the `running`
+    /// process, and falls back to the installed file.
     fn fetch_executable(
         &self,
         paths: &NodePaths,
@@ -49,24 +53,26 @@ pub(crate) trait Host: Send + Sync {
         Err(HostError::new(paths, FETCH, "this kind of host does not give it out", "keep your own"))
     }
 
-    /// The `uname -m` of a host over ssh; none for other hosts, and for one that cannot be reached.
+    /// Returns the output of `uname -m` on an SSH host. Returns `None` for other kinds of host, or
+    /// if the host is unreachable.
     fn architecture(&self, _paths: &NodePaths) -> Option<String> {
         None
     }
 
-    /// The addresses that a running node is to listen on after a restart, and that its host does
-    /// not have.
+    /// Returns the new listen addresses of a running node that its host does not have. The node
+    /// could not bind them after a restart.
     fn missing_addresses(&self, _paths: &NodePaths) -> Result<Vec<String>, HostError> {
         Ok(Vec::new())
     }
 
-    /// Examines the host for a check. `source` is the program to send if none is there.
+    /// Measures the host for `paxos-ctl check`. `source` is the binary to upload if the host has
+    /// none.
     fn examine(&self, paths: &NodePaths, _source: &Path) -> Result<Examined, Unexamined> {
         Examined::by(|call| self.call(call), paths)
     }
 }
 
-/// Makes a call, and takes the value out of its answer.
+/// Makes a call and extracts the value from the expected response variant.
 macro_rules! ask {
     ($host:expr, $call:expr, $answer:pat => $value:expr) => {{
         let call = $call;
@@ -78,19 +84,20 @@ macro_rules! ask {
     }};
 }
 
-/// The error for an answer to another call.
+/// Returns the error for a response whose type does not match the call.
 pub(crate) fn unexpected(paths: &NodePaths, what: impl Into<String>, answer: &Answer) -> HostError {
     let reason = format!("the agent answered something else: {answer:?}");
     HostError::new(paths, what, reason, REPORT_DEFECT)
 }
 
 impl dyn Host + '_ {
-    /// Looks, and changes nothing.
+    /// Inspects the node's files and process without changing anything.
     pub fn find(&self, paths: &NodePaths, wanted: &Wanted<'_>) -> Result<HostState, HostError> {
         let program =
             wanted.executable.map(|source| release::for_host(source, || self.architecture(paths)));
         let executable = match program.as_deref().map(checked).transpose() {
-            // With nothing to compare, the error is reported when the executable is to be sent.
+            // No executable is installed yet, so no checksum is needed. The read error is reported
+            // later, when the file is installed.
             Err(_) if paths.connection == Connection::Local && !paths.executable().exists() => None,
             Err(error) => {
                 let reason = format!("the executable cannot be read here: {error}");
@@ -103,27 +110,31 @@ impl dyn Host + '_ {
         ask!(self, Call::Find { paths, executable, files }, Answer::Found(found) => *found)
     }
 
-    /// Makes the node's private key unless it has one; gives the public line. The private half
-    /// stays there.
+    /// Generates the node's key pair unless it exists, and returns the public key in OpenSSH
+    /// format. The private key stays on the host.
     pub fn ensure_node_key(&self, paths: &NodePaths, comment: &str) -> Result<String, HostError> {
         let (paths, comment) = (paths.clone(), comment.to_owned());
         ask!(self, Call::EnsureNodeKey { paths, comment }, Answer::Line(line) => line)
     }
 
-    /// Creates the node's next key, unless it exists, and returns its public line. The node uses it
-    /// as soon as its certificates are for that key. The private key stays on the host.
+    /// Generates the node's next key pair for a key rotation, unless it exists, and returns the
+    /// public key in OpenSSH format.
+    ///
+    /// The node switches to the new key once it has certificates for it. The private key stays on
+    /// the host.
     pub fn next_node_key(&self, paths: &NodePaths, comment: &str) -> Result<String, HostError> {
         let (paths, comment) = (paths.clone(), comment.to_owned());
         ask!(self, Call::NextNodeKey { paths, comment }, Answer::Line(line) => line)
     }
 
-    /// Makes the next key, whose certificates are installed, the node's only key. Does nothing if
-    /// there is no next key.
+    /// Completes a key rotation by replacing the node's key with its next key, whose certificates
+    /// must already be installed. Does nothing if there is no next key.
     pub fn settle_node_key(&self, paths: &NodePaths) -> Result<(), HostError> {
         ask!(self, Call::SettleNodeKey(paths.clone()), Answer::Done => ())
     }
 
-    /// Puts a file whole into the node's data directory, which is made (0700) if it is missing.
+    /// Atomically writes a file in the node's data directory. Creates the directory with mode 0700
+    /// if it is missing.
     pub fn receive(
         &self,
         paths: &NodePaths,
@@ -135,7 +146,7 @@ impl dyn Host + '_ {
         ask!(self, Call::Receive { paths, name, mode, bytes }, Answer::Done => ())
     }
 
-    /// Adds a part to a file in the node's data directory, whose first part begins it anew.
+    /// Appends a chunk to a file in the node's data directory. An `offset` of 0 starts a new file.
     pub fn receive_part(
         &self,
         paths: &NodePaths,
@@ -147,23 +158,24 @@ impl dyn Host + '_ {
         ask!(self, Call::ReceivePart { paths, name, offset, bytes }, Answer::Done => ())
     }
 
-    /// Starts the node in a session of its own, its output appended to its log; gives the pid.
+    /// Starts the node as a daemon and returns its pid. The node's output is appended to its log
+    /// file.
     pub fn start(&self, paths: &NodePaths) -> Result<u32, HostError> {
         ask!(self, Call::Start(paths.clone()), Answer::Pid(pid) => pid)
     }
 
-    /// Ends the node's process, and waits for that as long as the kind of halt allows.
+    /// Stops or kills the node's process and waits for it to exit. The timeout depends on `how`.
     pub fn halt(&self, paths: &NodePaths, how: Halt) -> Result<Halted, HostError> {
         ask!(self, Call::Halt(paths.clone(), how), Answer::Halted(halted) => halted)
     }
 
-    /// Signals the node to reload its keys directory (SIGHUP). Returns its pid; none if it does not
-    /// run. Its status shows whether it accepted the keys.
+    /// Sends SIGHUP so that the node reloads its keys. Returns the pid, or `None` if the node is
+    /// not running. Query the node's status to see whether it accepted the keys.
     pub fn reload(&self, paths: &NodePaths) -> Result<Option<u32>, HostError> {
         ask!(self, Call::Reload(paths.clone()), Answer::Told(pid) => pid)
     }
 
-    /// The node's status, through the socket on its host, which asks for no key.
+    /// Queries the node's status over its Unix socket on the host, which requires no SSH key.
     pub fn status(&self, paths: &NodePaths) -> Result<StatusReport, HostError> {
         let text = ask!(self, Call::Status(paths.clone()), Answer::Line(text) => text)?;
         serde_json::from_str(&text).map_err(|error| {
@@ -173,19 +185,21 @@ impl dyn Host + '_ {
         })
     }
 
-    /// Summarises the log of a stopped node.
+    /// Summarises the write-ahead log of a stopped node.
     pub fn survey(&self, paths: &NodePaths) -> Result<Remains, HostError> {
         ask!(self, Call::Survey(paths.clone()), Answer::Surveyed(remains) => *remains)
     }
 
-    /// The last lines of the node's log.
+    /// Returns the last `lines` lines of the node's log output.
     pub fn log_tail(&self, paths: &NodePaths, lines: usize) -> Result<Vec<String>, HostError> {
         ask!(self, Call::LogTail(paths.clone(), lines), Answer::Lines(lines) => lines)
     }
 
-    /// Locks the node's host against other controllers, until it is released or this program ends.
-    /// Returns the holder if another run has the lock. Where nothing of ours is installed yet there
-    /// is nothing to lock.
+    /// Locks the node's host against other controllers, until the lock is released or this process
+    /// exits.
+    ///
+    /// Returns `None` on success, or the current holder if another controller has the lock. If
+    /// `paxos` is not installed on the host yet, this succeeds without taking a lock.
     pub fn acquire(
         &self,
         paths: &NodePaths,
@@ -194,25 +208,28 @@ impl dyn Host + '_ {
         ask!(self, Call::Acquire(paths.clone(), holder.clone()), Answer::Held(busy) => busy)
     }
 
-    /// Renews the lock, unless a call is in progress on the host, which then does so itself.
+    /// Renews the host lock. Does nothing while another call is in progress on the host, because
+    /// the agent then renews the lock itself.
     pub fn renew(&self, paths: &NodePaths) -> Result<(), HostError> {
         ask!(self, Call::Renew(paths.clone()), Answer::Done => ())
     }
 
-    /// Releases the lock. One that cannot be released expires.
+    /// Releases the host lock. Errors are ignored, because the lock expires anyway.
     pub fn release(&self, paths: &NodePaths) {
         let _expires = self.call(Call::Release(paths.clone()));
     }
 
-    /// Ends the node and its supervisor, and removes the node's files and nothing else. Returns
-    /// what was left because it is not a node's.
+    /// Stops the node and its supervisor, and removes the node's files. Returns the paths that were
+    /// kept because they do not belong to the node.
     pub fn remove(&self, paths: &NodePaths) -> Result<Vec<PathBuf>, HostError> {
         ask!(self, Call::Remove(paths.clone()), Answer::Left(left) => left)
     }
 
-    /// Starts a test listener in the node's place, which runs until it is dismissed, and returns
-    /// the public line of the CA behind its host certificate. This and the methods that follow are
-    /// only for a host that was examined.
+    /// Starts a temporary SSH server on the node's addresses to test connectivity; `dismiss` stops
+    /// it. Returns the public key, in OpenSSH format, of the CA that signed the server's host
+    /// certificate.
+    ///
+    /// Call `examine` on the host first.
     pub fn test_listener(
         &self,
         paths: &NodePaths,
@@ -223,12 +240,14 @@ impl dyn Host + '_ {
         ask!(self, Call::Listen { paths, cluster, callers }, Answer::Line(line) => line)
     }
 
-    /// Ends the test listener, if there is one.
+    /// Stops the server started by `test_listener`, if it is running. Call `examine` on the host
+    /// first.
     pub fn dismiss(&self, paths: &NodePaths) -> Result<(), HostError> {
         ask!(self, Call::Unlisten(paths.clone()), Answer::Done => ())
     }
 
-    /// Dials from this host, and returns the results in the same order.
+    /// Tries to log in from this host to each target in `to`, and returns the results in the same
+    /// order. Call `examine` on the host first.
     pub fn dial(&self, paths: &NodePaths, to: &[Dial]) -> Result<Vec<Dialled>, HostError> {
         let (paths, to) = (paths.clone(), to.to_vec());
         ask!(self, Call::Dial { paths, to }, Answer::Dialled(dialled) => dialled)

@@ -1,24 +1,25 @@
-//! Keeps two controllers apart on a host, with a lock file that names the run that holds it.
+//! A lock file that prevents two controllers from changing a host at the same time.
 //!
-//! The holder renews the lock every [`RENEW_EVERY`]. It expires when it was not renewed for
-//! [`TTL`], or when the holder's process, on this host, has ended. The file is read and written
-//! under the kernel's lock on it, so of two controllers that come at once one finds the other.
-//! Releasing the lock keeps the file: if it were removed while another controller waits for the
-//! kernel's lock on it, the next one would lock a different file.
+//! The lock is held by a *run*, which is one execution of a `paxos-ctl` command. The holder renews
+//! the lock every [`RENEW_EVERY`]. The lock expires after [`TTL`] without a renewal, or as soon as
+//! the holder's process on this host exits. So a controller whose machine fails blocks others for
+//! half a minute.
 //!
-//! A controller that was held up for so long that another took the lock must notice before it
-//! changes anything: [`HostLock::renew`] says whether the lock is still ours. Between that check
-//! and the change it may still be lost. Then two controllers do the same steps, each of which may
-//! be done twice.
+//! The file is read and written only under `flock`, which serialises concurrent attempts. Releasing
+//! the lock does not delete the file. If it did, a controller waiting on the deleted file and a
+//! controller that created a new file could both succeed.
 //!
-//! The same holds when a lock is taken on purpose from a controller that hangs: its process may
-//! live, and try to renew the lock for as long as it likes.
+//! # Losing the lock
 //!
-//! A run that lost the lock to another never gets it again: what it knows of the host is older than
-//! the other's changes. So the file names the last holder also when the lock is free, and a run
-//! that held the lock before says so when it asks again.
+//! A stalled controller can lose the lock, either through expiry or because another controller
+//! takes it by force. The stalled process may still be alive and trying to renew. Before each
+//! change it must therefore call [`HostLock::renew`], which reports whether it still holds the
+//! lock. The lock can also be lost between that check and the change. Two controllers may then
+//! execute the same steps, which is safe because the steps are idempotent.
 //!
-//! The cost: a controller that vanished with its machine keeps others out for half a minute.
+//! A run that has lost the lock to another run can never reacquire it, because its view of the host
+//! may be stale. To enforce this, the file records the last holder even while the lock is free, and
+//! a run sets `comes_again` when it tries to reacquire the lock.
 
 use rustix::fs::OFlags;
 use serde::{Deserialize, Serialize};
@@ -36,40 +37,41 @@ pub use crate::released::renamed::Holder;
 /// How often a lock is renewed.
 pub const RENEW_EVERY: Duration = Duration::from_secs(10);
 
-/// When a lock expires: two renewals may be late or lost.
+/// How long a lock stays valid without a renewal. This tolerates two late or lost renewals.
 pub const TTL: Duration = Duration::from_secs(30);
 
-/// A lock file of ours is shorter.
+/// The maximum number of bytes to read from a lock file. Valid lock files are smaller.
 const LINE_BYTES_MAX: u64 = 4096;
 
-/// A link or a pipe under the file's name is an error, and not followed.
+/// Flags for `open` that avoid following a symlink or blocking on a FIFO at the lock file's path.
 const PLAIN_FILE: i32 = (OFlags::NOFOLLOW.bits() | OFlags::NONBLOCK.bits()) as i32;
 
-/// A run that holds the lock or asks for it.
+/// A controller run that holds or requests the lock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockOwner {
-    /// For people: the user, the machine and the command.
+    /// A human-readable description with the user, the machine and the command.
     pub who: String,
-    /// The same for all hosts that one run of a controller works on, and for nothing else.
+    /// The unique ID of the run. A run uses the same ID on all hosts.
     pub run: String,
-    /// Whether it takes the lock even if another run holds it.
+    /// Whether to take the lock even if another run holds it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[serde(rename = "takes_over")]
     pub force: bool,
-    /// Whether it held the lock before, and lost its connection to the host.
+    /// Whether the run is reacquiring a lock that it held before its connection to the host was
+    /// lost.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub comes_again: bool,
 }
 
-/// Another run, which has the lock.
+/// Describes the other run that caused a lock request to be refused.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Busy {
-    /// As in [`LockOwner::who`].
+    /// The other run's description, from [`LockOwner::who`].
     pub who: String,
-    /// Seconds since its last renewal.
+    /// The number of seconds since the lock was last renewed.
     #[serde(rename = "touched_seconds")]
     pub renewed_seconds: u64,
-    /// Whether it took the lock from the run that asks, which does not get it again.
+    /// Whether the requesting run lost the lock to the other run, and so cannot reacquire it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub took_it: bool,
 }
@@ -80,7 +82,7 @@ struct Content {
     /// The holder, if there is one.
     #[serde(flatten)]
     line: Option<LockRecord>,
-    /// The last holder, while there is none.
+    /// The previous holder. Set only while the lock is free.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     last: Option<LockOwner>,
 }
@@ -95,20 +97,21 @@ impl Content {
 struct LockRecord {
     #[serde(flatten)]
     holder: LockOwner,
-    /// Tells two locks of one run apart: a late release of the first must not release the second.
+    /// A random value that identifies this acquisition. If a run acquires the lock twice, a delayed
+    /// release of the first acquisition must not release the second.
     token: u64,
-    /// The process that renews it, if it can be identified.
+    /// The local process that holds the lock, if it could be identified.
     process: Option<Process>,
 }
 
-/// Identifies a process of this host for good: its pid may be reused one day, and means nothing in
-/// another pid namespace.
+/// Uniquely identifies a process on this host. A pid alone is not enough, because pids are reused
+/// and are valid only within one pid namespace.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Process {
     pid: u32,
-    /// When it started, in clock ticks since the host booted.
+    /// The process's start time, in clock ticks since the host booted.
     began: u64,
-    /// Its pid namespace.
+    /// The process's pid namespace.
     namespace: PathBuf,
     /// The boot id of the host.
     boot: String,
@@ -121,7 +124,7 @@ impl Process {
         Some(Process { pid, began: began(pid)?, namespace, boot })
     }
 
-    /// Whether it has surely ended.
+    /// Returns true only if the process is known to have exited.
     fn is_gone(&self) -> bool {
         let (Some(namespace), Some(boot)) = (namespace(), boot()) else { return false };
         match (self.boot == boot, self.namespace == namespace) {
@@ -141,46 +144,50 @@ fn boot() -> Option<String> {
     Some(boot.trim().to_owned())
 }
 
-/// Field 22 of `/proc/PID/stat`, see proc(5); the second may hold blanks and brackets.
+/// Returns the start time of a process, which is field 22 of `/proc/PID/stat` (see proc(5)).
+/// Parsing starts after field 2, the command name, which may contain spaces and parentheses.
 fn began(pid: u32) -> Option<u64> {
     let text = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let (_, rest) = text.rsplit_once(')')?;
-    // A zombie does nothing any more.
+    // Treat a zombie as exited.
     let mut fields = rest.split_ascii_whitespace();
     fields.next().filter(|state| *state != "Z")?;
     fields.nth(22 - 4)?.parse().ok()
 }
 
-/// The locks that one program holds. A lock that was released, or removed with its directory, is no
-/// longer among them.
+/// The locks that this process holds, by path. An entry is removed when its lock is released or its
+/// node's directory is deleted.
 #[derive(Debug, Default)]
 pub struct Locks(Mutex<BTreeMap<PathBuf, HostLock>>);
 
 impl Locks {
-    /// Takes a lock as [`HostLock::acquire`] does, and keeps it.
+    /// Acquires a lock with [`HostLock::acquire`] and stores the guard. Returns `None` on success,
+    /// or the run that prevented it.
     pub fn acquire(&self, path: &Path, holder: &LockOwner) -> io::Result<Option<Busy>> {
         let again = self.held().get(path).is_some_and(|lock| lock.run == holder.run);
         let holder = LockOwner { comes_again: holder.comes_again || again, ..holder.clone() };
         match HostLock::acquire(path, &holder, rand::random())? {
             Err(busy) => Ok(Some(busy)),
             Ok(lock) => {
-                // An earlier lock on this path is dropped. Its token is outdated, so that releases
-                // nothing.
+                // This drops any earlier guard for the same path. The old guard's token no longer
+                // matches, so dropping it does not release the new lock.
                 self.held().insert(path.to_owned(), lock);
                 Ok(None)
             }
         }
     }
 
-    /// Renews a lock, and says whether it is still ours; also true if none was taken.
+    /// Renews the lock at `path`. Returns false if the lock has been lost, and true if it is still
+    /// held or was never acquired.
     pub fn renew(&self, path: &Path) -> io::Result<bool> {
         self.held().get(path).map_or(Ok(true), HostLock::renew)
     }
 
-    /// Renews all of them.
+    /// Renews every lock that this process holds.
     pub fn renew_all(&self) {
         for lock in self.held().values() {
-            // A lost lock is noticed at the next change.
+            // Ignore the result, because the lock is checked again before the next change to the
+            // host.
             let _lost = lock.renew();
         }
     }
@@ -195,7 +202,7 @@ impl Locks {
     }
 }
 
-/// A lock that is held. Its drop releases it, unless another run has taken it.
+/// A guard for a held lock. Dropping the guard releases the lock, unless another run has taken it.
 #[derive(Debug)]
 pub struct HostLock {
     path: PathBuf,
@@ -204,8 +211,8 @@ pub struct HostLock {
 }
 
 impl HostLock {
-    /// Takes the lock if it is free, has expired or is this run's own; with [`LockOwner::force`]
-    /// from any other run.
+    /// Acquires the lock if it is free, has expired or already belongs to this run. With
+    /// [`LockOwner::force`], it also takes the lock from another run.
     pub fn acquire(
         path: &Path,
         holder: &LockOwner,
@@ -228,7 +235,7 @@ impl HostLock {
             let (who, renewed_seconds) = (line.holder.who, age.as_secs());
             return Ok(Err(Busy { who, renewed_seconds, took_it: false }));
         }
-        // These two are about this attempt only.
+        // `force` and `comes_again` apply only to this request, so do not store them.
         let holder = LockOwner { force: false, comes_again: false, ..holder.clone() };
         let run = holder.run.clone();
         let line = LockRecord { holder, token, process: Process::own() };
@@ -238,7 +245,7 @@ impl HostLock {
         Ok(Ok(HostLock { path: path.to_owned(), run, token }))
     }
 
-    /// Renews the lock, and says whether it is still ours.
+    /// Renews the lock and returns whether this guard still holds it.
     pub fn renew(&self) -> io::Result<bool> {
         let mut file = locked(&self.path, false)?;
         let ours = read(&mut file).line.is_some_and(|line| line.token == self.token);
@@ -251,7 +258,7 @@ impl HostLock {
 
 impl Drop for HostLock {
     fn drop(&mut self) {
-        // A lock that cannot be released expires.
+        // Ignore errors, because the lock expires anyway.
         let _stale_soon =
             locked(&self.path, false).and_then(|mut file| match read(&mut file).line {
                 Some(line) if line.token == self.token => {
@@ -271,12 +278,13 @@ fn locked(path: &Path, create: bool) -> io::Result<File> {
         .mode(0o600)
         .custom_flags(PLAIN_FILE)
         .open(path)?;
-    // Others hold it for as long as it takes to read a line.
+    // This blocks only briefly, because other processes hold the `flock` just to read or write one
+    // line.
     file.lock()?;
     Ok(file)
 }
 
-/// An empty or truncated file means that the lock is free.
+/// Reads the lock file. An empty or truncated file means that the lock is free.
 fn read(file: &mut File) -> Content {
     let mut text = String::new();
     let read = file.rewind().and_then(|()| file.take(LINE_BYTES_MAX).read_to_string(&mut text));
@@ -286,14 +294,15 @@ fn read(file: &mut File) -> Content {
 fn write(file: &mut File, content: &Content) -> io::Result<()> {
     let mut text = serde_json::to_vec(content).map_err(io::Error::other)?;
     text.push(b'\n');
-    // In place: a full disk may not give a freed block back.
+    // Overwrite the file in place. On a full disk, truncating first would free a block that might
+    // not be available again.
     file.rewind()?;
     file.write_all(&text)?;
     file.set_len(text.len() as u64)
 }
 
-/// The time since its last renewal. A time in the future, from before the clock was set back,
-/// counts like one as far in the past.
+/// Returns the time since the lock was last renewed. If the clock was set back and the renewal time
+/// is in the future, returns the absolute difference.
 fn since_renewal(file: &File) -> io::Result<Duration> {
     let renewed = file.metadata()?.modified()?;
     Ok(renewed.elapsed().unwrap_or_else(|ahead| ahead.duration()))
@@ -369,7 +378,7 @@ mod tests {
         let (_folder, path) = lock_file();
         let again = |run: &str| LockOwner { comes_again: true, ..holder(run) };
         let come = |run: &str| HostLock::acquire(&path, &again(run), 9).unwrap();
-        // A run gets the lock again if no other had it in between, however it lost it.
+        // A run can reacquire the lock as long as no other run has held it in between.
         take(&path, "a", 1).unwrap().release();
         come("a").unwrap().release();
         let other = take(&path, "b", 2).unwrap();
@@ -379,7 +388,7 @@ mod tests {
         let busy = come("a").unwrap_err();
         assert_eq!((busy.who.as_str(), busy.took_it), ("ana (b)", true));
         assert!(fs::read_to_string(&path).unwrap().find("comes_again").is_none());
-        // Another run of the same controller begins with a look at the hosts.
+        // A new run may take the lock, because it starts by inspecting the hosts.
         take(&path, "c", 3).unwrap();
         fs::remove_file(&path).unwrap();
         come("a").unwrap();

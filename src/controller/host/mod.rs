@@ -1,20 +1,38 @@
-//! The controller's interface to the machine of a node, and the types that cross it.
+//! The controller's interface to the machines that run nodes, and the types that this interface
+//! uses.
 //!
-//! A [`Host`](interface::Host) answers calls: inspect the machine, write a file, start or stop a
-//! process. [`interface`] has a method for each [`Call`](protocol::Call). The implementations are
-//! in `agent` and `reach`; nothing here imports them.
+//! A [`Host`](interface::Host) executes calls, such as inspecting the machine, writing a file, or
+//! starting a process. [`interface`] has a method for each [`Call`](protocol::Call). `agent`
+//! executes the calls on the host itself, and `reach` forwards them there over SSH or `kubectl`.
 //!
-//! * What a host reports: [`HostState`] with its parts in `found`; `probed`, `examine` and
-//!   [`mount`] for a check; [`remains`] for a recovery; `error` if a call fails.
-//! * Where a node's files are: [`NodePaths`] and [`names`]. [`system`] and [`unit`](mod@unit) are
-//!   the layout with root and systemd, [`pod`] the layout in Kubernetes.
-//! * A node's files and process: [`executable`] compares programs, [`process`] finds the process,
-//!   [`started`] records the files that it started with, `remove` deletes them, and [`lock`] keeps
-//!   two controllers apart.
-//! * `ps` stands in for `/proc` on macOS.
-//! * How a host is reached: [`connection`], [`login`] (the arguments of `ssh`), [`tunnel`] (to a
-//!   pod's port) and [`connect_error`]. [`run`] runs a command on a host, `node_command` on a node.
-//! * [`child`] is a child process that survives Ctrl-C, and `pipe` reads its output.
+//! Results of calls:
+//!
+//! * [`HostState`] and the types in `found` describe a node's files and process.
+//! * `probed`, `examine` and [`mount`] describe the measurements for `paxos-ctl check`.
+//! * [`remains`] summarises a stopped node's write-ahead log for disaster recovery.
+//! * `error` describes a failed call.
+//!
+//! File locations:
+//!
+//! * [`NodePaths`] and [`names`] give the paths of a node's files.
+//! * [`system`] defines the system-wide layout, and [`unit`](mod@unit) defines the systemd unit.
+//! * [`pod`] defines the layout in Kubernetes.
+//!
+//! Files and processes:
+//!
+//! * [`executable`] compares binaries.
+//! * [`process`] finds a node's process. On macOS it uses `ps` instead of `/proc`.
+//! * [`started`] records checksums of the files that a node was started with.
+//! * `remove` deletes a node's files.
+//! * [`lock`] prevents two controllers from changing a host at the same time.
+//!
+//! Connections:
+//!
+//! * [`connection`] describes how a host is reached, and [`connect_error`] explains failures.
+//! * [`login`] builds the arguments for `ssh`, and [`tunnel`] forwards a connection to a pod's
+//!   port.
+//! * [`run`] runs a shell command on a host, and `node_command` runs a `paxos` command on a node.
+//! * [`child`] starts child processes that survive Ctrl-C, and `pipe` reads their output.
 
 pub mod agent;
 pub mod connection;
@@ -56,34 +74,37 @@ use started::Outdated;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-/// Names in a node's data directory.
+/// The names of the files in a node's data directory.
 pub mod names {
     use crate::transport::pki::{identity, logins};
 
-    /// The copy of the executable.
+    /// The node's copy of the `paxos` binary.
     pub const EXECUTABLE: &str = "paxos";
     /// The node's settings.
     pub const SETTINGS: &str = "config.yaml";
-    /// The genesis, until the node has consumed it.
+    /// The genesis file, which describes the initial cluster. It exists until the node has
+    /// initialised its log from it.
     pub const GENESIS: &str = "genesis.yaml";
-    /// The backup that the node starts from, until the node has consumed it.
+    /// A backup to restore from. It exists until the node has loaded it.
     pub const BACKUP: &str = crate::wire::log::genesis::BACKUP_FILE;
-    /// The file of an unsafe recovery, until the node has applied it.
+    /// The instructions for an unsafe recovery from quorum loss. The file exists until the node has
+    /// applied them.
     pub const UNSAFE_RECOVERY: &str = crate::wire::log::recovery_file::RECOVERY_FILE;
-    /// Keys and certificates.
+    /// The directory of keys and certificates.
     pub const KEYS: &str = "keys";
-    /// The acceptor's log.
+    /// The directory of the write-ahead log.
     pub const LOG: &str = "log";
-    /// The output of the process.
+    /// The log file that receives the node's standard output and standard error.
     pub const OUTPUT: &str = crate::telemetry::log_file::OF_NODE;
-    /// Its pid.
+    /// The node's pid file.
     pub const PID: &str = "paxos.pid";
-    /// A checksum of what it was last started with; see [`started`](super::started).
+    /// Checksums of the files that the node was last started with. See [`started`](super::started).
     pub const STARTED: &str = "started";
     /// The controller's lock; see [`lock`](crate::controller::host::lock).
     pub const LOCK: &str = "controller.lock";
 
-    /// The files that a controller delivers to [`KEYS`]: all but the node's private key.
+    /// The files that the controller installs in [`KEYS`]. The node's private key is not included,
+    /// because it is generated on the host.
     pub const KEY_FILES: [&str; 6] = [
         identity::ROOT,
         identity::BUNDLE,
@@ -93,29 +114,36 @@ pub mod names {
         identity::PEER_CERTIFICATE,
     ];
 
-    /// Further files there, of which a missing one is as good as an empty one.
+    /// Optional files in the keys directory. A missing file is equivalent to an empty file.
     pub(crate) const LOGIN_FILES: [&str; 2] = [logins::ACCOUNTS, logins::USER_CAS];
 
-    /// Both lists, in the order in which hosts are asked for them.
+    /// Returns `KEY_FILES` followed by `LOGIN_FILES`, in the order in which the controller requests
+    /// them from a host.
     pub(crate) fn delivered() -> impl Iterator<Item = &'static str> {
         KEY_FILES.into_iter().chain(LOGIN_FILES)
     }
 
-    /// With `passwd/NAME` or `group/NAME` behind it: the number that the host's `getent` has for
-    /// that name. It is asked for like a file, so that an older agent finds none, and goes on.
+    /// The prefix of a virtual file that resolves a user or group name with the host's `getent`.
+    /// Reading `/getent/passwd/NAME` returns the UID, and `/getent/group/NAME` returns the GID.
+    ///
+    /// The query is encoded as a file name so that an older version on the host reports a missing
+    /// file instead of failing.
     pub(crate) const NUMBER_OF: &str = "/getent/";
-    /// Likewise, the name for a number.
+    /// The prefix of a virtual file that resolves a UID or GID to its name. It is the reverse of
+    /// `NUMBER_OF`.
     pub(crate) const NAME_OF: &str = "/getent-name/";
 
-    /// Asked for in the same way: the cluster version on the node's disk, in two bytes.
+    /// A virtual file that contains the cluster version stored on the node's disk, as a big-endian
+    /// `u16`.
     pub(crate) const CLUSTER_VERSION: &str = "/survey/cluster-version";
 
-    /// The newest trust bundle that was ever active.
+    /// The node's copy of the newest trust bundle (CA keys and revocations) that it has activated.
     pub const BUNDLE: &str = crate::transport::pki::keyring::KEPT;
-    /// Its own socket.
+    /// The node's local Unix socket.
     pub const SOCKET: &str = crate::wire::local::SOCKET_NAME;
 
-    /// All that a node may leave in its data directory, and so all that is removed with it.
+    /// Every entry that a node may have in its data directory. Removing a node deletes only these
+    /// entries.
     pub const ALL: [&str; 14] = [
         EXECUTABLE,
         SETTINGS,
@@ -134,18 +162,18 @@ pub mod names {
     ];
 }
 
-/// How a host is laid out for its node.
+/// The arrangement of a node's files on its host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Layout {
-    /// Everything in the data directory, of the account that logs in.
+    /// All files are in the data directory and belong to the login account.
     Own,
-    /// In system directories, like a package; see [`system`].
+    /// The files are installed system-wide, like a package. See [`system`].
     System {
-        /// The settings file is named after it.
+        /// The cluster name, which determines the name of the settings file.
         cluster: String,
     },
-    /// In a container: program and settings come with the image and a ConfigMap, all else is in the
-    /// data directory; see [`pod`].
+    /// The node runs in a container. The binary comes from the image, the settings come from a
+    /// ConfigMap, and all other files are in the data directory. See [`pod`].
     Image,
 }
 
@@ -154,22 +182,22 @@ pub enum Layout {
 pub struct NodePaths {
     /// The node's name.
     pub node: String,
-    /// Its data directory; one in the home directory (`~/…`) is resolved on its host.
+    /// The node's data directory. A leading `~/` is expanded on the host.
     #[serde(deserialize_with = "home_path::deserialize")]
     pub directory: PathBuf,
-    /// Addresses that it binds.
+    /// The node's listen addresses.
     pub listen: Vec<String>,
-    /// The layout of its files.
+    /// The layout of the node's files.
     pub layout: Layout,
-    /// Whether a supervisor starts it again when it ends by itself.
+    /// Whether a supervisor restarts the node when it exits on its own.
     pub supervised: bool,
-    /// How its host is reached. Not sent to the host.
+    /// How the controller reaches the host. This field is not sent to the host.
     #[serde(skip)]
     pub connection: Connection,
 }
 
 impl NodePaths {
-    /// A node of this machine of which only the directory is known.
+    /// Creates the paths for a local node when only its name and data directory are known.
     pub(crate) fn local(node: &str, directory: &Path) -> NodePaths {
         NodePaths {
             node: node.to_owned(),
@@ -186,36 +214,39 @@ impl NodePaths {
         NodePaths::local("n1", directory)
     }
 
-    /// A file or directory of the node's.
+    /// Returns the full path of the node's file or directory `name`.
     pub fn path(&self, name: &str) -> PathBuf {
         match (&self.layout, name) {
             (Layout::System { .. } | Layout::Image, names::EXECUTABLE) => self.executable(),
             (Layout::Image, names::SETTINGS) => pod::SETTINGS.into(),
             (Layout::System { cluster }, names::SETTINGS) => system::settings_path(cluster),
             (Layout::System { cluster }, names::STARTED | names::LOCK) => {
-                // Where the node's account cannot write.
+                // Keep these files in a directory that the node's account cannot write to.
                 Path::new(system::SETTINGS).join(format!("{cluster}.{name}"))
             }
             _ => self.directory.join(name),
         }
     }
 
-    /// Opens its data directory, whose content is untrusted: the node's account can write there.
+    /// Opens the node's data directory. Its contents are untrusted, because the node's account can
+    /// write to it.
     ///
     /// # Errors
-    /// When it is missing, or a link on a host where root works in it.
+    /// Fails if the directory is missing. In a system-wide installation, where this runs as root,
+    /// it also fails if the directory is a symlink.
     pub fn open(&self) -> io::Result<Confined> {
         match self.layout {
-            // A link to another directory of the same user is fine.
+            // In these layouts, the data directory may be a symlink to another directory of the
+            // same user.
             Layout::Own | Layout::Image => Confined::open_own(&self.directory),
             Layout::System { .. } => Confined::open(&self.directory),
         }
     }
 
-    /// Reads a small file of the node; none if it does not exist.
+    /// Reads one of the node's small files. Returns `None` if the file does not exist.
     ///
     /// # Errors
-    /// When it cannot be read, or is not a file that a node has there.
+    /// Fails if the file cannot be read or has an unexpected type, such as a symlink or a FIFO.
     pub fn read(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
         let read = || {
             let path = self.path(name);
@@ -223,11 +254,13 @@ impl NodePaths {
             let folder = match above.strip_prefix(&self.directory).map(Path::to_str) {
                 Ok(Some("")) => self.open()?,
                 Ok(below) => self.open()?.folder(below.unwrap_or_default())?,
-                // The kubelet makes a link of each file of a ConfigMap.
+                // Follow symlinks here, because the kubelet exposes each file of a ConfigMap as a
+                // symlink.
                 Err(_elsewhere) if self.layout == Layout::Image => {
                     return fs::read(&path).map(Some);
                 }
-                // Where only root writes.
+                // The file is outside the data directory, in a directory that only root can write
+                // to.
                 Err(_elsewhere) => Confined::open(above)?,
             };
             folder.read_optional(name)
@@ -235,7 +268,7 @@ impl NodePaths {
         unless_missing(read()).map(Option::flatten)
     }
 
-    /// The path of the node's executable.
+    /// Returns the path of the node's executable.
     pub fn executable(&self) -> PathBuf {
         match &self.layout {
             Layout::Own => self.directory.join(names::EXECUTABLE),
@@ -244,14 +277,14 @@ impl NodePaths {
         }
     }
 
-    /// Where the node's program can be read, the best place first. A process may run another
-    /// program than the one that is installed.
+    /// Returns the paths from which the node's binary can be read, in order of preference. The
+    /// running process comes first, because its binary may differ from the installed file.
     pub(crate) fn program_sources(&self, running: Option<u32>) -> Vec<PathBuf> {
         let of_process = running.map(|pid| PathBuf::from(format!("/proc/{pid}/exe")));
         of_process.into_iter().chain([self.executable()]).collect()
     }
 
-    /// The attributes that identify the node's process.
+    /// Returns the attributes that identify the node's process.
     pub fn identity(&self) -> Identity {
         Identity {
             executable: self.executable(),
@@ -262,7 +295,7 @@ impl NodePaths {
     }
 }
 
-/// None for a file that is missing.
+/// Converts a `NotFound` error into `Ok(None)`.
 pub(crate) fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -270,71 +303,72 @@ pub(crate) fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> 
     }
 }
 
-/// What is on a host now.
+/// The current state of a node's files and process on its host.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct HostState {
-    /// Whether the data directory is there.
+    /// Whether the data directory exists.
     pub directory: bool,
-    /// Whether the log has anything in it.
+    /// Whether the directory of the write-ahead log contains any files.
     pub log: bool,
-    /// Whether a genesis waits.
+    /// Whether there is a genesis file that the node has not consumed yet.
     pub genesis: bool,
-    /// The node's process.
+    /// The pid of the node, if it is running.
     pub running: Option<u32>,
-    /// The process that will be the node once it has its keys and its genesis: that of a pod whose
-    /// node was not deployed yet.
+    /// The pid of a node process that is still waiting for its keys and its genesis file. This
+    /// happens only in a pod that has started before the node was deployed.
     #[serde(default)]
     pub waiting: Option<u32>,
-    /// When that process began, in ticks of its host's clock: in a container the next one has the
-    /// same pid.
+    /// The start time of the running or waiting process, in clock ticks since boot. It is needed to
+    /// detect a restart in a container, where the new process gets the same pid.
     #[serde(default)]
     pub began: Option<u64>,
-    /// The executable, against the one it should be.
+    /// How the node's executable compares with the desired executable.
     pub executable: FileState,
-    /// The public line of the node's key, if it has one.
+    /// The node's public key in OpenSSH format, if the node has a key.
     pub node_key: Option<String>,
-    /// The bytes of those files that were asked for, where there are any; none for a missing one.
+    /// The contents of the requested files, in the order of the request. A missing file is `None`.
     pub files: Vec<Option<Vec<u8>>>,
-    /// Addresses of the node that another process has.
+    /// The node's listen addresses that another process is using.
     pub held: Vec<PortHolder>,
-    /// The user that its process runs as, if this program may not signal it.
+    /// The user that the node runs as. Set only if the controller lacks permission to signal the
+    /// node.
     #[serde(default)]
     pub other_user: Option<String>,
-    /// Which files there differ from those that the node runs with.
+    /// Which files have changed since the running node loaded them.
     #[serde(default)]
     pub outdated: Outdated,
 }
 
-/// What to look for.
+/// Specifies the files to compare and read when inspecting a host.
 #[derive(Debug, Clone, Copy)]
 pub struct Wanted<'a> {
-    /// The executable that should be there; without one nothing is compared.
+    /// The local path of the desired executable. `None` skips the comparison.
     pub executable: Option<&'a Path>,
-    /// Files in the data directory whose bytes are wanted.
+    /// The files to read, relative to the data directory.
     pub files: &'a [String],
 }
 
 /// How to stop a node's process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Halt {
-    /// Ask it to hand over and end (SIGTERM).
+    /// Send SIGTERM, so that the node transfers any leadership and exits.
     Gently,
-    /// End it at once (SIGKILL).
+    /// Kill the node immediately with SIGKILL.
     AtOnce,
 }
 
-/// How an attempt to halt a process ended.
+/// The result of trying to stop a node's process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Halted {
-    /// There was none.
+    /// The node was not running.
     WasNotRunning,
-    /// It is gone.
+    /// The process with this pid has exited.
     Stopped(u32),
-    /// It got the signal, and is still there.
+    /// The process with this pid was signalled, but did not exit in time.
     StillRunning(u32),
 }
 
-/// The path of a key file, relative to the node's directory.
+/// Returns the path of a key file, relative to the node's data directory.
 pub(crate) fn in_keys(name: &str) -> String {
     format!("{}/{name}", names::KEYS)
 }

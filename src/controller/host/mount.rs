@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::Path;
 
-/// File systems that an operator should know of before a node keeps its data there, by the numbers
-/// that the kernel has for them; see statfs(2).
+/// The file systems that operators should be warned about before a node stores data on them. Each
+/// entry starts with the magic number from statfs(2).
 const KINDS: [(u32, &str, MountKind); 16] = [
     (0x0102_1994, "tmpfs", MountKind::Memory),
     (0x8584_58f6, "ramfs", MountKind::Memory),
@@ -21,37 +21,38 @@ const KINDS: [(u32, &str, MountKind); 16] = [
     (0x0bd0_0bd0, "lustre", MountKind::Network),
     (0x6573_5546, "fuse", MountKind::Program),
     (0x794c_7630, OVERLAY, MountKind::Disk),
-    // These write every change to new blocks. So does btrfs, but not for the files of the log.
+    // These are copy-on-write file systems. btrfs is not listed, because copy-on-write is disabled
+    // there for the write-ahead log.
     (0x2fc1_2fc1, "zfs", MountKind::Disk),
     (0xca45_1a4e, "bcachefs", MountKind::Disk),
     (0x0000_3434, "nilfs2", MountKind::Disk),
 ];
 
-/// The file system of a container's own files. Every other [`MountKind::Disk`] with a name is
-/// copy-on-write.
+/// The name of a container's root file system. All other [`MountKind::Disk`] entries in `KINDS` are
+/// copy-on-write file systems.
 pub(crate) const OVERLAY: &str = "overlayfs";
 
-/// Where the files of a file system are.
+/// Where a file system stores its data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MountKind {
-    /// On a disk of the host, as far as is known.
+    /// On a local disk. This is also assumed for unrecognised file systems.
     Disk,
-    /// In memory, until the host is started again.
+    /// In memory, so the data is lost on reboot.
     Memory,
     /// On another host.
     Network,
-    /// Wherever a program puts them (FUSE).
+    /// In a location chosen by a user-space process (FUSE).
     Program,
 }
 
-/// The file system under a directory.
+/// The file system that contains a directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mount {
-    /// Such as `tmpfs`; empty for those that need no warning.
+    /// The file system type, such as `tmpfs`. It is empty for types that need no warning.
     pub name: String,
-    /// Where its files are.
+    /// Where the file system stores its data.
     pub kind: MountKind,
-    /// Whether no program on it can be run.
+    /// Whether the file system is mounted with `noexec`.
     pub noexec: bool,
 }
 
@@ -63,7 +64,7 @@ impl Mount {
             rustix::fs::statvfs(directory)?.f_flag.contains(rustix::fs::StatVfsMountFlags::NOEXEC);
         #[cfg(not(target_os = "linux"))]
         let noexec = false;
-        // Its type differs between machines, and the numbers have 32 bits.
+        // The type of `f_type` depends on the platform, but all magic numbers fit in 32 bits.
         let number = statfs(directory)?.f_type as u32;
         let known = KINDS.iter().find(|(known, _, _)| *known == number);
         let (name, kind) = known.map_or(("", MountKind::Disk), |(_, name, kind)| (name, *kind));
@@ -71,7 +72,7 @@ impl Mount {
     }
 }
 
-/// Why no program in a directory can be run, if its file system is the reason.
+/// Returns an error message if `directory` is on a file system that is mounted with `noexec`.
 pub(crate) fn noexec(directory: &Path) -> Option<String> {
     let mount = Mount::of(directory).ok()?;
     mount.noexec.then(|| {

@@ -4,11 +4,12 @@ use super::reach::run::CommandOutput;
 use crate::client::endpoint::{ChannelEvent, NodeEndpoint};
 use std::time::Duration;
 
-/// The status of a thousand members is smaller, and so are all events of a recorder. A larger
-/// answer is an error.
+/// The size limit for a response. It is large enough for the status of a thousand members, or for
+/// all the events that a node has recorded.
 const ANSWER_BYTES_MAX: usize = 32 << 20;
 
-/// Runs one command and returns its output. Connecting and answering may each take `limit`.
+/// Runs one command and returns its output. The timeout `limit` applies separately to connecting
+/// and to receiving the response.
 pub(crate) async fn say(
     endpoint: &NodeEndpoint,
     command: &str,
@@ -20,7 +21,7 @@ pub(crate) async fn say(
         let stream =
             open.ask(command.as_bytes(), limit).await.map_err(|error| error.to_string())?;
         let (mut input, mut output) = (stream.input, stream.output);
-        // A node that is gone already says so when its output is read.
+        // Ignore the error. If the connection has closed, reading the output below reports it.
         let _gone = input.end().await;
         let mut said = CommandOutput::default();
         loop {

@@ -1,49 +1,50 @@
-//! A container of a Kubernetes pod as the host of a node: the arguments of the stock `kubectl`.
+//! Builds the `kubectl` commands for a node that runs in a Kubernetes pod.
 //!
-//! Each value of an inventory is one argument of a process, joined to the name of its option, and
-//! no shell reads it: whatever it begins with, it is a value.
+//! Values from the inventory are passed as single `--option=value` arguments, without a shell. So a
+//! value can never be interpreted as an option or a command.
 //!
-//! The container has no shell and no program but ours. The image brings the program, a ConfigMap
-//! the settings, and the kubelet starts the node: what is left for the controller are the files on
-//! the pod's volume, by the same agent as on a host over ssh.
+//! The container has only the `paxos` binary, and no shell. The image provides the binary, a
+//! ConfigMap provides the settings, and the kubelet starts the node. The controller manages only
+//! the files on the pod's volume. To do so it starts the agent, the same helper process that it
+//! uses on SSH hosts.
 
 use super::protocol::AGENT;
 use super::reach::tunnel::TUNNEL;
 use crate::transport::client::config_text::escape_tokens;
 use serde::{Deserialize, Serialize};
 
-/// The program; found on the PATH.
+/// The name of the `kubectl` binary, which is looked up in `PATH`.
 pub const KUBECTL: &str = "kubectl";
 
-/// The node's program in the image.
+/// The path of the `paxos` binary in the image.
 pub const PROGRAM: &str = "/usr/bin/paxos";
 
-/// The node's settings, in the ConfigMap.
+/// The path of the node's settings file, which is mounted from the ConfigMap.
 pub const SETTINGS: &str = "/etc/paxos/config.yaml";
 
 /// Where the pod's volume is mounted.
 pub const VOLUME: &str = "/var/lib/paxos";
 
-/// The container of the node where the inventory names none.
+/// The default name of the node's container.
 pub const CONTAINER: &str = "paxos";
 
-/// A container of a pod, and which cluster of Kubernetes it is in.
+/// Identifies a container, its pod and its Kubernetes cluster.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Pod {
-    /// Its name.
+    /// The pod's name.
     pub name: String,
-    /// Its namespace; without one, that of the context.
+    /// The pod's namespace. `None` selects the namespace of the kubeconfig context.
     pub namespace: Option<String>,
-    /// The container.
+    /// The container's name.
     pub container: String,
-    /// The context in the kubeconfig, if not the current one.
+    /// The kubeconfig context. `None` selects the current context.
     pub context: Option<String>,
-    /// The kubeconfig, if not kubectl's own choice.
+    /// The path of the kubeconfig file. `None` selects the default of `kubectl`.
     pub kubeconfig: Option<String>,
 }
 
 impl Pod {
-    /// The options that say which cluster and namespace is meant.
+    /// Returns the `kubectl` options that select the cluster and the namespace.
     pub(crate) fn place(&self) -> impl Iterator<Item = (&'static str, &String)> {
         let options = [
             ("kubeconfig", &self.kubeconfig),
@@ -53,13 +54,14 @@ impl Pod {
         options.into_iter().filter_map(|(name, value)| Some((name, value.as_ref()?)))
     }
 
-    /// The first words of a command for a person, who reads it more easily without quotes.
+    /// Returns the start of a `kubectl` command to show to the user. It uses the form
+    /// `--option value`, which avoids shell quoting.
     fn shown(&self) -> Vec<String> {
         let place = self.place().flat_map(|(name, value)| [format!("--{name}"), value.clone()]);
         [KUBECTL.to_owned()].into_iter().chain(place).collect()
     }
 
-    /// The arguments of `kubectl` for something done to the container, such as `exec`.
+    /// Returns the arguments for a `kubectl` subcommand that targets the container, such as `exec`.
     fn on_container(&self, verb: &str, options: &[&str]) -> Vec<String> {
         let mut words = vec![verb.to_owned()];
         words.extend(self.place().map(|(name, value)| format!("--{name}={value}")));
@@ -69,7 +71,7 @@ impl Pod {
         words
     }
 
-    /// The arguments of `kubectl` that run a command in the container.
+    /// Returns the `kubectl` arguments that run `command` in the container.
     pub fn exec<S: AsRef<str>>(&self, command: &[S]) -> Vec<String> {
         let mut words = self.on_container("exec", &["--stdin"]);
         words.push("--".to_owned());
@@ -77,17 +79,18 @@ impl Pod {
         words
     }
 
-    /// The arguments of `kubectl` that start the agent there.
+    /// Returns the `kubectl` arguments that start the agent in the container.
     pub(crate) fn agent(&self) -> Vec<String> {
         self.exec(&[PROGRAM, AGENT])
     }
 
-    /// The arguments of `kubectl` that print the last lines of the container's output.
+    /// Returns the `kubectl` arguments that print the last lines of the container's output.
     pub(crate) fn logs(&self, lines: usize) -> Vec<String> {
         self.on_container("logs", &[&format!("--tail={lines}")])
     }
 
-    /// The program that connects to port `%p` of the pod; see [`tunnel`](super::reach::tunnel).
+    /// Returns an SSH `ProxyCommand` that connects to port `%p` of the pod. See
+    /// [`tunnel`](super::reach::tunnel).
     pub fn proxy_command(&self) -> Vec<String> {
         let words = self.exec(&[PROGRAM, TUNNEL]);
         let words = words.iter().map(|word| escape_tokens(word));
@@ -95,25 +98,27 @@ impl Pod {
         [KUBECTL.to_owned()].into_iter().chain(words).chain(port).collect()
     }
 
-    /// A command for a person in the pod's namespace: `kubectl … REST`.
+    /// Formats `kubectl … REST` for display, with the options for the pod's cluster and namespace.
     pub fn command(&self, rest: &str) -> String {
         format!("{} {rest}", shell_words::join(self.shown()))
     }
 
-    /// A command for a person about this pod: `kubectl … VERB NAME`.
+    /// Formats `kubectl … VERB POD_NAME` for display.
     pub fn to_command(&self, verb: &str) -> String {
         self.command(&format!("{verb} {}", self.name))
     }
 
-    /// The StatefulSet that the pod is of, by its name: `paxos` for `paxos-0`.
+    /// Derives the StatefulSet's name from the pod's name, for example `paxos` from `paxos-0`.
     pub fn stateful_set(&self) -> Option<&str> {
         let (set, ordinal) = self.name.rsplit_once('-')?;
         let is_ordinal = !ordinal.is_empty() && ordinal.bytes().all(|byte| byte.is_ascii_digit());
         (is_ordinal && !set.is_empty()).then_some(set)
     }
 
-    /// Where other pods of the namespace reach it: its name in the headless Service that has the
-    /// name of its StatefulSet. Without a StatefulSet, its name.
+    /// Returns the DNS name at which other pods in the namespace reach this pod.
+    ///
+    /// For a pod of a StatefulSet this is `POD.SERVICE`, where the headless Service has the same
+    /// name as the StatefulSet. Otherwise it is the pod's name.
     pub fn address(&self) -> String {
         match self.stateful_set() {
             Some(service) => format!("{}.{service}", self.name),
@@ -121,21 +126,22 @@ impl Pod {
         }
     }
 
-    /// A command for a person about the pod's StatefulSet: `kubectl … VERB statefulset/NAME REST`.
+    /// Formats `kubectl … VERB statefulset/NAME REST` for display.
     pub fn of_set(&self, verb: &str, rest: &str) -> String {
         let set = self.stateful_set().unwrap_or("NAME");
         self.command(&format!("{verb} statefulset/{set}{rest}"))
     }
 }
 
-/// Whether this is a name as Kubernetes gives it to pods: lower-case letters, digits, `-` and `.`.
+/// Returns whether `name` is a valid pod name, which consists of lower-case letters, digits, `-`
+/// and `.`.
 pub fn is_pod_name(name: &str) -> bool {
     const CHARS_MAX: usize = 253;
     name.len() <= CHARS_MAX && name.split('.').all(is_label)
 }
 
-/// Like [`is_pod_name`], for namespaces and containers, which have no dots and 63 characters at
-/// most.
+/// Returns whether `name` is a valid namespace or container name. Unlike [`is_pod_name`], this
+/// allows no dots and at most 63 characters.
 pub fn is_label(name: &str) -> bool {
     const CHARS_MAX: usize = 63;
     let is_inner = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';

@@ -1,5 +1,7 @@
-//! What the agent measures on a host for `paxos-ctl check`. Only types: the agent fills them in,
-//! and the check judges them. Field names are part of the agent's protocol.
+//! Types for the host measurements of `paxos-ctl check`.
+//!
+//! The agent (the controller's helper process on the host) fills them in, and the controller
+//! evaluates them. The field names are part of the protocol between the two.
 
 use super::mount::Mount;
 use super::{HostState, names};
@@ -8,38 +10,42 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// Files of the node that tell whose it is, in the order of [`HostState::files`].
+/// The files that identify which node and cluster a data directory belongs to. A probe returns
+/// their contents in [`HostState::files`], in this order.
 pub(crate) const TELLING: [&str; 2] = [names::SETTINGS, "keys/root.pub"];
 
-/// The facts about a host.
+/// The measurements of one host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Probed {
-    /// Its wall clock when it began to look, in microseconds since 1970.
+    /// The host's wall-clock time when the probe started, in microseconds since the Unix epoch.
     pub came: i64,
-    /// Its wall clock when it was done.
+    /// The host's wall-clock time when the probe finished, in the same unit.
     pub left: i64,
-    /// The node's files and process, with the files of [`TELLING`].
+    /// The state of the node's files and process, including the contents of the [`TELLING`] files.
     pub found: HostState,
-    /// Such as `x86_64`.
+    /// The CPU architecture, such as `x86_64`.
     pub architecture: String,
-    /// Such as `glibc 2.36`, if known.
+    /// The C library, such as `glibc 2.36`, if known.
     pub libc: Option<String>,
     /// Bytes of memory available without swapping, if known.
     pub memory: Option<u64>,
-    /// How many files the node may have open; none for no limit.
+    /// The node's limit on open files. `None` means unlimited.
     pub open_files: Option<u64>,
     /// Whether the data directory is usable.
     #[serde(rename = "ground")]
     pub directory: DirectoryState,
     pub disk: Disk,
-    /// Its file system; none from older agents, or if unknown.
+    /// The file system of the data directory. `None` if it is unknown or the agent is too old to
+    /// report it.
     #[serde(default)]
     pub mount: Option<Mount>,
-    /// The key with which the host will log in at others; see `agent::trial_login`.
+    /// The public key that this host will use for test logins to other hosts. See
+    /// `agent::trial_login`.
     pub caller: Result<String, String>,
 }
 
-/// This machine's wall clock, in microseconds since 1970, for the comparison of clocks.
+/// Returns this machine's wall-clock time in microseconds since the Unix epoch. Used to measure
+/// clock skew.
 pub(crate) fn wall_clock() -> i64 {
     let micros = |time: Duration| i64::try_from(time.as_micros()).unwrap_or(i64::MAX);
     match SystemTime::now().duration_since(UNIX_EPOCH) {
@@ -51,29 +57,29 @@ pub(crate) fn wall_clock() -> i64 {
 /// Whether a node can keep its data in its directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DirectoryState {
-    /// The directory is the node's.
+    /// The directory is not empty and belongs to the node's account.
     Held,
-    /// It is empty, or missing and can be made.
+    /// The directory is empty, or is missing and can be created.
     Free,
-    /// It is unusable, for this reason.
+    /// The directory is unusable for the given reason.
     Unusable(String),
 }
 
 /// The free space and speed of a disk.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Disk {
-    /// The directory by which it was found: the data directory, or the nearest that is there.
+    /// The directory that was measured: the data directory, or its nearest existing ancestor.
     pub at: PathBuf,
-    /// Bytes that others than root may still write.
+    /// The free space available to unprivileged users.
     pub free_bytes: u64,
-    /// Files that others than root may still make, where that has a limit.
+    /// The number of inodes available to unprivileged users, if the file system limits them.
     pub free_files: Option<u64>,
-    /// How fast it makes blocks durable, or why it could not; none if it was not tried, because the
-    /// directory is of no use.
+    /// The fsync latency, or the error from measuring it. `None` if the measurement was skipped
+    /// because the data directory is unusable.
     pub syncs: Option<Result<Syncs, String>>,
 }
 
-/// How long a disk took to make blocks durable.
+/// A summary of a disk's fsync latency.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Syncs {
     pub count: u64,
@@ -82,61 +88,65 @@ pub struct Syncs {
     pub max_micros: u64,
 }
 
-/// How long a dial may take, with handshake and login. Hosts of one cluster are a fraction of a
-/// second apart, so one that is silent for so long will not answer.
+/// The timeout for a test connection, including the SSH handshake and login. Latency within a
+/// cluster is well below a second, so a host that takes this long is considered unreachable.
 pub const DIAL_LIMIT: Duration = Duration::from_secs(3);
 
-/// A node to dial.
+/// The target of a test connection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Dial {
     pub node: String,
-    /// The name or address at which other nodes will reach it.
+    /// The host name or IP address that other nodes will use to reach the target.
     pub host: String,
     pub port: u16,
-    /// The name that its host certificate must carry.
+    /// The principal that the target's host certificate must contain.
     pub principal: String,
-    /// Public lines of the CAs that may have signed that certificate; none if they are not known.
+    /// The public keys, in OpenSSH format, of the CAs trusted to sign the host certificate. Empty
+    /// if they are unknown.
     #[serde(rename = "authorities")]
     pub ca_keys: Vec<String>,
-    /// Whether a test listener answers instead of the node.
+    /// Whether the target is a temporary test server instead of a running node.
     #[serde(rename = "stand_in")]
     pub test_listener: bool,
 }
 
-/// The result of a dial.
+/// The result of a test connection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Dialled {
     pub node: String,
-    /// The address from which it was dialled, if that could be found: firewalls have rules for it.
+    /// The connection's source address, if known. It helps the operator to find the relevant
+    /// firewall rule.
     pub from: Option<IpAddr>,
     pub micros: u64,
     pub outcome: Outcome,
-    /// The cause of [`Outcome::Broken`]. An older controller could not decode a new outcome.
+    /// Whether an [`Outcome::Broken`] was caused by the loss of large packets. This is a field
+    /// because older controllers could not decode a new `Outcome` variant.
     #[serde(default)]
     pub loses_large_packets: bool,
 }
 
-/// How far a dial came.
+/// How far a test connection got.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// The host's certificate is right, and the login succeeded.
+    /// The target's host certificate is valid, and the login succeeded.
     LoggedIn,
-    /// The host's certificate is right. This host has no keys yet, with which it could log in.
+    /// The target's host certificate is valid, but the connecting host has no keys to log in with
+    /// yet.
     Recognised,
-    /// An SSH server answers, but no CA is known here by which to verify it.
+    /// An SSH server responded, but no CA key was available to verify it.
     Answered,
-    /// Nothing listens there, or a firewall rejects the connection.
+    /// Nothing listens on the port, or a firewall rejected the connection.
     Refused,
-    /// No answer within [`DIAL_LIMIT`].
+    /// There was no response within [`DIAL_LIMIT`].
     Silent,
-    /// The name has no address here.
+    /// The target's host name could not be resolved.
     Unresolved(String),
-    /// The network reports an error.
+    /// The TCP connection failed with a network error.
     Unreachable(String),
-    /// It answers, but is not the expected host.
+    /// An SSH server responded, but it is not the expected host.
     Stranger(String),
-    /// The host's certificate is right, but the login was rejected.
+    /// The target's host certificate is valid, but the login was rejected.
     Denied(String),
-    /// It answers, but the connection fails.
+    /// The TCP connection was established, but then failed.
     Broken(String),
 }

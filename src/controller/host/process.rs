@@ -1,9 +1,11 @@
-//! Finds the process of a node, and sends it signals that can reach no other.
+//! Finds a node's process and signals it, without the risk of signalling an unrelated process.
 //!
-//! A pid file may be old, and its pid another process's by now. So a process counts as a node only
-//! if it runs the executable in the node's own directory with the node's own settings, and a signal
-//! goes through a pidfd that was opened before that was checked: the process that gets it is the
-//! one that was looked at. Without pidfds (macOS, Linux before 5.3) the check comes just before.
+//! A pid file may be stale, and its pid may have been reused. So a process counts as the node only
+//! if it runs the node's executable and has the node's settings file among its arguments.
+//!
+//! To avoid a race with pid reuse, a pidfd is opened before this check, and the signal is sent
+//! through the pidfd. Where pidfds are unavailable (macOS, and Linux before 5.3), the check is made
+//! immediately before the signal is sent.
 
 use super::wait::{comes_true, poll_until};
 use super::{ps, system};
@@ -18,20 +20,22 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
 
-/// The last argument of a supervised node, so that it ends with its supervisor.
+/// The last argument of a node that runs under the built-in supervisor. It makes the node exit when
+/// the supervisor exits.
 pub const SUPERVISED: &str = "--supervised";
 
 /// How often a stopping process is polled. Polling more often would gain nothing.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
-/// How long a process may show no words at most. The kernel shows the new executable of a process
-/// that becomes another program a moment before its words; on a busy machine the moment may last.
+/// How long to wait for a process to finish `exec`. During `exec`, `/proc` briefly shows the new
+/// executable with an empty command line, and this can last longer on a busy machine.
 const EXEC_LIMIT: Duration = Duration::from_secs(1);
 
-/// How often such a process is looked at.
+/// The polling interval while waiting for `exec` to finish.
 const EXEC_LOOK_EVERY: Duration = Duration::from_millis(1);
 
-/// So much of a command line is read. Ours have a few paths, of at most 4 KiB each.
+/// The maximum number of bytes to read from a command line. A node's command line has a few paths
+/// of at most 4 KiB each.
 const COMMAND_LINE_BYTES_MAX: usize = 64 << 10;
 
 /// The kernel adds this to the name of an executable whose file was replaced.
@@ -42,18 +46,18 @@ const DELETED: &[u8] = b" (deleted)";
 pub struct Identity {
     /// The node's executable, or a link to it.
     pub executable: PathBuf,
-    /// Whether another version beside it counts as well: the one that runs while the link already
-    /// leads to the next.
+    /// Whether any installed version of the binary also matches. During an upgrade, the old version
+    /// still runs while the symlink already points to the new version.
     pub any_version: bool,
-    /// The settings that it was started with.
+    /// The path of the settings file on the node's command line.
     pub settings: PathBuf,
-    /// Where its pid is noted.
+    /// The path of the node's pid file.
     pub pid_file: PathBuf,
 }
 
 impl Identity {
-    /// The node's process, if it runs: the noted one, else one that is found by looking at all, for
-    /// a pid file may be lost while its process lives.
+    /// Returns the node's pid if it is running. Tries the pid file first, and then scans all
+    /// processes because the pid file may have been lost.
     pub fn find(&self) -> Option<u32> {
         // The node can write to this directory, so the file is untrusted.
         let noted = no_follow::read(&self.pid_file).ok();
@@ -63,18 +67,19 @@ impl Identity {
             .or_else(|| pids()?.find(|pid| self.is_process(*pid)))
     }
 
-    /// Like [`Identity::find`], but below a supervisor it finds the node itself. A supervisor has
-    /// the node's arguments as well, and its pid is the one in the pid file.
+    /// Like [`Identity::find`], but returns the node itself and not its supervisor. A supervisor
+    /// also matches the identity, because it has the node's arguments, and the pid file contains
+    /// the supervisor's pid.
     pub fn find_beneath(&self) -> Option<u32> {
         let mut beneath = pids()?.filter(|pid| self.is_process(*pid) && is_supervised(*pid));
         beneath.next().or_else(|| self.find())
     }
 
-    /// Ends every process that is the node, whatever the pid file says, and first the supervisors.
-    /// Says whether all are gone in time.
+    /// Kills every matching process, supervisors first, regardless of the pid file. Returns whether
+    /// they all exited within `limit`.
     ///
     /// # Errors
-    /// When one may not be signalled.
+    /// Fails if one of the processes cannot be signalled.
     pub fn end_all(&self, limit: Duration) -> io::Result<bool> {
         let look = || -> io::Result<Option<()>> {
             let mut all: Vec<u32> = pids().into_iter().flatten().collect();
@@ -88,8 +93,10 @@ impl Identity {
         Ok(poll_until(limit, LOOK_EVERY, look)?.is_some())
     }
 
-    /// Whether the process of this pid is the node now. A zombie is not: it has no executable any
-    /// more. Of another account's process only the arguments can be seen, and they decide.
+    /// Returns whether process `pid` is currently the node.
+    ///
+    /// A zombie does not match, because it no longer has an executable. For another user's process,
+    /// only the command line is visible, so only the command line is checked.
     pub fn is_process(&self, pid: u32) -> bool {
         if ps::IS_NEEDED {
             return ps::one(pid)
@@ -118,8 +125,8 @@ impl Identity {
         version || names.contains(&path)
     }
 
-    /// Whether the path of the node's settings is among these arguments, or another path to the
-    /// same file.
+    /// Returns whether one of the NUL-separated arguments in `words` is a path to the node's
+    /// settings file.
     fn is_given(&self, words: &[u8]) -> bool {
         let wanted = self.settings.as_os_str().as_bytes();
         let mut words = words.split(|byte| *byte == 0).filter(|word| !word.is_empty());
@@ -134,10 +141,11 @@ impl Identity {
         words.any(is_same)
     }
 
-    /// Sends a signal to the process of this pid if it is the node. Says whether it was.
+    /// Sends `signal` to process `pid` if that process is the node. Returns whether the signal was
+    /// sent.
     ///
     /// # Errors
-    /// When it is the node and may not be signalled.
+    /// Fails if the process is the node but cannot be signalled.
     pub fn signal(&self, pid: u32, signal: Signal) -> io::Result<bool> {
         let Some(number) = i32::try_from(pid).ok().and_then(Pid::from_raw) else {
             return Ok(false);
@@ -153,14 +161,14 @@ impl Identity {
         }
     }
 
-    /// Waits until the process of this pid is not the node any more. Says whether that came in
-    /// time.
+    /// Waits up to `limit` for the node's process `pid` to exit, and returns whether it did.
     pub fn wait_gone(&self, pid: u32, limit: Duration) -> bool {
         comes_true(limit, LOOK_EVERY, || !self.is_process(pid))
     }
 }
 
-/// Sends a signal to the process that has this pid now.
+/// Opens a pidfd for `pid` and returns a function that signals that process, even if the pid is
+/// reused in the meantime.
 #[cfg(target_os = "linux")]
 fn signaller(pid: Pid) -> impl FnOnce(Signal) -> Result<(), Errno> {
     let process = rustix::process::pidfd_open(pid, rustix::process::PidfdFlags::empty());
@@ -175,23 +183,25 @@ fn signaller(pid: Pid) -> impl FnOnce(Signal) -> Result<(), Errno> {
     move |signal| rustix::process::kill_process(pid, signal)
 }
 
-/// Whether a supervisor starts this process of a node again.
+/// Returns whether the node process `pid` runs under the built-in supervisor.
 fn is_supervised(pid: u32) -> bool {
     let words = words_of(pid).unwrap_or_default();
     let mut words = words.strip_suffix(&[0]).unwrap_or(&words).rsplit(|byte| *byte == 0);
     words.next() == Some(SUPERVISED.as_bytes())
 }
 
-/// When a process began, in ticks since its machine did; none if it ended.
+/// Returns the start time of a process in clock ticks since boot, or `None` if the process no
+/// longer exists.
 pub(crate) fn began(pid: u32) -> Option<u64> {
-    // The 22nd field of proc_pid_stat(5); the second one, a name in brackets, may have blanks.
+    // The start time is field 22 in proc_pid_stat(5). Count from the end of field 2, the command
+    // name in parentheses, because it may contain spaces.
     const FIELDS_BETWEEN: usize = 19;
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let (_, fields) = stat.rsplit_once(')')?;
     fields.split_whitespace().nth(FIELDS_BETWEEN)?.parse().ok()
 }
 
-/// Every process there is.
+/// Returns the pids of all processes. Without `/proc`, returns only the `paxos` processes.
 pub(crate) fn pids() -> Option<impl Iterator<Item = u32>> {
     if ps::IS_NEEDED {
         return Some(ps::ours()?.into_iter());
@@ -201,8 +211,10 @@ pub(crate) fn pids() -> Option<impl Iterator<Item = u32>> {
     Some(pids.collect::<Vec<u32>>().into_iter())
 }
 
-/// Linux lets a parent go on a moment before its child shows the new program. Until then the child
-/// has the flag `PF_FORKNOEXEC`; see proc_pid_stat(5).
+/// If `pid` is a child of this process, waits until it has completed `exec`.
+///
+/// Linux can resume the parent shortly before `/proc` shows the child's new executable. Until then
+/// the child has the flag `PF_FORKNOEXEC`; see proc_pid_stat(5).
 fn wait_for_exec(pid: u32) {
     const FORKED_WITHOUT_EXEC: u64 = 0x40;
     let look = || -> io::Result<Option<()>> {
@@ -216,8 +228,8 @@ fn wait_for_exec(pid: u32) {
     let _ended = poll_until(EXEC_LIMIT, EXEC_LOOK_EVERY, look);
 }
 
-/// Reads a command line in one call. If the process executed a program between two calls, the
-/// result would be cut short, or be parts of two lines.
+/// Reads a process's command line with a single `read`. If the process called `exec` between two
+/// reads, the result would be truncated or would mix two command lines.
 fn command_line(pid: u32) -> io::Result<Vec<u8>> {
     let mut words = vec![0; COMMAND_LINE_BYTES_MAX];
     let length = fs::File::open(format!("/proc/{pid}/cmdline"))?.read(&mut words)?;
@@ -225,52 +237,57 @@ fn command_line(pid: u32) -> io::Result<Vec<u8>> {
     Ok(words)
 }
 
-/// The words that a process was started with, once it shows any; none if it ended.
+/// Returns the NUL-separated arguments of a process, waiting briefly if it is in the middle of
+/// `exec`. Returns `None` if the process has exited.
 fn words_of(pid: u32) -> Option<Vec<u8>> {
     if ps::IS_NEEDED {
         return Some(ps::one(pid)?.words);
     }
     let look = || -> io::Result<Option<Vec<u8>>> {
         let words = command_line(pid)?;
-        // An exited process has an empty command line too, but no executable, so this fails for it.
+        // An exited process also has an empty command line. Detect that case by its missing
+        // executable.
         fs::read_link(format!("/proc/{pid}/exe"))?;
         Ok((!words.is_empty()).then_some(words))
     };
     poll_until(EXEC_LIMIT, EXEC_LOOK_EVERY, look).ok().flatten()
 }
 
-/// Whether a process handles SIGHUP. The signal would end any other: a node of an older version, or
-/// one that is just starting.
+/// Returns whether a process has a SIGHUP handler. A node that is still starting, or that runs an
+/// older version, has no handler and would be killed by the signal.
 pub fn catches_hangup(pid: u32) -> bool {
     if ps::IS_NEEDED {
-        // macOS does not show handlers. A node installs this one first of all.
+        // macOS does not expose signal handlers. A node installs its handler first, so assume that
+        // it has done so after one second.
         return ps::one(pid).is_some_and(|process| !process.age.is_zero());
     }
     hangup_is_in(pid, "SigCgt:")
 }
 
-/// Whether this process was started with SIGHUP ignored, as `nohup` does.
+/// Returns whether this process was started with SIGHUP ignored, for example by `nohup`.
 pub fn ignores_hangup() -> bool {
     hangup_is_in(std::process::id(), "SigIgn:")
 }
 
-/// A mask of signals of `/proc/PID/status`, see proc(5).
+/// Returns whether SIGHUP is set in the signal mask named `mask` in `/proc/PID/status`. See
+/// proc(5).
 fn hangup_is_in(pid: u32, mask: &str) -> bool {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
     let signals = status.lines().find_map(|line| line.strip_prefix(mask));
     let signals = signals.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    // Signals count from 1, and so do the bits.
+    // Signal number 1 is the lowest bit.
     let bit = 1 << (Signal::HUP.as_raw() - 1);
     signals.is_some_and(|mask| mask & bit != 0)
 }
 
-/// The kernel's name for a process.
+/// Returns the command name of a process.
 pub(crate) fn name_of(pid: u32) -> String {
     let name = fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
     name.trim().to_owned()
 }
 
-/// The settings that a node of paxos was started with, if the process is one, under any account.
+/// Returns the path of the settings file if process `pid` is a node. This also works for other
+/// users' processes.
 pub(crate) fn settings_of(pid: u32) -> Option<PathBuf> {
     let words = command_line(pid).ok()?;
     let words: Vec<&[u8]> = words.split(|byte| *byte == 0).collect();
@@ -278,7 +295,7 @@ pub(crate) fn settings_of(pid: u32) -> Option<PathBuf> {
     ends.next().map(|part| PathBuf::from(OsStr::from_bytes(part[2])))
 }
 
-/// The number of the user that a process runs as.
+/// Returns the UID that a process runs as.
 pub(crate) fn user_of(pid: u32) -> Option<u32> {
     if ps::IS_NEEDED {
         return Some(ps::one(pid)?.user);
@@ -291,18 +308,18 @@ mod tests {
     use super::*;
     use std::process::{Child, Command, Stdio};
 
-    /// Copies a program, by another process: one that another test forks just then would hold the
-    /// copy open for writing until it executes, and what is open for writing cannot be executed.
+    /// Copies an executable with `cp`. If this process opened the copy for writing, a child forked
+    /// by another test could inherit the descriptor, and executing the copy would fail.
     fn copy(program: &str, to: &Path) {
         assert!(Command::new("cp").arg(program).arg(to).status().unwrap().success());
     }
 
-    /// A directory with a copy of `sleep` that stands for a node's executable.
+    /// Creates a directory in which a copy of `sleep` acts as the node's executable.
     fn node() -> (tempfile::TempDir, Identity) {
         let folder = tempfile::tempdir().unwrap();
         let executable = folder.path().join("paxos");
         copy("/bin/sleep", &executable);
-        // sleep takes several numbers, so this one can stand where the settings' path does.
+        // The settings path is passed to `sleep` as an argument, so it must be a number.
         let settings = PathBuf::from("600");
         let pid_file = folder.path().join("paxos.pid");
         (folder, Identity { executable, any_version: false, settings, pid_file })
@@ -351,7 +368,8 @@ mod tests {
         }
     }
 
-    /// A daemon executes its program twice when it starts. This one never stops doing so.
+    /// A daemon calls `exec` twice at startup. To provoke that race, the test process calls `exec`
+    /// in an endless loop.
     #[cfg(target_os = "linux")]
     #[test]
     fn a_process_that_executes_its_program_again_stays_the_node() {
@@ -394,11 +412,11 @@ mod tests {
     #[test]
     fn a_node_is_distinguished_from_its_supervisor() {
         let (folder, identity) = node();
-        // A shell takes whatever words it is given.
+        // Use a shell, because it accepts arbitrary arguments.
         copy("/bin/sh", &identity.executable);
         let start = |last: &str| {
             let mut command = Command::new(&identity.executable);
-            // Waits until its standard input ends, which is when the test does.
+            // The script blocks until its standard input closes at the end of the test.
             let script = command.args(["-c", "read line", "sh", "600", last]);
             Running(script.stdin(Stdio::piped()).spawn().unwrap())
         };
@@ -414,7 +432,8 @@ mod tests {
     fn a_handler_for_sighup_is_detected() {
         let sleeps = start(Path::new("/bin/sleep"), "600");
         assert!(!catches_hangup(sleeps.0.id()));
-        // A shell that was begun with the signal ignored, as under nohup, cannot trap it.
+        // Reset SIGHUP first. A shell cannot trap a signal that was ignored when it started, as
+        // happens under `nohup`.
         let mut command = Command::new("env");
         command.args(["--default-signal=HUP", "/bin/sh", "-c", "trap : HUP; echo ready; read end"]);
         command.stdin(Stdio::piped());

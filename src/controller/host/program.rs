@@ -1,11 +1,11 @@
-//! The programs that a cluster was upgraded to: copies beside the keys, so that a controller that
-//! takes over, and one that goes back, have them at hand.
+//! Keeps copies of a cluster's current and previous `paxos` binaries in the controller's keys
+//! directory. The copies allow a rollback, and allow another controller to take over.
 //!
-//! A cluster that was never upgraded runs the program that deploys it. From its first upgrade or
-//! rollback on it runs the one that was chosen, whichever controller deploys, until the next. In
-//! both cases the one before is kept, to go back to.
+//! Until its first upgrade or rollback, a cluster runs the binary of the controller that deploys
+//! it. Afterwards it is pinned to the binary that the last upgrade or rollback selected, regardless
+//! of which controller deploys. In both cases the previous binary is kept for a rollback.
 //!
-//! The cost: some thirty megabytes for each of the two, and for each further architecture.
+//! Each copy takes about 30 MB for each architecture.
 
 use super::executable::{hex, sha256};
 use super::{release, unless_missing};
@@ -17,25 +17,26 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-/// The directory beside the keys.
+/// The subdirectory of the keys directory that holds the copies.
 pub const PROGRAMS: &str = "programs";
 
-/// How many characters of the checksum tell one build of a version from another.
+/// The number of checksum digits used to distinguish builds of the same version.
 const SUM_CHARS: usize = 12;
 
-/// A program that a cluster runs, or ran.
+/// A `paxos` binary that a cluster runs or has run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Program {
     pub version: String,
-    /// SHA-256, 64 hexadecimal digits.
+    /// The binary's SHA-256 checksum, as 64 hexadecimal digits.
     pub sum: String,
-    /// The oldest and the newest cluster version that it can run.
+    /// The oldest and the newest cluster version that the binary supports.
     pub cluster_versions: (u16, u16),
 }
 
 impl Program {
-    /// Identifies a file. Fails if it cannot be read, or is not a paxos program.
+    /// Reads the version and checksum of `file`. Fails if the file is unreadable or is not a
+    /// `paxos` binary.
     pub fn of(file: &Path) -> Result<Program, Failure> {
         let unable = |error: io::Error| {
             let message = format!("cannot read the program {}: {error}", file.display());
@@ -51,18 +52,18 @@ impl Program {
         Ok(Program { version, sum, cluster_versions })
     }
 
-    /// For people: its version, and the beginning of its checksum.
+    /// Returns a display name that consists of the version and a prefix of the checksum.
     pub fn name(&self) -> String {
         format!("{}-{}", self.version, self.sum.get(..SUM_CHARS).unwrap_or(&self.sum))
     }
 
-    /// The path of its copy.
+    /// Returns the path of the stored copy.
     pub fn path(&self, keys_dir: &Path) -> PathBuf {
         keys_dir.join(PROGRAMS).join(self.name()).join("paxos")
     }
 
-    /// Stores a copy of this program from `file`, and of those of its release for other
-    /// architectures, unless there is one. A failure leaves no partial copy.
+    /// Copies `file` into the keys directory, together with the same release's binaries for other
+    /// architectures. Skips copies that already exist. A failure never leaves a partial copy.
     pub(crate) fn keep_in(&self, file: &Path, keys_dir: &Path) -> Result<(), Failure> {
         let path = self.path(keys_dir);
         let unable = |error: io::Error| {
@@ -95,7 +96,7 @@ impl Program {
         self.check_in(keys_dir)
     }
 
-    /// Whether its copy is there and whole.
+    /// Checks that the stored copy exists and has the expected checksum.
     pub(crate) fn check_in(&self, keys_dir: &Path) -> Result<(), Failure> {
         let path = self.path(keys_dir);
         if Program::of(&path)?.sum == self.sum {
@@ -105,7 +106,7 @@ impl Program {
         Err(Failure::new(Code::Corrupt, what, "remove it and upgrade again"))
     }
 
-    /// Removes all copies but these.
+    /// Removes all stored copies except those in `kept`.
     pub fn forget_others(keys_dir: &Path, kept: &[&Program]) -> io::Result<()> {
         for entry in unless_missing(fs::read_dir(keys_dir.join(PROGRAMS)))?.into_iter().flatten() {
             let entry = entry?;

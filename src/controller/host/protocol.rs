@@ -1,9 +1,9 @@
-//! The agent's protocol: each [`Call`] has one [`Answer`].
+//! The protocol between the controller and its agent, the helper process that it starts on a remote
+//! host.
 //!
-//! This is also the protocol between the controller and its agent on a host over ssh, in frames of
-//! [`crate::wire::agent_frame`]. The agent begins with a [`Hello`], and answers in order. A
-//! controller does not work with an agent of another protocol version: the two ends are mostly the
-//! same program.
+//! The agent first sends a [`Hello`], and then sends one [`Answer`] for each [`Call`], in order.
+//! Messages are framed by [`crate::wire::agent_frame`]. The controller rejects an agent with a
+//! different protocol version. That is rare, because both sides are usually the same build.
 
 use super::found::PortHolder;
 use super::lock::{Busy, LockOwner};
@@ -17,8 +17,8 @@ use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::path::{Path, PathBuf};
 
-/// The protocol version of this program. Raise it with any change that an older program would
-/// misunderstand.
+/// The protocol version of this build. Increase it for any change that an older build would
+/// misinterpret.
 pub const PROTOCOL: u32 = 1;
 
 /// SHA-256 of an executable.
@@ -27,79 +27,80 @@ pub type Digest = [u8; 32];
 /// The first message of an agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
-    /// Its [`PROTOCOL`].
+    /// The agent's [`PROTOCOL`] version.
     pub protocol: u32,
-    /// The program's version.
+    /// The release version of the agent's binary.
     pub version: String,
 }
 
 /// A request to a [`Host`](super::interface::Host); see [`interface`](super::interface).
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Call {
-    /// Look, and change nothing.
+    /// Inspect the node's files and process without changing anything.
     Find {
         #[serde(rename = "place")]
         paths: NodePaths,
-        /// The checksum that its executable should have.
+        /// The checksum that the node's executable should have.
         executable: Option<Digest>,
-        /// Files whose bytes are wanted.
+        /// The files whose contents to return.
         files: Vec<String>,
     },
-    /// Make the node's key unless it has one.
+    /// Generate the node's key pair, unless it exists.
     EnsureNodeKey {
         #[serde(rename = "place")]
         paths: NodePaths,
-        /// The comment in its public line.
+        /// The comment for the OpenSSH public key.
         comment: String,
     },
-    /// Put a file whole.
+    /// Write a file atomically.
     Receive {
         #[serde(rename = "place")]
         paths: NodePaths,
-        /// Its name in the node's directory.
+        /// The file's path, relative to the node's data directory.
         name: String,
         mode: u32,
         #[serde(with = "serde_bytes")]
         bytes: Vec<u8>,
     },
-    /// Add to a file that is too large for one call.
+    /// Append a chunk to a file that is too large for one call.
     ReceivePart {
         #[serde(rename = "place")]
         paths: NodePaths,
-        /// Its name in the node's directory.
+        /// The file's path, relative to the node's data directory.
         name: String,
-        /// Where the part begins; the first begins the file anew.
+        /// The chunk's byte offset. An offset of 0 starts a new file.
         offset: u64,
         #[serde(with = "serde_bytes")]
         bytes: Vec<u8>,
     },
-    /// Make an executable that is already on the host the node's program.
+    /// Make an uploaded executable the node's current binary.
     Adopt {
         #[serde(rename = "place")]
         paths: NodePaths,
-        /// Its path on the host.
+        /// The executable's path on the host.
         #[serde(deserialize_with = "home_path::deserialize")]
         executable: PathBuf,
     },
     /// Start the node.
     Start(NodePaths),
-    /// End its process.
+    /// Stop or kill the node's process.
     Halt(NodePaths, Halt),
-    /// The last lines of its log.
+    /// Return the given number of lines from the end of the node's log output.
     LogTail(NodePaths, usize),
-    /// Keep other controllers out.
+    /// Acquire the host's lock, which excludes other controllers.
     #[serde(rename = "Hold")]
     Acquire(NodePaths, LockOwner),
-    /// Renew that lock.
+    /// Renew the host's lock.
     #[serde(rename = "Touch")]
     Renew(NodePaths),
     /// Release the host's lock.
     Release(NodePaths),
-    /// Remove what it keeps.
+    /// Stop the node and delete its files.
     Remove(NodePaths),
-    /// Look at the host, for a check.
+    /// Measure the host for `paxos-ctl check`.
     Probe(NodePaths),
-    /// Start a test listener in place of the node, which does not run.
+    /// Start a test listener: a temporary SSH server on the addresses of a node that is not
+    /// running.
     Listen {
         /// The node, and the addresses to listen on.
         #[serde(rename = "place")]
@@ -108,37 +109,39 @@ pub(crate) enum Call {
         /// Public keys that may log in.
         callers: Vec<String>,
     },
-    /// End the test listener.
+    /// Stop the test listener.
     Unlisten(NodePaths),
-    /// Log in at the nodes of other hosts, or at their test listeners.
+    /// Try to log in to the nodes or test listeners on other hosts.
     Dial {
-        /// The node on the host that dials.
+        /// The node whose host makes the connections.
         #[serde(rename = "place")]
         paths: NodePaths,
         to: Vec<Dial>,
     },
     /// Have the node reload its keys.
     Reload(NodePaths),
-    /// Ask the node for its status, through its socket.
+    /// Query the node's status over its local socket.
     Status(NodePaths),
-    /// Read what its log holds, while it does not run.
+    /// Summarise the write-ahead log of the stopped node.
     Survey(NodePaths),
-    /// Create the node's next key, unless it exists.
+    /// Generate the node's next key pair for a key rotation, unless it exists.
     NextNodeKey {
         #[serde(rename = "place")]
         paths: NodePaths,
-        /// The comment in its public line.
+        /// The comment for the OpenSSH public key.
         comment: String,
     },
-    /// Make that key the node's only one.
+    /// Complete a key rotation by replacing the node's key with its next key.
     SettleNodeKey(NodePaths),
-    /// Work on a sidecar. Without a tag, as programs of 0.3.0 send and read it.
+    /// Perform an operation on a sidecar. This variant is untagged for compatibility with version
+    /// 0.3.0.
     #[serde(untagged)]
     Sidecar(Box<SidecarCall>),
 }
 
 impl Call {
-    /// The node that it is about, and what it does there, as it reads after "cannot".
+    /// Returns the target node and a description of the operation, worded to follow "cannot" in an
+    /// error message.
     pub fn subject(&self) -> (NodePaths, Cow<'static, str>) {
         let (paths, what) = match self {
             Call::Receive { paths, name, .. } | Call::ReceivePart { paths, name, .. } => {
@@ -168,8 +171,8 @@ impl Call {
         (paths.clone(), what.into())
     }
 
-    /// The same call with whole paths, if those of its node begin with `~/`: agents of the first
-    /// release do not resolve them.
+    /// Returns a copy of the call with `~/` expanded to `home`, because agents of the first release
+    /// do not expand it. Returns `None` if the node's directory does not start with `~/`.
     pub(crate) fn resolved(&self, home: &Path) -> Option<Call> {
         let whole = |path: &Path| path.strip_prefix("~").ok().map(|below| home.join(below));
         let directory = whole(&self.subject().0.directory)?;
@@ -210,7 +213,7 @@ impl Call {
         }
     }
 
-    /// Whether a person would like to see that it is in progress.
+    /// Returns whether the call can take long enough to be shown in the progress display.
     pub(crate) fn takes_long(&self) -> bool {
         matches!(
             self,
@@ -225,8 +228,8 @@ impl Call {
         )
     }
 
-    /// Whether it changes the node or its files, which only a controller may do that has not lost
-    /// the host's lock to another.
+    /// Returns whether the call changes the node or its files. Such a call is rejected if the
+    /// controller has lost the host's lock.
     pub(crate) fn is_change(&self) -> bool {
         !matches!(
             self,
@@ -249,7 +252,7 @@ impl Call {
 /// The result of a call.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Answer {
-    /// It is done.
+    /// The call succeeded and has no return value.
     Done,
     /// The state of the host.
     Found(Box<HostState>),
@@ -259,27 +262,27 @@ pub(crate) enum Answer {
     Lines(Vec<String>),
     /// The node's pid.
     Pid(u32),
-    /// How halting ended.
+    /// The result of stopping the node.
     Halted(Halted),
-    /// The run that has the host's lock, if it is another one.
+    /// The other controller that holds the host's lock, or `None` if the lock was acquired.
     Held(Option<Busy>),
     /// The files that were not removed.
     Left(Vec<PathBuf>),
     /// The measurements of the host.
     Probed(Box<Probed>),
-    /// The result of each dial.
+    /// The result of each test login.
     Dialled(Vec<Dialled>),
     /// The pid of the node that was signalled to reload its keys, if it runs.
     Told(Option<u32>),
-    /// The summary of the log.
+    /// The summary of the write-ahead log.
     Surveyed(Box<Remains>),
     /// The state of a sidecar.
     #[serde(rename = "Ok")]
     Sidecar(Box<SidecarState>),
-    /// A failure with a code of its own.
+    /// A sidecar call failed. Unlike `Failed`, this variant carries an error code.
     #[serde(rename = "Err")]
     Refused(Failure),
-    /// It could not be done.
+    /// The call failed. The fields correspond to those of `HostError`.
     Failed {
         what: String,
         reason: String,
@@ -290,10 +293,12 @@ pub(crate) enum Answer {
     },
 }
 
-/// All that an agent sends for a call.
+/// The agent's full response to a call: the `Answer`, and any listen addresses that the host does
+/// not have.
 ///
-/// Protocol 1 has no field for addresses that the host lacks. They are sent with the state of the
-/// host, as held by a process with the id 0, whose name older controllers print.
+/// Protocol version 1 has no field for missing addresses. So each is encoded as a port conflict
+/// with a fake process that has pid 0 and the name "no such address". Older controllers simply
+/// print that name.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Reply {
     pub(crate) answer: Answer,
@@ -302,13 +307,13 @@ pub(crate) struct Reply {
 }
 
 impl Reply {
-    /// The call whose reply has the missing addresses.
+    /// Returns a call whose reply includes the node's missing addresses.
     pub(crate) fn asking_for_addresses(paths: &NodePaths) -> Call {
         let files = vec![names::SETTINGS.to_owned()];
         Call::Find { paths: paths.clone(), executable: None, files }
     }
 
-    /// The node whose missing addresses belong into the reply to this call.
+    /// Returns the target node if the reply to `call` should include its missing addresses.
     pub(crate) fn asks_for_addresses(call: &Call) -> Option<&NodePaths> {
         match call {
             Call::Find { paths, files, .. } if files.iter().any(|it| it == names::SETTINGS) => {
@@ -346,7 +351,7 @@ fn held_in(answer: &mut Answer) -> Option<&mut Vec<PortHolder>> {
     }
 }
 
-/// The hidden word that makes the program an agent.
+/// The hidden subcommand that runs the agent.
 pub const AGENT: &str = "become-agent";
 
 #[cfg(test)]
@@ -354,7 +359,8 @@ mod tests {
     use super::*;
     use serde_json::{json, to_value};
 
-    /// An agent that finds a field missing ends the connection.
+    /// Serialised field names must not change, because an agent closes the connection if a field is
+    /// missing.
     #[test]
     fn an_agent_of_the_first_release_finds_all_fields_by_their_names() {
         let paths = NodePaths::in_test(Path::new("/d"));

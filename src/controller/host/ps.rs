@@ -1,12 +1,13 @@
-//! Processes as `ps` shows them, for macOS, which has no `/proc`. Only local clusters need it.
+//! Inspects processes with `ps` on macOS, which has no `/proc`. Only local clusters need this.
 //!
-//! The keywords are those that both macOS and procps know, so that it is tested on Linux.
+//! It uses only output columns that both macOS and Linux's procps support, so that it can be tested
+//! on Linux.
 
 use super::reach::child::deaf;
 use std::process::Stdio;
 use std::time::Duration;
 
-/// Whether processes must be looked up here.
+/// Whether this platform must use `ps` instead of `/proc`.
 pub(super) const IS_NEEDED: bool = !cfg!(target_os = "linux");
 
 /// A running process.
@@ -14,9 +15,9 @@ pub(super) const IS_NEEDED: bool = !cfg!(target_os = "linux");
 pub(super) struct Listed {
     pub(super) pid: u32,
     pub(super) user: u32,
-    /// Since it started, in whole seconds.
+    /// The time since the process started, in whole seconds.
     pub(super) age: Duration,
-    /// Its arguments, each ended by a zero byte as in `/proc/PID/cmdline`.
+    /// The process's arguments, each terminated by NUL as in `/proc/PID/cmdline`.
     pub(super) words: Vec<u8>,
 }
 
@@ -26,12 +27,13 @@ impl Listed {
     }
 }
 
-/// None if it has ended.
+/// Looks up process `pid`. Returns `None` if it has exited.
 pub(super) fn one(pid: u32) -> Option<Listed> {
     list(&["-p", &pid.to_string()])?.pop()
 }
 
-/// The processes that may be nodes or sidecars. Each further look at one starts a `ps`.
+/// Returns the pids of processes that may be nodes or sidecars. The list is filtered here because
+/// inspecting each pid later costs another run of `ps`.
 pub(super) fn ours() -> Option<Vec<u32>> {
     let mut all = list(&["-A"])?;
     all.retain(|process| process.program().ends_with(b"paxos"));
@@ -40,7 +42,8 @@ pub(super) fn ours() -> Option<Vec<u32>> {
 
 fn list(which: &[&str]) -> Option<Vec<Listed>> {
     let columns = ["pid=", "uid=", "state=", "etime=", "args="].map(|column| ["-o", column]);
-    // Ended by Ctrl-C, it would list nothing, as for a process that is gone.
+    // Protect `ps` from Ctrl-C. An interrupted `ps` prints nothing, which would look as if the
+    // process had exited.
     let mut ps = deaf("ps");
     let output = ps.arg("-ww").args(which).args(columns.concat()).stdin(Stdio::null()).output();
     Some(String::from_utf8_lossy(&output.ok()?.stdout).lines().filter_map(parse).collect())
@@ -57,15 +60,18 @@ fn parse(mut line: &str) -> Option<Listed> {
     (!is_zombie).then(|| Listed { pid, user, age, words: words(line.trim_start()) })
 }
 
-/// Reads `[[DAYS-]HOURS:]MINUTES:SECONDS`.
+/// Parses `[[DAYS-]HOURS:]MINUTES:SECONDS`.
 fn age(text: &str) -> Option<Duration> {
     let parts = text.rsplit([':', '-']).zip([1, 60, 3600, 86_400]);
     let seconds = parts.map(|(part, unit)| Some(u64::from(part.parse::<u32>().ok()?) * unit));
     seconds.sum::<Option<u64>>().map(Duration::from_secs)
 }
 
-/// `ps` joins arguments with blanks. Ours are absolute paths, flags and verbs, so a path goes on
-/// up to the last slash before the next path or flag.
+/// Splits a command line printed by `ps` into NUL-terminated arguments.
+///
+/// `ps` joins arguments with spaces, which is ambiguous if a path contains spaces. A node's
+/// arguments are only absolute paths, flags and subcommands. So a path is assumed to extend through
+/// the last word that contains a slash, before the next absolute path or flag.
 fn words(line: &str) -> Vec<u8> {
     let parts: Vec<&str> = line.split(' ').collect();
     let mut words = Vec::new();

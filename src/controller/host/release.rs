@@ -1,19 +1,21 @@
-//! The programs of one release, for hosts of several architectures.
+//! Selects the binary of a release that matches a host's CPU architecture.
 //!
-//! A release has one file `paxos-linux-ARCHITECTURE` for each architecture other than that of its
-//! `paxos`. They lie beside that program, or in `../lib/paxos` where a package has installed it.
+//! In addition to its main `paxos` binary, a release has a file `paxos-linux-ARCHITECTURE` for each
+//! other architecture. These files are in the same directory as the main binary, or in
+//! `../lib/paxos` if they were installed from a package.
 
 use super::executable::{ELF_HEADER_BYTES, MACHINES, checked, misfit};
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-/// The name of the program for hosts with this `uname -m`.
+/// Returns the binary's file name for `architecture`, as printed by `uname -m`.
 pub(crate) fn file_name(architecture: &str) -> String {
     format!("paxos-linux-{architecture}")
 }
 
-/// The programs that come with this one and have its version.
+/// Returns the binaries for other architectures that are installed with `program` and have the same
+/// version.
 pub(crate) fn others(program: &Path) -> Vec<PathBuf> {
     let Some(folder) = program.parent() else { return Vec::new() };
     let version = |file: &Path| checked(file).ok()?.1;
@@ -25,21 +27,24 @@ pub(crate) fn others(program: &Path) -> Vec<PathBuf> {
     MACHINES.into_iter().filter_map(find).collect()
 }
 
-/// Why a program cannot run on a host with this `uname -m`; none also if it cannot be read.
+/// Returns the reason why `program` cannot run on `architecture`. Returns `None` if it can run, or
+/// if the file cannot be read.
 pub(crate) fn unfit(program: &Path, architecture: &str) -> Option<String> {
     let mut header = [0; ELF_HEADER_BYTES];
     File::open(program).and_then(|mut file| file.read_exact(&mut header)).ok()?;
     misfit(&header, architecture)
 }
 
-/// The one of these programs that runs on such a host; `program` itself if none does.
+/// Returns the binary from the release of `program` that runs on `architecture`. Falls back to
+/// `program` if no binary matches.
 pub(crate) fn for_architecture(program: &Path, architecture: Option<&str>) -> PathBuf {
     let wanted = architecture.filter(|wanted| unfit(program, wanted).is_some());
     let fitting = |wanted| others(program).into_iter().find(|file| unfit(file, wanted).is_none());
     wanted.and_then(fitting).unwrap_or_else(|| program.to_owned())
 }
 
-/// The same; the host is asked only if there is a choice.
+/// Like `for_architecture`, but queries the host's architecture only if the release has more than
+/// one binary.
 pub(crate) fn for_host(program: &Path, architecture: impl FnOnce() -> Option<String>) -> PathBuf {
     let has_choice = !others(program).is_empty();
     for_architecture(program, has_choice.then(architecture).flatten().as_deref())

@@ -1,4 +1,5 @@
-//! A summary of a stopped node's log, by which a recovery chooses among survivors.
+//! A summary of a stopped node's write-ahead log. Recovery from quorum loss compares these
+//! summaries to choose among the surviving nodes.
 
 use crate::paxos::ballot::Slot;
 use crate::paxos::members::unsafe_recovery::known_chosen;
@@ -12,38 +13,43 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How many bytes of votes a survivor tells, and as many are carried to another: in base64 they fit
-/// into a frame between controller and agent, with room for what is around them. What a log knows
-/// to be chosen above its prefix is one answer to a node that caught up, 1 MiB at most.
+/// The maximum total size of the votes that one surviving node reports, or that are sent to another
+/// survivor.
+///
+/// Encoded in base64, this much data still fits in one frame between the controller and a host,
+/// with space for the rest of the message. Chosen entries beyond the contiguous chosen prefix come
+/// from a single catch-up response, so they take at most 1 MiB.
 pub const VOTES_BYTES_MAX: usize = 8 << 20;
 
-/// What a stopped node's log holds.
+/// A summary of a stopped node's write-ahead log.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Remains {
-    /// The cluster that the log is of, 32 hexadecimal digits; none if it never began.
+    /// The cluster ID, as 32 hexadecimal digits. `None` if the log was never initialised.
     pub cluster_id: Option<String>,
-    /// Its voter generation.
+    /// The node's voter generation, which distinguishes this log from earlier logs of the same
+    /// node.
     pub generation: Option<u64>,
-    /// Whether that voter may vote no more.
+    /// Whether the node is fenced, which means that it may no longer vote.
     pub fenced: bool,
-    /// The number of the newest configuration that it knows to be chosen.
+    /// The number of the newest membership configuration that the node knows to be chosen.
     pub configuration: u64,
-    /// That configuration, as a [`known_chosen`] vote whose slot is the first that the log holds.
-    /// Older programs tell none, or slot 0.
+    /// The newest chosen configuration, encoded as a [`known_chosen`] vote. The vote's slot is the
+    /// first slot still in the log. Older versions omit this field or report slot 0.
     #[serde(default)]
     pub members: Option<ByteBuf>,
-    /// Every slot up to here is chosen.
+    /// The end of the chosen prefix: all slots up to and including this one are chosen.
     pub chosen: u64,
-    /// The last slot of which it holds anything.
+    /// The highest slot for which the log has a vote or a chosen entry.
     pub last: u64,
-    /// Slots above `chosen` whose chosen entry it knows.
+    /// The slots above `chosen` for which the node knows the chosen entry.
     pub learned: Vec<u64>,
-    /// Its votes above `chosen`, as they stand in the log; of a slot in `learned` the chosen entry,
-    /// as a [`known_chosen`] vote. Older programs tell no entry of such slots.
+    /// The node's encoded votes for the slots above `chosen`. For a slot in `learned`, this holds
+    /// the chosen entry as a [`known_chosen`] vote instead. Older versions do not report the
+    /// entries of those slots.
     pub votes: Vec<ByteBuf>,
-    /// Slots whose votes are not among them, because all together are too many bytes.
+    /// The slots whose votes were omitted from `votes` because of the size limit.
     pub left_out: Vec<u64>,
-    /// How long ago the log was last written to; none if the host does not say.
+    /// The time since the log was last written, if the host reports it.
     pub idle: Option<Duration>,
 }
 

@@ -7,9 +7,10 @@ use std::fs::{self, DirEntry};
 use std::io;
 use std::path::PathBuf;
 
-/// Removes entries of these names from a directory, in this order, with half-written files that
-/// were to become one of them and the rotated files of a log file; then the directory, if it is
-/// empty. Gives what was left. Links are removed and not followed.
+/// Removes the entries `names` from `directory`, in that order, together with their temporary files
+/// and rotated logs. Then removes the directory if it is empty.
+///
+/// Returns the paths that remain. Symlinks are removed without being followed.
 pub(crate) fn remove_known(
     directory: io::Result<Confined>,
     names: &[&str],
@@ -22,7 +23,7 @@ pub(crate) fn remove_known(
         let entry = entry?;
         let name = entry.file_name();
         let name = name.to_string_lossy();
-        // Half-written files begin with a dot and the name of what they were to become.
+        // The temporary file for `NAME` is called `.NAME.SUFFIX`.
         let becomes = |known: &str| {
             name.strip_prefix('.').is_some_and(|base| base.starts_with(&format!("{known}.")))
         };

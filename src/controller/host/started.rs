@@ -1,14 +1,15 @@
-//! Records the files with which a node was started, and the keys that it was asked to reload since.
-//! So a deployment notices if an earlier one wrote files and was interrupted before the node used
-//! them.
+//! Records checksums of the settings and keys that a running node has loaded.
 //!
-//! The checksums of everything that a node reads at its start are noted before it is started, those
-//! of its keys also when it is told to reload them. If a file there has another checksum now, the
-//! node uses an older one. Settings that a running node reloads by itself are left out. Where the
-//! node has an account of its own, only the account that starts nodes can write the note.
+//! This lets a deployment detect that an earlier deployment wrote new files but was interrupted
+//! before the node loaded them.
 //!
-//! When a supervisor starts the node again, the node reads the files of that moment, but the note
-//! stays as it was: then the node is restarted, or told to reload, once without need.
+//! Both checksums are recorded before the node starts, and the checksum of the keys is updated when
+//! the node is signalled to reload them. If the files now have a different checksum, the node is
+//! using outdated files. Settings that a running node reloads automatically are excluded. In a
+//! system-wide installation, the node's own account cannot write the record.
+//!
+//! The record is not updated when a supervisor restarts the node, although the node then reads the
+//! current files. At worst, this causes one unnecessary restart or reload.
 
 use super::executable::hex;
 use super::{Layout, NodePaths, in_keys, names};
@@ -19,16 +20,16 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use std::{fs, io};
 
-/// Which files there differ from those that the node uses.
+/// Which files have changed since the running node loaded them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Outdated {
-    /// Its settings, as far as they need a restart.
+    /// Whether a setting that requires a restart has changed.
     pub settings: bool,
-    /// Its keys, certificates and bundle.
+    /// Whether the keys, certificates or trust bundle have changed.
     pub keys: bool,
 }
 
-/// Two lines, each a checksum.
+/// The recorded checksums, which are stored one per line.
 struct Sums {
     settings: String,
     keys: String,
@@ -38,7 +39,8 @@ impl Sums {
     fn now(paths: &NodePaths) -> io::Result<Sums> {
         let mut keys = names::KEY_FILES.map(in_keys).to_vec();
         let logins = names::LOGIN_FILES.map(in_keys);
-        // Without logins, the checksum is that which older controllers note.
+        // Skip the login files if they are empty, so that the checksum matches the one recorded by
+        // older controllers.
         if sum(paths, &logins)? != sum_of([Vec::new(), Vec::new()]) {
             keys.extend(logins);
         }
@@ -60,22 +62,23 @@ impl Sums {
     }
 }
 
-/// Notes what the node is about to be started with.
+/// Records the checksums of the node's current files. Call this just before starting the node.
 ///
 /// # Errors
-/// When a file of the node cannot be read, or the note cannot be written.
+/// Fails if one of the node's files cannot be read, or the record cannot be written.
 pub fn note(paths: &NodePaths) -> io::Result<()> {
     Sums::now(paths)?.write(paths)
 }
 
-/// Notes what a node runs with before its files are replaced, if it was the kubelet that started it
-/// and nothing is noted yet.
+/// Creates the record for a node in a pod, if it is missing. The kubelet starts such a node without
+/// writing a record, so call this before replacing any of the node's files.
 pub fn note_first(paths: &NodePaths) -> io::Result<()> {
     let is_due = paths.layout == Layout::Image && !waits(paths);
     if is_due && Sums::noted(paths)?.is_none() { note(paths) } else { Ok(()) }
 }
 
-/// Notes that the node was told to reload its keys. The note on its settings stays.
+/// Updates the recorded checksum of the keys after the node was signalled to reload them. The
+/// checksum of the settings is unchanged.
 pub fn note_keys(paths: &NodePaths) -> io::Result<()> {
     match Sums::noted(paths)? {
         Some(noted) => Sums { keys: Sums::now(paths)?.keys, ..noted }.write(paths),
@@ -83,18 +86,19 @@ pub fn note_keys(paths: &NodePaths) -> io::Result<()> {
     }
 }
 
-/// Which files differ from those that the node uses. Without a note nothing is known, and none
-/// counts as different.
+/// Returns which files have changed since the node loaded them. If there is no record, reports no
+/// changes.
 pub fn outdated(paths: &NodePaths) -> io::Result<Outdated> {
     let Some(noted) = Sums::noted(paths)? else { return Ok(Outdated::default()) };
     let now = Sums::now(paths)?;
-    // The first release noted the checksum of the whole file.
+    // The first release recorded the checksum of the whole settings file, so accept that too.
     let is_same = noted.settings == now.settings
         || noted.settings == sum(paths, &[names::SETTINGS.to_owned()])?;
     Ok(Outdated { settings: !is_same, keys: noted.keys != now.keys })
 }
 
-/// A checksum of the settings that need a restart; of the whole file if it has mistakes.
+/// Returns a checksum of the settings that require a restart. If the file is invalid, returns the
+/// checksum of the whole file.
 fn settings_sum(paths: &NodePaths) -> io::Result<String> {
     let bytes = paths.read(names::SETTINGS)?.unwrap_or_default();
     Ok(match Loaded::parse(&bytes, &Environment::default()) {
@@ -111,24 +115,24 @@ fn sum(paths: &NodePaths, names: &[String]) -> io::Result<String> {
 fn sum_of(texts: impl IntoIterator<Item = Vec<u8>>) -> String {
     let mut hash = Sha256::new();
     for text in texts {
-        // Lengths, so that what one file loses and the next one gains makes a difference.
+        // Include each length, so that moving bytes from one file to the next changes the checksum.
         hash.update((text.len() as u64).to_be_bytes());
         hash.update(text);
     }
     hex(&hash.finalize())
 }
 
-/// Whether a node whose process runs waits for its keys and its genesis. Only one that the kubelet
-/// starts runs before it has them.
+/// Returns whether a running node process is still waiting for its keys and initial cluster
+/// configuration. This happens only in a pod, which the kubelet starts before the node is deployed.
 pub(crate) fn waits(paths: &NodePaths) -> bool {
     let has_log = || paths.open().is_ok_and(|directory| has_log(paths, &directory));
     paths.layout == Layout::Image && !has_log()
 }
 
-/// Whether there is anything in the node's log.
+/// Returns whether the directory of the node's write-ahead log contains any files.
 pub(crate) fn has_log(paths: &NodePaths, directory: &Confined) -> bool {
     match paths.layout {
-        // The log may be on another disk, behind a link of the user's own.
+        // Follow symlinks, because the user may have linked the log directory to another disk.
         Layout::Own | Layout::Image => {
             fs::read_dir(paths.path(names::LOG)).is_ok_and(|mut entries| entries.next().is_some())
         }

@@ -1,16 +1,19 @@
-//! How a host with root is laid out: an account of its own for the nodes, versions side by side,
-//! and `paxos` on every user's PATH.
+//! The system-wide installation, which is used when the controller has root on a host.
 //!
-//! | path | what |
+//! Nodes run under a dedicated account, versions are installed side by side, and `paxos` is on
+//! every user's `PATH`.
+//!
+//! | path | contents |
 //! |---|---|
-//! | `/opt/paxos/VERSION-SUM/paxos` | an executable, as it was sent |
-//! | `/opt/paxos/current` | a link to the version that runs, replaced whole |
-//! | `/usr/local/bin/paxos` | a link to the current one |
+//! | `/opt/paxos/VERSION-SUM/paxos` | an uploaded binary |
+//! | `/opt/paxos/current` | a symlink to the current version, replaced atomically |
+//! | `/usr/local/bin/paxos` | a symlink to the current binary |
 //! | `/etc/paxos/CLUSTER.yaml` | the node's settings |
-//! | `/etc/paxos/CLUSTER.program` | where systemd runs the host: see [`unit`](super::unit) |
-//! | `/var/lib/paxos/CLUSTER/` | log, keys, socket and output, of the account `paxos` alone |
+//! | `/etc/paxos/CLUSTER.program` | a symlink that systemd runs; see [`unit`](super::unit) |
+//! | `/var/lib/paxos/CLUSTER/` | the data directory, private to the account `paxos` |
 //!
-//! An old version stays where it is until the cluster is destroyed, so that going back is a link.
+//! Old versions are kept until the cluster is destroyed, so a rollback only has to change a
+//! symlink.
 
 use super::executable::hex;
 use super::protocol::Digest;
@@ -23,37 +26,38 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The directory of the program's versions.
+/// The directory that holds the installed versions of the binary.
 pub const VERSIONS: &str = "/opt/paxos";
 
-/// The link to the one that runs.
+/// The symlink to the directory of the current version.
 pub const CURRENT: &str = "/opt/paxos/current";
 
 /// The directory of settings files.
 pub const SETTINGS: &str = "/etc/paxos";
 
-/// Where clusters keep what is theirs, unless an inventory says otherwise.
+/// The default parent of the data directories. An inventory can choose another location.
 pub const STATE: &str = "/var/lib/paxos";
 
-/// The program on every user's PATH.
+/// The symlink that puts `paxos` on every user's `PATH`.
 pub const PROGRAM: &str = "/usr/local/bin/paxos";
 
 /// The account that runs the nodes and owns their files.
 pub const ACCOUNT: &str = "paxos";
 
-/// The owner may write there, and every user may enter or run it.
+/// The mode of directories and executables that every user may access, but only the owner may
+/// change.
 const PUBLIC: u32 = 0o755;
 
-/// How many characters of the checksum tell one build of a version from another.
+/// The number of checksum digits used to distinguish builds of the same version.
 const SUM_CHARS: usize = 12;
 
-/// The path of the executable with this version and checksum.
+/// Returns the installation path of the executable with this version and checksum.
 pub fn version_path(version: &str, digest: &Digest) -> PathBuf {
     let name = format!("{version}-{}", hex(&digest[..SUM_CHARS / 2]));
     Path::new(VERSIONS).join(name).join("paxos")
 }
 
-/// The account of the nodes, if there is one.
+/// Returns the account that runs the nodes, if it exists.
 pub fn account() -> Option<Account> {
     account_named(ACCOUNT)
 }
@@ -66,21 +70,22 @@ fn account_named(name: &str) -> Option<Account> {
     Some(Account { user: number("-u")?, group: number("-g")? })
 }
 
-/// The name of a user, or the number if there is no name for it here.
+/// Returns the user name for a UID, or `number UID` if the UID is unknown on this host.
 pub(crate) fn user_name(user: u32) -> String {
     passwd(user, 0).unwrap_or_else(|| format!("number {user}"))
 }
 
-/// The home directory of a user.
+/// Returns the home directory of a user.
 pub(crate) fn home_of(user: u32) -> Option<PathBuf> {
     passwd(user, 5).map(PathBuf::from)
 }
 
-/// Answers [`names::NUMBER_OF`] and [`names::NAME_OF`]; none for any other file's name.
+/// Resolves a user or group query that is encoded as a file name starting with [`names::NUMBER_OF`]
+/// or [`names::NAME_OF`]. Returns `None` for any other file name.
 pub(crate) fn look_up(file: &str) -> Option<io::Result<Option<Vec<u8>>>> {
     let asked = |question, field| Some((file.strip_prefix(question)?.split_once('/')?, field));
     let ((list, name), field) = asked(names::NUMBER_OF, 2).or_else(|| asked(names::NAME_OF, 0))?;
-    // A number needs no entry.
+    // A numeric ID is valid even without a passwd or group entry.
     if field > 0 && name.parse::<u32>().is_ok() {
         return Some(Ok(Some(name.into())));
     }
@@ -90,22 +95,25 @@ pub(crate) fn look_up(file: &str) -> Option<io::Result<Option<Vec<u8>>>> {
     }))
 }
 
-/// Makes the directory of the socket for the host's accounts. It outlasts the node, so that they
-/// can tell a node that is down from one that does not serve them.
+/// Creates the directory for the socket through which the host's Unix accounts connect to the node.
+///
+/// The directory remains after the node exits. This lets a client distinguish a node that is down
+/// from a node that does not offer the socket.
 pub(crate) fn open_to_accounts(cluster: &str, account: Account) -> io::Result<()> {
     let directory = accounts_directory(cluster);
     make_public(&directory)?;
     std::os::unix::fs::lchown(&directory, Some(account.user), Some(account.group))
 }
 
-/// Removes it. A directory with other files in it stays.
+/// Removes the socket for the host's Unix accounts, and its directory unless that contains other
+/// files.
 pub(crate) fn close_to_accounts(cluster: &str) {
     let directory = accounts_directory(cluster);
     let _missing = fs::remove_file(directory.join(SOCKET_NAME));
     let _not_empty = fs::remove_dir(directory).and_then(|()| fs::remove_dir(ACCOUNTS_ROOT));
 }
 
-/// A field of this machine's entry for a user; see passwd(5).
+/// Returns one field of a user's passwd(5) entry.
 fn passwd(user: u32, field: usize) -> Option<String> {
     let output = Command::new("getent").args(["passwd", &user.to_string()]).output().ok()?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -113,10 +121,11 @@ fn passwd(user: u32, field: usize) -> Option<String> {
     (!value.is_empty()).then(|| value.to_owned())
 }
 
-/// Makes the account unless it is there, and the directories that belong to no node.
+/// Creates the nodes' account and the shared directories, unless they exist.
 ///
 /// # Errors
-/// When one of them cannot be made, with the words of the program that tried.
+/// Fails if the account or a directory cannot be created. If `useradd` failed, the error includes
+/// its output.
 pub fn prepare(paths: &NodePaths) -> io::Result<Account> {
     make_public(Path::new(SETTINGS))?;
     if let Some(parent) = paths.directory.parent() {
@@ -129,8 +138,8 @@ pub fn prepare(paths: &NodePaths) -> io::Result<Account> {
     Ok(account)
 }
 
-/// Makes a directory that every account may enter, with those above it that are missing: under a
-/// hardened umask the nodes' account could not. What is there stays as it is.
+/// Creates a directory and its missing parents with mode 0755. The mode is set explicitly, because
+/// a restrictive umask would lock out the nodes' account. Existing directories are not changed.
 pub(crate) fn make_public(directory: &Path) -> io::Result<()> {
     if directory.is_dir() {
         return Ok(());
@@ -140,14 +149,14 @@ pub(crate) fn make_public(directory: &Path) -> io::Result<()> {
     }
     match fs::create_dir(directory) {
         Ok(()) => set_mode(directory, PUBLIC),
-        // The controller of another node may be doing the same.
+        // The deployment of another node may have created the directory concurrently.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
         Err(error) => Err(error),
     }
 }
 
-/// Lets an account enter a directory of ours. If it may already, the mode stays, which may be an
-/// operator's own.
+/// Ensures that `account` may enter `directory`. If it already may, the mode is not changed,
+/// because the operator may have chosen it.
 fn let_in(directory: &Path, account: Account) -> io::Result<()> {
     match unless_missing(fs::metadata(directory))? {
         Some(found) if !enters(&found, Some(account)) => {
@@ -157,7 +166,8 @@ fn let_in(directory: &Path, account: Account) -> io::Result<()> {
     }
 }
 
-/// Whether an account may enter a directory; without one, whether every user may.
+/// Returns whether a directory's mode bits let `account` enter it. If `account` is `None`, checks
+/// the bits for other users.
 pub(crate) fn enters(found: &fs::Metadata, account: Option<Account>) -> bool {
     let bit = match account {
         Some(account) if account.user == found.uid() => 0o100,
@@ -171,7 +181,8 @@ fn set_mode(path: &Path, mode: u32) -> io::Result<()> {
     fs::set_permissions(path, fs::Permissions::from_mode(mode))
 }
 
-/// Lets every account run an executable below [`VERSIONS`], under whichever umask it came there.
+/// Makes an executable below [`VERSIONS`] runnable by every account, regardless of the umask that
+/// it was uploaded with.
 pub fn open_version(executable: &Path) -> io::Result<()> {
     let version = executable.parent().unwrap_or(executable);
     for path in [Path::new(VERSIONS), version, executable] {
@@ -183,7 +194,8 @@ pub fn open_version(executable: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Also where the `PATH` is that of a plain user, as after `su`.
+/// Returns a `useradd` command. Falls back to `/usr/sbin`, which may be missing from `PATH`, for
+/// example after `su`.
 fn useradd() -> Command {
     const IN_SBIN: &str = "/usr/sbin/useradd";
     let folders = std::env::var_os("PATH").unwrap_or_default();
@@ -191,12 +203,12 @@ fn useradd() -> Command {
     Command::new(if is_found { "useradd" } else { IN_SBIN })
 }
 
-/// Whether the host has the program that makes accounts.
+/// Returns whether `useradd` is installed.
 pub(crate) fn can_make_account() -> bool {
     useradd().arg("--help").output().is_ok()
 }
 
-/// Makes a system account with a group of the same name, unless it is there.
+/// Creates a system account with a group of the same name, unless the account exists.
 pub(crate) fn make_account(name: &str, home: &str) -> io::Result<Account> {
     if let Some(account) = account_named(name) {
         return Ok(account);
@@ -210,10 +222,11 @@ pub(crate) fn make_account(name: &str, home: &str) -> io::Result<Account> {
     })
 }
 
-/// Makes a directory the account's own: a new one, an empty one, or one that is its own already.
+/// Creates a directory if necessary and makes `account` its owner. An existing directory must be
+/// empty or already belong to `account`.
 ///
 /// # Errors
-/// When it belongs to another user or is a link, or cannot be made.
+/// Fails if the directory is in use by another user, is a symlink, or cannot be created.
 pub fn take_directory(path: &Path, account: Account) -> io::Result<Confined> {
     match DirBuilder::new().mode(0o700).create(path) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
@@ -227,10 +240,10 @@ pub fn take_directory(path: &Path, account: Account) -> io::Result<Confined> {
     Ok(directory.owned_by(Some(account)))
 }
 
-/// Makes an executable below [`VERSIONS`] the current one.
+/// Makes an executable below [`VERSIONS`] the current version.
 ///
 /// # Errors
-/// When a link cannot be made, or a file that is not ours is in its place.
+/// Fails if a symlink cannot be created, or would replace a file that `paxos-ctl` did not install.
 pub fn adopt(executable: &Path) -> io::Result<()> {
     let target = Path::new(CURRENT).join("paxos");
     let program = Path::new(PROGRAM);
@@ -246,21 +259,23 @@ pub fn adopt(executable: &Path) -> io::Result<()> {
             return Err(io::Error::other(message));
         }
     }
-    // Last, for this is what a plan looks at.
+    // Switch this symlink last, because the planner uses it to decide whether the version is
+    // installed.
     replace_link(executable.parent().unwrap_or(executable), Path::new(CURRENT))
 }
 
-/// The current version's executable, made accessible to every account.
+/// Returns the real path of the current version's executable, after making it accessible to every
+/// account.
 ///
 /// # Errors
-/// When there is none, or its modes cannot be set.
+/// Fails if there is no current version, or if its permissions cannot be set.
 pub(crate) fn current() -> io::Result<PathBuf> {
     let executable = fs::canonicalize(Path::new(CURRENT).join("paxos"))?;
     open_version(&executable)?;
     Ok(executable)
 }
 
-/// A link appears whole, over an older one.
+/// Atomically creates or replaces a symlink.
 pub fn replace_link(target: &Path, link: &Path) -> io::Result<()> {
     let mut new = link.as_os_str().to_owned();
     new.push(".new");
@@ -269,7 +284,8 @@ pub fn replace_link(target: &Path, link: &Path) -> io::Result<()> {
     fs::rename(&new, link)
 }
 
-/// Takes away what belongs to no cluster any more, once the last one is gone. Says whether it is.
+/// Removes the shared binaries and directories if no cluster is installed on this host any more.
+/// Returns false, and removes nothing, if a cluster remains.
 pub fn remove_shared() -> io::Result<bool> {
     let is_settings = |entry: &fs::DirEntry| {
         entry.path().extension().is_some_and(|extension| extension == "yaml")
@@ -291,27 +307,28 @@ pub fn remove_shared() -> io::Result<bool> {
         }
     }
     for directory in [VERSIONS, SETTINGS, STATE] {
-        // A directory with other files in it stays.
+        // Keep a directory that still contains other files.
         let _not_empty = fs::remove_dir(directory);
     }
     Ok(true)
 }
 
-/// The path of the settings of a cluster's node.
+/// Returns the path of the settings file for this host's node of `cluster`.
 pub fn settings_path(cluster: &str) -> PathBuf {
     Path::new(SETTINGS).join(format!("{cluster}.yaml"))
 }
 
-/// Whether a process's executable is some version of ours.
+/// Returns whether `executable` has the form of an installed version's path, `/opt/paxos/*/paxos`.
 pub fn is_version(executable: &Path) -> bool {
     let below = executable.strip_prefix(VERSIONS);
     below.is_ok_and(|rest| rest.components().count() == 2 && rest.ends_with("paxos"))
 }
 
-/// The account that a node of this layout runs under, if it is not the one that starts it.
+/// Returns the dedicated account that runs nodes in the system-wide layout, or `None` for other
+/// layouts.
 ///
 /// # Errors
-/// When it should have one and there is none.
+/// Fails if the layout needs the account but the account does not exist.
 pub fn account_of(layout: &Layout) -> io::Result<Option<Account>> {
     if !matches!(layout, Layout::System { .. }) {
         return Ok(None);

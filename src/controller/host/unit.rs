@@ -1,25 +1,27 @@
-//! The systemd unit of a node: one template for all clusters of a host, and a drop-in where a node
-//! needs what the template does not allow.
+//! Generates a node's systemd unit. All clusters on a host share one template, and a node gets a
+//! drop-in if it needs more access than the template allows.
 //!
-//! | path | what |
+//! | path | contents |
 //! |---|---|
 //! | `/etc/systemd/system/paxos@.service` | the template; the instance is the cluster's name |
-//! | `….service.d/10-paxos.conf` beside it | another data directory, a port below 1024 |
-//! | `/etc/paxos/CLUSTER.program` | a link to the version that was started last |
+//! | `….service.d/10-paxos.conf` | the drop-in for a custom data directory or a port below 1024 |
+//! | `/etc/paxos/CLUSTER.program` | a symlink to the version that was last started |
 //!
-//! The link is there because systemd starts a node that crashed, and every node of a host that
-//! boots. Through `/opt/paxos/current` they would start a version that an interrupted deployment
-//! left there, at any time and on several hosts at once. So the version changes only when an
-//! operator starts the node, as it does under the small supervisor.
+//! The unit runs the `CLUSTER.program` symlink instead of `/opt/paxos/current`. An interrupted
+//! deployment can leave `current` pointing to a new version. A crash or a reboot would then upgrade
+//! the node at an arbitrary time, possibly on several hosts at once. With the separate symlink, the
+//! version changes only when the controller starts the node. The built-in supervisor behaves in the
+//! same way.
 //!
-//! The node's own account opens its log. systemd opens what `append:` names as root and follows
-//! links, so an attacker who controls a node, and with it its directory, could have root open any
-//! file of the host for appending. Therefore the unit starts the program under a hidden word that
-//! opens the log and becomes the node (see [`become_service`]). What goes wrong before that is in
-//! the journal.
+//! The unit does not use `StandardOutput=append:`, because systemd opens that file as root and
+//! follows symlinks. An attacker who controls the node's directory could then append to any file on
+//! the host. Instead, the unit runs a hidden subcommand that opens the log file as the node's
+//! account and then executes the node (see [`become_service`]). Errors before that point go to the
+//! journal.
 //!
-//! Only settings of systemd 252 are used, so that `systemd-analyze verify` reports nothing. In
-//! particular the wait before another start does not grow: `RestartSteps=` came with 254.
+//! The unit uses only settings that systemd 252 supports, so that `systemd-analyze verify` reports
+//! nothing. In particular, restarts have no backoff, because `RestartSteps=` was added in version
+//! 254.
 //!
 //! [`become_service`]: super::agent::background::become_service
 
@@ -32,57 +34,59 @@ use std::time::Duration;
 /// The template's name.
 pub const TEMPLATE: &str = "paxos@.service";
 
-/// The drop-in's name. An operator's own, which `systemctl edit` calls `override.conf`, comes after
-/// it and wins.
+/// The drop-in's file name. It sorts before the `override.conf` that `systemctl edit` creates, so
+/// the operator's settings take precedence.
 pub const DROP_IN: &str = "10-paxos.conf";
 
-/// How every unit file of paxos-ctl begins. A unit without it is not ours.
+/// The marker at the start of every unit file that `paxos-ctl` writes. Files without the marker are
+/// never changed.
 pub const MARK: &str = "# Written by paxos-ctl";
 
-/// The hidden word that makes the program the node of a unit.
+/// The hidden subcommand that the unit runs to start the node.
 pub const SERVE: &str = "become-service";
 
-/// When systemd kills a node that was told to stop. Above
-/// [`STOP_LIMIT`](super::agent::lifecycle::STOP_LIMIT), so that the controller is the
-/// first to give up and can say so.
+/// How long systemd waits for a node to stop before killing it. This is longer than
+/// [`STOP_LIMIT`](super::agent::lifecycle::STOP_LIMIT), so that the controller times out first and
+/// can report the problem.
 pub const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long a node may take until it listens. While it reads its log it extends this: each sign of
-/// progress gives it as long again, so that a large log is read to its end and a disk that hangs
-/// ends the start.
+/// How long a starting node may take until it listens.
+///
+/// While the node replays its write-ahead log, it resets this timeout whenever it makes progress.
+/// So a large log does not cause a timeout, but a hung disk does.
 pub const START_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Between a crash and the next start. Long enough that a node which cannot start does not burn its
-/// host, and short beside what reading a log takes.
+/// The delay before restarting a crashed node. It keeps a crash loop from overloading the host, and
+/// is short compared with the time to replay a log.
 const RESTART_WAIT: Duration = Duration::from_secs(1);
 
-/// The limit of open files: one for each client and peer, and far more than one node serves, unlike
-/// the usual limit of 1024.
+/// The limit on open files. Each client and peer needs a descriptor, so the usual limit of 1024 is
+/// too low. This value is far above the number of connections that a node serves.
 pub const FILES_MAX: u32 = 65_536;
 
-/// Ports below this need a capability.
+/// Binding a port below this value requires `CAP_NET_BIND_SERVICE`.
 const FIRST_FREE_PORT: u16 = 1024;
 
 /// Directories that the template hides from a node, but that may contain its data directory.
 const HOMES: [&str; 3] = ["/home", "/root", "/run/user"];
 const TEMPORARY: [&str; 2] = ["/tmp", "/var/tmp"];
 
-/// The unit of a cluster's node.
+/// Returns the unit name for a cluster's node.
 pub fn name(cluster: &str) -> String {
     format!("paxos@{cluster}.service")
 }
 
-/// The directory of a cluster's drop-ins, relative to the directory of units.
+/// Returns the directory of a cluster's drop-ins, relative to the unit directory.
 pub fn drop_in_folder(cluster: &str) -> String {
     format!("{}.d", name(cluster))
 }
 
-/// The name of the link to the version that was started last.
+/// Returns the file name of the symlink to the version that was last started.
 pub fn program_name(cluster: &str) -> String {
     format!("{cluster}.program")
 }
 
-/// The text of the template unit.
+/// Returns the text of the template unit.
 pub fn template() -> String {
     let (corrupt, settings) = (Code::Corrupt.exit(), Code::BadSettings.exit());
     let start = start_line(&format!("{STATE}/%i"));
@@ -130,8 +134,10 @@ WantedBy=multi-user.target
     )
 }
 
-/// The unit's restrictions on a node, and on a sidecar. A call that an old systemd does not know,
-/// such as `clone3`, must fail with ENOSYS: only then does glibc fall back to an older call.
+/// The sandboxing options for nodes and sidecars.
+///
+/// An old systemd blocks system calls that it does not know, such as `clone3`. They must fail with
+/// ENOSYS, because only then does glibc fall back to an older system call.
 pub(crate) const HARDENING: &str = "
 NoNewPrivileges=yes
 CapabilityBoundingSet=
@@ -165,13 +171,13 @@ SystemCallFilter=~@privileged @resources
 SystemCallErrorNumber=ENOSYS
 ";
 
-/// How the node is started; `directory` as a word of a command line.
+/// Returns the `ExecStart=` line. `directory` must already be quoted as a single argument.
 fn start_line(directory: &str) -> String {
     format!("ExecStart={SETTINGS}/%i.program {SERVE} {directory} {SETTINGS}/%i.yaml")
 }
 
-/// What a node with this data directory and these addresses needs beyond the template; nothing for
-/// most.
+/// Returns the text of the drop-in for a node with a custom data directory or a privileged port.
+/// Returns `None` if the template is sufficient.
 pub fn drop_in(cluster: &str, directory: &Path, listen: &[String]) -> Option<String> {
     let elsewhere = directory != Path::new(STATE).join(cluster);
     let low = listen.iter().any(|address| is_low_port(address));
@@ -188,7 +194,7 @@ pub fn drop_in(cluster: &str, directory: &Path, listen: &[String]) -> Option<Str
         line("\n[Service]");
         line("StateDirectory=");
         line(&format!("ReadWritePaths={}", quoted(&path)));
-        // A hidden directory cannot be exposed in part.
+        // systemd cannot expose just a part of a hidden directory, so relax the whole restriction.
         if below(&HOMES) {
             line("ProtectHome=read-only");
         }
@@ -196,7 +202,7 @@ pub fn drop_in(cluster: &str, directory: &Path, listen: &[String]) -> Option<Str
             line("PrivateTmp=no");
         }
         line("ExecStart=");
-        // Only a command line has variables.
+        // Escape `$` only here, because systemd expands variables only in command lines.
         line(&start_line(&quoted(&path).replace('$', "$$")));
     }
     if low {
@@ -207,20 +213,20 @@ pub fn drop_in(cluster: &str, directory: &Path, listen: &[String]) -> Option<Str
     Some(text)
 }
 
-/// Whether only root may listen there, as a rule.
+/// Returns whether `address` has a privileged port, which normally only root may bind.
 pub(crate) fn is_low_port(address: &str) -> bool {
     let port = address.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
     port.is_some_and(|port: u16| (1..FIRST_FREE_PORT).contains(&port))
 }
 
-/// Quotes any text as one word of a unit. It cannot contain line breaks: the inventory refuses
-/// them.
+/// Quotes `text` as a single argument in a unit file. Newlines need no escaping, because inventory
+/// validation rejects them.
 pub(crate) fn quoted(text: &str) -> String {
     let escaped = text.replace('\\', r"\\").replace('"', "\\\"").replace('%', "%%");
     format!("\"{escaped}\"")
 }
 
-/// The path of the link to the version that was started last.
+/// Returns the path of the symlink to the version that was last started.
 pub fn program_path(cluster: &str) -> PathBuf {
     Path::new(SETTINGS).join(program_name(cluster))
 }

@@ -1,14 +1,16 @@
-//! Waiting: always for something that can be looked at, and never without an end.
+//! Helpers for polling a condition with a timeout, and for working on several hosts in parallel.
 //!
-//! A signal lets a run finish its current step. But a node may replay its log or catch up for an
-//! hour, so the waits for that end soon after a signal, and leave their step unfinished.
+//! After a stop signal such as SIGINT, the controller normally finishes its current step. However,
+//! a node may take an hour to replay its log or to catch up. So these long waits are aborted
+//! shortly after the signal, and their step is left unfinished.
 
 use crate::wire::error::{Code, Failure};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Looks until there is an answer or `limit` is over; at least once, and a last time at the end.
+/// Calls `look` until it returns a value or `limit` has passed. `look` is called at least once, and
+/// one last time after the deadline.
 #[expect(clippy::disallowed_methods, reason = "it sleeps between looks, not for a condition")]
 pub fn poll_until<T, E>(
     limit: Duration,
@@ -17,7 +19,7 @@ pub fn poll_until<T, E>(
 ) -> Result<Option<T>, E> {
     let deadline = Instant::now() + limit;
     loop {
-        // Read before the look, so that the last look comes after the deadline.
+        // Check the time first, so that the final poll starts after the deadline.
         let over = Instant::now() >= deadline;
         let seen = look()?;
         if seen.is_some() || over {
@@ -27,16 +29,17 @@ pub fn poll_until<T, E>(
     }
 }
 
-/// Whether a condition comes true within `limit`.
+/// Polls `look` and returns whether it became true within `limit`.
 pub(crate) fn comes_true(limit: Duration, every: Duration, mut look: impl FnMut() -> bool) -> bool {
     poll_until(limit, every, || Ok::<_, ()>(look().then_some(()))) == Ok(Some(()))
 }
 
-/// How long a step that changes something may still wait after a signal: enough for a node with a
-/// small store to come back from its restart, and well below the time that a supervisor allows.
+/// How long a step that changes the cluster may keep waiting after a stop signal. This is enough
+/// for a node with a small store to restart, and well below the stop timeout of a process
+/// supervisor.
 pub(crate) const STOP_GRACE: Duration = Duration::from_secs(10);
 
-/// A signal that asked the run under way to stop.
+/// A stop signal received during the current controller run.
 struct Stop {
     signal: &'static str,
     at: Instant,
@@ -49,17 +52,18 @@ fn stop() -> MutexGuard<'static, Option<Stop>> {
     STOP.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Notes the signal that asks the current run to stop; none when a run begins.
+/// Records the stop signal for the current run. Pass `None` at the start of a run to clear it.
 pub(crate) fn set_stop(signal: Option<&'static str>) {
     *stop() = signal.map(|signal| Stop { signal, at: Instant::now(), has_ended_wait: false });
 }
 
-/// Whether a signal has ended a wait of the last run, whose step is therefore not done.
+/// Returns whether a stop signal aborted a wait in the latest run, leaving a step unfinished.
 pub(crate) fn was_cut_short() -> bool {
     stop().as_ref().is_some_and(|stop| stop.has_ended_wait)
 }
 
-/// For each look of a long wait. Fails with `interrupted` once `grace` has passed since a signal.
+/// Fails with `interrupted` once `grace` has passed since a stop signal. Call this in every
+/// iteration of a long wait.
 pub(crate) fn heed_stop(grace: Duration) -> Result<(), Failure> {
     let mut stop = stop();
     let Some(stop) = stop.as_mut().filter(|stop| stop.at.elapsed() >= grace) else { return Ok(()) };
@@ -68,7 +72,7 @@ pub(crate) fn heed_stop(grace: Duration) -> Result<(), Failure> {
     Err(Failure::new(Code::Interrupted, message, ctl_hint!("continue with: {}", "resume")))
 }
 
-/// Like [`poll_until`], but it also ends `grace` after a signal.
+/// Like [`poll_until`], but fails with `interrupted` once `grace` has passed since a stop signal.
 pub(crate) fn poll_unless_stopped<T>(
     grace: Duration,
     limit: Duration,
@@ -81,14 +85,16 @@ pub(crate) fn poll_unless_stopped<T>(
     })
 }
 
-/// How often progress may fall back, as when the transfer of a snapshot begins again.
+/// The number of times that progress may go backwards, for example because a snapshot transfer
+/// restarts.
 const SETBACKS_MAX: u32 = 3;
 
-/// Polls `look`, which returns `None` when the work is done and otherwise how far it is. The wait
-/// goes on for as long as that value changes within each `limit`.
+/// Waits for work to finish, for as long as it makes progress. `look` returns the current progress,
+/// or `None` when the work is done.
 ///
-/// The inner error is the progress at which it stood still, or to which it fell back once too
-/// often. The outer one is `interrupted`.
+/// The inner error holds the last progress value. It is returned if the value does not change for
+/// `limit`, or goes backwards too often. The outer error means that a stop signal interrupted the
+/// wait.
 pub(crate) fn poll_while_advancing<P: Ord + Copy>(
     limit: Duration,
     look_every: Duration,
@@ -112,14 +118,15 @@ pub(crate) fn poll_while_advancing<P: Ord + Copy>(
     }
 }
 
-/// How many hosts are worked on at a time. Each is an ssh process here, and a login at a bastion
-/// that may stand before all of them: sshd begins to turn logins away at ten that are not through.
+/// The maximum number of hosts to work on concurrently. Each host needs a local `ssh` process and
+/// possibly a login at a shared bastion, and sshd starts rejecting connections when ten logins are
+/// in progress.
 const FAN_OUT: usize = 8;
 
-/// Calls a function for each item, several at a time, and returns the results in order.
+/// Calls `work` for each item, several at a time, and returns the results in order.
 ///
 /// # Panics
-/// When the work does.
+/// Panics if `work` panics.
 pub fn in_parallel<T: Sync, R: Send>(items: &[T], work: impl Fn(&T) -> R + Sync) -> Vec<R> {
     let next = AtomicUsize::new(0);
     let results: Vec<Mutex<Option<R>>> = items.iter().map(|_| Mutex::new(None)).collect();

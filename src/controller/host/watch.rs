@@ -1,25 +1,26 @@
-//! Reports what is done on each host, while it is done.
+//! Reports the progress of operations on individual hosts.
 //!
-//! A run says which step it begins; this is what happens within one: several hosts are worked on at
-//! a time, and an executable is on its way for minutes. It changes nothing and is called from
-//! several threads, so a watcher must not wait for what comes later.
+//! The controller announces each deployment step separately. These reports add detail within a
+//! step, which may involve several hosts at once or an upload that takes minutes. The reports are
+//! only informational. They are sent from several threads, and a callback must not block waiting
+//! for a later report.
 
 use std::fmt;
 use std::sync::Arc;
 
-/// Receives these reports.
+/// Receives progress reports about operations on hosts.
 pub trait Watch: Send + Sync {
-    /// Something begins on the host of a node.
+    /// Called when the operation `what` starts on a node's host.
     fn begins(&self, node: &str, what: &str);
 
-    /// The work on this node has ended, successfully or not.
+    /// Called when the node's operation has finished, whether or not it succeeded.
     fn ends(&self, node: &str);
 
     /// Reports how many bytes of an executable were sent to a node's host.
     fn sent(&self, node: &str, sent: u64, total: u64);
 }
 
-/// Where the reports go, if anywhere.
+/// An optional receiver of progress reports. By default, reports are discarded.
 #[derive(Clone, Default)]
 pub struct Watched(Option<Arc<dyn Watch>>);
 

@@ -1,7 +1,9 @@
-//! How an inventory says that a node's host is reached, and what the node may do there.
+//! Reads the inventory variables that define how to connect to a node's host and where to install
+//! the node.
 //!
-//! The variables are Ansible's and mean what they mean there, so that an inventory that Ansible
-//! works with works here, and reaches the same hosts. What would weaken a login is not among them.
+//! The connection variables have the same meaning as in Ansible, so an existing Ansible inventory
+//! reaches the same hosts here. Variables that would weaken the security of a login are not
+//! supported.
 
 use super::Checker;
 use super::groups::Host;
@@ -13,16 +15,17 @@ use crate::controller::host::{Layout, pod, system};
 use crate::files::home_path;
 use std::path::{Path, PathBuf};
 
-/// The names of Ansible's options, from the weakest to the strongest. Those of paramiko stand last
-/// and count for that connection alone.
+/// Each of the following arrays lists the variable names for one Ansible option, from lowest to
+/// highest precedence. The paramiko names come last, and apply only to the paramiko plugin.
 const CONNECTION: [&str; 1] = ["ansible_connection"];
 const HOST: [&str; 3] = ["ansible_host", "ansible_ssh_host", "ansible_paramiko_host"];
 const PORT: [&str; 3] = ["ansible_port", "ansible_ssh_port", "ansible_paramiko_port"];
 const USER: [&str; 3] = ["ansible_user", "ansible_ssh_user", "ansible_paramiko_user"];
 const KEY: [&str; 2] = ["ansible_private_key_file", "ansible_ssh_private_key_file"];
-/// How many of the names of an option count for all but paramiko.
+/// The number of names at the start of `HOST`, `PORT` and `USER` that are not specific to paramiko.
 const SSH_NAMES: usize = 2;
-/// In the order in which ssh gets them; it takes the first value of an option.
+/// The variables with extra `ssh` arguments, in the order in which they are passed. `ssh` uses the
+/// first value given for an option.
 const ARGUMENTS: [&str; 3] =
     ["ansible_ssh_args", "ansible_ssh_common_args", "ansible_ssh_extra_args"];
 const PARAMIKO_PROXY: [&str; 1] = ["ansible_paramiko_proxy_command"];
@@ -34,12 +37,13 @@ const BECOME_USER: [&str; 2] = ["ansible_become_user", "ansible_sudo_user"];
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Plugin {
     Local,
-    /// With how many of the names of an option.
+    /// An SSH plugin. The value is the number of names in `HOST`, `PORT` and `USER` that apply to
+    /// it.
     Ssh(usize),
     Kubectl,
 }
 
-/// Every variable of Ansible's that is used here.
+/// Returns all the Ansible variables that the controller reads.
 pub(super) fn used() -> impl Iterator<Item = &'static str> {
     let lists: [&[&'static str]; 11] = [
         &CONNECTION,
@@ -57,14 +61,14 @@ pub(super) fn used() -> impl Iterator<Item = &'static str> {
     lists.into_iter().flatten().copied()
 }
 
-/// How a node's host is reached and laid out.
+/// How to connect to a node's host, and where the node's files are on that host.
 pub(super) struct Access {
     pub(super) connection: Connection,
     pub(super) layout: Layout,
     pub(super) data_dir: PathBuf,
-    /// The line that gave the directory.
+    /// The file and line that set `paxos_data_dir`, if it is set.
     pub(super) directory_at: Option<At>,
-    /// The host's address, where the inventory gives one.
+    /// The host's address, if the inventory sets it.
     pub(super) address: Option<(String, At)>,
 }
 
@@ -72,7 +76,7 @@ impl Checker {
     pub(super) fn access(&mut self, host: &Host, cluster: &str) -> Access {
         let plugin = self.plugin(host);
         let given = self.path(host, "paxos_data_dir", plugin == Plugin::Local);
-        // A node on this machine that has an address of its own needs no other.
+        // A local node with a `paxos_address` does not use `ansible_host`.
         let is_used = plugin != Plugin::Local || !host.variables.contains_key("paxos_address");
         let own_names = if let Plugin::Ssh(own_names) = plugin { own_names } else { SSH_NAMES };
         let address = is_used.then(|| self.host_address(host, own_names)).flatten();
@@ -85,7 +89,7 @@ impl Checker {
         let own = || self.state_home.join("paxos").join(cluster).join(&host.name);
         let (default, layout) = match &connection {
             Connection::Local => (own(), Layout::Own),
-            // A directory of the login's own needs no root.
+            // A custom data directory without root access selects a per-user installation.
             Connection::Ssh(login) if given.is_some() && !as_root(login) => (own(), Layout::Own),
             Connection::Ssh(_) => {
                 let layout = Layout::System { cluster: cluster.to_owned() };
@@ -105,7 +109,7 @@ impl Checker {
             Some((path, at)) => (path, Some(at)),
             None => (default, None),
         };
-        // A pod's address is its name.
+        // For a pod, `ansible_host` is the pod's name and not a network address.
         let address = address.filter(|_| plugin != Plugin::Kubectl);
         Access { connection, layout, data_dir, directory_at, address }
     }
@@ -114,7 +118,8 @@ impl Checker {
         let Some(Given { name, scalar, at }) = self.option(host, &CONNECTION) else {
             return Plugin::Ssh(SSH_NAMES);
         };
-        // Ansible knows them in small letters only; in others they can mean nothing else.
+        // Ansible accepts only lower-case plugin names, but other cases are unambiguous, so accept
+        // them too.
         let text = scalar.text.trim().to_ascii_lowercase();
         let builtin = ["ansible.builtin.", "ansible.legacy."];
         let plugin = builtin.iter().find_map(|prefix| text.strip_prefix(prefix));
@@ -134,7 +139,8 @@ impl Checker {
         }
     }
 
-    /// The address of the host itself, for its sshd and, unless there is another, for its node.
+    /// Returns `ansible_host` or one of its aliases. This is the address of the sshd, and also the
+    /// default address of the node.
     fn host_address(&mut self, host: &Host, own_names: usize) -> Option<(String, At)> {
         let (address, at) = self.text_option(host, &HOST[..own_names])?;
         if address.chars().any(|c| c.is_whitespace() || c.is_control()) {
@@ -237,7 +243,7 @@ mod tests {
         assert_eq!(local.data_dir, Path::new("/state/paxos/c/n1"));
     }
 
-    /// This machine's home directory is another one.
+    /// For a remote host, `~` must not be expanded to the controller's home directory.
     #[test]
     fn a_path_in_the_home_directory_is_left_to_the_host() {
         let there = node(", paxos_data_dir: ~/my data").unwrap();

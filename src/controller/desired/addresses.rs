@@ -1,4 +1,4 @@
-//! Where a node is reached, and where it listens, as an inventory says.
+//! Reads a node's advertised address, listen addresses and HTTP address from the inventory.
 
 use super::groups::Host;
 use super::problem::Fault;
@@ -6,14 +6,16 @@ use super::values::{At, unusable};
 use super::yaml::Value;
 use super::{Checker, Connection};
 
-/// `host:port`, with brackets around an IPv6 address.
+/// Formats `host:port`, with brackets around an IPv6 address.
 pub fn host_port(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
 impl Checker {
-    /// Where others reach the node: `paxos_address`, else the address of its host, else the host's
-    /// name, or that of its pod in Kubernetes' DNS.
+    /// Returns the address at which others reach the node.
+    ///
+    /// This is `paxos_address` if it is set, and otherwise `ansible_host`. The default is 127.0.0.1
+    /// for a local node, the inventory name for an SSH host, and the DNS name for a pod.
     pub(super) fn address(
         &mut self,
         host: &Host,
@@ -31,7 +33,7 @@ impl Checker {
         };
         let bare = address.strip_prefix('[').and_then(|a| a.strip_suffix(']'));
         let bare = bare.unwrap_or(&address).to_owned();
-        // fe80::1%eth0
+        // Ignore an IPv6 zone ID, as in `fe80::1%eth0`.
         let ip = bare.split('%').next().unwrap_or_default();
         let is_ip = ip.parse::<std::net::IpAddr>().is_ok();
         if bare.is_empty() || (!is_ip && bare.contains([':', ' ', '/', '@'])) {
@@ -85,16 +87,17 @@ impl Checker {
     }
 }
 
-/// The port for HTTP where only an address is given.
+/// The default port if `paxos_http` gives only an IP address.
 const HTTP_PORT: u16 = 7023;
 
 impl Checker {
-    /// The address of the node's health and metrics endpoint, if the inventory sets it. The first
-    /// release ignored the variable and accepted any text, so text that is not an address is not an
-    /// error.
+    /// Returns the address of the node's health and metrics endpoint, if the inventory sets it.
+    ///
+    /// An invalid value causes only a warning, because the first release accepted any text for
+    /// `paxos_http` and ignored it.
     pub(super) fn http(&mut self, host: &Host) -> Option<String> {
         let (text, at) = self.text(host, "paxos_http")?;
-        // YAML 1.1 reads "off" as false.
+        // In YAML 1.1, "off" means false, so accept the other spellings of false too.
         if ["off", "no", "false"].contains(&text.to_ascii_lowercase().as_str()) {
             return Some("off".to_owned());
         }

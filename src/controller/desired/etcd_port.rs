@@ -1,4 +1,5 @@
-//! TLS, users and the list of members at the etcd port of a sidecar.
+//! Reads the inventory variables for a sidecar's etcd API: its ports, TLS files, users and
+//! advertised member list.
 //!
 //! ```yaml
 //! paxos_sidecar_etcd_cert: /etc/etcd/server.crt
@@ -8,7 +9,7 @@
 //!   patroni: {rights: "write:/service/", password_file: /etc/patroni/etcd-password}
 //! ```
 //!
-//! The files are on the sidecar's host, and never leave it.
+//! The paths refer to files on the sidecar's host. Their contents never leave that host.
 
 use super::Checker;
 use super::groups::{Host, Setting};
@@ -49,7 +50,7 @@ pub(super) const VARIABLES: [&str; 11] = [
     USERS,
 ];
 
-/// Each variable, and the one without which it has no meaning.
+/// Dependencies between variables. In each pair, the first variable requires the second.
 const NEEDS: [(&str, &str); 9] = [
     (CERT, KEY),
     (KEY, CERT),
@@ -64,26 +65,27 @@ const NEEDS: [(&str, &str); 9] = [
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct EtcdPort {
-    /// The files for TLS, by the keys of the sidecar's settings.
+    /// The paths of the TLS files, by the name of the corresponding sidecar setting.
     pub(crate) tls: BTreeMap<&'static str, PathBuf>,
     ports: Vec<Listen>,
-    /// The ports as the sidecar reads them.
+    /// The value of the sidecar's `etcd_listen` setting.
     pub(crate) listen: Option<String>,
-    /// The networks that may use a port without TLS, with commas.
+    /// A comma-separated list of the networks that may use a port without TLS.
     pub(crate) trusted: Option<String>,
-    /// Whether a client certificate's common name is ignored, and not taken as the user.
+    /// Whether to ignore a client certificate's common name instead of using it as the user name.
     pub(crate) ignores_names: bool,
     pub(crate) advertised: Option<String>,
-    /// The URLs of all sidecars that advertise; empty unless this one does.
+    /// The advertised URLs of all sidecars. Empty if this sidecar does not advertise a URL.
     pub(crate) members: Vec<String>,
-    /// A truth value or a prefix, as the sidecar reads it.
+    /// The value of the sidecar's `etcd_await_import` setting, which is a boolean or a key prefix.
     pub(crate) awaited_import: Option<String>,
-    /// By name, with their password files.
+    /// The permissions and optional password file of each etcd user, by user name.
     pub(crate) users: Option<BTreeMap<String, (Rights, Option<PathBuf>)>>,
 }
 
 impl EtcdPort {
-    /// Whether its clients prove who they are with something of their own, and need no token.
+    /// Returns whether clients authenticate as etcd users or with client certificates, so that no
+    /// shared token is needed.
     pub(crate) fn has_proofs(&self) -> bool {
         self.users.is_some()
             || (self.tls.contains_key("etcd_client_ca") && self.ports.iter().all(|it| it.is_tls))
@@ -137,7 +139,8 @@ impl Checker {
         port
     }
 
-    /// A list or a text, with commas.
+    /// Reads a variable that is either a list or a string, and returns it as a comma-separated
+    /// string.
     fn listed(&mut self, host: &Host, variable: &str) -> Option<(String, At)> {
         let setting = host.variables.get(variable)?;
         let at = (setting.file.clone(), setting.line);
@@ -151,7 +154,7 @@ impl Checker {
             let ip = self.parsed(host, ADDRESS, "an IP address", |text| text.parse().ok());
             let address = number.map(|it| SocketAddr::new(ip.unwrap_or(default.into()), it));
             port.ports.extend(address.map(|address| Listen { address, is_tls }));
-            // Without a scheme, as older programs read it.
+            // Omit the URL scheme, because older sidecars do not accept it.
             port.listen = address.map(|it| it.to_string());
             return;
         };
@@ -211,7 +214,8 @@ impl Checker {
                 "password_file" => {
                     file = absolute(&self.words_of(at, &what, &field.node.value));
                     if file.is_none() {
-                        // It may be the password itself.
+                        // Do not show the value, in case the operator entered the password instead
+                        // of a path.
                         self.misfit(at.clone(), &what, "this password_file".to_owned(), ABSOLUTE);
                     }
                 }
@@ -226,7 +230,9 @@ impl Checker {
         (rights, file)
     }
 
-    /// Gives each sidecar that advertises the list of all. A client may be at any of them.
+    /// Gives every sidecar that advertises a URL the list of all advertised URLs. Also checks that
+    /// these sidecars have the same users and permissions, because a client may fail over to any of
+    /// them.
     pub(super) fn list_members(&mut self, sidecars: &mut [(&Host, SidecarSpec)]) {
         let urls = sidecars.iter().filter_map(|(_, spec)| spec.etcd.advertised.clone());
         let (urls, mut first): (Vec<_>, _) = (urls.collect(), None);

@@ -1,8 +1,9 @@
-//! The files of an inventory: its own, and those in `group_vars/` and `host_vars/` beside it.
+//! Reads an inventory file, and the variable files in the adjacent `group_vars/` and `host_vars/`
+//! directories.
 //!
-//! As Ansible, this takes only files that are named for a group or a host of the inventory. For
-//! `db1.example.org` that is the first of `db1.example.org`, `db1.example.org.yml`, `….yaml` and
-//! `….json` that is there; of a folder, all files in it, in the order of their names.
+//! As in Ansible, a variable file is read only if it is named after a group or a host in the
+//! inventory. For a host `db1`, the first existing path among `db1`, `db1.yml`, `db1.yaml` and
+//! `db1.json` is used. If that path is a directory, its files are read in the order of their names.
 
 use super::groups::{Sources, names_in};
 use super::problem::{Fault, Problem};
@@ -13,21 +14,22 @@ use std::fs::File;
 use std::io::Read;
 use std::path::{Component, Path, PathBuf};
 
-/// The ends of the names of files with variables, in the order in which they are looked for.
+/// The extensions of variable files, in the order in which they are tried.
 const EXTENSIONS: [&str; 4] = ["", ".yml", ".yaml", ".json"];
 
-/// The greatest depth of a folder of variables. It stops a link to a parent from looping.
+/// The maximum nesting depth of a directory of variable files. It prevents endless recursion
+/// through a symlink loop.
 pub const FOLDER_DEPTH_MAX: usize = 16;
 
-/// Reads the inventory and the files beside it that belong to it.
+/// Reads the inventory file and its `group_vars/` and `host_vars/` files.
 ///
 /// # Errors
-/// When a file cannot be read, or is above a limit.
+/// Fails if a file cannot be read, or if a size or depth limit is exceeded.
 pub fn gather(file: &Path) -> Result<Sources, Box<Problem>> {
     let mut sources = Sources { file: file.to_owned(), text: read(file)?, ..Sources::default() };
     let folder = file.parent().unwrap_or(Path::new("."));
     let [of_groups, of_hosts] = ["group_vars", "host_vars"].map(|name| folder.join(name));
-    // Only then the names matter.
+    // Parse the inventory for group and host names only if there may be variable files to find.
     if of_groups.is_dir() || of_hosts.is_dir() {
         let (groups, hosts) = names_in(&sources);
         sources.group_files = named(&of_groups, &groups)?;
@@ -47,7 +49,7 @@ fn read(file: &Path) -> Result<String, Box<Problem>> {
         return Err(unreadable("it is a directory".to_owned()));
     }
     let mut bytes = Vec::new();
-    // A pipe has no length.
+    // Enforce the size limit while reading, because the file may be a pipe, whose size is unknown.
     let read = File::open(file)
         .and_then(|open| open.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
         .map_err(|error| unreadable(error.to_string()))?;
@@ -57,7 +59,8 @@ fn read(file: &Path) -> Result<String, Box<Problem>> {
     Ok(decode_lossy(&bytes))
 }
 
-/// The files of each name, with the name.
+/// Reads the variable files for `names`. Returns the group or host name, path and contents of each
+/// file.
 fn named(folder: &Path, names: &[String]) -> Result<Vec<(String, PathBuf, String)>, Box<Problem>> {
     let mut files = Vec::new();
     if !folder.is_dir() {
@@ -91,7 +94,8 @@ fn paths(folder: &Path, name: &str) -> Result<Vec<PathBuf>, Box<Problem>> {
     }
 }
 
-/// The files in a folder of variables, without hidden files, backups and other programs' files.
+/// Recursively collects the variable files in `folder`. Skips hidden files, editor backups and
+/// files with other extensions.
 fn collect(folder: &Path, levels: usize, found: &mut Vec<PathBuf>) -> Result<(), Box<Problem>> {
     let unreadable = |error: std::io::Error| problem(folder, Fault::Unreadable(error.to_string()));
     if levels == 0 {
@@ -115,7 +119,8 @@ fn collect(folder: &Path, levels: usize, found: &mut Vec<PathBuf>) -> Result<(),
     Ok(())
 }
 
-/// The extension of a name, with its dot; none for a hidden file or a backup.
+/// Returns a file name's extension, including the dot. Returns `None` for a hidden file or an
+/// editor backup.
 fn extension(name: &OsStr) -> Option<String> {
     let name = name.to_string_lossy();
     if name.starts_with('.') || name.ends_with('~') {

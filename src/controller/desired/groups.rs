@@ -1,12 +1,17 @@
-//! Inventories as Ansible reads them: groups, children, hosts, and which variable wins.
+//! Parses an Ansible inventory into hosts and groups, and resolves each host's variables.
 //!
-//! Knows nothing of clusters. Only the YAML form is read, and templates are left as they are. A
-//! variable keeps the file and line that gave it its value, for messages. Variables of other
-//! programs are dropped as they are read: nothing here can use them, and some are large.
+//! This module is independent of clusters. It supports only YAML inventories and does not expand
+//! templates. Each variable keeps its file and line for error messages. Only `paxos_*` and
+//! `ansible_*` variables are kept, because the others are never used and can be large.
 //!
-//! Which value wins, from weakest to strongest, as in Ansible: `all` in the inventory, its other
-//! groups in the order of [`super::membership`], `group_vars/all`, the other `group_vars/`, the
-//! host in the inventory, `host_vars/`.
+//! Variable precedence is the same as in Ansible, from lowest to highest:
+//!
+//! 1. The group `all` in the inventory file.
+//! 2. Other groups in the inventory file, in the order defined in [`super::membership`].
+//! 3. `group_vars/all`.
+//! 4. Other files in `group_vars/`.
+//! 5. The host in the inventory file.
+//! 6. `host_vars/`.
 
 use super::hosts::{self, HOSTS_MAX};
 use super::membership::{ALL, HostGroups, UNGROUPED};
@@ -18,65 +23,69 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// How a file begins that `ansible-vault` encrypted as a whole.
+/// The prefix of a file that is encrypted with `ansible-vault`.
 pub const VAULT_MARK: &str = "$ANSIBLE_VAULT;";
 
-/// The texts that make an inventory.
+/// The contents of all files of an inventory.
 #[derive(Debug, Clone, Default)]
 pub struct Sources {
-    /// The inventory's file.
+    /// The path of the inventory file.
     pub file: PathBuf,
-    /// Its text.
+    /// The contents of the inventory file.
     pub text: String,
-    /// From `group_vars/`: group, file, text. Of two files of a group the later one is stronger.
+    /// The group name, path and contents of each file in `group_vars/`. For the same group, later
+    /// files override earlier files.
     pub group_files: Vec<(String, PathBuf, String)>,
-    /// From `host_vars/`: host, file, text, likewise.
+    /// The host name, path and contents of each file in `host_vars/`. For the same host, later
+    /// files override earlier files.
     pub host_files: Vec<(String, PathBuf, String)>,
 }
 
-/// A value and where it was given.
+/// A variable's value and the location of its definition.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Setting {
-    /// In which file.
+    /// The file that defines the variable.
     pub file: PathBuf,
-    /// On which line.
+    /// The line number of the definition.
     pub line: u64,
     /// The value.
     pub value: Value,
 }
 
-/// Variables by name. Hosts of one group share their values.
+/// Variables by name. Values are reference-counted so that the hosts of a group can share them.
 pub type Variables = BTreeMap<String, Arc<Setting>>;
 
-/// A host with all that applies to it.
+/// A host with its resolved groups and variables.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Host {
-    /// Its name in the inventory.
+    /// The host's name in the inventory.
     pub name: String,
-    /// The line that names it first.
+    /// The line on which the host first appears.
     pub line: u64,
-    /// Its variables.
+    /// The host's variables, including those inherited from its groups.
     pub variables: Variables,
-    /// Its groups and their ancestors, without `all`.
+    /// The host's groups and their ancestors, excluding `all`.
     pub groups: BTreeSet<String>,
-    /// Encrypted files that apply to it and were passed over.
+    /// The variable files for this host that were skipped because they are encrypted.
     pub encrypted: Vec<PathBuf>,
-    /// Whether a group has its name. Ansible gives that group the host's variables.
+    /// Whether a group has the same name as the host. If so, Ansible assigns the host's variables
+    /// to that group.
     pub is_group: bool,
 }
 
-/// An inventory as Ansible sees it.
+/// A parsed inventory.
 #[derive(Debug, Clone, Default)]
 pub struct Tree {
-    /// In the order of the file.
+    /// The hosts, in the order of the inventory file.
     pub hosts: Vec<Host>,
-    /// Every group with the line that names it first.
+    /// Maps each group name to the line on which it first appears.
     pub groups: BTreeMap<String, u64>,
-    /// Every variable that is given anywhere, even where no host gets it.
+    /// The name, file and line of every variable definition, including definitions that apply to no
+    /// host.
     pub given: Vec<(String, PathBuf, u64)>,
 }
 
-/// A group or a host, with what is said about it.
+/// The variables defined directly for one group or host.
 #[derive(Debug, Default)]
 struct Subject {
     line: u64,
@@ -85,7 +94,7 @@ struct Subject {
     encrypted: Vec<PathBuf>,
 }
 
-/// A group as it is written.
+/// A group as written in the inventory, before inheritance is resolved.
 #[derive(Debug, Default)]
 pub(super) struct Group {
     subject: Subject,
@@ -95,13 +104,14 @@ pub(super) struct Group {
 }
 
 impl Group {
-    /// Of two groups of one depth, the one with the higher priority is stronger.
+    /// Returns the group's priority. Among groups at the same depth, a higher priority takes
+    /// precedence.
     pub(super) fn priority(&self) -> i64 {
         self.priority.unwrap_or(1)
     }
 }
 
-/// The variable that sets a group's priority; Ansible takes it from the inventory's file only.
+/// The variable that sets a group's priority. Ansible honours it only in the inventory file itself.
 const PRIORITY: &str = "ansible_group_priority";
 
 #[derive(Default)]
@@ -115,7 +125,8 @@ struct Reader {
     problems: Vec<Problem>,
 }
 
-/// Makes hosts and groups of the texts. What could be read comes back even beside problems.
+/// Parses the inventory into hosts and groups. Returns a partial result together with any problems
+/// found.
 pub fn read(sources: &Sources) -> (Tree, Vec<Problem>) {
     let mut reader = Reader::new(sources);
     for (name, file, text) in &sources.group_files {
@@ -134,7 +145,8 @@ pub fn read(sources: &Sources) -> (Tree, Vec<Problem>) {
     reader.finish()
 }
 
-/// The groups that have a host, and the hosts: the names that files beside the inventory can have.
+/// Returns the names of the non-empty groups and the names of the hosts. These select the files to
+/// read from `group_vars/` and `host_vars/`.
 pub fn names_in(sources: &Sources) -> (Vec<String>, Vec<String>) {
     let mut reader = Reader::new(sources);
     let membership = HostGroups::new(&mut reader.groups, &reader.order).unwrap_or_default();
@@ -151,7 +163,7 @@ impl Subject {
 }
 
 impl Reader {
-    /// Reads the inventory itself.
+    /// Parses the inventory file, without `group_vars/` and `host_vars/`.
     fn new(sources: &Sources) -> Reader {
         let mut reader = Reader { file: sources.file.clone(), ..Reader::default() };
         reader.groups.insert(ALL.to_owned(), Group::default());
@@ -183,7 +195,8 @@ impl Reader {
         self.problem(node.line, fault);
     }
 
-    /// Reports duplicate keys in a mapping, where the second would hide the first.
+    /// Reports duplicate keys for which `matters` is true, because the later value would silently
+    /// replace the earlier value.
     fn once(&mut self, entries: &[Entry], matters: impl Fn(&str) -> bool) {
         let mut seen = BTreeSet::new();
         for entry in entries {
@@ -193,7 +206,8 @@ impl Reader {
         }
     }
 
-    /// The entries of a mapping; none for nothing, and a problem for anything else.
+    /// Returns the entries of a mapping. Treats null as an empty mapping, and reports any other
+    /// type as a problem.
     fn entries<'a>(&mut self, node: &'a Node, what: &str) -> &'a [Entry] {
         match &node.value {
             Value::Map(entries) => entries,
@@ -205,7 +219,7 @@ impl Reader {
         }
     }
 
-    /// The entries of `hosts` or `children`, which can be a single name, too.
+    /// Returns the entries of `hosts` or `children`. The value may be a mapping or a single name.
     fn members<'a>(&mut self, node: &'a Node, what: &str) -> Cow<'a, [Entry]> {
         if let Value::Scalar(Scalar { text, .. }) = &node.value {
             let nothing = Node { line: node.line, value: Value::Null };
@@ -235,7 +249,8 @@ impl Reader {
                         self.set(name, variable, setting);
                     }
                 }
-                // Ansible skips other keys; some inventories keep their anchors there.
+                // Report only likely mistakes. Ansible ignores unknown keys, and some inventories
+                // use them to hold YAML anchors.
                 key if names::is_slip_of_section(key)
                     || has_sections && names::is_relevant(key) =>
                 {
@@ -258,7 +273,7 @@ impl Reader {
     fn hosts(&mut self, group: &str, node: &Node) {
         for entry in self.members(node, &format!("hosts of group {group}")).iter() {
             let variables = match &entry.node.value {
-                // Python takes them for no variables.
+                // Ansible treats an empty string or an empty list as no variables.
                 Value::Scalar(Scalar { text, .. }) if text.is_empty() => Variables::new(),
                 Value::List(items) if items.is_empty() => Variables::new(),
                 _ => self.variables(&entry.node, &format!("host {}", entry.key)),
@@ -296,7 +311,8 @@ impl Reader {
         }
     }
 
-    /// Sets a variable of a group, else of a host: of two with one name, Ansible means the group.
+    /// Sets a variable on the group or host named `subject`. If both exist, the group gets the
+    /// variable, as in Ansible.
     fn set(&mut self, subject: &str, variable: String, setting: Arc<Setting>) {
         let Some(group) = self.groups.get_mut(subject) else {
             let host = self.hosts.entry(subject.to_owned()).or_default();
@@ -336,7 +352,7 @@ impl Reader {
         variables
     }
 
-    /// The variables of a file beside the inventory; none when it is encrypted.
+    /// Parses a file from `group_vars/` or `host_vars/`. Returns `None` if the file is encrypted.
     fn variables_file(&mut self, file: &Path, text: &str) -> Option<Variables> {
         if text.starts_with(VAULT_MARK) {
             return None;
@@ -459,7 +475,7 @@ all:
         }
     }
 
-    /// Anchors have to stand somewhere, and people's own keys mean nothing to Ansible.
+    /// Ansible ignores unknown keys, so inventories use them for YAML anchors and custom data.
     #[test]
     fn keys_that_ansible_skips_are_skipped() {
         let text = "x-common: &c {ansible_user: ops}\nall: {hosts: {a: *c}, owner: ada}\n";

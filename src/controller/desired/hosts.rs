@@ -1,35 +1,39 @@
-//! Patterns of hosts: `node[1:5]`, `db-[a:c].example.org`, `gateway:2222`, as Ansible reads them.
+//! Expands Ansible host patterns such as `node[1:5]`, `db-[a:c].example.org` and `gateway:2222`.
 
 use super::problem::Fault;
 
-/// The most hosts of an inventory. More come from a slip in a range.
+/// The maximum number of hosts in an inventory. A larger number is most likely caused by a typo in
+/// a range.
 pub const HOSTS_MAX: usize = 10_000;
 
-/// The longest pattern with a range: a host's name has at most 253 characters. A number is padded
-/// to the width in which it is written, and each pair of brackets takes a part of the stack.
+/// The maximum length of a pattern that contains a range, which equals the maximum length of a host
+/// name.
+///
+/// The limit bounds the width of zero-padded numbers. It also bounds the recursion depth, which
+/// grows with each range.
 pub const PATTERN_BYTES_MAX: usize = 253;
 
-/// As Python's `string.ascii_letters`, which gives a range of letters its order.
+/// The order of letters in a range. It matches Python's `string.ascii_letters`, which Ansible uses.
 const LETTERS: &str = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
 
 #[derive(Debug, PartialEq, Eq)]
 pub struct Hosts {
-    /// Their names, at most [`HOSTS_MAX`].
+    /// The expanded host names. There are at most [`HOSTS_MAX`].
     pub names: Vec<String>,
-    /// The port of their sshd, where the pattern ends in one.
+    /// The port of the hosts' sshd, if the pattern ends with `:PORT`.
     pub port: Option<u64>,
 }
 
-/// The hosts that a pattern stands for.
+/// Expands a pattern into host names and an optional port.
 ///
 /// # Errors
-/// When a range has no end, or too many hosts.
+/// Fails if a range is malformed or the pattern exceeds a limit.
 pub fn expand(pattern: &str) -> Result<Hosts, Fault> {
     let (names, port) = split_port(pattern).unwrap_or((pattern, None));
     Ok(Hosts { names: ranges(names)?, port })
 }
 
-/// The host and its port, where the text is a host name or address with a port behind it.
+/// Splits `HOST:PORT` into its parts. Returns `None` if `pattern` does not have that form.
 fn split_port(pattern: &str) -> Option<(&str, Option<u64>)> {
     let (host, port) = pattern.rsplit_once(':')?;
     if port.is_empty() || !port.bytes().all(|byte| byte.is_ascii_digit()) {
@@ -42,11 +46,11 @@ fn split_port(pattern: &str) -> Option<(&str, Option<u64>)> {
         }
         _ => host,
     };
-    // Python takes 0 for no port.
+    // Ansible treats port 0 as unset.
     is_host_name(host).then_some((host, Some(port).filter(|port| *port != 0)))
 }
 
-/// Whether it is a name of labels, where a range stands for a letter or a digit.
+/// Returns whether `text` is a valid host name when each range is replaced with one character.
 fn is_host_name(text: &str) -> bool {
     let mut plain = String::new();
     let mut rest = text;
@@ -75,8 +79,10 @@ fn is_host_name(text: &str) -> bool {
     })
 }
 
-/// `node[1:3]` as node1, node2, node3; also `[:3]` from 0, `[01:10]`, `[a:c]`, `[0:8:2]`, and
-/// several in one name.
+/// Expands all ranges in a pattern. For example, `node[1:3]` becomes `node1`, `node2` and `node3`.
+///
+/// Other supported forms are `[:3]` (starts at 0), `[01:10]` (zero-padded), `[a:c]` (letters) and
+/// `[0:8:2]` (with a step).
 fn ranges(pattern: &str) -> Result<Vec<String>, Fault> {
     let malformed = || Fault::Range(pattern.to_owned());
     let Some((head, rest)) = pattern.split_once('[') else {
@@ -102,7 +108,7 @@ fn ranges(pattern: &str) -> Result<Vec<String>, Fault> {
     Ok(middles.iter().flat_map(join).collect())
 }
 
-/// Expands a range; none if it is malformed.
+/// Expands the text between one pair of brackets. Returns `None` if it is malformed.
 fn middles(range: &str) -> Option<Result<Vec<String>, Fault>> {
     let mut parts = range.split(':');
     let (first, last) = (parts.next()?, parts.next()?);
@@ -128,7 +134,7 @@ fn middles(range: &str) -> Option<Result<Vec<String>, Fault>> {
     }
 }
 
-/// A single letter's place among all.
+/// Returns the index of `text` in `LETTERS`, if it is a single letter.
 fn letter(text: &str) -> Option<usize> {
     (text.len() == 1).then(|| LETTERS.find(text)).flatten()
 }
@@ -182,7 +188,8 @@ mod tests {
         }
     }
 
-    /// The second would be padded beyond what can be padded, the third takes all of the stack.
+    /// Without the length limit, the third pattern would exceed the maximum padding width of
+    /// `format!`, and the fourth would overflow the stack.
     #[test]
     fn limits_are_named() {
         let error = |pattern: &str| expand(pattern).unwrap_err().to_string();

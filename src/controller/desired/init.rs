@@ -1,7 +1,7 @@
-//! An inventory from a list of hosts, as one would type them for ssh.
+//! Generates an inventory from a list of `[USER@]HOST[:PORT]` arguments, for `paxos-ctl init`.
 //!
-//! The result is parsed before it is returned, so that this program never writes an inventory that
-//! it cannot read.
+//! The result is parsed before it is returned, so `paxos-ctl` never writes an inventory that it
+//! cannot read.
 
 use super::groups::Sources;
 use super::yaml::{Form, Scalar};
@@ -11,13 +11,13 @@ use std::collections::BTreeSet;
 use std::net::Ipv6Addr;
 use std::path::Path;
 
-/// The cluster's name where none is given.
+/// The default cluster name.
 pub const CLUSTER_DEFAULT: &str = "main";
 
-/// Where an sshd listens unless something else is said.
+/// The default port of an sshd.
 const SSH_PORT: u16 = 22;
 
-/// A host as it was typed.
+/// A parsed `[USER@]HOST[:PORT]` argument.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct TypedHost {
     user: Option<String>,
@@ -25,10 +25,11 @@ struct TypedHost {
     port: Option<u16>,
 }
 
-/// The text of an inventory of these hosts, `[USER@]HOST[:PORT]` each, with ids in their order.
+/// Returns the text of an inventory for the hosts in `words`, each given as `[USER@]HOST[:PORT]`.
+/// Node IDs are assigned in order.
 ///
 /// # Errors
-/// When a word is no host, one is named twice, or the names make no inventory.
+/// Fails if a host is malformed or listed twice, or if the resulting inventory is invalid.
 pub(crate) fn new_inventory(cluster: &str, words: &[String]) -> Result<String, Failure> {
     let mut targets = Vec::new();
     let mut seen = BTreeSet::new();
@@ -77,7 +78,7 @@ fn write(cluster: &str, targets: &[TypedHost]) -> String {
             text.push_str(&format!("      ansible_host: \"{host}\"\n"));
         }
         if let Some(user) = user {
-            // Without quotes, YAML reads some names as numbers or truth values.
+            // Without quotes, YAML reads some names as numbers or booleans.
             let quote = if is_plain_text(user) { "" } else { "\"" };
             text.push_str(&format!("      ansible_user: {quote}{user}{quote}\n"));
         }
@@ -105,8 +106,8 @@ fn is_plain_text(word: &str) -> bool {
     scalar.to_text().as_deref() == Some(word)
 }
 
-/// The nodes' names: those of their hosts, or `node1`, `node2` … by their ids, where several hosts
-/// have one address or the address cannot stand in a name.
+/// Chooses the node names. A node is normally named after its host. If several nodes share an
+/// address, or the address is IPv6, the name is `node` followed by the node's ID.
 fn names(targets: &[TypedHost]) -> Vec<String> {
     let is_name = |target: &TypedHost| {
         !target.host.contains(':')
@@ -192,7 +193,7 @@ mod tests {
         assert!(login(3).becomes_root);
     }
 
-    /// As Vagrant and other port forwards have them.
+    /// Hosts share an address when they are reached through forwarded ports, as with Vagrant.
     #[test]
     fn hosts_at_one_address_get_names_and_ports_of_their_own() {
         let topology = made(&["me@127.0.0.1:2222", "me@127.0.0.1:2200", "node1", "127.0.0.1"]);

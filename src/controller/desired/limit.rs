@@ -1,9 +1,13 @@
-//! `--limit PATTERN`: some of the nodes of an inventory, in Ansible's words.
+//! Implements `--limit PATTERN`, which selects hosts of an inventory using Ansible's pattern
+//! syntax.
 //!
-//! Parts are separated by commas or colons. A part is the name of a node or of a group, where `*`
-//! stands for any characters; `!` before it takes away, `&` keeps only what is in it as well. What
-//! takes away or keeps counts after all that adds, wherever it stands. A part that fits no node is
-//! an error: it is a slip, and what is left would be more than was meant.
+//! A pattern is a list of terms separated by commas or colons. Each term is a host name or a group
+//! name, in which `*` matches any characters. The prefix `!` excludes the matching hosts, and the
+//! prefix `&` intersects with them. Exclusions and intersections are applied last, regardless of
+//! their position.
+//!
+//! A term that matches nothing is an error. It is probably a typo, and ignoring it could select
+//! more hosts than intended.
 
 use super::Topology;
 use super::membership::ALL;
@@ -12,8 +16,8 @@ use crate::wire::error::{Code, Failure};
 use std::collections::BTreeSet;
 
 impl Topology {
-    /// The names that a pattern fits, among the nodes and these sidecars. Fails when a part fits
-    /// none, or none is left.
+    /// Returns the names of the nodes and `sidecars` that match `pattern`. Fails if a term matches
+    /// nothing or the result is empty.
     pub(crate) fn hosts_matching(
         &self,
         sidecars: &[SidecarHost],
@@ -60,7 +64,7 @@ impl Topology {
     }
 }
 
-/// Whether a pattern in which `*` stands for any characters fits the whole name.
+/// Returns whether `pattern` matches the whole of `name`, where `*` matches any characters.
 fn glob(pattern: &str, name: &str) -> bool {
     let Some((first, rest)) = pattern.split_once('*') else { return pattern == name };
     let Some(mut left) = name.strip_prefix(first) else { return false };

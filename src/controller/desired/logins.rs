@@ -1,4 +1,5 @@
-//! The logins that people have already: accounts of the hosts, and the CAs of a company.
+//! Reads the inventory variables that grant access to existing logins: Unix accounts on the hosts,
+//! and certificates from a company's SSH CA.
 //!
 //! ```yaml
 //! paxos_accounts: {"%ops": admin, deploy: "write:config/"}
@@ -6,8 +7,8 @@
 //!   company: {key: "ssh-ed25519 AAAA…", principals: {sre: admin, dev: read}}
 //! ```
 //!
-//! Accounts may differ between hosts; the CAs are the cluster's. What must never happen: a list
-//! with an unreadable entry is treated as a shorter list.
+//! The accounts may differ between hosts, but all nodes must have the same CAs. An invalid entry
+//! must cause an error, and must never be silently skipped.
 
 use super::groups::{Host, Setting};
 use super::people::agree;
@@ -28,7 +29,7 @@ pub(super) const USER_CAS: &str = "paxos_user_cas";
 const RIGHTS: &str = "admin, write, read, write:PREFIX, read:PREFIX, compact or backup; several \
                       with commas between them";
 
-/// Whom an entry of `paxos_accounts` is for.
+/// The accounts that an entry of `paxos_accounts` applies to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Who {
     User(String),
@@ -37,7 +38,7 @@ pub(crate) enum Who {
 }
 
 impl Who {
-    /// Reads what [`Who::words`] writes.
+    /// Parses the format produced by [`Who::words`].
     pub(crate) fn parse(words: &str) -> Option<Who> {
         match words.split_once(' ') {
             Some(("user", name)) => Some(Who::User(name.to_owned())),
@@ -46,7 +47,7 @@ impl Who {
         }
     }
 
-    /// As in a node's list.
+    /// Formats the value for a node's accounts file, as `user NAME`, `group NAME` or `all`.
     pub(crate) fn words(&self) -> String {
         match self {
             Who::User(name) => format!("user {name}"),
@@ -55,7 +56,7 @@ impl Who {
         }
     }
 
-    /// The same account or group under another name, or under its number.
+    /// Returns the same variant with a different `name`, which may also be a numeric UID or GID.
     pub(crate) fn called(&self, name: String) -> Who {
         match self {
             Who::User(_) => Who::User(name),
@@ -67,7 +68,7 @@ impl Who {
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Logins {
-    /// By node. No rights stands for `none`.
+    /// The account permissions, by node name. `None` represents the inventory value `none`.
     pub(crate) accounts: BTreeMap<String, Vec<(Who, Option<Rights>)>>,
     pub(crate) user_cas: Vec<CaPrincipal>,
 }
@@ -101,7 +102,7 @@ impl Checker {
         logins
     }
 
-    /// The entries of a mapping, each key once.
+    /// Returns the entries of a mapping, and reports duplicate keys as problems.
     pub(super) fn entries<'v>(&mut self, at: At, what: &str, value: &'v Value) -> &'v [Entry] {
         let entries = match value {
             Value::Map(entries) => &entries[..],
@@ -121,7 +122,7 @@ impl Checker {
         entries
     }
 
-    /// A text, or a list of texts with commas between them.
+    /// Reads a string or a list of strings. The items of a list are joined with commas.
     pub(super) fn words_of(&mut self, at: &At, what: &str, value: &Value) -> String {
         match value {
             Value::Scalar(scalar) => {
@@ -229,8 +230,8 @@ impl Checker {
         Some(listed)
     }
 
-    /// Also as in authorized_keys, behind `cert-authority`. A wrong value may be a private key, so
-    /// it is not shown.
+    /// Parses a CA's public key, which may have the `cert-authority` prefix used in
+    /// `authorized_keys`. Errors do not show the value, because it might be a private key.
     fn ca_key(&mut self, at: At, what: &str, value: &Value) -> Option<PublicKey> {
         let text = self.words_of(&at, what, value);
         let line = text.strip_prefix("cert-authority ").unwrap_or(&text);

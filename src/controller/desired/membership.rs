@@ -1,38 +1,38 @@
-//! Which groups a host is in, and in which order their variables count.
+//! Determines the inventory groups of each host, and the precedence of those groups' variables.
 //!
-//! The rules are Ansible's: every host is in `all`; one that is in no other group is in
-//! `ungrouped`, and no other host is. Of two groups the deeper one is stronger, then the one with
-//! the higher `ansible_group_priority`, then the one with the later name.
+//! The rules are the same as in Ansible. Every host is in `all`. A host is in `ungrouped` exactly
+//! if it has no other group. A more deeply nested group takes precedence. Ties are broken by the
+//! higher `ansible_group_priority`, and then by the name that sorts last.
 
 use super::groups::Group;
 use super::problem::Fault;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Every host is in it.
+/// The implicit group that contains every host.
 pub const ALL: &str = "all";
 
-/// The group of hosts that are in no other.
+/// The implicit group of the hosts that have no group other than `all`.
 pub const UNGROUPED: &str = "ungrouped";
 
-/// How deeply groups may be nested: as deeply as the YAML allows.
+/// The maximum nesting depth of groups, which equals the YAML parser's depth limit.
 pub const GROUP_DEPTH_MAX: usize = super::yaml::DEPTH_MAX;
 
-/// Why groups have no order, with the group that is at fault.
+/// An error in the group hierarchy, with the name of the group that causes it.
 type Disorder = (String, Fault);
 
 /// The groups of every host.
 #[derive(Debug, Default)]
 pub struct HostGroups {
-    /// For each host its groups with their ancestors, without `all`, from the weakest to the
-    /// strongest.
+    /// Maps each host to its groups and their ancestors, from lowest to highest precedence. `all`
+    /// is omitted.
     of: BTreeMap<String, Vec<String>>,
 }
 
 impl HostGroups {
-    /// Puts the hosts into `ungrouped` that belong there, then finds the groups of all hosts.
+    /// Computes the groups of every host, including the implicit group `ungrouped`.
     ///
     /// # Errors
-    /// When a group contains itself, or groups lie too deep.
+    /// Fails if the groups form a cycle or are nested too deeply.
     pub(super) fn new(
         groups: &mut BTreeMap<String, Group>,
         hosts: &[String],
@@ -54,7 +54,8 @@ impl HostGroups {
             if is_grouped {
                 direct.remove(UNGROUPED);
             } else if groups.contains_key(host) && !direct.contains(UNGROUPED) {
-                // Ansible finds the group first where a host and a group share a name.
+                // If a host and a group have the same name, Ansible adds the group to `ungrouped`
+                // instead of the host.
                 adopted.push(host.clone());
             } else {
                 direct.insert(UNGROUPED.to_owned());
@@ -75,19 +76,19 @@ impl HostGroups {
         Ok(HostGroups { of: of.collect() })
     }
 
-    /// The groups of a host, the strongest last.
+    /// Returns a host's groups, from lowest to highest precedence.
     pub fn groups(&self, host: &str) -> &[String] {
         self.of.get(host).map_or(&[], Vec::as_slice)
     }
 
-    /// `all`, and every group that has a host.
+    /// Returns `all` and every group that contains at least one host.
     pub fn inhabited(&self) -> BTreeSet<&str> {
         let groups = self.of.values().flatten().map(String::as_str);
         groups.chain([ALL]).collect()
     }
 }
 
-/// Every group's depth and ancestors, without `all`.
+/// The depth and the ancestors of every group. `all` is not listed as an ancestor.
 struct Order {
     depths: BTreeMap<String, usize>,
     ancestors: BTreeMap<String, BTreeSet<String>>,
@@ -102,7 +103,8 @@ impl Order {
         let mut order = Order { depths: BTreeMap::new(), ancestors: BTreeMap::new() };
         let tops = parents.iter().filter(|(_, parents)| **parents == 0);
         let mut ready: Vec<&str> = tops.map(|(name, _)| *name).collect();
-        // A group comes after all its parents, so it is looked at once.
+        // Visit the groups in topological order, so that each is processed once, after all its
+        // parents.
         while let Some(name) = ready.pop() {
             parents.remove(name);
             let depth = order.depth(name);
@@ -131,7 +133,7 @@ impl Order {
         Err((name.clone(), Fault::GroupLoop(name)))
     }
 
-    /// How far below `all` a group is, at most.
+    /// Returns the length of the longest path from `all` to the group.
     fn depth(&self, name: &str) -> usize {
         let least = usize::from(name != ALL);
         self.depths.get(name).copied().unwrap_or(least).max(least)
@@ -143,7 +145,10 @@ impl Order {
     }
 }
 
-/// One of the groups of a loop, where every group that is left has a parent that is left.
+/// Returns a group that is part of a cycle.
+///
+/// `left` holds the groups that the topological sort could not process. Each of them has a parent
+/// in `left`, so following parents must lead into a cycle.
 fn in_loop(groups: &BTreeMap<String, Group>, left: &BTreeMap<&str, usize>) -> String {
     let mut parent_of: BTreeMap<&str, &str> = BTreeMap::new();
     for (name, group) in groups.iter().filter(|(name, _)| left.contains_key(name.as_str())) {

@@ -1,15 +1,25 @@
-//! Reads an inventory into a checked cluster: its nodes, their roles, addresses and quorums.
+//! Parses and validates an Ansible inventory, producing the desired cluster: its nodes, roles,
+//! addresses and quorums.
 //!
-//! A pure function of the files' text. All mistakes are reported at once, with line numbers. An
-//! inventory is only the desired cluster: once a cluster is formed, its log says which nodes vote.
+//! Validation is a pure function of the files' contents, and reports all errors at once with line
+//! numbers. The inventory describes only the desired state. Once a cluster exists, its replicated
+//! log determines which nodes vote.
 //!
-//! * Reading, as Ansible does: [`files`] finds the files, [`yaml`] parses them, and [`groups`]
-//!   builds hosts with their variables, with `hosts`, `membership` and `names`.
-//! * Interpreting: `values` and [`scalars`] convert values; `access` and `pods` say how a host is
-//!   reached, `addresses` where its node listens, `people` which plain keys may log in, and
-//!   [`tuning`] which settings nodes get, `sidecars` which hosts get a sidecar. `limit` selects
-//!   hosts by a pattern.
-//! * Writing: [`problem`] describes mistakes, and [`init`] writes a first inventory.
+//! Parsing, with the same rules as Ansible:
+//!
+//! * [`files`] finds the files, and [`yaml`] parses them.
+//! * [`groups`] resolves each host's variables, using `hosts`, `membership` and `names`.
+//! * `values` and [`scalars`] convert values to the required types.
+//!
+//! Interpreting the variables:
+//!
+//! * `access` and `pods` read how to connect to a host.
+//! * `addresses` reads a node's addresses, and [`tuning`] reads its other settings.
+//! * `people` reads the public keys that may log in.
+//! * `sidecars` reads which hosts get a sidecar.
+//!
+//! In addition, `limit` selects hosts by a pattern, [`problem`] defines the errors, and [`init`]
+//! generates a new inventory.
 
 mod access;
 mod addresses;
@@ -53,10 +63,11 @@ use std::path::{Path, PathBuf};
 use tuning::{SETTINGS, Tuning};
 use values::At;
 
-/// The port of a node's SSH server where the inventory says nothing.
+/// The default port of a node's SSH server.
 pub const PORT_DEFAULT: u16 = 7022;
 
-/// The variables of a node. Any other name that begins with `paxos_` is a mistake.
+/// The inventory variables for nodes. Any other `paxos_*` name, except for the sidecar variables,
+/// is an error.
 const VARIABLES: [&str; 20] = [
     "paxos_cluster",
     "paxos_id",
@@ -86,58 +97,61 @@ const LEARNERS: &str = "paxos_learners";
 const CLIENTS: &str = "paxos_clients";
 const GROUPS: [&str; 4] = [PROPOSERS, ACCEPTORS, LEARNERS, CLIENTS];
 
-/// One node as the inventory wants it.
+/// The desired configuration of one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeSpec {
-    /// Its name in the inventory, in its certificates and for operators.
+    /// The node's name, as used in the inventory, in certificates and in messages.
     pub name: String,
-    /// Its id, which never changes.
+    /// The node's ID, which never changes.
     pub id: NodeId,
-    /// Under which id it proposes, if it does.
+    /// The node's proposer ID, if it is a proposer.
     pub proposer: Option<ProposerId>,
-    /// Whether it votes.
+    /// Whether the node is an acceptor, and therefore votes.
     pub acceptor: bool,
-    /// Whether it keeps a store.
+    /// Whether the node is a learner, and therefore stores the key-value data.
     pub learner: bool,
-    /// Name or address at which others reach it.
+    /// The host name or IP address at which others reach the node.
     pub host: String,
-    /// The port of its SSH server.
+    /// The port of the node's SSH server.
     pub port: u16,
-    /// The addresses that its SSH server binds.
+    /// The addresses that the node's SSH server binds.
     pub listen: Vec<String>,
-    /// Everything it keeps; absolute.
+    /// The node's data directory. The path is absolute, except that it may start with `~/` on a
+    /// remote host.
     pub data_dir: PathBuf,
-    /// How its host is reached.
+    /// How the controller connects to the node's host.
     pub connection: Connection,
-    /// How its host is laid out.
+    /// The layout of the node's files on its host.
     pub layout: Layout,
     /// The executable to install instead of the controller's own.
     pub binary: Option<PathBuf>,
-    /// SSH connections at a time, where the inventory limits them.
+    /// The maximum number of concurrent SSH connections, if the inventory sets it.
     pub connections_max: Option<u64>,
-    /// Further settings.
+    /// Additional node settings, mainly from `paxos_settings`.
     pub tuning: Tuning,
-    /// Where it serves health and metrics over HTTP, where the inventory says so: `IP:PORT` or
-    /// `off`.
+    /// The address for health checks and metrics over HTTP (`IP:PORT` or `off`), if the inventory
+    /// sets it.
     pub http: Option<String>,
-    /// Where it stands: voters are spread over zones.
+    /// The node's failure zone. Voters are spread across zones.
     pub zone: Option<String>,
-    /// The groups that its host is in.
+    /// The inventory groups of the node's host.
     pub groups: BTreeSet<String>,
 }
 
 impl NodeSpec {
-    /// `host:port`, with brackets around an IPv6 address.
+    /// Returns `host:port`, with brackets around an IPv6 address.
     pub fn address(&self) -> String {
         host_port(&self.host, self.port)
     }
 
-    /// Names of its roles as in the status; none for a client.
+    /// Returns the names of the node's roles, as shown in its status. The list is empty for a
+    /// client node.
     pub fn roles(&self) -> Vec<String> {
         role_names(self.role_set())
     }
 
-    /// Whether some peers cannot dial it.
+    /// Returns whether `paxos_dials_out` is set, which means that some peers cannot open
+    /// connections to the node.
     pub(crate) fn dials_out(&self) -> bool {
         self.tuning.contains_key(tuning::DIALS_OUT.0)
     }
@@ -148,38 +162,39 @@ impl NodeSpec {
     }
 }
 
-/// In the order of a node's status.
+/// Returns the names of the roles, in the order used in a node's status.
 pub(crate) fn role_names(RoleSet { proposer, acceptor, learner }: RoleSet) -> Vec<String> {
     let roles = [("proposer", proposer), ("acceptor", acceptor), ("learner", learner)];
     roles.into_iter().filter(|(_, has)| *has).map(|(name, _)| name.to_owned()).collect()
 }
 
-/// All that an inventory says. It is read once for each command.
+/// The complete, validated contents of an inventory. Each command reads the inventory once.
 #[derive(Debug, Clone)]
 pub struct Desired {
     /// The machines and their roles.
     pub topology: Topology,
     pub(crate) sidecars: Vec<SidecarSpec>,
     pub(crate) logins: Logins,
-    /// People and applications with plain keys.
+    /// The users and applications that log in with a listed public key instead of a certificate.
     pub people: Vec<PlainKey>,
 }
 
-/// The part of it that every command gets: the machines and their roles, without any rights.
+/// The part of an inventory that every command needs: the machines and their roles, but no access
+/// permissions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Topology {
-    /// The inventory's file, for messages.
+    /// The path of the inventory file, for use in messages.
     pub file: PathBuf,
     /// The cluster's name.
     pub cluster: String,
-    /// In the order of the file; at least one.
+    /// The nodes, in the order of the inventory. The list is never empty.
     pub nodes: Vec<NodeSpec>,
     pub(crate) sidecars: Vec<SidecarHost>,
-    /// The quorums among its acceptors.
+    /// The quorum system of the acceptors.
     pub quorums: QuorumSystem,
-    /// The sizes for phase 1 and 2, as far as they are written there.
+    /// The quorum sizes for phases 1 and 2, if the inventory sets them explicitly.
     pub sizes: [Option<u64>; 2],
-    /// Warnings for the operator, with files and lines.
+    /// Warnings for the operator, with file names and line numbers.
     pub notes: Vec<String>,
 }
 
@@ -191,27 +206,29 @@ impl Topology {
         desired.map(|desired| desired.topology).map_err(|error| error.to_string())
     }
 
-    /// Whether its groups say which nodes have which roles.
+    /// Returns whether the inventory assigns roles through groups such as `paxos_acceptors`.
     pub fn has_role_groups(&self) -> bool {
         let is_one = |group: &String| GROUPS.contains(&group.as_str());
         self.nodes.iter().any(|node| node.groups.iter().any(is_one))
     }
 
-    /// The node with this name.
+    /// Returns the node with this name.
     pub fn node(&self, name: &str) -> Option<&NodeSpec> {
         self.nodes.iter().find(|node| node.name == name)
     }
 }
 
 impl Desired {
-    /// Checks the texts of an inventory. `state_home` holds the directories of local nodes.
+    /// Parses and validates an inventory. `state_home` is the base path for the default data
+    /// directories of local nodes.
     pub fn from_sources(sources: &Sources, state_home: &Path) -> Result<Desired, InventoryError> {
         let (tree, problems) = groups::read(sources);
         let broken = !problems.is_empty();
         let (file, state_home) = (sources.file.clone(), state_home.to_owned());
         let mut checker = Checker { file, problems, notes: Vec::new(), state_home };
         checker.spelling(&tree);
-        // With half of the file unread, whatever else is missing may be in the other half.
+        // Skip further checks after a parse error, because they would report the unparsed variables
+        // as missing.
         let desired = if broken { None } else { checker.cluster(&tree) };
         let mut problems = checker.problems;
         problems.sort_by(|a, b| (&a.file, a.line).cmp(&(&b.file, b.line)));
@@ -220,13 +237,15 @@ impl Desired {
     }
 }
 
-/// Drops repetitions: the hosts of a group share its variables, and so their mistakes.
+/// Removes duplicate messages. An error in a group variable is otherwise reported once for each
+/// host in the group.
 fn keep_first(messages: &mut Vec<impl ToString>) {
     let mut seen = BTreeSet::new();
     messages.retain(|message| seen.insert(message.to_string()));
 }
 
-/// Where programs keep what must survive: `$XDG_STATE_HOME`, else `~/.local/state`.
+/// Returns the user's directory for persistent state: `$XDG_STATE_HOME`, or `~/.local/state` by
+/// default.
 pub fn state_directory() -> PathBuf {
     let absolute = |name: &str| {
         let path = std::env::var_os(name).map(PathBuf::from);
@@ -236,7 +255,7 @@ pub fn state_directory() -> PathBuf {
     absolute("XDG_STATE_HOME").unwrap_or_else(|| home().join(".local/state"))
 }
 
-/// A node with the lines that gave it its numbers.
+/// A node, with the source locations of the values that must be unique, for error messages.
 struct Placed {
     node: NodeSpec,
     id_at: At,
@@ -262,10 +281,11 @@ impl Checker {
         self.notes.push(format!("{}:{line}: {warning}", file.display()));
     }
 
-    /// Names that are nearly those of variables or groups that count here.
+    /// Reports unknown or misspelt variable names and group names.
     fn spelling(&mut self, tree: &Tree) {
         let ansibles: Vec<&str> = access::used().collect();
-        // Names that only look like those of sidecars are the user's own, as in earlier releases.
+        // Variant spellings of the sidecar names, such as `paxos-sidecars`, are not reported.
+        // Earlier releases accepted them as user-defined names.
         let variables = [&VARIABLES[..], &sidecars::VARIABLES, &etcd_port::VARIABLES].concat();
         let groups = [&GROUPS[..], &[SIDECARS]].concat();
         for (name, file, line) in &tree.given {
@@ -411,7 +431,8 @@ impl Checker {
         self.number(host, "paxos_id", 1..=u64::MAX, "a whole number from 1 on")
     }
 
-    /// Reports a missing variable. It may be in an encrypted file, which was skipped.
+    /// Reports a missing variable. Also lists any encrypted files that were skipped, because they
+    /// may define it.
     fn missing(&mut self, host: &Host, variable: &'static str, hint: &'static str) {
         let hint = if host.is_group {
             "Ansible gives its variables to the group with the same name; rename one"
@@ -469,7 +490,8 @@ impl Checker {
                 let fault = Fault::AddressTwice { address, first, second: second.clone() };
                 self.problem(address_at.clone(), fault);
             }
-            // The system layout exists only once on a host.
+            // A host can have only one system-wide node of a cluster, even with different data
+            // directories, because the nodes would share a settings file.
             let directory = match &node.layout {
                 Layout::Own | Layout::Image => node.data_dir.clone(),
                 Layout::System { cluster } => settings_path(cluster),
@@ -483,7 +505,8 @@ impl Checker {
         }
     }
 
-    /// Sizes that the inventory gives, with the line of the last.
+    /// Reads the quorum sizes for phases 1 and 2, which must be the same on all hosts. Returns each
+    /// size with the location of its last definition.
     fn quorum_sizes(&mut self, ours: &[&Host]) -> [Option<(u64, At)>; 2] {
         let mut sizes = [None, None];
         let names = ["paxos_quorum_phase1", "paxos_quorum_phase2"];
@@ -524,7 +547,8 @@ impl Checker {
             ("a learner", LEARNERS, has(|node| node.learner)),
         ];
         for (role, group, _) in roles.into_iter().filter(|(_, _, present)| !present) {
-            // A proposer whose id is out of range was complained about already.
+            // Avoid a follow-up error: a proposer with an invalid ID has been reported already, and
+            // would also count as missing here.
             if self.problems.is_empty() {
                 self.problem(start.clone(), Fault::NoRole { role, group });
             }
@@ -548,8 +572,10 @@ impl Checker {
     }
 }
 
-/// Whether a host is a node: a variable or a group of nodes applies to it. The host of a sidecar
-/// gets such variables from `all`, so of these only its id counts.
+/// Returns whether a host is a node, meaning that it has a node variable or is in a role group.
+///
+/// A sidecar host inherits node variables from `all`. So for such a host, the only variable that
+/// makes it a node is `paxos_id`.
 fn is_ours(host: &Host) -> bool {
     let counting = if host.groups.contains(SIDECARS) { &["paxos_id"][..] } else { &VARIABLES };
     host.variables.keys().any(|name| counting.contains(&name.as_str()))
@@ -557,7 +583,7 @@ fn is_ours(host: &Host) -> bool {
 }
 
 impl NodePaths {
-    /// The paths of a node of an inventory.
+    /// Returns the file locations for a node of the inventory.
     pub fn of(node: &NodeSpec) -> NodePaths {
         NodePaths {
             node: node.name.clone(),

@@ -1,6 +1,6 @@
-//! Names in an inventory, and what a name that is not quite right was meant to be.
+//! Detects misspelt names in an inventory and suggests corrections.
 
-/// The keys of a group.
+/// The keys that a group definition may contain.
 pub const SECTIONS: [&str; 3] = ["hosts", "children", "vars"];
 
 /// The prefix of our variables and groups.
@@ -9,30 +9,34 @@ pub const OURS: &str = "paxos_";
 /// The prefix of Ansible's own variables.
 const ANSIBLES: &str = "ansible_";
 
-/// Whether a variable is ours or Ansible's, at least when it is read with goodwill.
+/// Returns whether a name starts with `paxos_` or `ansible_`, ignoring case and similar differences
+/// in spelling.
 pub fn is_relevant(variable: &str) -> bool {
     let folded = folded(variable);
     folded.starts_with(OURS) || folded.starts_with(ANSIBLES)
 }
 
-/// Whether a key of a group is close to one that counts.
+/// Returns whether a key in a group is at most one typo away from `hosts`, `children` or `vars`.
 pub fn is_slip_of_section(key: &str) -> bool {
     let folded = folded(key);
     SECTIONS.iter().any(|section| strsim::damerau_levenshtein(&folded, section) <= 1)
 }
 
-/// The name that another one is but for letter case, dashes, full-width letters, and blanks and
-/// invisible characters, as they come with text from word processors and web pages.
+/// Returns the known name that `name` is a variant spelling of.
+///
+/// A variant differs only in case, dashes, full-width letters, spaces or invisible characters. Such
+/// differences often come from text pasted from a word processor or a web page.
 pub fn misspelt<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
     let folded = folded(name);
     known.iter().find(|known| **known == folded && **known != name).copied()
 }
 
-/// The known name that was most likely meant; none when nothing is near.
+/// Returns the known name closest to `name`, or `None` if no name is similar enough.
 pub fn nearest(name: &str, known: &[&str]) -> Option<String> {
     let distance = |known: &&&str| strsim::damerau_levenshtein(name, known);
     let best = known.iter().min_by_key(distance)?;
-    // Half of what follows the prefix may be wrong; more has another word in mind.
+    // Allow up to half of the characters after the prefix to differ. Beyond that, the name is
+    // unlikely to be a typo.
     (distance(&best) * 2 <= name.len().saturating_sub(OURS.len()).max(2))
         .then(|| (*best).to_string())
 }
@@ -40,7 +44,7 @@ pub fn nearest(name: &str, known: &[&str]) -> Option<String> {
 fn folded(name: &str) -> String {
     let plain = |c: char| match c {
         '-' | '\u{2010}'..='\u{2015}' => Some('_'),
-        // Full-width forms lie in the order of ASCII.
+        // Full-width characters are at a fixed offset from their ASCII equivalents.
         '\u{ff01}'..='\u{ff5e}' => char::from_u32(u32::from(c) - 0xfee0),
         _ => c.is_ascii_graphic().then_some(c),
     };

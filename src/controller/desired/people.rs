@@ -1,5 +1,5 @@
-//! People and applications whose plain keys the inventory lists, instead of certificates that run
-//! out:
+//! Reads `paxos_people`, which lists users and applications that log in with a plain public key
+//! instead of an expiring certificate:
 //!
 //! ```yaml
 //! all:
@@ -8,10 +8,11 @@
 //!       backup: {rights: read, key: "ssh-ed25519 AAAA… backup@host"}
 //! ```
 //!
-//! Every node gets the same list, and uses it as soon as it was deployed. A person who is taken out
-//! of it is cut off by the next deployment, and one whose key is revoked there and then.
+//! Every node gets the same list, which takes effect as soon as it is deployed. A user who is
+//! removed from the list loses access at the next deployment. Revoking the user's key takes effect
+//! immediately.
 //!
-//! What must never happen: a list with an unreadable entry is treated as a shorter list.
+//! An invalid entry must cause an error, and must never be silently skipped.
 
 use super::Checker;
 use super::groups::{Host, Setting};
@@ -23,14 +24,14 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// A person or application that logs in with a plain key.
+/// A user or application that logs in with a plain public key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlainKey {
-    /// Their name.
+    /// The name of the user or application.
     pub name: String,
-    /// What they may do, in words separated by commas.
+    /// The permissions, as a comma-separated list.
     pub rights: String,
-    /// The key, as in a `.pub` file.
+    /// The public key, in the format of a `.pub` file.
     pub key: String,
 }
 
@@ -38,7 +39,7 @@ pub struct PlainKey {
 pub(super) const PEOPLE: &str = "paxos_people";
 
 impl Checker {
-    /// The list, which is one for the cluster.
+    /// Reads `paxos_people`, which must be the same on all nodes.
     pub(super) fn people(&mut self, ours: &[&Host]) -> Vec<PlainKey> {
         let first = ours.first().and_then(|host| host.variables.get(PEOPLE));
         for host in ours.iter().skip(1) {
@@ -135,21 +136,22 @@ impl Checker {
 }
 
 impl PlainKey {
-    /// The key without its comment.
+    /// Returns the key's type and data, without its comment.
     fn bare_key(&self) -> Vec<String> {
         self.key.split_whitespace().take(2).map(str::to_owned).collect()
     }
 
-    /// The line of a node's file, checked as the node will check it.
+    /// Formats this entry as a line of a node's key list, and validates it in the same way as the
+    /// node will.
     ///
     /// # Errors
-    /// Says which part is wrong.
+    /// Returns a message that explains which part is invalid.
     pub(crate) fn line(&self) -> Result<String, String> {
         let PlainKey { name, rights, key } = self;
         if name.contains(char::is_whitespace) {
             return Err(format!("{name:?} is no name; use letters, digits and . _ @ + -"));
         }
-        // Words are separated by blanks there.
+        // Remove whitespace from the permissions, because the file uses spaces to separate fields.
         let rights: String = rights.split_whitespace().collect();
         let line = format!("{name} {rights} {}", key.trim());
         match ListedKey::parse(&line)? {
@@ -161,10 +163,10 @@ impl PlainKey {
         }
     }
 
-    /// Parses this line as a node would.
+    /// Parses this entry as a node would.
     ///
     /// # Errors
-    /// As [`PlainKey::line`].
+    /// The same as for [`PlainKey::line`].
     pub(crate) fn listed(&self) -> Result<ListedKey, String> {
         let listed = ListedKey::parse(&self.line()?)?;
         listed.ok_or_else(|| "it has no name".to_owned())
@@ -178,7 +180,7 @@ fn scalar(node: &Node) -> Option<String> {
     }
 }
 
-/// Whether two hosts have a variable from the same lines, or with the same words.
+/// Returns whether `variable` has the same value on both hosts, or is unset on both.
 pub(super) fn agree(one: &Host, other: &Host, variable: &str) -> bool {
     match [one, other].map(|host| host.variables.get(variable)) {
         [Some(one), Some(other)] => Arc::ptr_eq(one, other) || words(one) == words(other),
@@ -186,7 +188,7 @@ pub(super) fn agree(one: &Host, other: &Host, variable: &str) -> bool {
     }
 }
 
-/// All that is said, without the lines it stands on.
+/// Serialises a value without its line numbers, so that values can be compared.
 fn words(setting: &Setting) -> String {
     fn of(value: &Value) -> String {
         match value {

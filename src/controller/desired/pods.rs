@@ -1,8 +1,8 @@
-//! How an inventory says that a node runs in a pod of Kubernetes: by the variables of the
-//! connection plugin `kubernetes.core.kubectl`.
+//! Reads the inventory variables for a node that runs in a Kubernetes pod. They are the variables
+//! of Ansible's `kubernetes.core.kubectl` connection plugin.
 //!
-//! The plugin's other variables make kubectl act on another cluster, or as another user. Ignoring
-//! them would reach another pod than Ansible does, so they are refused.
+//! The plugin also has variables that override the API server or the credentials. These are
+//! rejected, because ignoring them could select a different pod than Ansible would.
 
 use super::Checker;
 use super::groups::Host;
@@ -17,11 +17,11 @@ const POD_CONTAINER: &str = "ansible_kubectl_container";
 const CONTEXT: &str = "ansible_kubectl_context";
 const KUBECONFIG: [&str; 2] = ["ansible_kubectl_kubeconfig", "ansible_kubectl_config"];
 
-/// Every variable of the plugin that is used here.
+/// The plugin's variables that are supported.
 pub(super) const USED_BY_KUBECTL: [&str; 6] =
     [POD, NAMESPACE, POD_CONTAINER, CONTEXT, KUBECONFIG[0], KUBECONFIG[1]];
 
-/// The variables that must be replaced by a kubeconfig.
+/// The plugin's variables that are rejected. The operator must use a kubeconfig file instead.
 const IN_KUBECONFIG: [&str; 17] = [
     "ansible_kubectl_extra_args",
     "ansible_kubectl_local_env_vars",
@@ -45,7 +45,8 @@ const IN_KUBECONFIG: [&str; 17] = [
 const NAME_WANTED: &str = "a name of Kubernetes: lower-case letters, digits and \"-\"";
 
 impl Checker {
-    /// The pod of a host. `address` is what Ansible takes for its name where no other is given.
+    /// Reads the pod settings of a host. `address` is the value of `ansible_host`, which Ansible
+    /// uses as the default pod name.
     pub(super) fn pod(&mut self, host: &Host, address: Option<&(String, At)>) -> Pod {
         for variable in IN_KUBECONFIG {
             if let Some(setting) = host.variables.get(variable) {

@@ -1,4 +1,5 @@
-//! What can be wrong with an inventory, each with its file, its line and what to do about it.
+//! The errors that an inventory can have. Each error includes its file, its line and advice on how
+//! to fix it.
 
 use crate::files::yaml::YamlFault;
 use crate::paxos::quorum::QuorumError;
@@ -10,9 +11,9 @@ use thiserror::Error;
 /// One mistake in an inventory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
-    /// In which file.
+    /// The file that contains the mistake.
     pub file: PathBuf,
-    /// On which line, from 1; 0 when it is about the whole file.
+    /// The line number, starting at 1. It is 0 for a problem with the whole file.
     pub line: u64,
     /// The kind of mistake.
     pub fault: Fault,
@@ -27,7 +28,7 @@ impl fmt::Display for Problem {
     }
 }
 
-/// The kinds of things that can be wrong.
+/// The kinds of mistake in an inventory.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[expect(missing_docs, reason = "the text of each error says what its fields are")]
 pub enum Fault {
@@ -40,60 +41,61 @@ pub enum Fault {
     /// A mapping has a duplicate key.
     #[error("\"{0}\" stands here a second time; remove one")]
     Twice(String),
-    /// A limit of size or nesting.
+    /// A size or nesting limit is exceeded.
     #[error("more than {max} {what}, which is the limit; split it up, or check it for a slip")]
     Limit {
-        /// What is counted, in the plural.
+        /// The name of the items that are limited, in the plural.
         what: &'static str,
         max: usize,
     },
     /// The inventory is encrypted.
     #[error("ansible-vault encrypted this file; run `ansible-vault view` and use its output")]
     EncryptedFile,
-    /// Something has the wrong shape.
+    /// A value has the wrong YAML type.
     #[error("{what} is {found}, but must be {wanted}; mend it")]
     Shape { what: String, found: &'static str, wanted: &'static str },
     /// A group may hold `hosts`, `children` and `vars` only.
     #[error("group {group} has {key:?}; a group holds hosts, children and vars, nothing else")]
     GroupKey { group: String, key: String },
-    /// A group is a child of itself.
+    /// The groups form a cycle.
     #[error("group {0} is its own descendant; take one of the children away")]
     GroupLoop(String),
-    /// A range of hosts makes no sense.
+    /// A host range is malformed.
     #[error("\"{0}\" is no range of hosts; write node[1:5] or node[a:e]")]
     Range(String),
-    /// More hosts than a cluster has.
+    /// The inventory has too many hosts.
     #[error("more than {0} hosts; check the ranges")]
     TooManyHosts(usize),
-    /// A variable that is spelled like ours and is not.
+    /// A variable name is misspelt, or starts with `paxos_` but is unknown.
     #[error("unknown variable {}; {}", name.escape_debug(), match nearest {
         Some(nearest) => format!("did you mean {nearest}?"),
         None => "paxos_* variables are listed in docs/reference/inventory.md".to_owned(),
     })]
     UnknownVariable { name: String, nearest: Option<String> },
-    /// A group that is spelled like ours and is not.
+    /// A group name is misspelt, or starts with `paxos_` but is unknown.
     #[error("unknown group {}; {}", name.escape_debug(), match nearest {
         Some(nearest) => format!("did you mean {nearest}?"),
         None => "the groups are paxos_proposers, paxos_acceptors, paxos_learners and paxos_clients"
             .to_owned(),
     })]
     UnknownGroup { name: String, nearest: Option<String> },
-    /// A key that cannot be given to nodes.
+    /// An entry of `paxos_people` is invalid.
     #[error("paxos_people: {name} is not usable: {reason}; mend it")]
     Person { name: String, reason: String },
-    /// A value that a variable cannot have.
+    /// A variable has an invalid value.
     #[error("{variable} is {value:?}, but must be {wanted}")]
     Value { variable: String, value: String, wanted: &'static str },
-    /// A value without effect, of a variable that the first release accepted with any value.
+    /// An invalid value is ignored. This is only a warning, because the first release accepted any
+    /// value for the variable.
     #[error("{variable} is {value:?}, which has no effect; write {wanted}")]
     NoEffect { variable: &'static str, value: String, wanted: &'static str },
-    /// A setting that is not usable, after the name of its variable.
+    /// A setting is invalid. The message starts with the name of the variable that contains it.
     #[error("{0}")]
     Setting(String),
-    /// A setting that follows from other parts of the inventory.
+    /// A setting cannot be set directly, because it is derived from other parts of the inventory.
     #[error("paxos_settings: {key} cannot be set here; use {instead}")]
     SetElsewhere { key: String, instead: &'static str },
-    /// A template, which only Ansible can fill in.
+    /// A value contains a Jinja template, which only Ansible can expand.
     #[error(
         "{variable} is the template {value:?}; templates are not filled in here, write the value"
     )]
@@ -101,90 +103,92 @@ pub enum Fault {
     /// A value that only Ansible can decrypt.
     #[error("{variable} is encrypted with ansible-vault, which is not read here; write the value")]
     Encrypted { variable: String },
-    /// A variable of Ansible's kubectl plugin that is left to kubectl's own file.
+    /// A variable of Ansible's kubectl plugin is unsupported, and belongs in a kubeconfig file
+    /// instead.
     #[error(
         "{variable} has no effect here; write what it says into a kubeconfig file, and name it \
          with ansible_kubectl_kubeconfig"
     )]
     NotInKubeconfig { variable: &'static str },
-    /// A value with a letter in another encoding.
+    /// A value contains a character that is not valid UTF-8.
     #[error("{variable} is {value:?}, with a letter that is not UTF-8; save the file as UTF-8")]
     LostLetter {
         variable: String,
-        /// The value, as far as it could be read.
+        /// The value, with replacement characters for the invalid bytes.
         value: String,
     },
-    /// An encrypted file where a variable is missing.
+    /// An encrypted file was skipped, and may define a variable that is missing.
     #[error(
         "ansible-vault encrypted this file, so it was passed over; \
          if it has {variable}, write that into a plain file"
     )]
     PassedOver { variable: &'static str },
-    /// A variable that a node cannot do without.
+    /// A required variable is missing.
     #[error("host {host} has no {variable}; {hint}")]
     Missing { host: String, variable: &'static str, hint: &'static str },
     /// No host belongs to any cluster.
     #[error("no host has paxos_cluster; set it under all: vars: and give each host a paxos_id")]
     NoNodes,
-    /// Nor does any, and a part of a group stands where groups should.
+    /// No nodes were found, and `hosts`, `vars` or `children` appears where a group name is
+    /// expected.
     #[error("\"{0}\" stands here as if it were a group; put it under all:")]
     NotInGroup(&'static str),
-    /// Hosts of several clusters in one inventory.
+    /// The inventory contains hosts of more than one cluster.
     #[error(
         "host {host} is in cluster {cluster}, but {other_host} is in {other}; \
          keep one inventory per cluster"
     )]
     SeveralClusters { host: String, cluster: String, other_host: String, other: String },
-    /// A name that cannot be part of a certificate's principal and of a path.
+    /// A node or cluster name is not usable in certificate principals and file paths.
     #[error(
         "\"{0}\" cannot name a {1}; use lower-case letters, digits, \"-\" and \".\", at most 63, \
          beginning with a letter or a digit"
     )]
     Name(String, &'static str),
-    /// Two nodes with one id.
+    /// Two nodes have the same ID.
     #[error("hosts {first} and {second} both have paxos_id {id}; give each an id of its own")]
     IdTwice { id: u64, first: String, second: String },
-    /// A proposer id outside 0 to 99.
+    /// A proposer ID is outside the range 0 to 99.
     #[error(
         "proposer id {id} of host {host} is above 99; \
          set paxos_proposer_id to a free one of 0 to 99"
     )]
     ProposerId { host: String, id: u64 },
-    /// Two proposers with one id.
+    /// Two proposers have the same proposer ID.
     #[error(
         "hosts {first} and {second} both have proposer id {id}; \
          set paxos_proposer_id of one to a free one of 0 to 99"
     )]
     ProposerIdTwice { id: u8, first: String, second: String },
-    /// Two nodes at one address and port.
+    /// Two nodes have the same address and port.
     #[error("hosts {first} and {second} both have the address {address}; set paxos_port of one")]
     AddressTwice { address: String, first: String, second: String },
-    /// Two nodes of this machine in one directory.
+    /// Two nodes on the same host use the same directory.
     #[error(
         "hosts {first} and {second} both use the directory {directory}; set paxos_data_dir of one"
     )]
     DirectoryTwice { directory: String, first: String, second: String },
-    /// Something that is the whole cluster's differs between hosts.
+    /// A cluster-wide variable has different values on different hosts.
     #[error("host {host} has another {variable} than {other_host}; set it once, under all: vars:")]
     Differs { host: String, variable: &'static str, other_host: String },
-    /// The quorum sizes do not hold.
+    /// The quorum sizes are invalid.
     #[error(
         "{0}; mend paxos_quorum_phase1 and paxos_quorum_phase2, or leave both out for majorities"
     )]
     Quorum(QuorumError),
-    /// A role that no host has.
+    /// No host has a required role.
     #[error("no host is {role}; put at least one into the group {group}")]
     NoRole {
-        /// With its article.
+        /// The role's name with its article, such as "an acceptor".
         role: &'static str,
         group: &'static str,
     },
 }
 
-/// Everything that is wrong with an inventory, in the order of the files.
+/// All problems found in an inventory, sorted by file and line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InventoryError {
-    /// At least one.
+    /// The problems. The list is never empty.
     pub problems: Vec<Problem>,
 }
 

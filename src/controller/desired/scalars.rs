@@ -1,8 +1,7 @@
-//! What a single value means: text as it is written, or a number or truth value as Ansible reads
-//! it.
+//! Converts YAML scalars to strings, numbers and booleans in the same way as Ansible.
 //!
-//! Ansible reads YAML 1.1, where a value without quotes can be more than it seems: `022` is 18 and
-//! `no` is false.
+//! Ansible uses YAML 1.1, which has surprising rules for unquoted values. For example, `022` is the
+//! octal number 18, and `no` is false.
 
 use super::yaml::{Form, Scalar};
 
@@ -16,17 +15,18 @@ enum Plain {
 }
 
 impl Scalar {
-    /// A whole number as Ansible reads it: `022` is 18, `'022'` is 22.
+    /// Converts the value to an integer as Ansible does. Unquoted `022` is 18, but quoted `'022'`
+    /// is 22.
     pub fn whole(&self) -> Option<i64> {
         match (self.form, plain(&self.text)) {
             (Form::Plain, Plain::Whole(number)) => Some(number),
-            // Python's int(), which drops what is behind the point.
+            // Truncate the fraction, like Python's `int()`.
             (Form::Plain, Plain::Fraction(number)) if number.abs() < 1e15 => Some(number as i64),
             _ => digits(self.text.trim(), 10),
         }
     }
 
-    /// Like [`Scalar::whole`], where Python takes true for 1 and false for 0.
+    /// Like [`Scalar::whole`], but also converts true to 1 and false to 0, as Python does.
     pub fn whole_or_truth(&self) -> Option<i64> {
         match (self.form, plain(&self.text)) {
             (Form::Plain, Plain::Truth(truth)) => Some(i64::from(truth)),
@@ -34,8 +34,11 @@ impl Scalar {
         }
     }
 
-    /// Text as Ansible hands it on: a number without quotes comes in its usual spelling. None for a
-    /// truth value, which is never meant where text belongs.
+    /// Converts the value to a string as Ansible does, which normalises unquoted numbers (`007`
+    /// becomes `7`).
+    ///
+    /// Returns `None` for an unquoted boolean, because that is always a mistake where a string is
+    /// expected.
     pub fn to_text(&self) -> Option<String> {
         match plain(&self.text) {
             _ if self.form != Form::Plain => Some(self.text.clone()),
@@ -46,7 +49,7 @@ impl Scalar {
         }
     }
 
-    /// A truth value, in all words that Ansible takes.
+    /// Converts the value to a boolean, accepting every spelling that Ansible accepts.
     pub fn truth(&self) -> Option<bool> {
         match self.text.trim().to_ascii_lowercase().as_str() {
             "true" | "yes" | "on" | "y" | "t" | "1" => Some(true),
@@ -55,8 +58,9 @@ impl Scalar {
         }
     }
 
-    /// One of our own numbers. Leading zeros mean nothing; `0x`, `0o`, `0b`, `1_000` and `7022.0`
-    /// are understood.
+    /// Parses the value of a numeric `paxos_*` variable. Unlike in YAML 1.1, a leading zero does
+    /// not mean octal. The prefixes `0x`, `0o` and `0b` are accepted, as are forms like `1_000` and
+    /// `7022.0`.
     pub fn count(&self) -> Option<u64> {
         let text = self.text.trim();
         let text = text.strip_prefix('+').unwrap_or(text);
@@ -122,7 +126,7 @@ fn plain(text: &str) -> Plain {
     }
 }
 
-/// `1:30` is 90.
+/// Parses a base-60 integer of YAML 1.1. For example, `1:30` is 90.
 fn sexagesimal(text: &str) -> Option<i64> {
     let mut parts = text.split(':');
     let mut number = digits(parts.next()?, 10)?;
@@ -134,7 +138,7 @@ fn sexagesimal(text: &str) -> Option<i64> {
     Some(number)
 }
 
-/// Digits with a point, and an exponent with its sign.
+/// Parses a YAML 1.1 float. The decimal point is required, and an exponent must have a sign.
 fn fraction(text: &str) -> Option<f64> {
     let (mantissa, exponent) = match text.split_once(['e', 'E']) {
         Some((mantissa, exponent)) => (mantissa, Some(exponent)),
@@ -158,7 +162,7 @@ mod tests {
         Scalar { text: text.to_owned(), form }
     }
 
-    /// Asked of PyYAML 6.
+    /// The expected values come from PyYAML 6.
     #[test]
     fn values_without_quotes_are_those_of_yaml_1_1() {
         for (text, expected) in [

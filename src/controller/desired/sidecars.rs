@@ -1,7 +1,8 @@
-//! The hosts of the group `paxos_sidecars`, and what the inventory says about their sidecars.
+//! Reads the sidecar settings of the hosts in the inventory group `paxos_sidecars`.
 //!
-//! The group and its variables begin with `paxos_`, which earlier releases refuse for unknown
-//! names. So no inventory of theirs gets a sidecar by accident.
+//! The names of the group and its variables start with `paxos_`, and earlier releases rejected
+//! unknown names with that prefix. So an inventory written for an earlier release cannot enable
+//! sidecars by accident.
 
 use super::Checker;
 use super::access::Access;
@@ -35,38 +36,39 @@ const SETTINGS: &str = "paxos_sidecar_settings";
 pub(super) const VARIABLES: [&str; 7] =
     [RIGHTS, ETCD_PORT, ETCD_AUTH, GROUP, HTTP, DIRECTORY, SETTINGS];
 
-/// A sidecar has no capabilities, so it cannot listen below this port.
+/// The lowest port that a sidecar can listen on, because it runs without Linux capabilities.
 pub(super) const PORT_MIN: u16 = 1024;
 
-/// Where the inventory wants a sidecar.
+/// A host that should run a sidecar.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SidecarHost {
     pub(crate) name: String,
     pub(crate) connection: Connection,
-    /// The directory with all its files, where it is installed without root.
+    /// The directory for all of the sidecar's files, or `None` for a system-wide installation.
     pub(crate) directory: Option<PathBuf>,
     /// The executable to install instead of the cluster's.
     pub(crate) binary: Option<PathBuf>,
     pub(crate) groups: BTreeSet<String>,
 }
 
-/// One sidecar as the inventory wants it.
+/// The desired configuration of one sidecar.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SidecarSpec {
     pub(crate) host: SidecarHost,
     pub(crate) rights: Rights,
-    /// Whether the ports of etcd's API need no token.
+    /// Whether clients may use the etcd ports without a token.
     pub(crate) is_open: bool,
     pub(crate) etcd: EtcdPort,
-    /// The Unix group that may use the sockets and read the token, if not the sidecar's own.
+    /// The Unix group that may use the sockets and read the token. `None` selects the sidecar's own
+    /// group.
     pub(crate) unix_group: Option<String>,
-    /// Where it serves health and metrics.
+    /// The address for health checks and metrics over HTTP.
     pub(crate) http: Option<SocketAddr>,
-    /// The settings that have no variable of their own, by key.
+    /// Additional settings from `paxos_sidecar_settings`, by key.
     pub(crate) settings: BTreeMap<String, String>,
 }
 
-/// The name in the certificate of a host's sidecar.
+/// Returns the identity used in the certificate of the sidecar on `host`.
 pub(crate) fn key_name(host: &str) -> String {
     format!("sidecar@{host}")
 }
@@ -129,7 +131,8 @@ impl Checker {
         Some(SidecarSpec { host, rights, is_open, etcd, unix_group, http, settings })
     }
 
-    /// The names of the host and the cluster become part of paths and of a certificate.
+    /// Checks that the host name and the cluster name are usable in file paths and in a
+    /// certificate.
     fn must_be_nameable(&mut self, host: &Host, cluster: &str) {
         let here = (self.file.clone(), host.line);
         if !is_node_name(&host.name) || !is_person_name(&key_name(&host.name)) {
@@ -144,7 +147,7 @@ impl Checker {
         self.parsed(host, "paxos_cluster", wanted, |text| (text == cluster).then_some(()));
     }
 
-    /// None where root installs the sidecar.
+    /// Returns the sidecar's directory, or `None` for a system-wide installation.
     fn sidecar_directory(
         &mut self,
         host: &Host,
@@ -178,11 +181,13 @@ impl Checker {
                 return None;
             }
         };
-        // A folder of its own, so that no file of the user or of a node is ever replaced.
+        // Use a dedicated subdirectory, so that the sidecar never overwrites files of the user or
+        // of a node.
         Some(base.join(cluster).join(key_name(&host.name)))
     }
 
-    /// The value of a variable, if it is set and `parse` accepts it.
+    /// Parses a variable, if it is set. If `parse` fails, records a problem that describes the
+    /// expected value as `wanted`.
     pub(super) fn parsed<T>(
         &mut self,
         host: &Host,
@@ -199,7 +204,7 @@ impl Checker {
     }
 }
 
-/// Whether useradd and systemd both accept this name.
+/// Returns whether both `useradd` and systemd accept this name.
 fn is_unix_name(text: &str) -> bool {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-');
     text.len() < 32
@@ -207,7 +212,7 @@ fn is_unix_name(text: &str) -> bool {
         && text.chars().all(is_plain)
 }
 
-/// The inner none is `off`.
+/// Parses `paxos_sidecar_http`. Returns `Some(None)` for `off`, and `None` for an invalid value.
 fn http_address(text: &str) -> Option<Option<SocketAddr>> {
     if text == "off" {
         return Some(None);
@@ -217,7 +222,8 @@ fn http_address(text: &str) -> Option<Option<SocketAddr>> {
     (address.port() >= PORT_MIN).then_some(Some(address))
 }
 
-/// Judges them as the sidecar will. An error has its line.
+/// Validates `paxos_sidecar_settings` in the same way as the sidecar will. An error includes its
+/// line number.
 fn further_settings(value: &Value, line: u64) -> Result<BTreeMap<String, String>, (u64, Fault)> {
     let wrong = |line, what: &str| (line, Fault::Setting(format!("{SETTINGS}: {what}")));
     let entries = match (for_ansible(SETTINGS, line, value), value) {
@@ -243,12 +249,12 @@ fn further_settings(value: &Value, line: u64) -> Result<BTreeMap<String, String>
     Ok(settings)
 }
 
-/// What to set instead of a setting that follows from other variables.
+/// If the setting `key` is derived from an inventory variable, returns the variable to set instead.
 fn set_elsewhere(key: &str) -> Option<&'static str> {
     match key {
         "ssh_config" | "socket" | "api_socket" | "etcd_socket" => Some(DIRECTORY),
         "http" => Some(HTTP),
-        // A limit has no variable.
+        // The `etcd_*_max` limits have no inventory variable, so they may be set directly.
         _ if key.starts_with("etcd_") && !key.ends_with("_max") => {
             Some("the variables paxos_sidecar_etcd_*")
         }

@@ -1,4 +1,4 @@
-//! Node settings that an inventory gives in the form of a node's own file:
+//! Reads `paxos_settings`, which holds node settings in the same format as a node's settings file:
 //!
 //! ```yaml
 //! all:
@@ -8,8 +8,8 @@
 //!       log_level: debug
 //! ```
 //!
-//! They are judged by the definitions of the settings. What the inventory says elsewhere is refused
-//! here, so that nothing can be given twice.
+//! The values are validated with the node's own setting definitions. Settings that are derived from
+//! other inventory variables are rejected here, so that they cannot be defined twice.
 
 use super::groups::{Host, Setting};
 use super::problem::Fault;
@@ -27,21 +27,24 @@ pub(super) const SETTINGS: &str = "paxos_settings";
 pub(super) const QUOTAS: &str = "paxos_quotas";
 pub(super) const LIMITS: &str = "paxos_limits";
 
-/// The settings that are mappings, each with the variable that may give it instead.
+/// The settings whose values are mappings, each paired with an inventory variable that can set it
+/// instead.
 const MAPPINGS: [(&str, &str); 2] = [("quotas", QUOTAS), ("limits", LIMITS)];
 
-/// A setting that has a variable of its own as well.
+/// A setting that can also be set with the variable `paxos_connections_max`.
 const CONNECTIONS: &str = "connections_max";
 
-/// A setting and its variable. It is written only where it is true.
+/// The `dials_out` setting and its inventory variable. The setting is written only if it is true.
 pub(super) const DIALS_OUT: (&str, &str) = ("dials_out", "paxos_dials_out");
 
-/// Where nodes are, and the settings that need it.
+/// The setting that lists every node's zone. The features enabled by `AUTOPILOT` and `LEADER_ZONE`
+/// need it.
 const ZONES: &str = "autopilot.zones";
 const AUTOPILOT: &str = "autopilot.mode";
 const LEADER_ZONE: &str = "leader.zone";
 
-/// Settings that are derived from the rest of the inventory, and what to set instead.
+/// Settings that are derived from the rest of the inventory, each paired with the variable to set
+/// instead.
 const ELSEWHERE: [(&str, &str); 11] = [
     ("cluster", "paxos_cluster"),
     ("node", "the host's name"),
@@ -56,10 +59,11 @@ const ELSEWHERE: [(&str, &str); 11] = [
     ("quorum", "paxos_quorum_phase1 and paxos_quorum_phase2"),
 ];
 
-/// Settings by key, such as `election_timeout.min`, with their values as a file has them.
+/// Maps setting keys, such as `election_timeout.min`, to their values as written in a settings
+/// file.
 pub type Tuning = BTreeMap<&'static str, String>;
 
-/// Puts settings into the tree of a settings file, each into its sections.
+/// Inserts the settings into `tree`, turning dotted keys into nested mappings.
 pub fn put(tuning: &Tuning, tree: &mut serde_json::Value) {
     for (key, text) in tuning {
         let place = key.split('.').fold(&mut *tree, |place, part| &mut place[part]);
@@ -69,18 +73,20 @@ pub fn put(tuning: &Tuning, tree: &mut serde_json::Value) {
             *place = mapping;
             continue;
         }
-        // Numbers go without quotes, as people write them.
+        // Store integers as numbers, so that they are written without quotes.
         *place = text.parse::<u64>().map_or_else(|_| json!(text), |number| json!(number));
     }
 }
 
-/// A node's zone as a list of zones can hold it.
+/// Returns a node's zone, with commas replaced so that it can appear in a comma-separated list.
 fn zone_of(node: &NodeSpec) -> Option<String> {
     Some(node.zone.as_ref()?.replace(',', " ").trim().to_owned()).filter(|zone| !zone.is_empty())
 }
 
-/// Tells the nodes with an autopilot or a preferred zone where all nodes are. Others do not need
-/// it, and may run programs that do not know the setting.
+/// Adds the list of all nodes' zones to the settings of each node that sets `autopilot.mode` or
+/// `leader.zone`.
+///
+/// Other nodes do not need the list, and may run older versions that would reject the setting.
 pub(super) fn add_zones(nodes: &mut [NodeSpec]) {
     let zone = |node: &NodeSpec| Some(format!("{}={}", node.name, zone_of(node)?));
     let zones: Vec<String> = nodes.iter().filter_map(zone).collect();
@@ -96,8 +102,9 @@ pub(super) fn add_zones(nodes: &mut [NodeSpec]) {
 }
 
 impl Checker {
-    /// All proposers must prefer one zone, or the leader would move back and forth. `nodes` are in
-    /// the order of `hosts`.
+    /// Checks that `leader.zone` is the zone of a proposer, and is the same for all proposers. If
+    /// they disagreed, leadership would move back and forth. `nodes` must be in the same order as
+    /// `hosts`.
     pub(super) fn leader_zones(&mut self, hosts: &[&Host], nodes: &[NodeSpec]) {
         let proposers = || nodes.iter().filter(|node| node.proposer.is_some());
         let zones: BTreeSet<String> = proposers().filter_map(zone_of).collect();
@@ -120,7 +127,7 @@ impl Checker {
         }
     }
 
-    /// The settings that a host is given, and its limit of connections, which is not among them.
+    /// Returns a host's node settings and, separately, its `connections_max` limit.
     pub(super) fn tuning(&mut self, host: &Host) -> (Tuning, Option<u64>) {
         let mut tuning = self.settings(host);
         self.add_mappings(host, &mut tuning);
@@ -172,7 +179,7 @@ impl Checker {
         let Setting { file, line, value } = &**setting;
         let entries = match value {
             Value::Map(entries) => entries,
-            // All of its lines are comments.
+            // The value is null if all its entries are commented out.
             Value::Null => return Tuning::new(),
             other => {
                 let shape = Fault::Shape {
@@ -216,7 +223,8 @@ impl Checker {
     }
 }
 
-/// The first value in there that only Ansible can fill in or decrypt, with its line.
+/// Searches `value` recursively for a template or an encrypted value, which only Ansible can
+/// evaluate. Returns the line and the error for the first match.
 pub(super) fn for_ansible(name: &str, line: u64, value: &Value) -> Option<(u64, Fault)> {
     match value {
         Value::Null => None,

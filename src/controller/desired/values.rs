@@ -1,7 +1,8 @@
-//! Values of variables, read for their use and refused with their line where they do not fit.
+//! Reads inventory variables as typed values, and reports invalid values with their line numbers.
 //!
-//! A value that only Ansible can fill in or decrypt is refused where it is used, and does no harm
-//! elsewhere: with a default in its place, another host might be reached.
+//! Jinja templates and `ansible-vault` values cannot be evaluated here. They are harmless in
+//! variables that the controller does not read. In the other variables they are an error, because
+//! falling back to a default could select the wrong host.
 
 use super::Checker;
 use super::groups::{Host, Setting, VAULT_MARK};
@@ -11,25 +12,25 @@ use crate::files::home_path;
 use std::ops::RangeInclusive;
 use std::path::{Component, PathBuf};
 
-/// A file and a line in it.
+/// A source location: a file and a line number.
 pub(super) type At = (PathBuf, u64);
 
-/// The replacement for a character that the file's encoding lacks.
+/// The Unicode replacement character, which marks bytes that could not be decoded.
 const LOST_LETTER: char = '\u{fffd}';
 
-/// How Jinja's expressions, statements and comments begin.
+/// The opening delimiters of Jinja expressions, statements and comments.
 const TEMPLATE_MARKS: [&str; 3] = ["{{", "{%", "{#"];
 
-/// A value of one of Ansible's variables.
+/// The value of an Ansible option, with its source location.
 pub(super) struct Given {
-    /// The name under which it was given.
+    /// The variable that set the option. An option can have several variable names.
     pub(super) name: &'static str,
     pub(super) scalar: Scalar,
     pub(super) at: At,
 }
 
 impl Checker {
-    /// A single value of one of our variables, as it is written.
+    /// Returns a scalar `paxos_*` variable exactly as written, with its location.
     pub(super) fn text(&mut self, host: &Host, variable: &str) -> Option<(String, At)> {
         self.single(host, variable).map(|(scalar, at)| (scalar.text, at))
     }
@@ -51,8 +52,10 @@ impl Checker {
         }
     }
 
-    /// The value of an option of Ansible that has several names: the last of them that is set
-    /// counts, wherever the others are set. Nothing and empty text leave the option unset.
+    /// Returns the value of an Ansible option that has several variable names.
+    ///
+    /// The last entry of `names` that is set takes precedence, regardless of where each variable is
+    /// defined. Null and the empty string count as unset.
     pub(super) fn option(&mut self, host: &Host, names: &[&'static str]) -> Option<Given> {
         let is_set = |name: &&&'static str| {
             host.variables.get(**name).is_some_and(|setting| match &setting.value {
@@ -66,7 +69,7 @@ impl Checker {
         Some(Given { name, scalar, at })
     }
 
-    /// Like [`Checker::option`], for text.
+    /// Like [`Checker::option`], but converts the value to a string.
     pub(super) fn text_option(
         &mut self,
         host: &Host,
@@ -83,8 +86,8 @@ impl Checker {
         }
     }
 
-    /// An absolute path, or one in the home directory, `~/…`. That is resolved for a path on this
-    /// machine, and left to the host for a path there.
+    /// Reads a path, which must be absolute or start with `~/`. If `is_here` is true, the path is
+    /// local and `~` is expanded now. Otherwise the remote host expands it later.
     pub(super) fn path(
         &mut self,
         host: &Host,
@@ -108,7 +111,8 @@ impl Checker {
         self.problem(at, Fault::Value { variable: variable.to_owned(), value, wanted });
     }
 
-    /// A single value that can be used as it stands.
+    /// Returns a variable's scalar value. Records a problem if the value is not a scalar or cannot
+    /// be used literally.
     pub(super) fn single(&mut self, host: &Host, variable: &str) -> Option<(Scalar, At)> {
         let Setting { file, line, value } = &**host.variables.get(variable)?;
         let at = (file.clone(), *line);
@@ -126,7 +130,8 @@ impl Checker {
     }
 }
 
-/// Why a value cannot be used by any program but Ansible, or by none.
+/// Returns an error if the value is encrypted, contains a template, or has bytes that could not be
+/// decoded.
 pub(super) fn unusable(variable: &str, scalar: &Scalar) -> Option<Fault> {
     let (variable, value) = (variable.to_owned(), scalar.text.clone());
     if scalar.form == Form::Vault || value.starts_with(VAULT_MARK) {

@@ -1,18 +1,23 @@
-//! The controller: turns an inventory into a running cluster, and operates it.
+//! The controller (`paxos-ctl`), which deploys a cluster from an inventory and operates it.
 //!
-//! Six layers, from the bottom up. Each imports only those before it, as `tests/tidy.rs` checks.
+//! It has six layers, listed from the bottom up. Each layer imports only from earlier layers, which
+//! `tests/tidy.rs` enforces.
 //!
-//! 1. [`host`]: the one protocol and agent for the machines of nodes and sidecars.
-//! 2. [`desired`]: the inventory, read once and complete. Beside it [`keys`]: the directory of CAs
-//!    and certificates.
-//! 3. [`facts`]: all that is read from hosts, nodes and the controller's records.
-//! 4. [`plan`]: a pure function of those two. Its steps carry what they install.
-//! 5. [`apply`]: all that changes hosts. It cannot name the inventory.
-//! 6. [`tools`]: status, check, verify, bench and backup.
+//! 1. [`host`] performs operations on the machines that run nodes and sidecars.
+//! 2. [`desired`] parses and validates the whole inventory once. [`keys`], in the same layer,
+//!    manages the directory of CAs and certificates.
+//! 3. [`facts`] reads the current state from the hosts, the nodes and the controller's records.
+//! 4. [`plan`] computes the steps as a pure function of the desired and the current state. Each
+//!    step contains the data that it installs.
+//! 5. [`apply`] makes all changes to hosts. It has no access to the full inventory.
+//! 6. [`tools`] implements `status`, `check`, `verify`, `bench` and `backup`.
 //!
-//! What must hold: gathering facts changes nothing; a cluster is formed only once; a node that the
-//! inventory omits is removed only if an operator names it; processes and files that belong to
-//! others are never touched.
+//! Invariants:
+//!
+//! * Gathering facts changes nothing.
+//! * A cluster is initialised only once.
+//! * A node that is missing from the inventory is removed only at the operator's explicit request.
+//! * Processes and files that do not belong to the cluster are never touched.
 
 pub(crate) mod apply;
 pub(crate) mod desired;

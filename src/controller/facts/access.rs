@@ -1,4 +1,5 @@
-//! Who may do what at a node: the lists on its host, and the numbers of that host's accounts.
+//! Reads the access lists installed on a node's host, and resolves that host's users and groups to
+//! numeric IDs.
 
 use super::state::{ClusterState, STATE};
 use crate::controller::desired::PlainKey;
@@ -15,7 +16,7 @@ use crate::transport::pki::logins::{ACCOUNTS, USER_CAS};
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// The texts of a node's files of these names. A missing file is an empty list.
+/// The contents of a node's three access list files. A missing file is treated as an empty list.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Lists {
     pub people: String,
@@ -23,7 +24,8 @@ pub(crate) struct Lists {
     pub user_cas: String,
 }
 
-/// Accounts and groups by their numbers, under their names.
+/// Maps each user or group, identified by name, to the same user or group identified by its UID or
+/// GID.
 pub(crate) type Numbers = BTreeMap<Who, Who>;
 
 impl Lists {
@@ -32,15 +34,17 @@ impl Lists {
         Lists { people: text(PEOPLE), accounts: text(ACCOUNTS), user_cas: text(USER_CAS) }
     }
 
-    /// The entries of the list of accounts, with their rights.
+    /// Returns the entries of the accounts list, each with its permissions.
     pub fn accounts(&self) -> impl Iterator<Item = (Who, &str)> {
         let lines = self.accounts.lines().filter_map(|line| line.trim().rsplit_once(' '));
         lines.filter_map(|(who, rights)| Some((Who::parse(who)?, rights)))
     }
 }
 
-/// Looks up the numbers of the `named` accounts on a host, and the names of the `numbered` ones.
-/// None if it has no program that can.
+/// Resolves the `named` accounts to numeric IDs, and the `numbered` accounts to names, on a host.
+///
+/// Returns `None` if names must be resolved but the host's `paxos` binary is missing or too old to
+/// do so.
 pub(crate) fn look_up(
     host: &dyn Host,
     paths: &NodePaths,
@@ -51,7 +55,8 @@ pub(crate) fn look_up(
     if named.is_empty() && numbered.is_empty() {
         return Ok(Some(numbers));
     }
-    // Every host knows root, which stands for all here. An agent that does not is too old.
+    // Also look up UID 0, using `Who::All` as a placeholder. That lookup succeeds on every host, so
+    // a missing result means that the host's binary does not support lookups.
     let asked = numbered.iter().map(|who| (names::NAME_OF, who));
     let asked = asked.chain(named.iter().chain([&Who::All]).map(|who| (names::NUMBER_OF, who)));
     let files = Vec::from_iter(asked.clone().map(|(question, who)| match who {
@@ -72,8 +77,8 @@ pub(crate) fn look_up(
 }
 
 impl ClusterKeys {
-    /// The trust of a node with these keys, whose members are those of the cluster in
-    /// `state_dir`.
+    /// Builds the `Trust` that a node would use to authenticate logins, from these keys, the public
+    /// keys in `people`, and the members recorded in `state_dir`.
     pub fn trust(&self, state_dir: &Path, people: &[PlainKey]) -> Result<Trust, KeysError> {
         let state = ClusterState::load(state_dir, &self.bundle.cluster);
         let state = state

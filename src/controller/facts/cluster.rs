@@ -1,4 +1,5 @@
-//! Where a cluster and its keys are: what all commands work with.
+//! The context that all controller commands share: the cluster's topology, its keys directory and
+//! the connections to its hosts.
 
 use super::observe::client::{Contact, NodeClient};
 use super::state::{Backup, ClusterState};
@@ -14,37 +15,39 @@ use crate::wire::error::{Code, Failure};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// The machines of a cluster, and the means to work on them.
+/// A handle for operating on a cluster's machines.
 pub(crate) struct Cluster {
     pub topology: Topology,
 
     /// The inventory's path, for the commands that messages suggest.
     pub file: PathBuf,
-    /// The absolute path of its keys and the controller's state.
+    /// The absolute path of the directory that holds the cluster's keys and the controller's state.
     pub keys_dir: PathBuf,
-    /// The executable that nodes get unless the inventory names another.
+    /// The controller's own executable, which is installed on nodes by default.
     pub tool: PathBuf,
-    /// An executable for all nodes, whatever the inventory or an upgrade says.
+    /// An executable to install on all nodes. It overrides both the inventory and the last upgrade.
     pub binary: Option<PathBuf>,
     /// The backup to form the cluster from, if any.
     pub backup: Option<Backup>,
-    /// Where its nodes run.
+    /// The interface to the machines that run the nodes.
     pub host: Arc<dyn Host>,
-    /// Asks for the passphrase of a CA's key.
+    /// Prompts for the passphrase of a CA's private key.
     pub ask: AskPassphrase,
 }
 
-/// Called with each step before it begins. An error means that the step must not begin, because the
-/// user wants the run to stop: it is handed on as it is.
+/// A callback that receives the description of each step before the step starts.
+///
+/// An error means that the user has interrupted the command. The caller must then skip the step and
+/// return the error unchanged.
 pub type Say<'a> = &'a mut dyn FnMut(&str) -> Result<(), Failure>;
 
 impl Cluster {
-    /// The names of the inventory's nodes.
+    /// Returns the names of the inventory's nodes.
     pub fn node_names(&self) -> Vec<String> {
         self.topology.nodes.iter().map(|node| node.name.clone()).collect()
     }
 
-    /// A node of the inventory, which must have it.
+    /// Returns the node called `name`, or an error if it is not in the inventory.
     pub(crate) fn known_node(&self, name: &str) -> Result<&NodeSpec, Failure> {
         self.topology.node(name).ok_or_else(|| self.unknown_node(name))
     }
@@ -55,7 +58,7 @@ impl Cluster {
         Failure::new(Code::NotFound, message, hint)
     }
 
-    /// The named nodes, or all of them.
+    /// Returns the nodes listed in `names`, or all nodes if `names` is empty.
     pub(crate) fn named_nodes(&self, names: &[String]) -> Result<Vec<&NodeSpec>, Failure> {
         if names.is_empty() {
             return Ok(self.topology.nodes.iter().collect());
@@ -63,7 +66,7 @@ impl Cluster {
         names.iter().map(|name| self.known_node(name)).collect()
     }
 
-    /// How OpenSSH reaches the nodes.
+    /// Returns each node's connection parameters for a generated `ssh_config`.
     pub fn ssh_targets(&self) -> Vec<SshTarget> {
         let target = |node: &NodeSpec| SshTarget {
             name: node.name.clone(),
@@ -74,7 +77,8 @@ impl Cluster {
         self.topology.nodes.iter().map(target).collect()
     }
 
-    /// Makes these targets reach pods by their addresses, for clients inside Kubernetes.
+    /// Removes the `kubectl` proxy command from targets that are pods, so that clients inside
+    /// Kubernetes connect directly.
     pub fn without_kubectl(&self, targets: &mut [SshTarget]) {
         for target in targets {
             let node = self.topology.node(&target.name);
@@ -84,27 +88,29 @@ impl Cluster {
         }
     }
 
-    /// The cluster's keys, if they were made.
+    /// Opens the cluster's keys. Returns `None` if they have not been created yet.
     pub(crate) fn open_keys(&self) -> Result<Option<ClusterKeys>, Failure> {
         Ok(ClusterKeys::open(&self.keys_dir, &self.topology.cluster)?)
     }
 
-    /// The cluster's keys, which must have been made.
+    /// Opens the cluster's keys. Fails if they have not been created yet.
     pub(crate) fn existing_keys(&self) -> Result<ClusterKeys, Failure> {
         Ok(ClusterKeys::open_existing(&self.keys_dir, &self.topology.cluster)?)
     }
 
-    /// The cluster's keys, held against other controllers; made if there are none.
+    /// Opens the cluster's keys, creating them if necessary, and locks them against other
+    /// controllers.
     pub(crate) fn open_or_make_keys(&self) -> Result<Issuer, Failure> {
         Ok(Issuer::open_or_init(&self.keys_dir, &self.topology.cluster, self.ask)?)
     }
 
-    /// What the controller remembers of the cluster; none if it was never formed from here.
+    /// Loads the controller's saved state. Returns `None` if no cluster has been deployed with this
+    /// keys directory.
     pub(crate) fn state(&self) -> Result<Option<ClusterState>, Failure> {
         Ok(ClusterState::load(&self.keys_dir, &self.topology.cluster)?)
     }
 
-    /// Like [`Cluster::state`], but fails if the cluster was not formed.
+    /// Like [`Cluster::state`], but fails if the cluster has not been deployed.
     pub(crate) fn formed(&self) -> Result<ClusterState, Failure> {
         self.state()?.ok_or_else(|| {
             let message = format!("cluster {} was never deployed from here", self.topology.cluster);
@@ -112,8 +118,10 @@ impl Cluster {
         })
     }
 
-    /// The source of a node's executable: this command's argument, else the inventory's, else the
-    /// program of the last upgrade, else this program.
+    /// Returns the local path of the executable to install on a node.
+    ///
+    /// In order of precedence, this is the command-line argument, the inventory's `paxos_binary`,
+    /// the binary of the last upgrade, or the controller's own binary.
     pub(crate) fn executable(&self, state: Option<&ClusterState>, node: &NodeSpec) -> PathBuf {
         let upgraded = state.and_then(|state| state.program.as_ref());
         let upgraded = upgraded.map(|program| program.path(&self.keys_dir));
@@ -121,21 +129,22 @@ impl Cluster {
         given.or(upgraded).unwrap_or_else(|| self.tool.clone())
     }
 
-    /// The state of a node's host, without file contents.
+    /// Returns the state of a node's host, without file contents.
     pub(crate) fn look_at(&self, node: &NodeSpec) -> Result<HostState, HostError> {
         self.host.find(&NodePaths::of(node), &Wanted { executable: None, files: &[] })
     }
 
-    /// Whether its process is there, be it that it waits for its keys.
+    /// Returns whether the node's process exists, even if it is still waiting for its keys.
     pub(crate) fn runs(&self, node: &NodeSpec) -> Result<bool, Failure> {
         let found = self.look_at(node)?;
         Ok(found.running.or(found.waiting).is_some())
     }
 
-    /// How the inventory's nodes are reached. A node whose address is about to change is also tried
-    /// at its old one.
+    /// Returns the connection details of the inventory's nodes. If the inventory changes a node's
+    /// address, both the new and the old address are included.
     pub(crate) fn contacts(&self) -> Vec<Contact> {
-        // The first contact of such a node takes a login.
+        // For a `dials_out` node, the first `Contact::of` logs in to test port forwarding. Run
+        // those tests in parallel now; the results are cached.
         let marked = Vec::from_iter(self.topology.nodes.iter().filter(|node| node.dials_out()));
         in_parallel(&marked, |node| Contact::of(node));
         let mut contacts: Vec<Contact> = self.topology.nodes.iter().map(Contact::of).collect();
@@ -150,8 +159,10 @@ impl Cluster {
         contacts
     }
 
-    /// A client for the nodes. The way to a node may lead over the connection to its host, so these
-    /// connections are made first; a host that cannot be reached is noticed when its node is asked.
+    /// Returns a client for querying the nodes.
+    ///
+    /// This first connects to the SSH hosts, because a connection to a node may be tunnelled
+    /// through its host. An unreachable host is reported later, when its node is queried.
     pub(crate) fn node_client(&self) -> Result<NodeClient, Failure> {
         let nodes = self.topology.nodes.iter();
         let far: Vec<&NodeSpec> = nodes.filter(|node| node.connection.login().is_some()).collect();

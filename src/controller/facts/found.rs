@@ -1,4 +1,8 @@
-//! The input of a plan: the files and processes on the hosts, and the controller's state.
+//! The observed state of a cluster, which the planner compares with the inventory. It covers the
+//! files and processes on the hosts, the nodes' status reports, and the controller's saved state.
+//!
+//! A *genesis* file holds the initial cluster configuration, from which a new node initialises its
+//! log. A *trust bundle* holds the CA keys and revocations, and is versioned by an epoch.
 
 use super::access::{Lists, Numbers};
 use super::observe::membership::Membership;
@@ -14,56 +18,63 @@ use crate::wire::build::SNAPSHOTS_VERSION;
 use crate::wire::error::Failure;
 use std::collections::BTreeMap;
 
-/// What was found on a node's host.
+/// The observed state of one node and its host.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct NodeFacts {
     pub log: bool,
-    /// Whether it has a genesis that it has not consumed yet.
+    /// Whether the node has a genesis file that it has not consumed yet.
     pub genesis_waiting: bool,
-    /// Its process, if it runs.
+    /// The node's pid, if it is running.
     pub running: Option<u32>,
-    /// Whether its process is there and waits for keys and genesis, and then goes on by itself.
+    /// Whether the node's process is waiting for its keys and genesis file. It continues
+    /// automatically once they are installed.
     pub waits: bool,
-    /// The copy of the executable.
+    /// How the node's executable compares with the desired executable.
     pub executable: FileState,
-    /// The version of its program, if it answers.
+    /// The version that the node reports, if it responds.
     pub version: Option<String>,
     pub settings: FileState,
-    /// The settings that it is to have, as far as its program knows them.
+    /// The desired contents of the settings file, limited to the settings that the node's version
+    /// supports.
     pub settings_text: String,
-    /// Whether it can reload its new settings: no value changes that needs a restart.
+    /// Whether the settings have changed, and the node can reload all the changes without a
+    /// restart.
     pub settings_reload: bool,
-    /// Whether some settings have to wait, because a program that does not know them may read them.
+    /// Whether some settings are deferred because the node's current or next binary may not support
+    /// them.
     pub settings_wait: bool,
-    /// Its keys and certificates.
+    /// How the node's installed keys and certificates compare with the desired files.
     pub keys: FileState,
-    /// Whether it needs new certificates.
+    /// Whether the node needs new certificates.
     pub uncertified: bool,
-    /// Its lists of who may do what.
+    /// The access lists installed on the node.
     pub lists: Lists,
-    /// The numbers of the accounts that are listed or wanted; none if its host cannot look them up.
+    /// The UIDs and GIDs of the accounts in the installed and the desired access lists. `None` if
+    /// the host cannot look them up.
     pub accounts: Option<Result<Numbers, Failure>>,
-    /// Why its new address has no IP address here, although the controller has to dial it.
+    /// The lookup error, if the controller must connect to the node's new address but cannot
+    /// resolve it.
     pub unresolved: Option<String>,
-    /// Whether it runs with an older bundle than the newest.
+    /// Whether the running node has not activated the newest trust bundle.
     pub behind: bool,
-    /// Whether its key is revoked.
+    /// Whether the node's key is revoked.
     pub revoked: bool,
-    /// The epoch of a bundle on its host that is newer than ours, or another one of the same.
+    /// Set if the host's trust bundle has a higher epoch than the controller's, or has the same
+    /// epoch but different contents.
     pub newer_bundle: Option<Newer>,
-    /// Why the executable that it would get cannot run in this cluster.
+    /// The reason, if any, why the desired executable is incompatible with this cluster.
     pub unfit: Option<String>,
-    /// Addresses that it needs and that other processes have.
+    /// The node's listen addresses that other processes are using.
     pub held: Vec<PortHolder>,
-    /// Addresses that it is to move to and that its host does not have.
+    /// The node's new listen addresses that its host does not have.
     pub missing_addresses: Vec<String>,
-    /// Whether its settings file has changes that need a restart.
+    /// Whether the installed settings file has changes that take effect only after a restart.
     pub settings_outdated: bool,
-    /// Whether it uses older keys than those installed.
+    /// Whether the running node has not loaded the installed keys yet.
     pub keys_outdated: bool,
-    /// The other node whose settings are in its directory, if any.
+    /// The name of a different node whose settings were found in this node's directory.
     pub occupant: Option<String>,
-    /// Why nothing is known of it, and what to do, when its host could not be looked at.
+    /// The error message and a hint, if the host could not be inspected.
     pub out_of_reach: Option<(String, String)>,
 }
 
@@ -84,24 +95,26 @@ impl From<&HostState> for NodeFacts {
 }
 
 impl NodeFacts {
-    /// Whether it needs another program, or other settings that it cannot reload.
+    /// Returns whether the running node must restart to use a new binary or new settings.
     pub(crate) fn needs_restart(&self) -> bool {
         let has_settings = self.settings == FileState::Same || self.settings_reload;
         let is_same = self.executable == FileState::Same && has_settings;
         self.running.is_some() && (!is_same || self.settings_outdated)
     }
 
-    /// Whether it has to be restarted with other settings if its address changes.
+    /// Returns whether the running node's settings are changing, so that a change of its address
+    /// would involve a restart.
     pub(crate) fn restarts_to_move(&self) -> bool {
         self.running.is_some() && self.settings != FileState::Same
     }
 
-    /// Whether it needs other settings, and can reload them.
+    /// Returns whether the running node needs new settings and can apply them without a restart.
     pub(crate) fn needs_settings(&self) -> bool {
         self.running.is_some() && self.settings != FileState::Same && !self.needs_restart()
     }
 
-    /// Whether it only needs to reload its keys.
+    /// Returns whether the running node must reload its keys or access lists, and will not be
+    /// restarted anyway.
     pub(crate) fn needs_reload(&self, has_new_lists: bool) -> bool {
         let is_behind = self.keys != FileState::Same || self.keys_outdated || self.behind;
         self.running.is_some() && (is_behind || has_new_lists) && !self.needs_restart()
@@ -111,26 +124,27 @@ impl NodeFacts {
 /// Destructive changes, which an operator must request explicitly.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct MemberOptions {
-    /// Members to remove. The inventory no longer names them.
+    /// The members to remove. They are no longer listed in the inventory.
     pub remove: Vec<String>,
-    /// Whether their data is deleted.
+    /// Whether to delete the data of the removed members.
     pub purge: bool,
-    /// Nodes that lost their log and start again with an empty one.
+    /// The nodes that have lost their log and should rejoin with an empty log.
     pub replace: Vec<String>,
-    /// Whether this continues an earlier run, which may have done some of it.
+    /// Whether this command resumes an earlier run, which may already have made some of these
+    /// changes.
     pub is_resumed: bool,
 }
 
-/// Everything that a plan is made of.
+/// All the observed state that the planner needs.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Facts {
-    /// What the controller remembers, if it formed the cluster.
+    /// The controller's saved state, if the cluster has been deployed.
     pub state: Option<ClusterState>,
-    /// Whether the cluster's keys are there.
+    /// Whether the cluster's keys exist.
     pub keys: bool,
-    /// Whether the operator's certificate is there and has time left.
+    /// Whether the operator's certificate exists and does not need renewal.
     pub operator: bool,
-    /// By name, for each node of the inventory.
+    /// The state of each node in the inventory, by name.
     pub nodes: BTreeMap<String, NodeFacts>,
     pub sidecars: Vec<Result<SidecarFacts, Failure>>,
     /// The leader, if a node reported one.
@@ -141,29 +155,32 @@ pub(crate) struct Facts {
     pub down: Vec<String>,
     /// The keys of the cluster's own CAs.
     pub own_cas: Vec<PublicKey>,
-    /// Acceptors that have no vote, if a node reported some.
+    /// The acceptors that currently cannot vote, as reported by the nodes.
     pub voteless: Vec<String>,
     /// The cluster version, if a node reported it.
     pub version: Option<u16>,
-    /// Nodes that are this cluster's, and not where this program would act on them.
+    /// Local nodes that were found under a different directory, user or machine than the controller
+    /// expects.
     pub elsewhere: Vec<Elsewhere>,
-    /// The operator's explicit requests.
+    /// The destructive changes that the operator has requested.
     pub options: MemberOptions,
-    /// The host state of each node to remove, or why it is unknown. Nodes with an unknown host are
-    /// absent.
+    /// The host state of each node to remove, or the reason why it is unavailable. A node is
+    /// omitted if the controller has no record of its host.
     pub leaving: BTreeMap<String, Result<HostState, String>>,
 }
 
 impl Facts {
-    /// The members: as a node reports them, else as the controller remembers them; none before the
-    /// cluster is formed.
+    /// Returns the members reported by the nodes, falling back to the saved state. Returns `None`
+    /// before the first deployment.
     pub(crate) fn members(&self) -> Option<Membership> {
         let state = self.state.as_ref()?;
         Some(self.told.clone().unwrap_or_else(|| state.into()))
     }
 
-    /// Whether a member had this id. One that the notes here still name was removed since, if the
-    /// nodes that do not report it have a leader.
+    /// Returns whether `id`, which a new node requests, has already been used by another member.
+    ///
+    /// The saved state may still list a member that the nodes no longer report. If the cluster has
+    /// a leader, the nodes' report is trusted and that member counts as removed.
     pub(crate) fn had_id(&self, id: NodeId) -> bool {
         self.state.as_ref().is_some_and(|state| {
             let is_noted = || state.known().members.iter().any(|member| member.id == id.0);
@@ -171,25 +188,30 @@ impl Facts {
         })
     }
 
-    /// Whether members can change, as far as is known.
+    /// Returns whether the cluster version supports membership changes. Assumes that it does if the
+    /// version is unknown.
     pub(crate) fn members_change(&self) -> bool {
         self.version.is_none_or(|version| version >= SNAPSHOTS_VERSION)
     }
 
-    /// Whether a node takes part only after the members changed, or after its log began anew.
+    /// Returns whether a node must first be added as a member, or be given a new log, before it can
+    /// take part in the cluster.
     pub(crate) fn begins_anew(&self, node: &str, found: &NodeFacts) -> bool {
         let Some(members) = self.members() else { return false };
         let founder = self.state.as_ref().and_then(|state| state.node(node));
         let is_founded = founder.is_some_and(|founder| founder.genesis == Handout::Pending);
-        // A node that joined later stays new until it has taken its genesis up.
+        // A node that was added after the cluster's creation counts as new until it has consumed
+        // its genesis file.
         let joined = self.state.is_some() && founder.is_none();
         let has_log = found.log || (found.genesis_waiting && !joined);
         members.member(node).is_none() || !(has_log || is_founded)
     }
 
-    /// Whether the log of a member is gone that must not be replaced by an empty one unless an
-    /// operator says so: that of an acceptor held its promises, and one that runs has its data in
-    /// memory only.
+    /// Returns whether a member has lost its log and needs the operator's approval to start with an
+    /// empty log.
+    ///
+    /// Approval is needed because an acceptor's log held its promises, and because a running node's
+    /// data now exists only in memory.
     pub(crate) fn has_lost_log(&self, node: &str, found: &NodeFacts) -> bool {
         let Some(members) = self.members() else { return false };
         let Some(member) = members.member(node) else { return false };

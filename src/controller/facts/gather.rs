@@ -1,5 +1,5 @@
-//! Everything that a plan depends on, from the disk here, the hosts and the nodes. Looking changes
-//! nothing.
+//! Collects the observed state that the planner needs from the local keys directory, the hosts and
+//! the running nodes. Nothing is changed.
 
 use super::access::{Lists, look_up};
 use super::cluster::Cluster;
@@ -29,11 +29,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
-/// The longest wait for a resolver. After it the name is assumed to be valid.
+/// The timeout for resolving a host name. After a timeout, the name is assumed to be valid.
 const RESOLVE_LIMIT: Duration = Duration::from_secs(3);
 
-/// Looks at everything that a plan depends on. Fails when something is there and cannot be read.
-/// If `sidecars` are named, the others are left out.
+/// Collects all the facts for a plan. If `sidecars` is given, only those sidecars are inspected.
+/// Fails if a required file exists but cannot be read.
 pub(crate) fn gather(
     cluster: &Cluster,
     desired: &Desired,
@@ -52,7 +52,8 @@ pub(crate) fn gather(
         let numbered = Vec::from_iter(found.lists.accounts().map(|(who, _)| who));
         let unresolved = members.as_ref().and_then(|members| unresolved(node, members));
         let numbers = look_up(&*cluster.host, &NodePaths::of(node), &named, &numbered);
-        // Numbers need no names to be removed.
+        // Ignore a lookup failure if the inventory lists no accounts. The installed numeric IDs can
+        // be removed without knowing their names.
         let numbers = numbers
             .or_else(|why| if named.is_empty() { Ok(Some([].into())) } else { Err(why.into()) });
         (numbers.transpose(), unresolved)
@@ -75,10 +76,12 @@ fn unresolved(node: &NodeSpec, members: &Membership) -> Option<String> {
     Some(answer.recv_timeout(RESOLVE_LIMIT).ok()??.to_string())
 }
 
-/// The part of that which needs only the topology.
+/// Collects the facts that depend only on the topology. Unlike `gather`, this skips sidecars,
+/// account lookups and address resolution.
 pub(crate) fn of_nodes(cluster: &Cluster, options: MemberOptions) -> Result<Facts, Failure> {
     let keys = cluster.open_keys().or_else(|failure| {
-        // A user who may not read them may be the wrong one, and then looks in another home.
+        // Unreadable keys may mean that the command runs as the wrong user, with a different home
+        // directory. If so, report that instead.
         must_not_be_elsewhere(cluster, &cluster.named_nodes(&[])?).and(Err(failure))
     })?;
     let state = cluster.state()?;
@@ -86,7 +89,8 @@ pub(crate) fn of_nodes(cluster: &Cluster, options: MemberOptions) -> Result<Fact
     let leaving = look_at_leaving(cluster, &options);
     let mut facts = Facts { state, keys: keys.is_some(), options, leaving, ..Facts::default() };
     if facts.state.is_none() {
-        // Before there is a cluster that no client could reach.
+        // Validate the client configuration now, to avoid creating a cluster that no client can
+        // reach.
         SshTarget::check_all(&cluster.keys_dir, &cluster.ssh_targets())?;
     }
     if let Some(keys) = &keys {
@@ -134,7 +138,7 @@ pub(crate) fn of_nodes(cluster: &Cluster, options: MemberOptions) -> Result<Fact
 
         facts.nodes.insert(node.name.clone(), found);
     }
-    // Only hosts that could be inspected.
+    // Consider only the hosts that could be inspected.
     let looked = facts.nodes.values_mut().filter(|found| found.out_of_reach.is_none());
     discount(looked.map(|found| &mut found.newer_bundle));
     if let Some(keys) = keys.filter(|_| facts.operator) {
@@ -145,7 +149,8 @@ pub(crate) fn of_nodes(cluster: &Cluster, options: MemberOptions) -> Result<Fact
     Ok(facts)
 }
 
-/// Kubernetes delivers the program and the settings, and restarts the pod for a new image.
+/// Marks a pod's binary and settings as up to date. Kubernetes provides both, and restarts the pod
+/// when the image changes.
 fn leave_to_kubernetes(node: &NodeSpec, of_node: &mut NodeFacts) {
     if node.layout == Layout::Image {
         (of_node.executable, of_node.settings) = (FileState::Same, FileState::Same);
@@ -153,7 +158,8 @@ fn leave_to_kubernetes(node: &NodeSpec, of_node: &mut NodeFacts) {
     }
 }
 
-/// The inventory checks each setting; the node checks the whole file.
+/// Checks that the node would accept the generated settings file. Inventory validation checks
+/// individual settings, but the node also checks the file as a whole.
 fn must_be_accepted(node: &NodeSpec, settings: &str) -> Result<(), Failure> {
     Loaded::parse(settings.as_bytes(), &Environment::default()).map(drop).map_err(|problems| {
         let what: Vec<String> = problems.into_iter().map(|problem| problem.what).collect();
@@ -162,7 +168,8 @@ fn must_be_accepted(node: &NodeSpec, settings: &str) -> Result<(), Failure> {
     })
 }
 
-/// A node serves HTTP before its neighbour on the same host binds its SSH port again.
+/// Checks that the node's HTTP port is not the SSH port of any node on the same host. Otherwise the
+/// HTTP server could take that port while the other node restarts.
 fn must_leave_ports(node: &NodeSpec, all: &[NodeSpec]) -> Result<(), Failure> {
     let Some(http) = node.http.as_ref().and_then(|http| http.parse().ok()) else { return Ok(()) };
     let is_in_the_way = |other: &&NodeSpec| {
@@ -173,7 +180,8 @@ fn must_leave_ports(node: &NodeSpec, all: &[NodeSpec]) -> Result<(), Failure> {
     Err(Failure::new(Code::BadSettings, message, "give it another port in the inventory"))
 }
 
-/// A node that begins anew takes the vote from the one of its name that still runs.
+/// Refuses to replace a node that is still running somewhere other than its inventory location. The
+/// replacement would take away the running node's vote.
 fn must_not_run_elsewhere(cluster: &Cluster, replaced: &[String]) -> Result<(), Failure> {
     let mut running = found_elsewhere(cluster, replaced);
     running.retain(|stray| stray.evidence == Evidence::Runs);
@@ -186,8 +194,9 @@ fn must_not_run_elsewhere(cluster: &Cluster, replaced: &[String]) -> Result<(), 
     Err(Failure::new(Code::BadSettings, message, hint))
 }
 
-/// Empty pods in another namespace or context have not lost their logs: they are to be another
-/// cluster, and the keys here are those of the first.
+/// Refuses to use an existing cluster's keys for empty pods in a different namespace or context.
+/// Such pods are meant to form a second cluster, and must not be mistaken for members that lost
+/// their logs.
 fn must_not_be_a_second_cluster(
     cluster: &Cluster,
     seen: &[(&NodeSpec, &HostState)],
@@ -209,7 +218,7 @@ fn must_not_be_a_second_cluster(
     Err(Failure::new(Code::BadSettings, message, hint))
 }
 
-/// Inspects the hosts of the nodes to remove, where they are known.
+/// Inspects the hosts of the nodes to remove. Skips nodes whose host is not recorded.
 fn look_at_leaving(
     cluster: &Cluster,
     options: &MemberOptions,
@@ -229,7 +238,8 @@ fn look_at_leaving(
     known.into_iter().map(|paths| paths.node).zip(found).collect()
 }
 
-/// Inspects all hosts in parallel. The files are the key files, then the settings.
+/// Inspects all hosts in parallel. In each result, `files` holds the key files followed by the
+/// settings file.
 fn look(cluster: &Cluster, state: Option<&ClusterState>) -> Vec<Result<HostState, HostError>> {
     let settings = names::SETTINGS.to_owned();
     let files: Vec<String> = names::delivered().map(in_keys).chain([settings]).collect();
@@ -249,7 +259,8 @@ fn compare(found: Option<&Option<Vec<u8>>>, wanted: &str) -> FileState {
     }
 }
 
-/// A node's facts except for its settings and lists.
+/// Builds a node's facts, including the state of its keys. The caller fills in the settings and the
+/// access lists.
 fn with_keys(
     keys: Option<&ClusterKeys>,
     node: &NodeSpec,
@@ -268,7 +279,7 @@ fn with_keys(
     Ok(facts)
 }
 
-/// Adds what the running nodes answer.
+/// Queries the status of the running nodes and adds the results to `facts`.
 fn ask_running_nodes(
     cluster: &Cluster,
     keys: &ClusterKeys,
@@ -300,8 +311,8 @@ fn ask_running_nodes(
     Ok(())
 }
 
-/// Marks the nodes that would get a program that does not support the cluster's version. Unreadable
-/// programs are reported later, when they are sent.
+/// Marks the nodes whose desired binary does not support the current cluster version. An unreadable
+/// binary is reported later, when it is uploaded.
 fn find_unfit(cluster: &Cluster, facts: &mut Facts, version: u16) {
     let mut known: BTreeMap<PathBuf, Option<Build>> = BTreeMap::new();
     for node in &cluster.topology.nodes {
@@ -323,7 +334,8 @@ fn find_unfit(cluster: &Cluster, facts: &mut Facts, version: u16) {
     }
 }
 
-/// Marks the nodes whose program could not link with a node that dials out.
+/// If any node sets `paxos_dials_out`, marks the nodes whose desired binary does not support that
+/// feature. They could not connect to such a node.
 fn find_without_call_backs(cluster: &Cluster, facts: &mut Facts) {
     let mut known = BTreeMap::new();
     for node in cluster.topology.nodes.iter().filter(|node| node.layout != Layout::Image) {

@@ -1,9 +1,10 @@
-//! The journal of the controller: one file per run, one line per event.
+//! The controller's journal. Each *run* (one execution of a `paxos-ctl` command) gets a file with
+//! one JSON line per event.
 //!
-//! A step's line is on disk before the step begins, so the journal shows where a killed controller
-//! stopped. The remaining work is derived from the hosts, so losing a journal loses only history.
-//! The exception is a restart: no host records why a node was started, so the journal says which
-//! nodes are done.
+//! A step is recorded durably before it starts, so the journal shows where a killed controller
+//! stopped. Resuming normally derives the remaining work from the state of the hosts, so losing a
+//! journal loses only history. The exception is a rolling restart: hosts do not record why a node
+//! was started, so only the journal shows which nodes have already been restarted.
 
 use crate::controller::host::unless_missing;
 use crate::controller::host::wait::was_cut_short;
@@ -18,13 +19,15 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
-/// The directory beside the keys.
+/// The subdirectory of the keys directory that holds the journals.
 pub const RUNS: &str = "runs";
 
-/// How many runs are kept; the oldest go when another begins. A year of a deployment a day.
+/// The number of journals to keep, which covers a year of daily deployments. The oldest are deleted
+/// when a new run starts.
 const RUNS_KEPT: usize = 400;
 
-/// Ids begin with the time, down to this; a second run in the same microsecond finds it taken.
+/// The length of a run ID, which is the start time in microsecond precision. A second run that
+/// starts in the same microsecond fails to create its journal.
 const ID_CHARS: usize = "20261128T221530.123456Z".len();
 
 /// The outcome of a successful run.
@@ -37,7 +40,7 @@ pub enum Record {
     Begin {
         at: String,
         verb: String,
-        /// The user and the host, as far as the system says.
+        /// Who started the run, as `user@host`.
         by: String,
         version: String,
         /// The arguments that `resume` needs.
@@ -48,22 +51,22 @@ pub enum Record {
         at: String,
         what: String,
     },
-    /// The step before is done.
+    /// The most recent step has completed.
     Done {
         seconds: f64,
     },
     End {
         at: String,
         seconds: f64,
-        /// The error, or the step after which it was interrupted.
+        /// The error message. For an interrupted run, it describes where the run stopped.
         error: Option<String>,
-        /// Whether a signal stopped it between two steps.
+        /// Whether a signal stopped the run.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         interrupted: bool,
     },
 }
 
-/// The journal of a run under way.
+/// The journal of the current run.
 pub struct Journal {
     pub id: String,
     file: File,
@@ -72,12 +75,13 @@ pub struct Journal {
 }
 
 impl Journal {
-    /// Begins one, in `keys_dir`, which is made if it is missing. Fails when it cannot be written;
-    /// nothing was done then.
+    /// Starts a new journal in `keys_dir`, creating the directory if necessary. If the journal
+    /// cannot be written, the run fails before it has changed anything.
     pub fn begin(keys_dir: &Path, verb: &str, words: &[String]) -> io::Result<Journal> {
         let directory = keys_dir.join(RUNS);
         DirBuilder::new().recursive(true).mode(0o700).create(&directory)?;
-        // A run may fail before there are keys, and leaves its journal.
+        // Hide the directory from Git now, because a run that fails before creating any keys still
+        // leaves a journal.
         ignored::hide(keys_dir).map_err(io::Error::other)?;
         let now = SystemTime::now();
         let id = id_of(now);
@@ -95,7 +99,7 @@ impl Journal {
         Ok(journal)
     }
 
-    /// Another step begins, and the one before is done.
+    /// Records that the previous step has completed and that the step `what` is starting.
     pub fn step(&mut self, what: &str) -> io::Result<()> {
         self.done()?;
         self.step = Some(Instant::now());
@@ -103,8 +107,10 @@ impl Journal {
         self.write(&Record::Step { at, what })
     }
 
-    /// Ends the run, with its failure if any. The current step counts as done unless it failed; an
-    /// interrupted run has finished it, unless the signal ended a wait in it.
+    /// Records the end of the run, and its failure if there was one.
+    ///
+    /// The current step is recorded as completed if the run succeeded. It is also recorded as
+    /// completed after a stop signal, unless the signal aborted a wait within that step.
     pub fn end(mut self, failure: Option<&Failure>) -> io::Result<()> {
         let interrupted = failure.is_some_and(|failure| failure.code == Code::Interrupted);
         if failure.is_none() || (interrupted && !was_cut_short()) {
@@ -130,30 +136,32 @@ impl Journal {
     }
 }
 
-/// A run in short.
+/// A summary of one run.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct Run {
     pub id: String,
     pub verb: String,
     pub by: String,
-    /// How many steps it began.
+    /// The number of steps that were started.
     pub steps: usize,
-    /// `done`, `failed`, `interrupted`, `cut short` where it has no end, or `unreadable`.
+    /// One of `done`, `failed`, `interrupted`, `unreadable`, or `cut short` (the journal has no end
+    /// record).
     pub outcome: &'static str,
     pub seconds: Option<f64>,
     /// The arguments that `resume` needs.
     pub words: Vec<String>,
-    /// The error, or the step during which it was killed.
+    /// The error message, or the step during which the controller was killed.
     pub detail: Option<String>,
 }
 
-/// All runs that are kept, the newest first.
+/// Returns summaries of all stored runs, newest first.
 pub fn runs(keys_dir: &Path) -> io::Result<Vec<Run>> {
     let directory = keys_dir.join(RUNS);
     let mut runs = Vec::new();
     for id in ids(&directory)?.into_iter().rev() {
         let lines = match lines(keys_dir, &id) {
-            // Another user's journal, as after sudo; the others are still listed.
+            // The journal belongs to another user, for example after `sudo`. Continue with the
+            // remaining journals.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
                 let detail = Some("this run is another user's".to_owned());
                 runs.push(Run { outcome: "unreadable", detail, ..summary(id, &[]) });
@@ -167,20 +175,20 @@ pub fn runs(keys_dir: &Path) -> io::Result<Vec<Run>> {
 }
 
 impl Run {
-    /// A run that was interrupted.
+    /// Creates the summary of an unfinished run.
     #[cfg(test)]
     pub(crate) fn in_test(verb: &str, words: &[&str]) -> Run {
         let words = words.iter().map(|word| (*word).to_owned()).collect();
         Run { verb: verb.to_owned(), words, ..summary("1".to_owned(), &[]) }
     }
 
-    /// Whether it ended successfully.
+    /// Returns whether the run completed successfully.
     pub fn is_done(&self) -> bool {
         self.outcome == DONE
     }
 }
 
-/// The lines of one run. Unreadable lines, such as a truncated last one, are skipped.
+/// Reads the records of one run. Skips lines that cannot be parsed, such as a truncated last line.
 pub fn lines(keys_dir: &Path, id: &str) -> io::Result<Vec<Record>> {
     if !is_id(id) {
         return Err(io::ErrorKind::NotFound.into());
@@ -189,7 +197,7 @@ pub fn lines(keys_dir: &Path, id: &str) -> io::Result<Vec<Record>> {
     Ok(text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect())
 }
 
-/// The completed steps, in order.
+/// Returns the completed steps, in order.
 pub fn done_steps(lines: &[Record]) -> Vec<&str> {
     let mut done = Vec::new();
     let mut in_hand = None;
@@ -231,7 +239,7 @@ fn summary(id: String, lines: &[Record]) -> Run {
     run
 }
 
-/// The ids of all runs, the oldest first.
+/// Returns the IDs of all runs, oldest first.
 fn ids(directory: &Path) -> io::Result<Vec<String>> {
     let mut ids = Vec::new();
     for entry in unless_missing(fs::read_dir(directory))?.into_iter().flatten() {
@@ -248,13 +256,14 @@ fn ids(directory: &Path) -> io::Result<Vec<String>> {
 fn forget_oldest(directory: &Path) -> io::Result<()> {
     let ids = ids(directory)?;
     for id in ids.iter().take(ids.len().saturating_sub(RUNS_KEPT)) {
-        // Another controller may begin a run as well.
+        // Another controller may have deleted the file concurrently.
         unless_missing(fs::remove_file(directory.join(format!("{id}.jsonl"))))?;
     }
     Ok(())
 }
 
-/// Digits, `T`, `.` and `Z`: nothing that leads out of the directory.
+/// Returns whether `text` is a well-formed run ID. Allowing only digits, `T`, `.` and `Z` prevents
+/// path traversal.
 fn is_id(text: &str) -> bool {
     text.len() == ID_CHARS
         && text.chars().all(|c| c.is_ascii_digit() || matches!(c, 'T' | '.' | 'Z'))
@@ -268,14 +277,14 @@ fn time(at: SystemTime) -> String {
     humantime::format_rfc3339_micros(at).to_string()
 }
 
-/// The user who runs this program and the host, as far as the system says.
+/// Returns `user@host` for this process. Under `sudo`, it uses the name of the invoking user.
 pub(crate) fn whoever_it_is() -> String {
     let user = std::env::var("SUDO_USER").or_else(|_| std::env::var("USER"));
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
     format!("{}@{host}", user.unwrap_or_else(|_| "unknown".to_owned()))
 }
 
-/// How long something took, for people.
+/// Formats a duration for display, such as `1.5s`.
 pub fn short(seconds: f64) -> String {
     format!("{:.1}s", Duration::try_from_secs_f64(seconds).unwrap_or_default().as_secs_f64())
 }

@@ -1,11 +1,14 @@
-//! All that is read from hosts, from nodes and from the controller's records.
+//! Reads the current state of a cluster from its hosts, its nodes and the controller's own records.
 //!
-//! * [`cluster`] says where the nodes and the keys are. [`state`], [`journal`] and [`sidecars`] are
-//!   the records beside the keys.
-//! * [`observe`] asks the nodes, and [`placement`] finds those that are not where they should be.
-//! * [`gather`] inspects the hosts, and changes nothing. It compares them with [`node_settings`],
-//!   [`sidecar_files`] and the lists of [`access`]; the result is in [`found`].
-//! * [`sidecar_ports`] reads from the settings of a sidecar who can use its ports.
+//! * [`cluster`] is the handle through which commands reach the nodes and the keys.
+//! * [`state`], [`journal`] and [`sidecars`] manage the controller's records in the keys directory.
+//! * [`observe`] queries the running nodes.
+//! * [`placement`] detects nodes that are not at their inventory location.
+//! * [`node_settings`] and [`sidecar_files`] generate the desired files, and [`access`] reads the
+//!   installed access lists.
+//! * [`gather`] inspects the hosts without changing them, and compares them with the desired files.
+//!   [`found`] defines the result.
+//! * [`sidecar_ports`] determines from a sidecar's settings who can use its ports.
 
 pub(crate) mod access;
 pub mod cluster;

@@ -1,5 +1,7 @@
-//! Which settings a node gets. A program refuses a file with a key that it does not know, so newer
-//! settings wait until the node runs a program that knows them.
+//! Decides which settings to write to a node's settings file.
+//!
+//! A node refuses to start if the file contains an unknown key. So newer settings are deferred
+//! until the node runs a version that supports them.
 
 use super::cluster::Cluster;
 use super::settings_file::settings_text;
@@ -12,21 +14,21 @@ use crate::wire::build::{Capabilities, Capability};
 use crate::wire::error::{Code, Failure};
 use std::path::Path;
 
-/// The top-level keys that programs of the first release know. They refuse a file with any other.
+/// The top-level keys that the first release supports. It rejects a file with any other key.
 const FIRST_KEYS: [&str; 8] =
     ["cluster", "node", "id", "listen", "data_dir", "keys_dir", "peers", "election_timeout"];
 
-/// A node with those settings only that programs of the first release know.
+/// Returns a copy of `node` with only the settings that the first release supports.
 fn with_first_keys(node: &NodeSpec) -> NodeSpec {
     let mut node = NodeSpec { http: None, connections_max: None, ..node.clone() };
-    // They refuse one of these without the other.
+    // The first release accepts these two settings only as a pair.
     let bounds = ["election_timeout.min", "election_timeout.max"];
     let has_both = bounds.iter().all(|key| node.tuning.contains_key(key));
     node.tuning.retain(|key, _| has_both && bounds.contains(key));
     node
 }
 
-/// A node with only the settings that a program with these capabilities accepts.
+/// Returns a copy of `node` with only the settings that a binary with these capabilities accepts.
 fn with_known_keys(node: &NodeSpec, program: &Capabilities) -> NodeSpec {
     if !program.has(Capability::LiveSettings) {
         return with_first_keys(node);
@@ -46,7 +48,7 @@ fn with_known_keys(node: &NodeSpec, program: &Capabilities) -> NodeSpec {
     node
 }
 
-/// What a program supports; nothing if it cannot be read.
+/// Returns the capabilities of an executable. An unreadable file has no capabilities.
 fn capabilities(cluster: &Cluster, executable: &Path) -> Capabilities {
     if executable == cluster.tool {
         return Capabilities::own();
@@ -56,8 +58,8 @@ fn capabilities(cluster: &Cluster, executable: &Path) -> Capabilities {
         .unwrap_or_default()
 }
 
-/// Whether some of a node's settings must wait, because a program that may read them next does not
-/// know them: its next program or, until its restart, its current one.
+/// Returns whether some of a node's settings must be deferred. That is the case if either the
+/// desired binary or the binary that is still running might reject them.
 pub(crate) fn settings_wait(
     cluster: &Cluster,
     state: Option<&ClusterState>,
@@ -69,20 +71,23 @@ pub(crate) fn settings_wait(
     with_first_keys(node) != *node && !(runs_with_new_keys(found) && knows())
 }
 
-/// Whether a program knows more settings than the first release, and reloads them.
+/// Returns whether an executable supports live reloading, and more settings than the first release.
 pub(crate) fn knows_settings(cluster: &Cluster, executable: &Path) -> bool {
     capabilities(cluster, executable).has(Capability::LiveSettings)
 }
 
-/// Why no node of this cluster may run a program, if one dials out. That setting cannot wait like
-/// others: the node would be cut off.
+/// Returns an error message if a node sets `paxos_dials_out` but `executable` does not support it.
+///
+/// Unlike other settings, this setting cannot be deferred, because the node would be cut off from
+/// its peers.
 pub(crate) fn lacks_call_backs(cluster: &Cluster, executable: &Path) -> Option<String> {
     let marked = &cluster.topology.nodes.iter().find(|node| node.dials_out())?.name;
     let is_known = capabilities(cluster, executable).has(Capability::DialsOut);
     (!is_known).then(|| format!("does not know paxos_dials_out, which is set for {marked}"))
 }
 
-/// Whether the settings on a node's host differ from these only in values that a node reloads.
+/// Returns whether the installed settings and the `wanted` settings agree on every value that
+/// requires a restart.
 pub(crate) fn has_fixed_values(found: &HostState, wanted: &str) -> bool {
     let fixed = |bytes: &[u8]| {
         let loaded = Loaded::parse(bytes, &Environment::default());
@@ -92,9 +97,11 @@ pub(crate) fn has_fixed_values(found: &HostState, wanted: &str) -> bool {
     there.is_some() && there == fixed(wanted.as_bytes())
 }
 
-/// Whether the program that a node runs can be started again with newer keys in its settings: there
-/// is none, it is the one that the node is to run, or the file has such a key already. Otherwise a
-/// crash before the restart would keep the node down.
+/// Returns whether it is safe to write settings that are newer than the first release.
+///
+/// It is safe if the node is stopped, already runs the desired binary, or already has such a
+/// setting in its file. Otherwise, if the old binary crashed before the planned restart, it might
+/// reject the file and stay down.
 fn runs_with_new_keys(found: &HostState) -> bool {
     let file = found.files.last().and_then(Option::as_deref).unwrap_or_default();
     let file = String::from_utf8_lossy(file);
@@ -104,7 +111,7 @@ fn runs_with_new_keys(found: &HostState) -> bool {
     keys.any(is_new) || found.running.is_none() || found.executable == FileState::Same
 }
 
-/// The settings file of a node; without those that have to wait, if there are any.
+/// Generates a node's settings file. If `some_wait` is true, the deferred settings are omitted.
 pub(crate) fn settings(
     cluster: &Cluster,
     state: Option<&ClusterState>,
@@ -113,7 +120,8 @@ pub(crate) fn settings(
 ) -> Result<String, Failure> {
     let known = some_wait.then(|| {
         let known = with_known_keys(node, &capabilities(cluster, &cluster.executable(state, node)));
-        // If the next program knows them all, they wait for the one that still runs.
+        // If the desired binary supports all the settings, they are deferred because of the running
+        // binary. Assume that it supports only the first release's settings.
         if known == *node { with_first_keys(node) } else { known }
     });
     let written = known.as_ref().unwrap_or(node);

@@ -1,4 +1,4 @@
-//! The settings file of a node, as the inventory would have it.
+//! Generates a node's settings file from the inventory.
 
 use super::state::{ClusterState, Founder};
 use crate::controller::desired::tuning::put;
@@ -29,14 +29,16 @@ struct SettingsText<'a> {
     http: Option<&'a str>,
 }
 
-/// The text of `config.yaml`. The peers of a cluster that is formed are those that it was formed
-/// with: what an inventory adds or leaves out later changes no node's settings.
+/// Returns the contents of a node's `config.yaml`.
 ///
-/// Programs of the first release refuse a file with a key that is newer than they are. Therefore
-/// only what the inventory gives is written, and nodes know the defaults themselves.
+/// Once the cluster exists, `peers` always lists its founding nodes. So adding or removing a node
+/// in the inventory does not change the other nodes' settings.
+///
+/// Optional settings are written only if the inventory sets them, because the first release rejects
+/// keys that it does not know. Nodes apply the defaults themselves.
 ///
 /// # Errors
-/// When a path is no text, in the words of the serialiser.
+/// Returns the serialiser's message if a path is not valid UTF-8.
 pub fn settings_text(
     topology: &Topology,
     state: Option<&ClusterState>,

@@ -1,5 +1,5 @@
-//! What a sidecar gets from the controller: its program, certificate, ssh_config and settings.
-//! [`inspect`] compares that with what it has.
+//! Determines the files that a sidecar should have: its binary, certificate, `ssh_config` and
+//! settings. [`inspect`] compares them with the files on the sidecar's host.
 
 use super::cluster::Cluster;
 use super::sidecars::Sidecar;
@@ -29,13 +29,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
-/// How long a sidecar's certificate is valid: as long as a node's.
+/// The lifetime of a sidecar's certificate, which is the same as for a node's certificate.
 const LIFETIME: Duration = DAY.saturating_mul(90);
 
-/// It is renewed with less than this left.
+/// A certificate is renewed when its remaining lifetime falls below this value.
 pub(crate) const RENEW_LEFT: Duration = DAY.saturating_mul(30);
 
-/// Whether a certificate expires soon, or is not of the CA that signs now.
+/// Returns whether a certificate needs renewal, because it expires soon or was not signed by the
+/// current CA.
 pub(crate) fn is_due(keys: &ClusterKeys, certificate: &Certificate) -> bool {
     !keys.serves(CaRole::Operator, certificate)
         || !is_valid_for(certificate, SystemTime::now(), RENEW_LEFT)
@@ -45,13 +46,14 @@ pub(crate) fn is_revoked(keys: &ClusterKeys, certificate: &Certificate) -> bool 
     keys.revocation(CaRole::Operator, certificate).is_some()
 }
 
-/// A checksum of [`Sidecar::key_files`].
+/// Returns a checksum of the files from [`Sidecar::key_files`].
 pub(crate) fn checksum(files: &Files) -> String {
     let texts = [KNOWN_HOSTS, CERTIFICATE].into_iter().filter_map(|name| files.get(name));
     hex(&texts.fold(Sha256::new(), Sha256::chain_update).finalize())
 }
 
-/// The program that the nodes run, unless the inventory names another for this host.
+/// Returns the binary to install for a sidecar. It is the same as for the nodes, unless the
+/// inventory sets `paxos_binary` for the host.
 pub(crate) fn program(
     cluster: &Cluster,
     sidecar: &Sidecar,
@@ -65,12 +67,12 @@ pub(crate) fn program(
 }
 
 impl Sidecar {
-    /// Its newest certificate in the keys directory.
+    /// Reads the sidecar's newest certificate from the keys directory.
     pub(crate) fn certificate(&self, keys: &ClusterKeys) -> Result<Option<Certificate>, Failure> {
         Ok(read_certificate(&keys.config_files(&self.key_name()).certificate)?)
     }
 
-    /// Signs a certificate for the key of this public line.
+    /// Issues a certificate for `key`, which is a public key in OpenSSH format.
     pub(crate) fn certify(
         &self,
         issuer: &Issuer,
@@ -83,7 +85,8 @@ impl Sidecar {
         Ok(())
     }
 
-    /// The files that change with the cluster's keys.
+    /// Returns the files that depend on the cluster's keys: `known_hosts` and the sidecar's
+    /// certificate.
     pub(crate) fn key_files(&self, keys: &ClusterKeys) -> Result<Files, Failure> {
         let mut files = Files::from([(KNOWN_HOSTS.to_owned(), keys.known_hosts()?)]);
         let certificate = self.certificate(keys)?;
@@ -91,7 +94,8 @@ impl Sidecar {
         Ok(files)
     }
 
-    /// Those, and an ssh_config with all nodes of the inventory.
+    /// Returns the files from `key_files`, plus an `ssh_config` that lists all nodes of the
+    /// inventory.
     pub(crate) fn files(&self, cluster: &Cluster, keys: &ClusterKeys) -> Result<Files, Failure> {
         let paths = ConfigFiles {
             known_hosts: self.paths.file(KNOWN_HOSTS),
@@ -99,7 +103,7 @@ impl Sidecar {
             certificate: self.paths.file(CERTIFICATE),
             config: self.paths.file(SSH_CONFIG),
         };
-        // A sidecar reaches nodes as they reach each other, and not through the operator's bastion.
+        // A sidecar connects to nodes directly, without the operator's bastion.
         let mut targets = cluster.ssh_targets();
         targets.iter_mut().for_each(|target| target.proxy_command = None);
         let mut files = self.key_files(keys)?;
@@ -164,7 +168,8 @@ pub(crate) fn setup(paths: &SidecarPaths, spec: &SidecarSpec) -> Setup {
     Setup { settings, group: spec.unix_group.clone(), needs_token, copies, users }
 }
 
-/// The source of each copy by its name, and the text of the list of users.
+/// Returns the TLS and password files to copy on the host (as a map from file name to source path),
+/// and the contents of the etcd users file.
 fn sources(port: &EtcdPort) -> (BTreeMap<String, PathBuf>, Option<String>) {
     let mut copies: BTreeMap<_, _> =
         port.tls.iter().map(|(setting, path)| (format!("{setting}.pem"), path.clone())).collect();
@@ -180,27 +185,29 @@ fn sources(port: &EtcdPort) -> (BTreeMap<String, PathBuf>, Option<String>) {
     (copies, port.users.as_ref().map(|_| format!("{:#}\n", json!(users))))
 }
 
-/// What a plan needs to know of one sidecar.
+/// The observed state of one sidecar, as input for the planner.
 #[derive(Debug, Clone)]
 pub(crate) struct SidecarFacts {
     pub sidecar: Sidecar,
     pub record: PathBuf,
     pub found: Result<SidecarState, Failure>,
-    /// The program that it is to run.
+    /// The path and description of the binary that the sidecar should run.
     pub program: (PathBuf, Result<Program, Failure>),
-    /// The rights of its newest certificate.
+    /// The permissions in the sidecar's newest certificate.
     pub rights: Option<Rights>,
-    /// Whether that is for the key on its host, and not due.
+    /// Whether the newest certificate matches the key on the host and does not need renewal.
     pub is_certified: bool,
     pub is_revoked: bool,
-    /// Whether it leaves, and nodes may still accept one of its certificates.
+    /// Whether the sidecar is being removed but still has a certificate that nodes may accept.
     pub needs_revocation: bool,
-    /// Whether its host has all of [`Sidecar::files`].
+    /// Whether all the files from [`Sidecar::files`] are up to date on the host.
     pub has_files: bool,
 }
 
-/// Inspects the hosts of all sidecars, or of those that `only` names. An error is about a record or
-/// a certificate here, and stops nothing else.
+/// Inspects the hosts of all sidecars, or only of the sidecars listed in `only`.
+///
+/// An `Err` entry means that a record or a certificate in the local keys directory is unusable. It
+/// does not stop the rest of the command.
 pub(crate) fn inspect(
     cluster: &Cluster,
     specs: &[SidecarSpec],
@@ -217,7 +224,7 @@ pub(crate) fn inspect(
         let setup = specs.get(sidecar.name()).map(|spec| setup(&sidecar.paths, spec));
         sidecar.ask(cluster, keys.as_ref(), Task::Look(setup))
     });
-    // Each file is read once, for all hosts.
+    // Cache the binaries' descriptions, so that each file is read only once.
     let mut programs = BTreeMap::new();
     let judge = |(sidecar, found): (Sidecar, Result<SidecarState, Failure>)| {
         let there = found.clone().unwrap_or_default();

@@ -5,7 +5,8 @@ use crate::etcd::ports::Listen;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
-/// Programs that run this cluster version support several ports, and ports without TLS.
+/// A binary that supports this cluster version also supports multiple etcd ports, and ports without
+/// TLS.
 const PORTS_VERSION: u16 = 6;
 
 /// Part of a sidecar's settings file. Each field has the name of its setting.
@@ -23,10 +24,11 @@ pub(crate) struct PortSettings {
 }
 
 impl PortSettings {
-    /// Parses the file as YAML, as the sidecar does.
+    /// Parses a settings file as YAML, like the sidecar does.
     ///
-    /// A running sidecar keeps its ports open when a manual edit makes the file invalid. So that
-    /// the status and the plan still show them, each valid line of such a file counts.
+    /// If the file is invalid, this falls back to parsing each line separately. A running sidecar
+    /// keeps its ports open after a manual edit breaks the file, so `status` and `plan` should
+    /// still show those ports.
     pub(crate) fn parse(settings: &str) -> PortSettings {
         serde_saphyr::from_str(settings).unwrap_or_else(|_| {
             let parse_line = |line| serde_saphyr::from_str::<BTreeMap<String, String>>(line).ok();
@@ -48,7 +50,7 @@ impl PortSettings {
         Some((format!("unencrypted port {}", plain.join(",")), who))
     }
 
-    /// Whether a sidecar that runs this program understands these settings.
+    /// Returns whether the binary `program` supports these settings.
     pub(crate) fn are_supported_by(&self, program: &Program) -> bool {
         let are_new = self.etcd_listen.as_ref().is_some_and(|ports| ports.contains("://"))
             || self.etcd_members.as_ref().is_some_and(|urls| urls.contains("http://"))

@@ -1,7 +1,8 @@
-//! The sidecars of a cluster: those that the inventory wants, and those that were installed.
+//! Tracks a cluster's sidecars, by combining the inventory with records of past installations.
 //!
-//! `sidecars/NAME.yaml` in the keys directory is written before anything is sent to a host, and
-//! deleted when the host is clean. So a sidecar is found after the inventory stops naming it.
+//! Each record is the file `sidecars/NAME.yaml` in the keys directory. It is written before
+//! anything is installed, and deleted only after the sidecar has been removed from its host. So the
+//! controller can still find a sidecar that is no longer in the inventory.
 
 use super::cluster::Cluster;
 use crate::controller::desired::sidecars::{SidecarHost, key_name};
@@ -20,33 +21,34 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Where a sidecar was installed.
+/// The controller's record of an installed sidecar.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Record {
     pub(crate) connection: Connection,
     #[serde(rename = "place")]
     pub(crate) paths: SidecarPaths,
-    /// The text of its `owner` file.
+    /// The contents of the sidecar's `owner` file, which identifies its host and cluster.
     pub(crate) owner: String,
-    /// A checksum of the certificate and known_hosts that it got last.
+    /// A checksum of the certificate and `known_hosts` that were last installed.
     pub(crate) delivered: Option<String>,
-    /// Whether it serves copies of files on its host; none if 0.3.0 wrote the record.
+    /// Whether the sidecar uses copies of TLS or password files from its host. `None` in records
+    /// written by version 0.3.0.
     #[serde(default)]
     pub(crate) has_copies: Option<bool>,
 }
 
-/// A sidecar that is wanted, installed or both.
+/// A sidecar that is in the inventory, is installed, or both.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Sidecar {
-    /// As the inventory has it, else as it was recorded.
+    /// How to reach the host. The inventory takes precedence over the record.
     pub(crate) connection: Connection,
-    /// As it was recorded, else as the inventory has it.
+    /// The locations of the sidecar's files. The record takes precedence over the inventory.
     pub(crate) paths: SidecarPaths,
     pub(crate) wanted: Option<SidecarHost>,
     pub(crate) record: Option<Record>,
 }
 
-/// The directory of the records.
+/// Returns the directory that holds the sidecar records.
 pub(crate) fn folder(cluster: &Cluster) -> PathBuf {
     cluster.keys_dir.join("sidecars")
 }
@@ -78,7 +80,8 @@ fn records(cluster: &Cluster) -> Result<Vec<Record>, Failure> {
 }
 
 impl Sidecar {
-    /// Those of the inventory in its order, then those that it no longer names.
+    /// Returns the inventory's sidecars in order, followed by installed sidecars that are no longer
+    /// in the inventory.
     pub(crate) fn all(cluster: &Cluster) -> Result<Vec<Sidecar>, Failure> {
         let mut records = Vec::from_iter(records(cluster)?.into_iter().map(Some));
         let mut places = BTreeMap::new();
@@ -107,7 +110,7 @@ impl Sidecar {
         Ok(all)
     }
 
-    /// Those with a record.
+    /// Returns the sidecars that have an installation record.
     pub(crate) fn installed(cluster: &Cluster) -> Result<Vec<Sidecar>, Failure> {
         let mut all = if folder(cluster).is_dir() { Sidecar::all(cluster)? } else { Vec::new() };
         all.retain(|sidecar| sidecar.record.is_some());
@@ -118,17 +121,17 @@ impl Sidecar {
         &self.paths.name
     }
 
-    /// The name in its certificate.
+    /// Returns the identity used in the sidecar's certificate.
     pub(crate) fn key_name(&self) -> String {
         key_name(self.name())
     }
 
-    /// The text of its `owner` file, if it is deployed with these keys.
+    /// Returns the contents of the `owner` file for a sidecar deployed with `keys`.
     pub(crate) fn owner(&self, keys: &ClusterKeys) -> String {
         format!("host {} of cluster {}\n", self.name(), keys.cluster_id())
     }
 
-    /// Has the agent on its host do a task.
+    /// Executes a task on the sidecar's host.
     pub(crate) fn ask(
         &self,
         cluster: &Cluster,
@@ -151,7 +154,7 @@ impl Sidecar {
         folder(cluster).join(format!("{}.yaml", self.name()))
     }
 
-    /// Writes its record, after `change` has edited it.
+    /// Applies `change` to the sidecar's record, creating the record if necessary, and saves it.
     pub(crate) fn save(
         &mut self,
         cluster: &Cluster,
@@ -180,7 +183,7 @@ impl Sidecar {
         Ok(())
     }
 
-    /// Deletes its record.
+    /// Deletes the sidecar's record.
     pub(crate) fn forget(&self, cluster: &Cluster) -> Result<(), Failure> {
         let path = self.record_path(cluster);
         if self.record.is_some() {

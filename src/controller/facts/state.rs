@@ -1,12 +1,13 @@
-//! What the controller remembers of a cluster that it formed: `state.yaml` beside the keys.
+//! The controller's saved state for a cluster, stored as `state.yaml` in the keys directory.
 //!
-//! The file exists from the moment a cluster is formed and is written, durably, before any node
-//! gets a genesis. A genesis is handed to a node at most until the node was first started, which is
-//! noted before it is: so no node that ever voted can get one again. A node that joins, or whose
-//! log was lost, gets the same genesis with a voter generation that no configuration ever named.
+//! A new node initialises its log from a *genesis* file, which holds the initial configuration and
+//! the node's *voter generation* (a random ID of its log). A node that may have voted must never
+//! get its genesis again, because it could then vote without its earlier promises. So the state is
+//! saved durably before any genesis is delivered, and each delivery is recorded before the node
+//! first starts. A node that joins later or has lost its log gets a new voter generation.
 //!
-//! Later changes (members, quorums) are decided by the cluster's log. This file keeps a copy of the
-//! last report, for deployments that find no node running.
+//! The cluster's log decides all later changes to members and quorums. The state caches the last
+//! reported membership, for deployments that find no node running.
 
 use crate::advice::Advise;
 use crate::controller::desired::{NodeSpec, Topology, role_names};
@@ -25,77 +26,77 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use thiserror::Error;
 
-/// The file, beside the keys.
+/// The name of the state file in the keys directory.
 pub const STATE: &str = "state.yaml";
 
-/// The ids of removed members, one on each line. Older programs would refuse them in [`STATE`].
+/// The file of removed member IDs, one per line. Older versions would reject them in [`STATE`].
 pub(crate) const REMOVED: &str = "removed-ids";
 
-/// A backup that came compressed or through a pipe, until the restore is complete.
+/// A temporary copy of a compressed or piped backup, kept until the restore is complete.
 pub(crate) const UNPACKED_BACKUP: &str = "restore.snapshot";
 
-/// Starts a line of [`REMOVED`] with the name of a member that the last change removed.
+/// The prefix of lines in [`REMOVED`] that hold the name of a member removed by the last change.
 const LAST_REMOVED: &str = "last ";
 
-/// The one layout there is so far.
+/// The version of the file format.
 const STATE_VERSION: u32 = 1;
 
-/// α of a new cluster: how many slots may be open at once. One command takes one slot, so this
-/// bounds the writes in flight. A thousand clients fit, and a new leader finishes the open slots
-/// within a second.
+/// The pipeline window (α) of a new cluster: the maximum number of undecided slots, and therefore
+/// of writes in flight. It is large enough for a thousand clients, and small enough for a new
+/// leader to complete the open slots within a second.
 const WINDOW: u32 = 4096;
 
-/// How far the handing out of a node's genesis is.
+/// Whether a node has been given its genesis file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Handout {
-    /// The node was never started; it may get its genesis, even twice.
+    /// The node has never been started, so its genesis can safely be delivered, even repeatedly.
     Pending,
-    /// The node has it and may have been started. It never gets one again.
+    /// The node has its genesis and may have been started. It must never get that genesis again.
     Given,
 }
 
-/// A node that the cluster was formed with.
+/// A member of the cluster's initial configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Founder {
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// Its id.
+    /// The node's ID.
     pub id: u64,
-    /// `host:port`.
+    /// The node's address, as `host:port`.
     pub address: String,
-    /// Under which id it proposes, if it does.
+    /// The node's proposer ID, if it is a proposer.
     pub proposer: Option<u64>,
-    /// Its voter generation, 16 hexadecimal digits, if it votes.
+    /// The node's voter generation as 16 hexadecimal digits, if it is an acceptor.
     pub generation: Option<String>,
-    /// Whether it keeps a store.
+    /// Whether the node is a learner, and therefore stores the key-value data.
     pub learner: bool,
-    /// How far its genesis is.
+    /// Whether the node has been given its genesis file.
     pub genesis: Handout,
 }
 
-/// A recovery: the cluster went on with its survivors. See [`crate::controller::apply::recover`].
+/// A record of a recovery from quorum loss. See [`crate::controller::apply::recover`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RecoveryRecord {
-    /// The number of the survivors' configuration.
+    /// The number of the new configuration, which contains only the surviving nodes.
     pub configuration: u64,
-    /// From whose log they go on.
+    /// The surviving node whose log the cluster continues from.
     pub from: String,
     /// The nodes that were lost.
     pub lost: Vec<String>,
-    /// When it was written, RFC 3339.
+    /// When the record was written, in RFC 3339 format.
     pub at: String,
-    /// The nodes that vote from then on.
+    /// The acceptors of the new configuration.
     pub acceptors: Vec<String>,
-    /// How many of them must promise.
+    /// The new quorum size for phase 1.
     pub phase1: u16,
-    /// How many of them must accept.
+    /// The new quorum size for phase 2.
     pub phase2: u16,
-    /// Whether every acknowledged write was among what the survivors held.
+    /// Whether the surviving nodes had every acknowledged write.
     pub loses_nothing: bool,
-    /// Whether the survivors serve again, or another recovery took this one's place.
+    /// Whether the recovery has completed or has been superseded by another recovery.
     pub done: bool,
 }
 
@@ -103,13 +104,13 @@ pub struct RecoveryRecord {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct KnownMember {
-    /// Its id.
+    /// The member's node ID.
     pub id: u64,
-    /// Its name.
+    /// The member's name.
     pub name: String,
-    /// `host:port`.
+    /// The member's address, as `host:port`.
     pub address: String,
-    /// Among proposer, acceptor and learner.
+    /// The member's roles: any of `proposer`, `acceptor` and `learner`.
     pub roles: Vec<String>,
 }
 
@@ -121,11 +122,10 @@ pub struct KnownMembers {
     pub phase1: u16,
     /// How many acceptors must accept.
     pub phase2: u16,
-    /// All members, by id.
+    /// All members, sorted by ID.
     pub members: Vec<KnownMember>,
 }
 
-/// As a node reports them.
 impl From<&StatusReport> for KnownMembers {
     fn from(status: &StatusReport) -> KnownMembers {
         let member = |member: &MemberReport| KnownMember {
@@ -142,7 +142,6 @@ impl From<&StatusReport> for KnownMembers {
     }
 }
 
-/// As the log has them.
 impl From<&Configuration> for KnownMembers {
     fn from(configuration: &Configuration) -> KnownMembers {
         let member = |(id, member): (&NodeId, &Member)| KnownMember {
@@ -161,55 +160,55 @@ impl From<&Configuration> for KnownMembers {
     }
 }
 
-/// The founding configuration of a cluster, and later notes on it.
+/// A cluster's initial configuration, and the controller's records of later changes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClusterState {
     version: u32,
-    /// Its name.
+    /// The cluster's name.
     pub cluster: String,
-    /// Its identity, 32 hexadecimal digits.
+    /// The cluster ID, as 32 hexadecimal digits.
     pub cluster_id: String,
     window: u32,
     phase1: u16,
     phase2: u16,
-    /// The nodes, in the order of the inventory.
+    /// The founding nodes, in the order of the inventory.
     pub nodes: Vec<Founder>,
-    /// The program of the last upgrade or rollback, if any.
+    /// The binary selected by the last upgrade or rollback, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub program: Option<Program>,
-    /// The program before that.
+    /// The binary that the cluster ran before its current binary.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous: Option<Program>,
-    /// Whether the last change of program was a rollback.
+    /// Whether the last change of binary was a rollback.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_back: bool,
-    /// To which cluster version its first deployment has still to raise it. Older programs refuse a
-    /// state with a key that they do not know, so it is written only for as long as that is due.
+    /// The cluster version that the first deployment still has to activate. The field is removed
+    /// afterwards, because older controllers reject a state file with unknown keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raise_to: Option<u16>,
-    /// The backup that it was formed from, if any.
+    /// The backup that the cluster was restored from, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<Backup>,
-    /// Its unsafe recoveries, oldest first.
+    /// The cluster's recoveries from quorum loss, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub recoveries: Vec<RecoveryRecord>,
-    /// The members as a node reported them last, once they are others than the cluster was formed
-    /// with. Older programs, which refuse this key, cannot run such a cluster.
+    /// The last reported membership, if it has changed since the cluster was created or recovered.
+    /// Older versions reject this key, but they cannot run such a cluster anyway.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub changed: Option<KnownMembers>,
-    /// How many nodes vote, where an operator set that with `paxos-ctl scale`. Older programs
-    /// refuse this key as well.
+    /// The number of voters, if set with `paxos-ctl scale`. Older controllers reject this key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub voters: Option<u16>,
-    /// At which revision a cluster continues that is formed from a backup. It is written only for
-    /// programs that know it.
+    /// The revision at which a cluster restored from a backup continues. It is written only if the
+    /// nodes' binaries support it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) revision: Option<u64>,
     /// The ids of members that were removed; see [`REMOVED`].
     #[serde(skip)]
     removed: BTreeSet<u64>,
-    /// The members that the last change removed. The log refuses their names until the next one.
+    /// The members removed by the last membership change. The cluster does not allow their names to
+    /// be reused until after the next change.
     #[serde(skip)]
     pub(crate) last_removed: Vec<String>,
 }
@@ -221,10 +220,10 @@ pub enum StateError {
     /// The file cannot be read or written.
     #[error("cannot {what} the controller's state {path}: {reason}; {}", self.hint())]
     File { what: &'static str, path: PathBuf, reason: String },
-    /// The file does not hold what it should.
+    /// The file's contents are invalid.
     #[error("the controller's state {path} is not usable: {reason}; {}", self.hint())]
     Malformed { path: PathBuf, reason: String },
-    /// No valid genesis can be built from it.
+    /// The recorded nodes do not form a valid genesis.
     #[error("no genesis can be made of the cluster's nodes: {0}")]
     Genesis(String),
 }
@@ -242,7 +241,7 @@ impl Advise for StateError {
 }
 
 impl Founder {
-    /// Its voter generation, if it votes.
+    /// Parses the node's voter generation. Returns `None` if the node is not an acceptor.
     pub fn voter(&self) -> Result<Option<VoterGeneration>, StateError> {
         let Some(text) = &self.generation else { return Ok(None) };
         let wrong =
@@ -252,8 +251,7 @@ impl Founder {
 }
 
 impl ClusterState {
-    /// Reads the state; none if the cluster was never formed from here. Fails when there is a file
-    /// and it cannot be used.
+    /// Loads the state. Returns `None` if there is no state file, and fails if it is unusable.
     pub fn load(directory: &Path, cluster: &str) -> Result<Option<ClusterState>, StateError> {
         let path = directory.join(STATE);
         let failed = |reason| StateError::File { what: "read", path: path.clone(), reason };
@@ -279,8 +277,7 @@ impl ClusterState {
         Ok(Some(state))
     }
 
-    /// Forms a cluster of the inventory's nodes. `draw` gives random numbers. Nothing is written
-    /// yet.
+    /// Creates the state of a new cluster, without saving it. `draw` supplies random numbers.
     pub fn founded(
         topology: &Topology,
         cluster_id: ClusterId,
@@ -317,8 +314,7 @@ impl ClusterState {
         }
     }
 
-    /// Writes the state whole and durably: after a crash there is the old or the new one. Fails
-    /// when it cannot be written; the old one is still there.
+    /// Saves the state atomically and durably. If this fails, the old state file is left intact.
     pub fn save(&self, directory: &Path) -> Result<(), StateError> {
         let path = directory.join(STATE);
         let failed =
@@ -339,22 +335,22 @@ impl ClusterState {
             .map_err(|error| failed(error.to_string()))
     }
 
-    /// A node by its name.
+    /// Returns the founding node with this name.
     pub fn node(&self, name: &str) -> Option<&Founder> {
         self.nodes.iter().find(|node| node.name == name)
     }
 
-    /// The recovery in which a node was given up, if it was.
+    /// Returns the recovery that declared this node lost, if any.
     pub fn lost(&self, name: &str) -> Option<&RecoveryRecord> {
         self.recoveries.iter().find(|recovery| recovery.lost.iter().any(|lost| lost == name))
     }
 
-    /// The founding nodes that were not given up.
+    /// Returns the founding nodes that no recovery has declared lost.
     pub fn members(&self) -> impl Iterator<Item = &Founder> {
         self.nodes.iter().filter(|node| self.lost(&node.name).is_none())
     }
 
-    /// The members that vote: as the last recovery left them, else as the cluster was formed.
+    /// Returns the acceptors chosen by the last recovery, or else the initial acceptors.
     pub fn acceptors(&self) -> impl Iterator<Item = &Founder> {
         let last = self.recoveries.last();
         self.members().filter(move |node| match last {
@@ -363,12 +359,12 @@ impl ClusterState {
         })
     }
 
-    /// The members as far as they are known here.
+    /// Returns the most recent membership that the controller has recorded.
     pub fn known(&self) -> KnownMembers {
         self.changed.clone().unwrap_or_else(|| self.known_at_first())
     }
 
-    /// The members that the cluster was formed or recovered with.
+    /// Returns the membership after the last recovery, or else the initial membership.
     fn known_at_first(&self) -> KnownMembers {
         let member = |node: &Founder| {
             let acceptor = self.acceptors().any(|voter| voter.name == node.name);
@@ -386,8 +382,8 @@ impl ClusterState {
         KnownMembers { phase1, phase2, members }
     }
 
-    /// The same cluster as if it had been formed with the members of this configuration. Recoveries
-    /// count that came after it.
+    /// Returns a copy of the state that treats the members of `configuration` as the founders. Only
+    /// recoveries that are newer than `configuration` are kept.
     pub(crate) fn with_members(&self, configuration: &Configuration) -> ClusterState {
         let node = |(id, member): (&NodeId, &Member)| Founder {
             name: member.name.clone(),
@@ -423,8 +419,8 @@ impl ClusterState {
         }
     }
 
-    /// The same cluster as if it had been formed with the members that are known here. Which voter
-    /// each of their logs is, nothing here says.
+    /// Returns a copy of the state that treats the last recorded members as the founders. Their
+    /// voter generations are not recorded, so the copy uses zero as a placeholder.
     pub(crate) fn with_known_members(&self) -> ClusterState {
         let KnownMembers { phase1, phase2, members } = self.known();
         let node = |(proposer, member): (u64, KnownMember)| {
@@ -444,7 +440,7 @@ impl ClusterState {
         ClusterState { phase1, phase2, nodes, recoveries, changed, ..self.clone() }
     }
 
-    /// Notes the members. Answers whether others were noted before.
+    /// Records the current membership, and returns whether it differs from the previous record.
     pub(crate) fn note(&mut self, members: KnownMembers) -> bool {
         if members != self.known() {
             let names = self.known().members.into_iter().map(|member| member.name);
@@ -457,33 +453,32 @@ impl ClusterState {
         std::mem::replace(&mut self.changed, changed) != self.changed
     }
 
-    /// Whether a founder had this id, or a member that was removed.
+    /// Returns whether `id` belongs to a founding node or to a removed member.
     pub(crate) fn had_id(&self, id: NodeId) -> bool {
         self.removed.contains(&id.0) || self.nodes.iter().any(|founder| founder.id == id.0)
     }
 
-    /// The quorum sizes for phase 1 and 2: of the last recovery, else those that the cluster was
-    /// formed with.
+    /// Returns the phase 1 and phase 2 quorum sizes of the last recovery, or else the initial
+    /// sizes.
     pub fn quorums(&self) -> (u16, u16) {
         let last = self.recoveries.last();
         last.map_or((self.phase1, self.phase2), |recovery| (recovery.phase1, recovery.phase2))
     }
 
-    /// Notes that a node has its genesis. To be saved before the node is started.
+    /// Records that a node has its genesis. The state must be saved before the node is started.
     pub fn mark_given(&mut self, name: &str) {
         for node in self.nodes.iter_mut().filter(|node| node.name == name) {
             node.genesis = Handout::Given;
         }
     }
 
-    /// Whether the first deployment had the version to raise that the cluster is at now. It has not
-    /// any more.
+    /// Clears `raise_to` if the cluster's `version` has reached it. Returns whether it was cleared.
     pub(crate) fn is_raised_by(&mut self, version: Option<u16>) -> bool {
         self.raise_to.take_if(|due| Some(*due) <= version).is_some()
     }
 
-    /// Where the cluster's log starts. Fails when the nodes make no configuration, which means that
-    /// the file was edited.
+    /// Builds the cluster's genesis. Fails if the founding nodes do not form a valid configuration,
+    /// which means that the state file was edited.
     pub fn genesis(&self) -> Result<Genesis, StateError> {
         let wrong = |error: &dyn std::fmt::Display| StateError::Genesis(error.to_string());
         let mut members = BTreeMap::new();
@@ -508,8 +503,8 @@ impl ClusterState {
         })
     }
 
-    /// The text of a node's genesis file. Fails as [`ClusterState::genesis`] does, or when the node
-    /// is none of the cluster's.
+    /// Returns the contents of a founding node's genesis file. Fails if `name` is not a founding
+    /// node, or if [`ClusterState::genesis`] fails.
     pub fn genesis_file(&self, name: &str) -> Result<String, StateError> {
         let node = self.node(name);
         let node =
@@ -518,8 +513,9 @@ impl ClusterState {
         self.genesis_text(node.voter()?, restored)
     }
 
-    /// The text of a genesis file. A log that begins after the cluster was formed gets a random
-    /// `generation`, so that no vote of an earlier log of the node counts as one of this.
+    /// Returns the contents of a genesis file. For a log created after the first deployment, pass a
+    /// new random `generation`, so that its votes are distinct from those of the node's earlier
+    /// log.
     pub(crate) fn genesis_text(
         &self,
         generation: Option<VoterGeneration>,
@@ -531,13 +527,13 @@ impl ClusterState {
     }
 }
 
-/// The backup that a cluster is formed from.
+/// The backup that a new cluster is restored from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Backup {
-    /// Its path on this machine.
+    /// The backup's path on the controller's machine.
     pub file: PathBuf,
-    /// The description of it that goes into the genesis.
+    /// The backup's metadata, which is included in the genesis file.
     pub holds: Restored,
 }
 
@@ -591,7 +587,7 @@ mod tests {
         state.save(folder.path()).unwrap();
         let mode = std::fs::metadata(folder.path().join(STATE)).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
-        // A directory of that name makes the rename fail, even for root.
+        // A directory in place of the state file makes the rename fail, even for root.
         let other = tempfile::tempdir().unwrap();
         std::fs::create_dir(other.path().join(STATE)).unwrap();
         assert!(matches!(state.save(other.path()), Err(StateError::File { what: "write", .. })));

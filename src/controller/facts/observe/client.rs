@@ -1,6 +1,7 @@
-//! Asks nodes how they are, over SSH as any operator would, all at once and within a bound of time.
+//! Queries the status of nodes over SSH, using the operator's certificate.
 //!
-//! A node that does not answer is an answer too: the words of what went wrong.
+//! Nodes are queried concurrently, with a timeout. If a node does not respond, its result is an
+//! error message, and the other results are unaffected.
 
 use crate::client::endpoint::NodeEndpoint;
 use crate::client::ssh_config::Node;
@@ -21,23 +22,23 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::signal::unix::{SignalKind, signal};
 
-/// No node may take longer to say how it is.
+/// The timeout for a status query.
 pub const ASK_LIMIT: Duration = Duration::from_secs(5);
 
-/// Added to what a command was given, for the way there and back.
+/// Extra time added to a command's timeout to allow for the network round trip.
 pub(crate) const ROUND_TRIP: Duration = Duration::from_secs(1);
 
-/// A node's status, or why it gave none.
+/// A node's status, or the reason why the query failed.
 pub type NodeAnswer = Result<StatusReport, String>;
 
-/// A node that can be asked.
+/// The details needed to connect to a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Contact {
     pub name: String,
-    /// Name or address of its host.
+    /// The node's host name or IP address.
     pub host: String,
     pub port: u16,
-    /// The program that makes the connection, where it leads by way of another host.
+    /// The proxy command, if the node is not reached directly.
     pub by_way_of: Option<Vec<String>>,
 }
 
@@ -51,7 +52,8 @@ impl Contact {
         Contact { name: node.name.clone(), host: node.host.clone(), port: node.port, by_way_of }
     }
 
-    /// A node at `host:port`, an IPv6 address in brackets; none if it is no such address.
+    /// Creates a contact from `host:port`, where an IPv6 address is in brackets. Returns `None` if
+    /// `address` is malformed.
     pub fn at(name: &str, address: &str) -> Option<Contact> {
         let (host, port) = address.rsplit_once(':')?;
         let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
@@ -69,8 +71,8 @@ pub struct NodeClient {
 }
 
 impl NodeClient {
-    /// Asks as the operator of these keys. Fails when the operator's key is missing or exposed, or
-    /// its certificate ran out.
+    /// Creates a client that authenticates as the operator. Fails if the operator's key is missing
+    /// or readable by others, or if the certificate is not currently valid.
     pub fn new(keys: &ClusterKeys, cluster: &str) -> Result<NodeClient, Failure> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| {
@@ -101,23 +103,24 @@ impl NodeClient {
         })
     }
 
-    /// The same client, which trusts only host certificates of this CA.
+    /// Restricts the client to trusting host certificates signed by `ca`.
     pub(crate) fn believing_only(mut self, ca: PublicKey) -> NodeClient {
         self.check = HostCheck::by(vec![ca]);
         self
     }
 
-    /// Waits for something that uses the asker's endpoints.
+    /// Runs a future to completion on the client's runtime.
     pub(crate) fn run<T>(&self, future: impl Future<Output = T>) -> T {
         self.runtime.block_on(future)
     }
 
-    /// Handles Ctrl-C from now on; the flag shows whether it came.
+    /// Installs a Ctrl-C handler, and returns a flag that is set when Ctrl-C is pressed.
     pub(crate) fn heed_interrupts(&self) -> Arc<AtomicBool> {
         let came = Arc::new(AtomicBool::new(false));
         let seen = Arc::clone(&came);
         self.runtime.block_on(async {
-            // Without a handler Ctrl-C ends the program, as it does anyway.
+            // If the handler cannot be installed, Ctrl-C keeps its default effect of terminating
+            // the process.
             if let Ok(mut signal) = signal(SignalKind::interrupt()) {
                 crate::ctrl_c::listen();
                 tokio::spawn(async move {
@@ -134,7 +137,7 @@ impl NodeClient {
         NodeEndpoint::Node(Box::new(self.node(node)))
     }
 
-    /// The node as the client library dials it.
+    /// Converts a contact into the client library's `Node` type.
     pub(crate) fn node(&self, node: &Contact) -> Node {
         let endpoint = Endpoint {
             host: node.host.clone(),
@@ -146,19 +149,19 @@ impl NodeClient {
         Node::new(node.name.clone(), endpoint, self.identity.clone())
     }
 
-    /// Asks each of the nodes, at once, for no longer than `limit` in all.
+    /// Queries the status of all `nodes` concurrently, with the timeout `limit`.
     pub fn ask(&self, nodes: &[&NodeSpec], limit: Duration) -> BTreeMap<String, NodeAnswer> {
         let contacts: Vec<Contact> = nodes.iter().map(|node| Contact::of(node)).collect();
         self.ask_all(&contacts, limit)
     }
 
-    /// Like [`NodeClient::ask`], for nodes that no inventory has to name. Of two contacts of one
-    /// name that both answer, either's answer is kept; an answer counts more than none.
+    /// Like [`NodeClient::ask`], but the nodes do not have to be in the inventory. If several
+    /// contacts have the same name, any successful response is preferred over an error.
     pub fn ask_all(&self, contacts: &[Contact], limit: Duration) -> BTreeMap<String, NodeAnswer> {
         self.ask_with_notes(contacts, limit).0
     }
 
-    /// The same, and what they know of the whole cluster.
+    /// Like `ask_all`, but also returns the cluster-wide information from the responses.
     pub(crate) fn ask_with_notes(
         &self,
         contacts: &[Contact],
@@ -184,7 +187,8 @@ impl NodeClient {
         (answers, ClusterNotes { last_backup, placement })
     }
 
-    /// Gives a node a command as an operator would.
+    /// Runs a `paxos` command on a node as the operator. If the command fails, returns its standard
+    /// error.
     pub fn tell(&self, node: &NodeSpec, command: &str, limit: Duration) -> Result<(), String> {
         let endpoint = self.endpoint(&Contact::of(node));
         let said = self.runtime.block_on(say(&endpoint, command, limit + ROUND_TRIP))?;
@@ -195,7 +199,7 @@ impl NodeClient {
     }
 }
 
-/// The parts of a status that are about the whole cluster. Older nodes have neither.
+/// The parts of a status response that describe the whole cluster. Older nodes do not report them.
 #[derive(Default, serde::Deserialize)]
 pub(crate) struct ClusterNotes {
     pub(crate) last_backup: Option<LastBackupReport>,
@@ -206,7 +210,8 @@ fn read_notes(said: &CommandOutput) -> Option<ClusterNotes> {
     serde_json::from_slice(&said.stdout).ok()
 }
 
-/// The exit status is not looked at: a node without a quorum answers, and exits with 69.
+/// Parses a status response. The exit status is ignored, because a node without a quorum prints a
+/// valid status but exits with 69.
 fn read_status(said: CommandOutput) -> NodeAnswer {
     serde_json::from_slice(&said.stdout).map_err(|error| {
         let told = if said.stdout.is_empty() { &said.stderr } else { &said.stdout };
@@ -215,7 +220,7 @@ fn read_status(said: CommandOutput) -> NodeAnswer {
     })
 }
 
-/// The leader: of those that nodes name, the one of the highest ballot.
+/// Returns the current leader according to the nodes' responses.
 pub fn leader(answers: &BTreeMap<String, NodeAnswer>) -> Option<String> {
     let mut votes: BTreeMap<&str, (usize, u64)> = BTreeMap::new();
     for status in answers.values().flatten() {
@@ -224,7 +229,7 @@ pub fn leader(answers: &BTreeMap<String, NodeAnswer>) -> Option<String> {
             *vote = (vote.0 + 1, vote.1.max(status.ballot.number.0));
         }
     }
-    // If two leaders are named, the one with the higher ballot is newer.
+    // If the nodes report different leaders, the leader with the highest ballot is the most recent.
     let newest = votes.into_iter().max_by_key(|(_, (count, ballot))| (*ballot, *count));
     newest.map(|(name, _)| name.to_owned())
 }

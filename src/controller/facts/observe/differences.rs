@@ -1,13 +1,13 @@
-//! Where the members of the running cluster differ from the inventory.
+//! Compares the members of the running cluster with the inventory.
 
 use super::membership::{MemberRoles, Membership};
 use serde::Serialize;
 
-/// A node that is not what the inventory says.
+/// A node whose membership, roles or address differ between the cluster and the inventory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct Difference {
     name: String,
-    /// Roles and address; none if the node is not there.
+    /// The node's roles and address in the running cluster, or `None` if it is not a member.
     in_cluster: Option<String>,
     in_inventory: Option<String>,
 }
@@ -21,7 +21,7 @@ pub(crate) fn between(running: &Membership, wanted: &Membership) -> Vec<Differen
     running.differences(wanted).into_iter().filter_map(difference).collect()
 }
 
-/// Empty if there are none.
+/// Formats the differences as a table. Returns an empty string if there are no differences.
 pub(crate) fn to_table(differences: &[Difference]) -> String {
     if differences.is_empty() {
         return String::new();

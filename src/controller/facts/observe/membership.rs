@@ -1,5 +1,8 @@
-//! The members of a cluster, as the nodes report them, the controller remembers them, or an
-//! inventory wants them; and whether the cluster can do without one of them for a while.
+//! A common representation of cluster membership, which can be built from a node's status, the
+//! controller's saved state, or an inventory.
+//!
+//! It is used to compare memberships, and to check whether a member can safely be taken down for a
+//! restart.
 
 use super::client::NodeAnswer;
 use crate::controller::desired::{NodeSpec, Topology};
@@ -11,16 +14,16 @@ use std::collections::BTreeMap;
 /// A node with its roles.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberRoles {
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// `host:port`.
+    /// The node's address, as `host:port`.
     pub address: String,
-    /// Among proposer, acceptor and learner.
+    /// The node's roles: any of `proposer`, `acceptor` and `learner`.
     pub roles: Vec<String>,
 }
 
 impl MemberRoles {
-    /// Whether it has this role.
+    /// Returns whether the node has this role.
     pub fn has(&self, role: &str) -> bool {
         self.roles.iter().any(|has| has == role)
     }
@@ -41,15 +44,15 @@ impl MemberRoles {
 /// The members and the sizes of their quorums.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Membership {
-    /// Acceptors that must promise, for an election.
+    /// The number of acceptors that must promise in order to elect a leader.
     pub phase1: usize,
-    /// Acceptors that must accept, for a write.
+    /// The number of acceptors that must accept a write.
     pub phase2: usize,
-    /// All of them.
+    /// All members of the cluster.
     pub members: Vec<MemberRoles>,
 }
 
-/// The members that the inventory wants.
+/// Builds the desired membership from the inventory.
 impl From<&Topology> for Membership {
     fn from(topology: &Topology) -> Membership {
         let member = |node: &NodeSpec| MemberRoles {
@@ -65,7 +68,7 @@ impl From<&Topology> for Membership {
     }
 }
 
-/// The members that the state records.
+/// Builds the membership recorded in the controller's saved state.
 impl From<&ClusterState> for Membership {
     fn from(state: &ClusterState) -> Membership {
         let KnownMembers { phase1, phase2, members } = state.known();
@@ -76,7 +79,7 @@ impl From<&ClusterState> for Membership {
     }
 }
 
-/// As a node reports them.
+/// Builds the membership that a node reports in its status.
 impl From<&StatusReport> for Membership {
     fn from(status: &StatusReport) -> Membership {
         let members = status.members.iter().map(|member| MemberRoles {
@@ -93,14 +96,16 @@ impl From<&StatusReport> for Membership {
     }
 }
 
-/// The answer of the node that knows most of the log, among those that report members.
+/// Returns the status with the highest chosen slot, ignoring nodes that report no members.
 pub(crate) fn newest(answers: &BTreeMap<String, NodeAnswer>) -> Option<&StatusReport> {
     let knowing = answers.values().flatten().filter(|status| !status.members.is_empty());
     knowing.max_by_key(|status| status.chosen_slot)
 }
 
-/// The acceptors that have no vote. All of them answer to the leader, so its report counts before
-/// that of a node which knows more of the log.
+/// Returns the acceptors that currently cannot vote.
+///
+/// The leader hears from every acceptor, so its report is preferred even if another node has a
+/// higher chosen slot.
 pub(crate) fn voteless(
     answers: &BTreeMap<String, NodeAnswer>,
     leader: Option<&str>,
@@ -109,44 +114,49 @@ pub(crate) fn voteless(
     leader.or_else(|| newest(answers)).map_or_else(Vec::new, |status| status.voteless.clone())
 }
 
-/// A member that is not as wanted: what is wanted, and what is there.
+/// The desired and the actual state of a member, in that order. `None` means that the node is not a
+/// member.
 pub(crate) type Difference<'a> = (Option<&'a MemberRoles>, Option<&'a MemberRoles>);
 
 impl Membership {
-    /// The members as reported by the node that knows most of the log. None if no node reports
-    /// members.
+    /// Returns the membership reported by the node with the highest chosen slot, or `None` if no
+    /// node reports members.
     pub(crate) fn reported(answers: &BTreeMap<String, NodeAnswer>) -> Option<Membership> {
         newest(answers).map(Membership::from)
     }
 
-    /// The member of this name.
+    /// Returns the member with this name.
     pub(crate) fn member(&self, name: &str) -> Option<&MemberRoles> {
         self.members.iter().find(|member| member.name == name)
     }
 
-    /// Whether a node is a member and an acceptor.
+    /// Returns whether the node is a member with the acceptor role.
     pub(crate) fn votes(&self, name: &str) -> bool {
         self.member(name).is_some_and(|member| member.has("acceptor"))
     }
 
-    /// The names of the members with this role.
+    /// Returns the names of the members with this role.
     pub fn having(&self, role: &str) -> Vec<&str> {
         let having = self.members.iter().filter(|member| member.has(role));
         having.map(|member| member.name.as_str()).collect()
     }
 
-    /// Where these members differ from those that are wanted, in either direction.
+    /// Returns the members that are missing, extra or different compared with `wanted`.
     pub(crate) fn differences<'a>(&'a self, wanted: &'a Membership) -> Vec<Difference<'a>> {
         let both = wanted.members.iter().map(|member| (Some(member), self.member(&member.name)));
         let more = self.members.iter().filter(|member| wanted.member(&member.name).is_none());
         both.chain(more.map(|member| (None, Some(member)))).filter(|(a, b)| a != b).collect()
     }
 
-    /// Whether the others can go on while a member is away: enough acceptors for an election and
-    /// for writes, a proposer and a learner. Where the member is needed in any case, all others
-    /// that could help must be there, so that it is missed no longer than it takes to start.
+    /// Checks whether the member `name` can be taken down temporarily. `answers` returns whether a
+    /// given member is up.
     ///
-    /// Names what is missing.
+    /// For each role that the member has, enough other members must be up: a quorum of acceptors
+    /// for both phases, one proposer, and one learner. If the cluster is too small for that, an
+    /// outage is unavoidable. All other members with that role must then be up, so that the outage
+    /// ends as soon as the member has restarted.
+    ///
+    /// The error describes which role has too few members up.
     pub fn can_spare(&self, name: &str, answers: impl Fn(&str) -> bool) -> Result<(), String> {
         let Some(member) = self.member(name) else {
             return Ok(());

@@ -1,7 +1,9 @@
-//! Asks the nodes over their own SSH port, and reads their answers.
+//! Queries running nodes over their own SSH port, and interprets the responses.
 //!
-//! [`client`] asks. [`membership`] is the members as the nodes report them, and `differences` how
-//! they differ from the inventory. `starting` reads the progress of a start from a node's log.
+//! * [`client`] sends the queries.
+//! * [`membership`] represents the members that the nodes report.
+//! * `differences` compares those members with the inventory.
+//! * `starting` reads a node's startup progress from its log output.
 
 pub(crate) mod client;
 pub(crate) mod differences;

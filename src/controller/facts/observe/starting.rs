@@ -1,13 +1,15 @@
-//! How far a node has come that runs and does not answer yet: it reads its log and its newest
-//! snapshot first, and writes to `paxos.log` what share of them.
+//! Reads a node's startup progress from its log file.
+//!
+//! A starting node does not respond to queries until it has loaded its write-ahead log and its
+//! newest snapshot. Meanwhile it logs the completed percentage to `paxos.log`.
 
 use crate::wire::start_lines::{READY, STARTS, STEPS};
 
-/// How many of its last lines are looked at. While it reads it adds one every ten seconds, so these
-/// reach back for an hour.
+/// The number of lines to read from the end of the log file. A starting node logs its progress
+/// every ten seconds, so this covers about an hour.
 pub(crate) const LINES: usize = 400;
 
-/// For each step of a start, the words that are shown around its percentage.
+/// The text to display before and after the percentage, for each startup step.
 const SHOWN: [(&str, &str); 3] =
     [("", " read"), ("log read, snapshot ", " read"), ("log read, ", " applied")];
 
@@ -15,15 +17,17 @@ fn has_message(line: &str, message: &str) -> bool {
     line.contains(&format!(" {message} node="))
 }
 
-/// Whether a line says how far a start is.
+/// Returns whether a log line reports startup progress.
 pub(crate) fn is_progress(line: &str) -> bool {
     STEPS.iter().any(|step| line.contains(&format!("{step}, ")))
 }
 
-/// Describes the progress of a node's last start; none if it finished, or the lines show no start.
+/// Describes the progress of the node's latest startup. Returns `None` if the startup has finished
+/// or does not appear in `lines`.
 pub(crate) fn progress(lines: &[String]) -> Option<String> {
     let begun = lines.iter().rposition(|line| has_message(line, STARTS));
-    // A long start may have begun before these lines.
+    // During a long startup, the first message may be older than `lines`. In that case, begin at
+    // the first progress line.
     let since = &lines[begun.or_else(|| lines.iter().position(|line| is_progress(line)))?..];
     if since.iter().any(|line| has_message(line, READY)) {
         return None;

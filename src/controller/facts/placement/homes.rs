@@ -1,12 +1,13 @@
-//! Whether a cluster's nodes are where this program would act on them.
+//! Detects local nodes that exist somewhere other than where the controller expects them.
 //!
-//! A local node keeps its data under the home directory of the user who deployed it. With another
-//! HOME, under sudo or from cron, that directory is not found although the node exists. So before a
-//! node counts as missing, three sources are checked: the process that holds its address, the note
-//! in the keys directory of where it was deployed, and whatever answers on its address.
+//! A local node keeps its data under the home directory of the user who deployed it. With a
+//! different `HOME`, for example under `sudo` or cron, the node appears to be missing. The
+//! controller must never change or delete anything because of such a mistake. So before it treats a
+//! node as missing, it checks:
 //!
-//! What must never happen: something is changed or deleted because a node was looked for in the
-//! wrong place.
+//! * which process holds the node's port,
+//! * which data directory was recorded at deployment, and
+//! * whether the node responds at its address.
 
 use crate::controller::desired::{Connection, NodeSpec};
 use crate::controller::facts::cluster::Cluster;
@@ -28,44 +29,45 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fmt, fs, io};
 
-/// The file beside a node's certificates that says where its data directory is.
+/// The file that records a local node's data directory. It is stored in `nodes/NAME/` in the keys
+/// directory.
 const NOTE: &str = "directory";
 
-/// How long a node that is not found here may take to answer nevertheless.
+/// The timeout for checking whether an apparently missing node responds at its address.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 
-/// Nodes of the cluster that this program would miss, and why.
+/// A set of nodes that were found at the same unexpected location.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Elsewhere {
     pub nodes: Vec<String>,
     pub place: Location,
 }
 
-/// Where a node is that is not where it was looked for.
+/// The unexpected location at which a node was found.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Location {
     Directory {
         at: PathBuf,
-        /// Where it was looked for.
+        /// The directory in which the controller expected the node.
         expected: PathBuf,
         /// The owner of the process or directory, if known.
         user: Option<String>,
         runs: bool,
     },
-    /// Where it should be, and another user's process.
+    /// The node is in the expected directory, but runs as this other user.
     User(String),
-    /// It answers on its address, but is not a process that is visible here: it runs on another
-    /// machine or in another container.
+    /// The node responds at its address, but its process is not visible. It runs on another machine
+    /// or in another container.
     Unseen,
 }
 
-/// Fails unless these nodes are where this program expects them, and may be accessed. An unreadable
-/// directory is not an error here: the caller reports it later.
+/// Fails if any of these local nodes is at an unexpected location or runs as another user. An
+/// unreadable directory is ignored here, because the caller reports it later.
 pub(crate) fn must_be_here(cluster: &Cluster, nodes: &[&NodeSpec]) -> Result<(), Failure> {
     must_be_found(cluster, nodes, |_found| true)
 }
 
-/// Like [`must_be_here`], but accepts nodes that are here and belong to another user.
+/// Like [`must_be_here`], but accepts nodes that run as another user.
 pub(crate) fn must_not_be_elsewhere(cluster: &Cluster, nodes: &[&NodeSpec]) -> Result<(), Failure> {
     must_be_found(cluster, nodes, |found| found.other_user.is_none())
 }
@@ -83,7 +85,8 @@ fn must_be_found(
     elsewhere(cluster, &seen).first().map_or(Ok(()), |elsewhere| Err(elsewhere.failure()))
 }
 
-/// The local nodes that are not where they were expected; `seen` is what was found there.
+/// Returns the local nodes that exist at an unexpected location. `seen` holds the state found at
+/// each node's expected location.
 pub(crate) fn elsewhere(cluster: &Cluster, seen: &[(&NodeSpec, &HostState)]) -> Vec<Elsewhere> {
     let mut all: Vec<Elsewhere> = Vec::new();
     let mut add = |node: &NodeSpec, place: Location| match all
@@ -110,7 +113,8 @@ fn place(cluster: &Cluster, node: &NodeSpec, found: &HostState) -> Option<Locati
     if let Some(user) = &found.other_user {
         return Some(Location::User(user.clone()));
     }
-    // Another node may have the port of one that is here and stopped.
+    // The node is at its expected location. If it is stopped, any process on its port is a
+    // different node.
     if found.running.is_some() || found.log {
         return None;
     }
@@ -127,14 +131,14 @@ fn place(cluster: &Cluster, node: &NodeSpec, found: &HostState) -> Option<Locati
     let user = match fs::symlink_metadata(&noted) {
         Ok(_) => ownership::user_of_directory(&noted),
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => None,
-        // It was moved or deleted since.
+        // The recorded directory has since been moved or deleted.
         Err(_) => return None,
     };
     let (at, expected) = above(&noted, &node.data_dir);
     Some(Location::Directory { at, expected, user, runs: false })
 }
 
-/// The nodes that answer with a certificate of this cluster.
+/// Returns the nodes that respond with a host certificate of this cluster.
 fn that_answer<'a>(cluster: &Cluster, nodes: &[&'a NodeSpec]) -> Vec<&'a NodeSpec> {
     let keys = if nodes.is_empty() { None } else { cluster.open_keys().ok().flatten() };
     let client = keys.and_then(|keys| NodeClient::new(&keys, &cluster.topology.cluster).ok());
@@ -148,21 +152,22 @@ fn note_path(cluster: &Cluster, node: &str) -> PathBuf {
     cluster.keys_dir.join("nodes").join(node).join(NOTE)
 }
 
-/// Where a node of this machine was deployed, if that was noted.
+/// Returns the recorded data directory of a local node, if there is a record.
 pub(crate) fn noted_directory(cluster: &Cluster, node: &str) -> Option<PathBuf> {
     let text = fs::read_to_string(note_path(cluster, node)).ok()?;
     Some(PathBuf::from(text.trim_end_matches('\n')))
 }
 
-/// Gives the owner of the keys' directory what root wrote there on their behalf.
+/// Transfers the files that root created in the keys directory to the directory's owner.
 pub(crate) fn give_back_keys(cluster: &Cluster) {
     let names = key_names();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     ownership::give_back(&cluster.keys_dir, &names);
 }
 
-/// A node's directory in the home of the keys' owner, if it belongs to this cluster. For clusters
-/// that were deployed before the note existed.
+/// Returns the node's default directory under the home of the user who owns the keys, if that
+/// directory belongs to this cluster. This is the fallback for clusters deployed by versions that
+/// did not record the directory.
 fn usual_directory(cluster: &Cluster, node: &str) -> Option<PathBuf> {
     let home = ownership::home_of_owner(&cluster.keys_dir)?;
     let below = Path::new(".local/state/paxos").join(&cluster.topology.cluster).join(node);
@@ -172,7 +177,8 @@ fn usual_directory(cluster: &Cluster, node: &str) -> Option<PathBuf> {
     cluster.open_keys().ok()??.had_root(&root).then_some(directory)
 }
 
-/// Notes where the nodes of this machine are, for runs that look for them from another home.
+/// Records the data directories of local nodes, so that a controller with a different `HOME` can
+/// find them.
 pub(crate) fn note_directories(cluster: &Cluster) {
     let nodes = cluster.topology.nodes.iter();
     for node in nodes.filter(|node| node.connection == Connection::Local) {
@@ -181,27 +187,29 @@ pub(crate) fn note_directories(cluster: &Cluster) {
         let is_there = path.parent().is_some_and(Path::is_dir) && has_node;
         if is_there && noted_directory(cluster, &node.name).as_ref() != Some(&node.data_dir) {
             let text = format!("{}\n", node.data_dir.display());
-            // Without it a node that is stopped is not found from another home.
+            // Ignore errors. The record is needed only to find a stopped node from a different
+            // `HOME`.
             let _not_noted = certify::write_file(&path, text.as_bytes(), 0o600);
         }
     }
 }
 
-/// Whether a node of which no process was found may run nevertheless: it has no log here, or a
-/// process that cannot be seen has its port.
+/// Returns whether a node might be running even though its process was not found. That is possible
+/// if its log is missing, or if an unidentified process holds its port.
 fn is_unexplained(found: &HostState) -> bool {
     !found.log || found.held.iter().any(|holder| holder.process.is_none())
 }
 
-/// The directories that nodes of two homes have in common: without the node's own name, if both
-/// end with it.
+/// Strips the last component (normally the node's name) from both paths if it is the same. This
+/// lets nodes with a common parent directory be reported together.
 fn above(directory: &Path, wanted: &Path) -> (PathBuf, PathBuf) {
     let is_alike = directory.file_name() == wanted.file_name();
     let above = |path: &Path| path.parent().filter(|_| is_alike).unwrap_or(path).to_owned();
     (above(directory), above(wanted))
 }
 
-/// What to set in the environment so that nodes are looked for below `at` instead of `expected`.
+/// Returns the `HOME` or `XDG_STATE_HOME` assignment that makes the controller use the directory
+/// `at` instead of `expected`.
 fn environment(at: &Path, expected: &Path) -> Option<String> {
     let tail = |path: &Path| -> Option<PathBuf> {
         let cluster = path.file_name()?;
@@ -290,8 +298,8 @@ impl fmt::Display for Elsewhere {
     }
 }
 
-/// All that is made in the keys directory. The files that show which cluster it belongs to come
-/// last, so that an interrupted run can be repeated.
+/// Returns the entries that the controller creates in the keys directory. The files that identify
+/// the cluster come last, so that an interrupted removal can be retried.
 pub(crate) fn key_names() -> Vec<String> {
     let mut names: Vec<String> = [
         "ssh_config",
@@ -330,7 +338,7 @@ mod tests {
     fn the_hint_names_the_home_that_the_nodes_were_deployed_with() {
         let variable =
             |at: &str| environment(Path::new(at), Path::new("/h/bob/.local/state/paxos/c"));
-        // Which of the two it is depends on where the tests run.
+        // The result depends on whether `XDG_STATE_HOME` is set in the test environment.
         let home = variable("/h/ana/.local/state/paxos/c").unwrap();
         assert!(["HOME=/h/ana", "XDG_STATE_HOME=/h/ana/.local/state"].contains(&&*home), "{home}");
         assert_eq!(variable("/srv/x y/paxos/c").as_deref(), Some("XDG_STATE_HOME='/srv/x y'"));

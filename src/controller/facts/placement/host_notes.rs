@@ -1,5 +1,5 @@
-//! How the host of each node is reached: a note beside the node's certificates, for a node that has
-//! to be stopped after the inventory stopped naming it.
+//! Records each node's host and data directory in the keys directory. The controller needs this
+//! record to stop a node after it has been removed from the inventory.
 
 use super::homes::noted_directory;
 use super::whereabouts::{Owner, owner};
@@ -13,13 +13,14 @@ use serde::{Deserialize, Serialize};
 use std::fs;
 use std::path::PathBuf;
 
-/// The file in `nodes/NAME/`.
+/// The name of the record file, which is stored in `nodes/NAME/`.
 const NOTE: &str = "host.yaml";
 
 #[derive(Serialize, Deserialize)]
 struct HostNote {
     connection: Connection,
-    /// Verbatim from the inventory. In `paths` it is resolved with this machine's home directory.
+    /// The data directory exactly as in the inventory. It is stored separately because
+    /// deserialising `paths` expands `~` with the controller's home directory.
     directory: PathBuf,
     paths: NodePaths,
 }
@@ -40,13 +41,14 @@ fn note_path(cluster: &Cluster, node: &str) -> PathBuf {
     cluster.keys_dir.join("nodes").join(node).join(NOTE)
 }
 
-/// Notes where the nodes of the inventory are. Without a note a node that leaves is stopped by
-/// hand.
+/// Records the location of every node in the inventory. If a node has no record when it is removed,
+/// the operator must stop it manually.
 pub(crate) fn note_hosts(cluster: &Cluster) {
     for node in &cluster.topology.nodes {
         let path = note_path(cluster, &node.name);
         if path.parent().is_some_and(|folder| folder.is_dir()) {
-            // A place where the node is not must not replace the one where it is.
+            // Update the record only if the node's data exists at the new location, so that a wrong
+            // inventory cannot overwrite a correct record.
             note(node, &path, || {
                 let found = left_at(cluster, &NodePaths::of(node)).ok().flatten();
                 found.is_some_and(|found| found.log || found.genesis)
@@ -62,19 +64,21 @@ fn note(node: &NodeSpec, path: &std::path::Path, is_there: impl FnOnce() -> bool
     }
 }
 
-/// Where a node was when it was deployed last, if that is known.
+/// Returns the recorded location of a node's last deployment, if there is a record.
 pub(crate) fn noted_paths(cluster: &Cluster, node: &str) -> Option<NodePaths> {
     let text = fs::read_to_string(note_path(cluster, node)).ok();
     let note = text.and_then(|text| serde_saphyr::from_str::<HostNote>(&text).ok());
     if let Some(note) = note {
         return Some(note.into_paths());
     }
-    // Older programs noted only the directories of nodes on this machine.
+    // Older versions recorded only the data directories of local nodes.
     Some(NodePaths::local(node, &noted_directory(cluster, node)?))
 }
 
-/// What is on the host of a node that leaves; none if another node, of this cluster or another
-/// one, has its place by now: its process and data must be left alone.
+/// Returns the host state of a node that is being removed.
+///
+/// Returns `None` if the directory now belongs to a different node, of this or another cluster.
+/// That node's process and data must not be touched.
 pub(crate) fn left_at(
     cluster: &Cluster,
     paths: &NodePaths,
@@ -83,7 +87,8 @@ pub(crate) fn left_at(
     Ok((owner == Owner::ThisNode).then_some(found))
 }
 
-/// The nodes that have a folder beside the keys, members or not.
+/// Returns the names of all nodes that have a subdirectory in the keys directory, including former
+/// members.
 pub(crate) fn noted_nodes(cluster: &Cluster) -> Vec<String> {
     let entries = fs::read_dir(cluster.keys_dir.join("nodes")).into_iter().flatten().flatten();
     let mut names: Vec<String> =
@@ -92,7 +97,7 @@ pub(crate) fn noted_nodes(cluster: &Cluster) -> Vec<String> {
     names
 }
 
-/// Forgets a node whose data is gone.
+/// Deletes the record of a node whose data has been removed.
 pub(crate) fn forget_host(cluster: &Cluster, node: &str) {
     let _gone_already = fs::remove_file(note_path(cluster, node));
 }
@@ -109,7 +114,7 @@ mod tests {
         let mut node = crate::controller::plan::planner::tests::three_nodes().nodes.remove(0);
         let key = Some("/keys/id".into());
         node.connection = Connection::Ssh(Login { user: None, key, ..login() });
-        // The home directory there, and not the one here.
+        // `~` refers to the remote home directory, so it must not be expanded locally.
         node.data_dir = "~/data".into();
         let path = folder.path().join(NOTE);
         note(&node, &path, || true);

@@ -1,7 +1,9 @@
-//! Where the nodes of a cluster really are, when the inventory may say otherwise.
+//! Determines the actual locations of a cluster's nodes, which may differ from the inventory.
 //!
-//! [`homes`] detects nodes under another user or home directory. [`host_notes`] remembers the hosts
-//! of nodes that the inventory no longer names, and [`whereabouts`] looks for such nodes.
+//! * [`homes`] detects local nodes that belong to another user or home directory.
+//! * [`host_notes`] records each node's host, so that it is still known after the node is removed
+//!   from the inventory.
+//! * [`whereabouts`] checks whether a node still exists at its recorded location.
 
 pub(crate) mod homes;
 pub(crate) mod host_notes;

@@ -1,8 +1,9 @@
-//! Where the nodes of a cluster really are, whatever the inventory says.
+//! Finds the actual locations of a cluster's nodes, without relying on the inventory.
 //!
-//! An inventory is easily copied and edited, and the copy shares the keys directory. So a command
-//! that deletes or gives up something asks the cluster and the keys directory: which nodes are
-//! members, where each was deployed, and whose data lies in a directory.
+//! An operator can easily copy and edit an inventory, and the copy still uses the same keys
+//! directory. So a destructive command first checks the running cluster and the controller's
+//! records. They show which nodes are members, where each was deployed, and which node owns a data
+//! directory.
 
 use super::host_notes::noted_paths;
 use crate::controller::desired::Connection;
@@ -20,13 +21,14 @@ use std::fmt;
 /// The owner of the files in a node's directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Owner {
-    /// To that node of this cluster, or to no node.
+    /// The directory belongs to the expected node, or is unused.
     ThisNode,
-    /// To this other node of the cluster.
+    /// The directory belongs to another node of this cluster, with the given name.
     OtherNode(String),
-    /// To a cluster of this other name.
+    /// The directory belongs to another cluster, with the given name.
     OtherCluster(String),
-    /// To a cluster of the same name whose keys are not here; the line of its public root key.
+    /// The directory belongs to a cluster with the same name but different keys. The value is that
+    /// cluster's public root key.
     OtherRoot(Vec<u8>),
 }
 
@@ -48,30 +50,32 @@ pub(crate) fn owner(cluster: &Cluster, paths: &NodePaths) -> Result<(HostState, 
     Ok((found, owner))
 }
 
-/// Whether a node with this public root key is of the cluster whose keys are here.
+/// Returns whether `line`, a node's public root key, is a current or former root key of this
+/// cluster.
 fn knows_root(cluster: &Cluster, line: &[u8]) -> bool {
     let there = std::str::from_utf8(line).ok();
     let there = there.and_then(|line| PublicKey::from_openssh(line.trim()).ok());
     match (there, cluster.open_keys()) {
         (Some(there), Ok(Some(keys))) => keys.had_root(&there),
-        // Keys that are damaged, or a node's that are: what the controller remembers decides.
+        // The controller's keys or the node's root key are unreadable. Assume a match if the
+        // controller has saved state for the cluster.
         _ => matches!(cluster.state(), Ok(Some(_))),
     }
 }
 
-/// The process and the log of a node of this cluster, if either is at this place.
+/// Returns the host state if the node's process or log exists at `paths`.
 fn node_at(cluster: &Cluster, paths: &NodePaths) -> Result<Option<HostState>, HostError> {
     let (found, owner) = owner(cluster, &NodePaths { listen: Vec::new(), ..paths.clone() })?;
     let is_there = found.log || found.running.is_some();
     Ok((is_there && owner == Owner::ThisNode).then_some(found))
 }
 
-/// A node that is, or may be, at a place that the inventory does not give it.
+/// A node that exists, or may exist, somewhere other than its inventory location.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Stray {
     pub(crate) name: String,
     pub(crate) evidence: Evidence,
-    /// Its directory and host, or its address.
+    /// A description of the location for messages: a directory and a host, or a network address.
     place: String,
 }
 
@@ -80,12 +84,12 @@ pub(crate) struct Stray {
 pub(crate) enum Evidence {
     Runs,
     HasData,
-    /// Its host cannot be looked at, or may be the one that the inventory names.
+    /// The recorded host cannot be inspected, or may be the inventory's host under another name.
     Unknown,
 }
 
 impl Stray {
-    /// Whether it was seen there.
+    /// Returns whether the node was actually observed at the other location.
     pub(crate) fn is_certain(&self) -> bool {
         self.evidence != Evidence::Unknown
     }
@@ -111,7 +115,7 @@ fn describe(paths: &NodePaths) -> String {
     format!("in {} on {host}", paths.directory.display())
 }
 
-/// The members that were ever started, by the notes here.
+/// Returns the members that may have been started, according to the controller's saved state.
 pub(crate) fn remembered_members(cluster: &Cluster) -> Vec<KnownMember> {
     let Ok(Some(state)) = cluster.state() else { return Vec::new() };
     let mut members = state.known().members;
@@ -122,7 +126,8 @@ pub(crate) fn remembered_members(cluster: &Cluster) -> Vec<KnownMember> {
     members
 }
 
-/// The members with these names that were seen at another place than the inventory gives them.
+/// Returns the members among `names` that were observed somewhere other than their inventory
+/// location.
 pub(crate) fn found_elsewhere(cluster: &Cluster, names: &[String]) -> Vec<Stray> {
     let mut members = remembered_members(cluster);
     members.retain(|member| names.contains(&member.name));
@@ -130,8 +135,8 @@ pub(crate) fn found_elsewhere(cluster: &Cluster, names: &[String]) -> Vec<Stray>
     strays.into_iter().flatten().filter(Stray::is_certain).collect()
 }
 
-/// Looks for a node where it was deployed, and at the address that the cluster has for it; none if
-/// it is where the inventory says, or is gone.
+/// Searches for a node at its recorded location, and at `address` from the cluster's membership.
+/// Returns `None` if the node is at its inventory location or no longer exists.
 pub(crate) fn stray(cluster: &Cluster, name: &str, address: Option<&str>) -> Option<Stray> {
     let node = cluster.topology.node(name);
     let (named, noted) = (node.map(NodePaths::of), noted_paths(cluster, name));
@@ -146,7 +151,7 @@ pub(crate) fn stray(cluster: &Cluster, name: &str, address: Option<&str>) -> Opt
     let place = noted.as_ref().map(describe).or(at_address.clone())?;
     let stray = |evidence, place| Some(Stray { name: name.to_owned(), evidence, place });
     match (there, here) {
-        // One host under two names.
+        // The two locations may be the same host under different names, so compare the processes.
         (Some(Ok(Some(there))), Some(here)) if there.running.is_some() => {
             let is_same = (there.running, there.began) == (here.running, here.began);
             stray(Evidence::Runs, place).filter(|_| !is_same)
@@ -164,7 +169,7 @@ pub(crate) fn stray(cluster: &Cluster, name: &str, address: Option<&str>) -> Opt
     }
 }
 
-/// Whether the node answers at this address, with a certificate of this cluster.
+/// Returns whether the node responds at `address` with a host certificate of this cluster.
 fn answers(cluster: &Cluster, name: &str, address: &str) -> bool {
     let (Ok(client), Some(contact)) = (cluster.node_client(), Contact::at(name, address)) else {
         return false;
@@ -172,7 +177,7 @@ fn answers(cluster: &Cluster, name: &str, address: &str) -> bool {
     client.ask_all(&[contact], ASK_LIMIT).values().any(Result::is_ok)
 }
 
-/// Several of them in one clause.
+/// Formats the strays as a semicolon-separated list for a message.
 pub(crate) fn listed<'a>(strays: impl IntoIterator<Item = &'a Stray>) -> String {
     strays.into_iter().map(Stray::to_string).collect::<Vec<_>>().join("; ")
 }

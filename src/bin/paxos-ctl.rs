@@ -1,5 +1,5 @@
-//! `paxos-ctl`: the controller. The same program as `paxos` under another name, so that either can
-//! be built alone and start the other.
+//! The `paxos-ctl` binary, which deploys and operates clusters. It contains the same code as
+//! `paxos`, so either binary can be built alone and still start the other.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! `paxos`: the node, and its clients' and operators' commands.
+//! The `paxos` binary, which runs a node and provides the commands for clients and operators.
 
 use std::process::ExitCode;
 

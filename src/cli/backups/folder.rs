@@ -1,4 +1,5 @@
-//! A folder of backups, each named after its time: `paxos-20260131T031500Z.snapshot`.
+//! Names and prunes the backups in a folder. Each file name contains the time of the backup, as in
+//! `paxos-20260131T031500Z.snapshot`.
 
 use super::read::check_open;
 use crate::disk::snapshots::reader::head_in;
@@ -12,7 +13,8 @@ use std::time::SystemTime;
 const PREFIX: &str = "paxos-";
 const SUFFIX: &str = ".snapshot";
 
-/// The head of a file names its members; that of a thousand is shorter.
+/// The number of bytes read to parse a backup's header. The header lists the cluster's members, and
+/// this is enough for a thousand members.
 const HEAD_BYTES_MAX: u64 = 1 << 20;
 
 pub(super) fn name_at(time: SystemTime) -> String {
@@ -32,9 +34,12 @@ pub(in crate::cli) fn head_of(path: &Path) -> Option<FileHead> {
     head_in(&start)
 }
 
-/// Deletes all but the last `keep` sound backups of this cluster, and returns those that it
-/// deleted. `newest` stays even if the clock was set back. So do backups with later writes than it
-/// has, and those of other clusters: the cluster may have been deployed again, empty.
+/// Deletes this cluster's backups that are older than the last `keep` valid backups, and returns
+/// the deleted paths.
+///
+/// `newest` is never deleted, even if the clock was set back. Backups that contain later writes
+/// than `newest`, and backups of other clusters, are also kept, because the cluster may have been
+/// redeployed without its data.
 pub(super) fn prune(
     newest: &Path,
     new: &SnapshotFileReport,

@@ -1,11 +1,15 @@
-//! Backup files on this machine, for `paxos snapshot` and `paxos-ctl backup` and `restore`.
+//! Handles local backup files for `paxos snapshot`, `paxos-ctl backup` and `paxos-ctl restore`.
 //!
-//! `unpack` opens pipes and compressed files, and [`read`] checks a backup. [`write`](mod@write)
-//! puts a new one where the operator wants it, and `folder` names and prunes those of a folder.
-//! `schedules` keeps several schedules of one cluster apart.
+//! `unpack` opens pipes and compressed files, and [`read`] verifies a backup. [`write`](mod@write)
+//! saves a new backup to its destination. `folder` names and prunes the backups in a folder.
+//! `schedules` prevents conflicts between several backup schedules of one cluster.
 //!
-//! What must hold: a backup reaches its place only after it was checked, only its owner can read
-//! it, and it never takes the place of a backup that has data which it lacks for certain.
+//! Invariants:
+//!
+//! * A backup reaches its destination only after it has been verified.
+//! * Only the file's owner can read a backup.
+//! * An existing backup is never overwritten if it is known to contain data that the new backup
+//!   lacks.
 
 pub(super) mod folder;
 pub(super) mod read;

@@ -16,16 +16,17 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// A backup that is in order.
+/// A backup that passed verification.
 pub(crate) struct CheckedFile {
     pub(crate) report: SnapshotFileReport,
-    /// What a cluster has to know that is formed from it.
+    /// The metadata needed to form a new cluster from this backup.
     pub(crate) restored: Restored,
-    /// When it was taken, by its node's clock. Files below cluster version 4 do not say.
+    /// When the backup was taken, according to the source node's clock. Backups from cluster
+    /// versions below 4 do not record the time.
     pub(crate) taken: Option<SystemTime>,
-    /// The memory that its data takes in a store.
+    /// The memory that the data needs once it is loaded into a store.
     pub(crate) memory_bytes: u64,
-    /// Its content, if its path is a pipe or a compressed file.
+    /// A temporary, uncompressed copy of the backup, if the source is a pipe or a compressed file.
     pub(crate) copy: Option<File>,
 }
 
@@ -46,17 +47,17 @@ impl CheckedFile {
     }
 }
 
-/// Reads all of a backup, which may be compressed or a pipe.
+/// Reads and verifies a whole backup. `path` may be a compressed file or a pipe.
 ///
 /// # Errors
-/// `corrupt` with what is damaged, or why it cannot be read.
+/// Fails with `corrupt` if the backup is damaged. Also fails if the backup cannot be read.
 pub(crate) fn check(path: &Path) -> Result<CheckedFile, Failure> {
     let Unpacked { file, is_copy } = unpack::open(path)?;
     let checked = check_open(path, &file)?;
     Ok(CheckedFile { copy: is_copy.then_some(file), ..checked })
 }
 
-/// The same for a plain file that is open.
+/// Reads and verifies a backup in an open, uncompressed file.
 pub(super) fn check_open(path: &Path, file: &File) -> Result<CheckedFile, Failure> {
     let file = file.try_clone().map_err(|error| unread(path, &error))?;
     let bytes = file.metadata().map_err(|error| unread(path, &error))?.len();
@@ -76,7 +77,7 @@ pub(super) fn check_open(path: &Path, file: &File) -> Result<CheckedFile, Failur
         bytes,
         digest: digest.clone(),
     };
-    // Only from that version on a log can begin with a snapshot.
+    // A log can begin with a snapshot only at `SNAPSHOTS_VERSION` or later.
     let cluster_version = head.cluster_version.max(SNAPSHOTS_VERSION);
     let restored = Restored { slot, time: head.time.0, cluster_version, digest };
     let taken = taken.map(|seconds| UNIX_EPOCH + Duration::from_secs(seconds));
@@ -84,7 +85,8 @@ pub(super) fn check_open(path: &Path, file: &File) -> Result<CheckedFile, Failur
     Ok(CheckedFile { report, restored, taken, memory_bytes, copy: None })
 }
 
-/// Gives the keys of a backup that start with `prefix`, page by page, while `take` says yes.
+/// Calls `take` with each page of the backup's keys that start with `prefix`. Stops early if `take`
+/// returns false.
 pub(crate) fn each_page(
     path: &Path,
     prefix: &[u8],

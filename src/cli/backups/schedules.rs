@@ -1,25 +1,28 @@
-//! Several schedules of backups for one cluster, such as a daily and an hourly one.
+//! Lets one cluster have several backup schedules, for example daily and hourly.
 //!
-//! The first has the units `paxos-backup-CLUSTER`, and each further one `….TIMES`. No two may share
-//! a folder, for the `--keep` of one would delete the backups of the other.
+//! Each schedule is a systemd service and timer. The units of the first schedule are named
+//! `paxos-backup-CLUSTER`, and those of additional schedules `paxos-backup-CLUSTER.TIMES`. Two
+//! schedules must not share a folder, because each schedule's `--keep` would delete the other's
+//! backups.
 
 use crate::controller::apply::rotation::schedule::{UNIT_DIRECTORY, Unit, backup_units};
 use crate::controller::facts::cluster::Cluster;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// What `paxos-ctl backup --schedule` asks for.
+/// A schedule requested with `paxos-ctl backup --schedule`.
 pub(crate) struct Schedule<'a> {
     pub(crate) times: &'a str,
-    /// Absolute, and with a slash at its end.
+    /// The absolute path of the backup folder, with a trailing slash.
     pub(crate) folder: String,
     pub(crate) keep: Option<u64>,
-    /// It takes the place of the first schedule, whatever the times of that are.
+    /// Whether to replace the cluster's first schedule, even if it runs at different times.
     pub(crate) replaces: bool,
 }
 
 impl Schedule<'_> {
-    /// Its units, beside those that are installed or lie in `directory`; and what to tell of these.
+    /// Returns the schedule's service and timer, and notes for the user about existing schedules.
+    /// The new units avoid conflicts with units that are already installed or are in `directory`.
     pub(crate) fn units(
         mut self,
         cluster: &Cluster,
@@ -63,7 +66,8 @@ impl Schedule<'_> {
     }
 }
 
-/// The units whose names begin so. Of two with one name, that of the earlier directory counts.
+/// Returns the units whose names start with `stem`. If a name occurs in several directories, the
+/// first directory wins.
 fn existing(directories: &[&Path], stem: &str) -> Vec<Unit> {
     let mut units: Vec<Unit> = Vec::new();
     for entry in directories.iter().flat_map(fs::read_dir).flatten().flatten() {
@@ -79,7 +83,8 @@ fn value<'a>(unit: &'a Unit, key: &str) -> Option<&'a str> {
     unit.text.lines().find_map(|line| line.strip_prefix(key))
 }
 
-/// Without links and `..`, as far as it exists.
+/// Returns the folder that `service` writes backups to. Symlinks and `..` are resolved in the part
+/// of the path that exists.
 fn folder_of(service: &Unit) -> Option<PathBuf> {
     let folder = PathBuf::from(shell_words::split(value(service, "ExecStart=")?).ok()?.pop()?);
     let real =
@@ -87,7 +92,8 @@ fn folder_of(service: &Unit) -> Option<PathBuf> {
     folder.ancestors().find_map(real)
 }
 
-/// The times as a part of a unit's or a folder's name. A checksum stands for what is left out.
+/// Converts a calendar expression into text that is safe in a unit or folder name. If the
+/// conversion loses information, a checksum is appended to keep the name unique.
 fn as_word(times: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric();
     let parts: Vec<&str> = times.split(|c| !is_plain(c)).filter(|part| !part.is_empty()).collect();

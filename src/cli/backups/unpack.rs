@@ -1,5 +1,6 @@
-//! Makes a backup readable at any offset: a pipe is copied to a temporary file, and a compressed
-//! file is unpacked by the program that packed it, as `tar` does.
+//! Opens a backup as a seekable, uncompressed file. Input from a pipe is copied to a temporary
+//! file. A compressed file is decompressed by running an external tool such as `gzip`, as `tar`
+//! does.
 
 use crate::advice;
 use crate::disk::snapshots::file::MAGIC;
@@ -14,7 +15,7 @@ use std::process::{Command, Stdio};
 /// The path that stands for standard input or output.
 pub(super) const STANDARD: &str = "-";
 
-/// The first bytes of a compressed file, and the program whose `-dc` unpacks it.
+/// The magic bytes of each compression format, and the tool that decompresses it with `-dc`.
 const PACKERS: [(&[u8], &str); 5] = [
     (b"\x1f\x8b", "gzip"),
     (b"\x28\xb5\x2f\xfd", "zstd"),
@@ -23,7 +24,7 @@ const PACKERS: [(&[u8], &str); 5] = [
     (b"\x04\x22\x4d\x18", "lz4"),
 ];
 
-/// Other files that people take for a backup: bytes at an offset, what it is, and what to do.
+/// File formats that users mistake for a backup, as (offset, magic bytes, description, hint).
 const OTHERS: [(usize, &[u8], &str, &str); 8] = [
     (0, b"PK\x03\x04", "a zip archive", "unpack it first"),
     (257, b"ustar", "a tar archive", "unpack it first"),
@@ -39,13 +40,13 @@ const DECRYPT: &str = "decrypt it first, or pipe it in and give - as the file";
 const SAVE_AGAIN: &str = "save it again, with a file name in place of >";
 const FROM_ETCD: &str = "start an etcd from it, and copy that: `paxos import --from-etcd ENDPOINT`";
 
-/// Enough of a file to tell what it is.
+/// The number of bytes read to detect a file's format.
 const START_BYTES: u64 = 512;
 
-/// A backup, not checked yet.
+/// An open backup that has not been verified yet.
 pub(super) struct Unpacked {
     pub(super) file: File,
-    /// Whether it is a temporary file without a name.
+    /// Whether `file` cannot be reopened by its path, for example because it is a temporary copy.
     pub(super) is_copy: bool,
 }
 
@@ -73,12 +74,12 @@ pub(super) fn open(path: &Path) -> Result<Unpacked, Failure> {
         file.rewind().map_err(failed)?;
         return Ok(Unpacked { file: unpack(path, file, program)?, is_copy: true });
     }
-    // A name such as /dev/stdin means another file to the next program.
+    // A path such as `/dev/stdin` refers to a different file in another process.
     let is_passing = path == Path::new(STANDARD) || path.canonicalize().is_err();
     Ok(Unpacked { file, is_copy: !kind.is_file() || is_passing })
 }
 
-/// Whether the file begins as a backup does.
+/// Returns whether the file starts with the magic bytes of a backup.
 pub(super) fn is_backup(file: &File) -> bool {
     let mut start = [0; MAGIC.len()];
     file.read_exact_at(&mut start, 0).is_ok() && start == MAGIC
@@ -90,7 +91,8 @@ fn start_of(source: &mut impl Read) -> io::Result<Vec<u8>> {
     Ok(start)
 }
 
-/// A file with one or two wrong bytes in its first eight counts as a damaged backup.
+/// Fails unless `start` looks like the start of a backup. Up to two of the eight magic bytes may be
+/// wrong, so that such a file is later reported as a damaged backup.
 fn must_be_backup(path: &Path, start: &[u8]) -> Result<(), Failure> {
     if start.iter().zip(MAGIC).filter(|(found, wanted)| **found == *wanted).count() >= 6 {
         return Ok(());
@@ -146,7 +148,7 @@ fn spool(path: &Path, mut source: impl Read) -> Result<File, Failure> {
 
 pub(super) const MORE_ROOM: &str = "set TMPDIR to a folder with room for the backup";
 
-/// A file without a name, which ends with this program.
+/// Creates an unnamed temporary file, which disappears when the process exits.
 pub(super) fn temporary() -> Result<File, Failure> {
     tempfile::tempfile().map_err(|error| {
         let folder = std::env::temp_dir();

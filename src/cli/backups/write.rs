@@ -1,4 +1,4 @@
-//! Puts a new backup into a file, a folder, a pipe or standard output.
+//! Writes a new backup to a file, a folder, a pipe or standard output.
 
 use super::folder;
 use super::read::{CheckedFile, check_open};
@@ -18,36 +18,39 @@ use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt, OpenOptionsExt,
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-/// How long a named pipe may be without a reader. Its reader is often started on the same line.
+/// How long to wait for a reader to open a named pipe. The reader is often started by the same
+/// shell command line.
 const READER_WAIT: Duration = Duration::from_secs(5);
 
-/// Where a backup goes. Nothing there is changed before the backup is complete.
+/// The destination of a backup. It is not modified until the backup is complete.
 pub(crate) struct Destination {
     path: PathBuf,
-    /// The backup while it arrives and is checked.
+    /// The temporary file that holds the backup while it is downloaded and verified.
     pub(crate) part: File,
     delivery: Delivery,
 }
 
 enum Delivery {
-    /// `part` has this name, and is renamed.
+    /// The temporary file at `part` is renamed to the destination path.
     Rename { part: PathBuf, _lock: Option<FileLock>, keep: Option<u64> },
-    /// `part` is copied into this.
+    /// The temporary file is copied to the stream `to`.
     Stream { to: File, is_stdout: bool },
 }
 
-/// A backup that is in its place.
+/// The report about a backup that has reached its destination.
 pub(crate) struct Saved {
     pub(crate) text: String,
     pub(crate) json: Value,
-    /// Whether standard output holds the backup, and so must not get the report.
+    /// Whether the backup was written to standard output. If so, the report must be printed
+    /// elsewhere.
     pub(crate) took_stdout: bool,
-    /// Whether it is in a file. What the reader of a pipe does with it is unknown.
+    /// Whether the backup is known to be in a file. False for a pipe, whose reader may not store
+    /// it.
     pub(crate) is_stored: bool,
 }
 
 impl Saved {
-    /// The report, as it is printed.
+    /// Returns the report in the given output format.
     pub(crate) fn rendered(&self, format: Format) -> String {
         match format {
             Format::Json => format!("{}\n", self.json),
@@ -55,7 +58,7 @@ impl Saved {
         }
     }
 
-    /// Prints the report beside a backup that went to standard output.
+    /// Prints the report to standard error, for use when the backup went to standard output.
     pub(crate) fn report_aside(&self, format: Format) {
         if !is_stderr_stdout() {
             output::stderr(self.rendered(format).as_bytes());
@@ -86,18 +89,20 @@ fn metadata_of(stream: impl AsFd) -> io::Result<fs::Metadata> {
     File::from(stream.as_fd().try_clone_to_owned()?).metadata()
 }
 
-/// As after `2>&1`: any message would end up in the backup.
+/// Returns whether standard error and standard output are the same file, as after `2>&1`. In that
+/// case, any message would corrupt the backup.
 fn is_stderr_stdout() -> bool {
     let both = metadata_of(io::stdout()).and_then(|out| Ok((out, metadata_of(io::stderr())?)));
     both.is_ok_and(|(out, error)| is_same(&out, &error))
 }
 
-/// Whether the path names a folder, which need not exist yet.
+/// Returns whether `path` is an existing folder or ends with a slash.
 pub(crate) fn is_folder(path: &Path) -> bool {
     path.is_dir() || path.as_os_str().as_encoded_bytes().ends_with(b"/")
 }
 
-/// Standard output, for a backup. If it is a file, only its owner may read it from now on.
+/// Opens standard output for writing a backup. If it is redirected to a file, makes the file
+/// readable only by its owner.
 pub(crate) fn private_stdout() -> Result<File, Failure> {
     let path = Path::new("standard output");
     let stdout = io::stdout().as_fd().try_clone_to_owned().map_err(unwritten(path))?;
@@ -109,7 +114,8 @@ pub(crate) fn private_stdout() -> Result<File, Failure> {
         if found.len() > 0 {
             return Err(refused(path, "its file is not empty", "redirect it with >, not with >>"));
         }
-        // Not possible for another user's file, or on some file systems; that is reported below.
+        // This fails for another user's file and on some file systems. `warn_if_open` then warns
+        // the user.
         let _warned = stdout.set_permissions(Permissions::from_mode(0o600));
         if !is_stderr_stdout() {
             warn_if_open(path, &stdout);
@@ -133,11 +139,13 @@ fn warn_of_suffix(path: &Path) {
 }
 
 impl Destination {
-    /// `keep` is the number of backups that stay in a folder.
+    /// Prepares to write a backup to `path`. If `path` is a folder, `keep` is the number of backups
+    /// to retain in it.
     pub(crate) fn open(path: &Path, keep: Option<u64>) -> Result<Destination, Failure> {
         if is_folder(path) {
             DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(unwritten(path))?;
-            // One name for all, so that a killed run leaves no file behind for good.
+            // Every run uses the same temporary name, so the next run removes the file that a
+            // killed run left behind.
             let part = path.join("paxos.snapshot.part");
             return Destination::file(path.join(folder::name_at(SystemTime::now())), part, keep);
         }
@@ -163,7 +171,7 @@ impl Destination {
             Ok(found) if !found.is_file() => {
                 return Err(refused(path, "it is a device or a socket", "name a file or a pipe"));
             }
-            // The link stays, and the file that it leads to is replaced.
+            // Keep the symlink and replace its target.
             Ok(_) if path.is_symlink() => path.canonicalize().map_err(unwritten(path))?,
             Err(_) if path.is_symlink() => {
                 let hint = "mount what it leads to, or remove the link";
@@ -189,7 +197,7 @@ impl Destination {
         }
     }
 
-    /// Checks what has arrived from this node, and puts it into its place.
+    /// Verifies the backup that was downloaded from `node`, and moves it to the destination.
     pub(crate) fn finish(mut self, node: &str) -> Result<Saved, Failure> {
         let mut checked = check_open(&self.part_name(), &self.part)?;
         checked.taken.get_or_insert_with(SystemTime::now);
@@ -228,7 +236,7 @@ impl Drop for Destination {
         if let Delivery::Rename { part, .. } = &self.delivery
             && is_named(&self.part, part)
         {
-            // The error that matters is the one that ended the backup.
+            // Ignore a cleanup error, because the error that aborted the backup matters more.
             let _left_behind = fs::remove_file(part);
         }
     }
@@ -246,7 +254,7 @@ fn unpruned(path: &Path) -> impl Fn(io::Error) -> Failure {
     }
 }
 
-/// Opens a named pipe without waiting for ever for its reader.
+/// Opens a named pipe for writing. Waits at most `READER_WAIT` for a reader.
 fn open_pipe(path: &Path) -> Result<File, Failure> {
     let open = || {
         let flags = OFlags::NONBLOCK.bits().cast_signed();
@@ -262,15 +270,15 @@ fn open_pipe(path: &Path) -> Result<File, Failure> {
     Ok(pipe)
 }
 
-/// Returns whether the backup is in a file now.
+/// Copies the backup to `to`, and returns whether `to` is a regular file.
 fn pass_on(backup: &mut File, to: &mut File) -> io::Result<bool> {
     backup.rewind()?;
     io::copy(backup, to)?;
     if to.metadata()?.is_file() { to.sync_all().map(|()| true) } else { Ok(false) }
 }
 
-/// An older backup may be replaced, and nothing else: a word in the wrong place must not cost an
-/// inventory.
+/// Fails unless `path` is missing, empty or a backup. This prevents a misplaced argument from
+/// overwriting a file such as the inventory.
 fn must_be_replaceable(path: &Path) -> Result<(), Failure> {
     let is_fit = fs::metadata(path).and_then(|found| {
         Ok(found.is_file() && (found.len() == 0 || is_backup(&File::open(path)?)))
@@ -285,8 +293,11 @@ fn must_be_replaceable(path: &Path) -> Result<(), Failure> {
     Err(Failure::usage(message, "give a file that does not exist, or an older backup"))
 }
 
-/// Creates the file anew, and keeps other backups away from it: a timer may start one before the
-/// last has ended. A file that is there may have another owner or mode, or be a link.
+/// Creates and locks the temporary file. The lock is needed because a timer may start a backup
+/// before the previous backup has finished.
+///
+/// A leftover file is deleted instead of reused, because it may have a different owner or mode, or
+/// be a symlink.
 fn claim(part: &Path) -> Result<(File, Option<FileLock>), Failure> {
     let busy = || {
         let message = format!("another backup is being written to {}", part.display());
@@ -313,12 +324,12 @@ fn claim(part: &Path) -> Result<(File, Option<FileLock>), Failure> {
         _ => unwritten(part)(error),
     })?;
     let lock = lock(file.try_clone())?;
-    // Another run may have taken it for left over before it was locked.
+    // Before the file was locked, another run may have deleted it as a leftover.
     if is_named(&file, part) { Ok((file, lock)) } else { Err(busy()) }
 }
 
-/// Gives the backup at `path` another name if it has data that the new one lacks. Returns that
-/// name, and why.
+/// Renames the existing backup at `path` if it contains data that the new backup lacks. Returns the
+/// new path and the reason for keeping the file.
 fn set_aside(path: &Path, new: &CheckedFile) -> io::Result<Option<(PathBuf, &'static str)>> {
     let Ok(file) = File::open(path) else { return Ok(None) };
     let (why, tag) = match check_open(path, &file).map(|old| old.report) {
@@ -331,7 +342,7 @@ fn set_aside(path: &Path, new: &CheckedFile) -> io::Result<Option<(PathBuf, &'st
         Err(failure) if failure.code == Code::BadSettings => {
             ("is of a newer program", format!("newer-{}", file.metadata()?.mtime()))
         }
-        // It is older, or damaged.
+        // The existing backup is older or damaged, so it can be overwritten.
         _ => return Ok(None),
     };
     let aside = path.with_added_extension(tag);
@@ -339,7 +350,7 @@ fn set_aside(path: &Path, new: &CheckedFile) -> io::Result<Option<(PathBuf, &'st
     Ok(Some((aside, why)))
 }
 
-/// Gives a complete file its name, durably.
+/// Renames `part` to `path` and syncs the directory.
 fn rename(part: &Path, path: &Path) -> io::Result<()> {
     fs::rename(part, path)?;
     let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());

@@ -248,13 +248,13 @@ pub(super) enum ClusterVerb {
 }
 
 impl ClusterVerb {
-    /// Whether it has its own way with Ctrl-C.
+    /// Returns whether the command handles Ctrl-C itself.
     pub(super) fn listens_itself(&self) -> bool {
         use ClusterVerb::{Exec, Logs, Top, Verify};
         matches!(self, Exec { .. } | Logs { .. } | Top { .. } | Verify { .. })
     }
 
-    /// The task of this command, if Kubernetes does it for nodes in pods.
+    /// Returns the command's task if that task must be left to Kubernetes when nodes run in pods.
     pub(super) fn not_for_pods(&self) -> Option<Task> {
         match self {
             ClusterVerb::Stop(_) => Some(Task::Stop),
@@ -268,7 +268,9 @@ impl ClusterVerb {
         }
     }
 
-    /// Whether it answers with words of its own, which may quote a key, and not with a file.
+    /// Returns whether private keys must be redacted from the command's output. This applies to
+    /// commands that print messages, which might quote a key, but not to commands that print file
+    /// contents.
     pub(super) fn is_redacted(&self) -> bool {
         use ClusterVerb::{Audit, Exec, K8s, Keys, Logs, SshConfig};
         !matches!(self, Audit(_) | Exec { .. } | K8s(_) | Keys(_) | Logs { .. } | SshConfig { .. })
@@ -276,13 +278,13 @@ impl ClusterVerb {
     }
 }
 
-/// All commands and flags, for the reference page.
+/// Returns the definitions of all commands and flags, from which the reference page is generated.
 pub fn grammar() -> clap::Command {
     Arguments::command()
 }
 
-/// The same for this process. A variable that is set to nothing counts as not set, as for other
-/// programs.
+/// Returns the argument parser for this process. An empty `PAXOS_INVENTORY` or `PAXOS_KEYS_DIR` is
+/// treated as unset, as is conventional.
 pub(super) fn command() -> clap::Command {
     let variables = [("inventory", "PAXOS_INVENTORY"), ("keys_dir", "PAXOS_KEYS_DIR")];
     let is_empty = |name: &str| std::env::var_os(name).is_some_and(|value| value.is_empty());
@@ -292,7 +294,7 @@ pub(super) fn command() -> clap::Command {
     })
 }
 
-/// The form of output that was asked for, for errors that come before the words are understood.
+/// Finds the requested output format in the raw arguments, so that parse errors can use it too.
 pub(super) fn wanted_format(args: &[OsString]) -> Format {
     let words: Vec<_> = args.iter().map(|word| word.to_string_lossy()).collect();
     let json =
@@ -313,7 +315,7 @@ pub(super) fn usage_failure(error: &clap::Error) -> Failure {
     Failure::usage(message, hint)
 }
 
-/// The words that may name the inventory, nodes or runs.
+/// Returns the positional arguments: the inventory, node names or run IDs.
 pub(super) fn words_of(verb: &ClusterVerb) -> &[String] {
     match verb {
         ClusterVerb::Check(Whole { words })
@@ -344,7 +346,7 @@ pub(super) fn words_of(verb: &ClusterVerb) -> &[String] {
     }
 }
 
-/// Whether words beside the inventory have a meaning.
+/// Returns whether the command accepts positional arguments other than the inventory.
 pub(super) fn takes_names(verb: &ClusterVerb) -> bool {
     match verb {
         ClusterVerb::Start(_)

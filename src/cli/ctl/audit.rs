@@ -1,4 +1,5 @@
-//! Writes a journal for each run; `paxos-ctl audit` shows them.
+//! Records each run (one invocation of a `paxos-ctl` command) in a journal file, and implements
+//! `paxos-ctl audit`, which shows the journals.
 
 use super::interrupt::Working;
 use super::progress::{Speaker, StepEnd};
@@ -30,7 +31,7 @@ pub(crate) fn journaled<T>(
         Failure::new(Code::Internal, message, "mend its permissions, or make room on its disk")
     };
     let mut journal = Journal::begin(&cluster.keys_dir, verb, words).map_err(unable)?;
-    // The work is not given up half done because a file here cannot be written.
+    // A journal write error must not abort half-finished work, so it is reported at the end.
     let mut lost = None;
     let run = journal.id.clone();
     let go_on = how_to_go_on(verb, &run, &cluster.file);
@@ -45,9 +46,11 @@ pub(crate) fn journaled<T>(
     result
 }
 
-/// Does something short and notes it in the journal of a run, where this copy of the inventory has
-/// deployed the cluster. What stops a node must not fail over a file here, so a journal that cannot
-/// be written is reported and no more.
+/// Runs a short operation, and records it in a journal if the keys directory holds the state of a
+/// deployed cluster.
+///
+/// If the journal cannot be written, only a warning is printed. A problem with a local file must
+/// not prevent the operator from stopping a node.
 pub(crate) fn noted<T>(
     cluster: &Cluster,
     verb: &str,
@@ -60,7 +63,7 @@ pub(crate) fn noted<T>(
     let mut journal = Journal::begin(&cluster.keys_dir, verb, words);
     let named = if words.is_empty() { cluster.node_names().join(", ") } else { words.join(", ") };
     if let Ok(journal) = &mut journal {
-        // Whatever keeps this line from being written keeps the last one from it as well.
+        // If this write fails, `journal.end` fails too, and that error is reported below.
         let _told_below = journal.step(&format!("{verb} {named}"));
     }
     let result = work();
@@ -73,8 +76,8 @@ pub(crate) fn noted<T>(
     result
 }
 
-/// Runs `work` and reports its steps, calling `note` before each. A signal stops it between two
-/// steps; `go_on` is the hint for that case.
+/// Runs `work` and reports its progress, calling `note` before each step. A signal stops the work
+/// between two steps, and the error then includes `go_on`, a hint on how to resume.
 pub(crate) fn with_progress<T>(
     cluster: &Cluster,
     speaker: &mut Speaker,
@@ -96,7 +99,7 @@ pub(crate) fn with_progress<T>(
     result
 }
 
-/// All runs, or the lines of one.
+/// Lists all runs, or shows the journal of the run given in `runs`.
 pub(crate) fn audit(cluster: &Cluster, runs: &[String]) -> Result<Reply, Failure> {
     let unable = |what: &str, error: &std::io::Error| {
         let message = format!("cannot read {what}: {error}");
@@ -128,7 +131,7 @@ pub(crate) fn audit(cluster: &Cluster, runs: &[String]) -> Result<Reply, Failure
     }
 }
 
-/// A line of a journal as one line of text, whatever a reason or a name in it holds.
+/// Formats a journal record as a single line, escaping any control characters.
 fn shown(line: &journal::Record) -> String {
     let text = match line {
         journal::Record::Begin { at, verb, by, version, words } => {

@@ -1,5 +1,5 @@
-//! `paxos-ctl backup` and `paxos-ctl restore`: a cluster's data in a file, and a new cluster from
-//! it.
+//! `paxos-ctl backup` saves a cluster's data to a file, and `paxos-ctl restore` forms a new cluster
+//! from such a file.
 
 use super::deploy::{Invocation, after_repair, carry_out, show};
 use super::plan::plan_reply;
@@ -31,11 +31,12 @@ use std::path::{Path, PathBuf};
 use std::slice;
 use std::time::SystemTime;
 
-/// Said after writes were lost.
+/// The warning printed after a restore or recovery that may have lost writes.
 pub(super) const LOCKS_UNKNOWN: &str =
     "locks taken in lost writes are unknown: stop their holders\n";
 
-/// Why a restored cluster continues at the revision of its backup.
+/// A restored cluster normally jumps to a much higher revision, so that no revision is reused. This
+/// message explains why it could not.
 const CANNOT_JUMP: &str = "the program in paxos_binary is too old to make revisions jump";
 
 /// A backup's file, and the inventory unless it is given otherwise.
@@ -85,7 +86,8 @@ pub(crate) struct RestoreArgs {
 }
 
 impl FileOf {
-    /// Whether the words come in the other order, or only the inventory was given.
+    /// Returns whether the first argument is the inventory, because the user swapped the arguments
+    /// or omitted the backup.
     fn inventory_is_first(&self) -> bool {
         let is_inventory = |word: &String| word.ends_with(".yaml") || word.ends_with(".yml");
         is_inventory(&self.first) && !self.second.as_ref().is_some_and(is_inventory)
@@ -102,7 +104,7 @@ impl FileOf {
         }
     }
 
-    /// The word that names the inventory, if there is one.
+    /// Returns the inventory argument, or an empty slice if it was omitted.
     pub(crate) fn inventory(&self) -> &[String] {
         if self.inventory_is_first() {
             slice::from_ref(&self.first)
@@ -165,12 +167,13 @@ fn schedule(cluster: &Cluster, args: &BackupArgs, times: &str) -> Result<Reply, 
     let (schedule, into) =
         (Schedule { times, folder, keep: args.keep, replaces: args.replace }, args.into.as_deref());
     let (units, notes) = schedule.units(cluster, into);
-    // Standard output may be the units.
+    // Notes go to standard error, because the unit files may be printed to standard output.
     notes.lines().for_each(|note| output::stderr(format!("note: {note}\n").as_bytes()));
     print_or_install(units, into)
 }
 
-/// Whether systemd takes the text for `OnCalendar`. Without systemd, only its characters count.
+/// Returns whether `text` is a valid systemd `OnCalendar` expression. If systemd is not installed,
+/// only checks for invalid characters.
 fn is_calendar(text: &str) -> bool {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || " *,./:~_+-".contains(c);
     let analyzed = || {
@@ -180,7 +183,7 @@ fn is_calendar(text: &str) -> bool {
     !text.trim().is_empty() && text.chars().all(is_plain) && analyzed()
 }
 
-/// Forms a cluster from a backup, or only shows how.
+/// Forms a cluster from a backup. A dry run only shows the plan.
 pub(super) fn restore(
     cluster: &mut Cluster,
     typed: &Path,
@@ -248,7 +251,7 @@ pub(super) fn restore(
     Ok(reply)
 }
 
-/// A warning if the backup leaves less than a tenth of this limit free.
+/// Returns a warning if the backup's data would use more than 90% of the store's memory limit.
 fn too_small(backup: &CheckedFile, limit: Option<u64>) -> Option<String> {
     let limit = limit.filter(|limit| backup.memory_bytes > limit - limit / 10)?;
     let when = if backup.memory_bytes < limit { "soon " } else { "" };
@@ -260,7 +263,8 @@ fn too_small(backup: &CheckedFile, limit: Option<u64>) -> Option<String> {
     ))
 }
 
-/// Stores a backup that cannot be read again, so that an interrupted restore can continue.
+/// Saves the temporary copy of a piped or compressed backup to `path`, so that an interrupted
+/// restore can be resumed.
 fn keep(mut copy: File, path: &Path) -> Result<(), Failure> {
     let mut store = || -> io::Result<()> {
         let folder = path.parent().unwrap_or(path);

@@ -1,4 +1,5 @@
-//! `paxos-ctl bench`: says what it does to a cluster in use, asks, and shows what was measured.
+//! `paxos-ctl bench`: warns about the load on the cluster, asks for confirmation, runs the
+//! benchmark and prints the results.
 
 use super::audit::with_progress;
 use super::deploy::{Invocation, confirm};
@@ -18,20 +19,20 @@ use clap::builder::RangedU64ValueParser;
 use serde_json::json;
 use std::time::Duration;
 
-/// Connections that it opens at most: half of those that a single node takes, and so many files as
-/// a program may usually open.
+/// The maximum for `--clients`. It is half of one node's connection limit, and about the usual
+/// limit on open files per process.
 const CLIENTS_MAX: u64 = 1000;
 
-/// Requests per second that can be asked for: more than a program on one machine can send.
+/// The maximum for `--rate`, in requests per second. It is more than one machine can send.
 const RATE_MAX: u64 = 1_000_000;
 
-/// Keys that it writes at most.
+/// The maximum for `--keys`.
 const KEYS_MAX: u64 = 1_000_000;
 
-/// Bytes of all values together: each learner holds them in memory.
+/// The maximum total size of the values, all of which each learner holds in memory.
 const DATA_BYTES_MAX: u64 = 1 << 30;
 
-/// Shorter runs say little.
+/// The minimum for `--duration`. Shorter runs do not give meaningful results.
 const LENGTH_MIN: Duration = Duration::from_secs(1);
 
 /// Measures throughput and latency; this slows other clients down
@@ -137,7 +138,7 @@ pub(super) fn bench(
     Ok(Reply { exit, text: report.to_text(), json })
 }
 
-/// Says what will happen to the cluster, and has it confirmed.
+/// Warns about the load on the cluster and asks for confirmation.
 fn ask(cluster: &Cluster, options: &BenchOptions) -> Result<(), Failure> {
     let requests = match options.rate {
         Some(rate) => format!("{rate} requests per second"),

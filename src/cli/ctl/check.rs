@@ -1,4 +1,4 @@
-//! `paxos-ctl check`: a table of what is as it should be on every host and what is not.
+//! `paxos-ctl check`: runs the preflight checks on every host and prints the results as a table.
 
 use super::progress::{StepEnd, speaker};
 use super::reply::Reply;
@@ -9,9 +9,10 @@ use crate::wire::error::{Code, Failure};
 use crate::wire::words::request::Format;
 use serde_json::json;
 
-/// Exit 0 if nothing failed; warnings do not count.
+/// Runs the checks. The exit status is 0 if no check failed, even if there are warnings.
 pub(crate) fn check(cluster: &Cluster, format: Format) -> Result<Reply, Failure> {
-    // A look has no events; and an interrupt ends it as it ends any program.
+    // Unlike the commands that change the cluster, `check` prints no JSON progress events, and a
+    // signal stops it immediately.
     let mut telling = match format {
         Format::Table => Some(speaker(format).begin(None, cluster.node_names())),
         Format::Json => None,

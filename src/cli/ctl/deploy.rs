@@ -23,18 +23,18 @@ use serde_json::json;
 use std::io::{BufRead, IsTerminal};
 use std::path::Path;
 
-/// How a command that changes the cluster was given.
+/// The inventory and options passed to a command that changes the cluster.
 #[derive(Clone, Copy)]
 pub(crate) struct Invocation<'a> {
-    /// What the inventory said when the command began.
+    /// The desired state, read from the inventory when the command started.
     pub(crate) desired: &'a Desired,
     /// The inventory's path.
     pub(crate) file: &'a Path,
     /// Do not ask for confirmation.
     pub(crate) yes: bool,
-    /// For people or programs.
+    /// The output format.
     pub(crate) format: Format,
-    /// At which revision a restored cluster continues, if the operator said so.
+    /// The revision at which a restored cluster continues, if `--revision` was given.
     pub(crate) revision: Option<u64>,
 }
 
@@ -51,8 +51,9 @@ pub(super) fn deploy(
     Ok(reply)
 }
 
-/// Makes a plan. If it needs a [repair](Plan::repair), has that confirmed and done, makes the plan
-/// again, and says so.
+/// Makes a plan. If a missing or damaged binary needs a [repair](Plan::repair) first, asks for
+/// confirmation, runs the repair and plans again. The returned flag is true if a repair was
+/// attempted.
 pub(super) fn after_repair(
     cluster: &Cluster,
     given: Invocation<'_>,
@@ -65,12 +66,13 @@ pub(super) fn after_repair(
     let work = |say: Say<'_>| apply(cluster, "repair", &repair, &facts, None, say);
     match journaled(cluster, "repair", &[], &mut speaker(given.format), work) {
         Err(failure) if matches!(failure.code, Code::Interrupted | Code::Busy) => Err(failure),
-        // After another failure the next plan tries again, and goes on without that node.
+        // Other failures are not fatal: the new plan retries the repair, and can continue without
+        // the affected node.
         _ => make().map(|(plan, facts)| (plan, facts, true)),
     }
 }
 
-/// Installs another program, one node at a time.
+/// Installs a new binary, one node at a time.
 pub(super) fn upgrade(
     cluster: &mut Cluster,
     given: Invocation<'_>,
@@ -80,7 +82,7 @@ pub(super) fn upgrade(
     change_program(cluster, given, change)
 }
 
-/// Returns to the previous program, or finishes an unfinished rollback.
+/// Reinstalls the previous binary, or completes an interrupted rollback.
 pub(super) fn rollback(cluster: &mut Cluster, given: Invocation<'_>) -> Result<Reply, Failure> {
     let change = ProgramChange::rollback(cluster)?;
     change_program(cluster, given, change)
@@ -95,7 +97,7 @@ fn change_program(
     let make = || make_plan(cluster, given.desired, &DeployOptions::default());
     let (mut plan, mut facts, _) = after_repair(cluster, given, make)?;
     cluster.binary = None;
-    // A higher version would end the way back.
+    // Raising the cluster version would make a rollback impossible.
     plan.steps.retain(|step| !matches!(step.action, Action::Raise(_)));
     change.fetch_replaced(cluster, &facts)?;
     let (operation, program) = (change.operation(), change.program.name());
@@ -140,7 +142,7 @@ pub(super) fn raise(
         confirm()?;
     }
     let mut say = speaker(given.format);
-    // A run that is resumed raises to the same version, and no further.
+    // Record the target version, so that a resumed run does not raise the version a second time.
     let operation = Operation::Raise(Some(version));
     journaled(cluster, operation.verb(), &operation.words(), &mut say, |say: Say<'_>| {
         say(&format!("raise the cluster version to {version}"))?;
@@ -150,7 +152,7 @@ pub(super) fn raise(
     Ok(Reply { exit: exit::DONE, text, json: json!({"ok": true, "cluster_version": version}) })
 }
 
-/// Shows a plan and has it confirmed, unless there is nothing to confirm.
+/// Shows a plan and asks for confirmation, unless the plan is empty or `--yes` was given.
 pub(super) fn show(
     cluster: &Cluster,
     plan: &Plan,
@@ -164,7 +166,7 @@ pub(super) fn show(
     let asks = !plan.is_empty() && !given.yes;
     match given.format {
         Format::Table => _ = output::stdout(shown.as_bytes()),
-        // The user must see what they confirm, and standard output is for the one object.
+        // The user must see the plan to confirm it, but standard output is reserved for JSON.
         Format::Json if asks => output::stderr(shown.as_bytes()),
         Format::Json => {}
     }
@@ -196,7 +198,8 @@ pub(super) fn carry_out(
         text.push_str(&format!("cluster {name} runs\n"));
     }
     if facts.state.is_none() && given.format == Format::Table {
-        // The nodes run; `status` would say what keeps it from asking them.
+        // The nodes are running, so a failure to query them is ignored. `paxos-ctl status` would
+        // report the cause.
         text.extend(
             status::gather(cluster).map(|status| format!("\n{}", status.overview.to_table())),
         );
@@ -217,7 +220,8 @@ fn has_ssh() -> bool {
     std::env::split_paths(&path).any(|folder| folder.join("ssh").is_file())
 }
 
-/// What to type next, with absolute paths, so that it works in any directory.
+/// Returns the commands to suggest after a deployment. They use absolute paths, so they work in any
+/// directory.
 fn next_lines(
     cluster: &Cluster,
     file: &Path,
@@ -232,7 +236,7 @@ fn next_lines(
     let tool = quote(&cluster.tool);
     let keys = with_invocation(|invocation| invocation.keys_flag.clone());
     let mut lines = vec![format!("{ssh} {first} paxos status")];
-    // An import needs an empty store.
+    // Do not suggest a write if an import is pending, because the import needs an empty store.
     if !awaits_import {
         lines.push(format!("{ssh} {first} paxos put greeting hello"));
         lines.push(format!("{ssh} {last} paxos get greeting"));
@@ -241,7 +245,7 @@ fn next_lines(
     lines
 }
 
-/// Asks on the terminal.
+/// Asks for confirmation on the terminal.
 pub(super) fn confirm() -> Result<(), Failure> {
     if !std::io::stdin().is_terminal() {
         let message =
@@ -250,7 +254,7 @@ pub(super) fn confirm() -> Result<(), Failure> {
     }
     output::stderr(b"do this? [y/N] ");
     let mut answer = String::new();
-    // A person thinks for as long as it takes.
+    // This read has no timeout, because it waits for a person.
     let read = std::io::stdin().lock().read_line(&mut answer);
     match answer.trim() {
         "y" | "Y" | "yes" if read.is_ok() => Ok(()),

@@ -21,7 +21,7 @@ pub(super) fn exec(
     let nodes = cluster.topology.nodes.iter().filter(|node| wanted(&node.name));
     let nodes: Vec<_> = nodes.collect();
     let words = match command {
-        // One word is a line for the shell, as with ssh.
+        // As with `ssh`, a single argument is passed to the shell unquoted.
         [line] => line.clone(),
         words => shell_words::join(words),
     };
@@ -39,8 +39,8 @@ pub(super) fn exec(
     Ok(Reply { exit, text: String::new(), json: json!({"ok": all, "hosts": hosts}) })
 }
 
-/// Each line with the node's name before it; lines of several hosts do not mix, for those of one
-/// host come at once.
+/// Prints one host's output, prefixing each line with the node name. Each stream is printed in a
+/// single write, so that the lines of different hosts do not interleave.
 fn show(node: &str, ran: &Result<CommandOutput, String>) {
     let named = |bytes: &[u8]| -> Vec<u8> {
         let lines = bytes.split_inclusive(|byte| *byte == b'\n');

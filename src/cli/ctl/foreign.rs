@@ -1,10 +1,11 @@
-//! Verbs that people type to `paxos-ctl` out of habit: those of other tools, and those of `paxos`.
+//! Suggests the correct command when a user gives `paxos-ctl` a subcommand that belongs to `paxos`
+//! or to another tool.
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 type Hint = fn() -> String;
 
-/// Words, and what to type instead.
+/// Subcommands that `paxos-ctl` does not have, and the hint for each group.
 const VERBS: &[(&[&str], Hint)] = &[
     (&["up", "apply", "create", "install", "launch", "run"], || {
         ctl_hint!("write {}", "deploy INVENTORY")
@@ -23,7 +24,7 @@ const VERBS: &[(&[&str], Hint)] = &[
     }),
 ];
 
-/// The hint for a command that belongs to another tool.
+/// Returns a hint if `error` is about a subcommand that belongs to another tool.
 pub(crate) fn hint(error: &clap::Error) -> Option<String> {
     if error.kind() != ErrorKind::InvalidSubcommand {
         return None;

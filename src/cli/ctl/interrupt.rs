@@ -1,18 +1,20 @@
-//! Signal handling. The first SIGINT, SIGTERM or SIGHUP lets the current step finish. A second one,
-//! or SIGQUIT, ends the program at once.
+//! Signal handling for `paxos-ctl`. The first SIGINT, SIGTERM or SIGHUP lets the current step
+//! finish. A second signal, or SIGQUIT, terminates the process immediately.
 //!
-//! A run calls [`Working::may_begin`] before each step of its journal, so it stops between two
-//! steps: its locks are released, its journal says that it was interrupted, and `paxos-ctl resume`
-//! continues it. A second signal has the effect of SIGKILL, after which `resume` works too. Outside
-//! a run the first signal ends the program and its children.
+//! A run is an operation that consists of steps, such as a deployment. It calls
+//! [`Working::may_begin`] before each step, so the first signal stops it between two steps. The run
+//! then releases its locks and records the interruption in its journal, and `paxos-ctl resume` can
+//! continue it. A second signal has the same effect as SIGKILL, after which `resume` also works. If
+//! no run is in progress, the first signal terminates the process and its children.
 //!
-//! A step that waits for nodes is not finished: [`wait`] ends it, and `resume` takes it again.
+//! A step that is waiting for nodes is an exception: [`wait`] cancels the step on the first signal,
+//! and `resume` repeats it.
 //!
-//! What must never happen: a second signal is ignored because the program hangs.
+//! A second signal must take effect even if the rest of the process hangs, so signals are handled
+//! on a dedicated thread that lives as long as the process.
 //!
-//! The cost: a thread, for as long as the program runs.
-//!
-//! `verify`, `logs` and `exec` listen for themselves, or end as any program does.
+//! `verify`, `logs`, `top` and `exec` do not use this module. They install their own handlers or
+//! keep the default behaviour.
 
 use super::progress;
 use super::reply::fail;
@@ -30,10 +32,11 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// How long the last words may take: a terminal whose output the user stopped takes none.
+/// The timeout for printing the final message. The write blocks if the user has paused the
+/// terminal's output.
 const LAST_WORDS_LIMIT: Duration = Duration::from_millis(500);
 
-/// The work under way, and whether it was asked to stop.
+/// The run in progress: the hint on how to resume it, and the signal that asked it to stop.
 struct RunUnderWay {
     go_on: String,
     asked: Option<&'static str>,
@@ -45,7 +48,8 @@ fn work() -> MutexGuard<'static, Option<RunUnderWay>> {
     WORK.lock().expect("no holder of this lock panics")
 }
 
-/// While this lives a signal does not end the program.
+/// A guard that marks a run as in progress. While it exists, the first signal does not terminate
+/// the process.
 pub(crate) struct Working {
     /// The current step.
     step: Option<String>,
@@ -65,9 +69,7 @@ impl Working {
         Working { step: None }
     }
 
-    /// Takes note of a step that is about to begin.
-    ///
-    /// When it must not, because a signal asked the run to stop.
+    /// Records that `step` is about to begin. Fails instead if a signal has asked the run to stop.
     pub(super) fn may_begin(&mut self, step: &str) -> Result<(), Failure> {
         let asked = work().as_ref().and_then(|work| Some((work.asked?, work.go_on.clone())));
         let Some((signal, go_on)) = asked else {
@@ -81,8 +83,8 @@ impl Working {
         Err(Failure::new(Code::Interrupted, message, go_on))
     }
 
-    /// The failure of the run. If a signal ended a wait, that is its cause, whatever the steps have
-    /// made of it.
+    /// Returns the error to report for a failed run. If a signal cancelled a wait, reports the
+    /// signal instead of `failure`, which is only a consequence.
     pub(super) fn explain(&self, failure: Failure) -> Failure {
         let asked = work().as_ref().and_then(|work| Some((work.asked?, work.go_on.clone())));
         let (Some((signal, go_on)), Some(step), true) = (asked, &self.step, wait::was_cut_short())
@@ -94,14 +96,13 @@ impl Working {
     }
 }
 
-/// Whether a signal asked the run under way to stop.
+/// Returns whether a signal has asked the current run to stop.
 pub(crate) fn is_asked_for() -> bool {
     work().as_ref().is_some_and(|work| work.asked.is_some())
 }
 
-/// Installs the signal handlers; `format` is that of the final message. Call it once.
-///
-/// When the system does not let this program handle signals.
+/// Installs the signal handlers, and must be called only once. `format` is the output format of the
+/// final message. Fails if the handlers or their thread cannot be created.
 pub(crate) fn listen(format: Format) -> Result<(), Failure> {
     start_listening(format).map_err(|error| {
         let message = format!("cannot listen for signals: {error}; nothing was changed");
@@ -146,7 +147,8 @@ fn heed(signal: &'static str, format: Format) {
             work.asked = Some(signal);
             wait::set_stop(Some(signal));
             drop(under_way);
-            // A terminal that takes nothing must not keep this thread from the second signal.
+            // Print on another thread, so that a blocked terminal cannot delay the handling of a
+            // second signal.
             std::thread::spawn(move || acknowledge(signal));
             return;
         }
@@ -169,7 +171,7 @@ fn acknowledge(signal: &str) {
     output::stderr(format!("paxos-ctl: {signal}: {what}\n").as_bytes());
 }
 
-/// Ends the program wherever it is.
+/// Terminates the process immediately, even in the middle of a step.
 #[expect(
     clippy::exit,
     clippy::disallowed_methods,
@@ -179,7 +181,8 @@ fn end_at_once(failure: Failure, format: Format) -> ! {
     let was_asked = passphrase::leave_terminal_for_good();
     child::end_all();
     login::forget_shared();
-    // A thread that is writing just now may hold the terminal for as long as it takes nothing.
+    // Print on another thread and with a timeout, because a thread that is blocked writing to a
+    // paused terminal may hold the output lock indefinitely.
     let (sender, said) = sync_channel::<()>(1);
     std::thread::spawn(move || {
         if was_asked {

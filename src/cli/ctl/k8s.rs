@@ -67,7 +67,8 @@ pub(crate) enum K8sVerb {
     },
 }
 
-/// A size as Kubernetes reads it. `512m` would be half a byte there.
+/// Validates a Kubernetes size such as `4Gi`. Rejects `512m`, which Kubernetes would read as half a
+/// byte.
 fn quantity(text: &str) -> Result<String, String> {
     let number =
         ["Ki", "Mi", "Gi", "Ti", "M", "G", "T"].iter().find_map(|it| text.strip_suffix(it));
@@ -78,7 +79,7 @@ fn quantity(text: &str) -> Result<String, String> {
 }
 
 impl K8sVerb {
-    /// The words that may name the inventory.
+    /// Returns the positional arguments, which may contain the inventory path.
     pub(crate) fn words(&self) -> &[String] {
         match self {
             K8sVerb::Render { words, .. }
@@ -150,7 +151,8 @@ fn reconcile(
     Ok(reply)
 }
 
-/// Wraps objects in a `List`, which is how `kubectl apply` accepts several in JSON.
+/// Wraps objects in a `List`, which `kubectl apply` needs to read several objects from one JSON
+/// document.
 fn list(objects: Vec<Value>) -> Value {
     json!({"apiVersion": "v1", "kind": "List", "items": objects})
 }

@@ -32,7 +32,7 @@ pub(crate) fn status(cluster: &Cluster) -> Result<Reply, Failure> {
         json["placement"] = json!(placement);
     }
     text.extend(notes.last_backup.map(|backup| format!("\n{backup}\n")));
-    // The exit status stays that of the cluster.
+    // The state of the sidecars does not affect the exit status.
     match status::sidecars::status(cluster) {
         Ok(all) if all.is_empty() => {}
         Ok(all) => {
@@ -126,7 +126,8 @@ pub(super) fn destroy(
     let mut text = if was_known {
         format!("cluster {name} is gone\n")
     } else {
-        // It may be in another home, or on hosts that the inventory no longer names.
+        // The cluster may still exist in another directory, or on hosts that the inventory no
+        // longer lists.
         format!(
             "there was nothing to delete: cluster {name} has no keys in {} and no data where this \
              inventory has its nodes\n",

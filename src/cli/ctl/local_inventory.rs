@@ -1,5 +1,5 @@
-//! The inventory that `paxos-ctl init` prints. With `--local` it is a cluster on this machine, for
-//! users who have the programs and not the repository.
+//! Generates the inventory that `paxos-ctl init` prints. With `--local`, the inventory describes a
+//! cluster on this machine, for users who have the binaries but not the repository's examples.
 
 use super::reply::Reply;
 use crate::cli::exit;
@@ -11,23 +11,23 @@ use serde_json::json;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
 
-/// A cluster that survives the loss of one node.
+/// The smallest number of nodes that tolerates one failure.
 const NODES: usize = 3;
 
-/// The first node's port, unless another program has it.
+/// The port at which the search for free ports starts.
 const FIRST_PORT: u16 = 7101;
 
-/// Prints an inventory of these hosts, or of this machine.
+/// Returns an inventory for `hosts`, or for this machine if `local` is set.
 pub(crate) fn init(cluster: &str, hosts: &[String], local: bool) -> Result<Reply, Failure> {
     let text = if local { text(cluster)? } else { new_inventory(cluster, hosts)? };
     let json = json!({"ok": true, "inventory": text});
     Ok(Reply { exit: exit::DONE, text, json })
 }
 
-/// The text of an inventory of this machine.
+/// Returns the text of an inventory for a cluster on this machine.
 ///
 /// # Errors
-/// When no port is free, or the name is no cluster's.
+/// Fails if too few ports are free or the cluster name is invalid.
 fn text(cluster: &str) -> Result<String, Failure> {
     let is_free = |port: &u16| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok();
     let ports: Vec<u16> = (FIRST_PORT..=u16::MAX).filter(is_free).take(NODES).collect();
@@ -81,7 +81,8 @@ mod tests {
 
     #[test]
     fn a_taken_port_is_passed_over() {
-        // Other tests hold the port for a moment. If a process keeps it, that serves as well.
+        // Retry, because other tests bind the port briefly. If another process holds the port
+        // permanently, the test is still valid.
         let bind = |_| TcpListener::bind((Ipv4Addr::LOCALHOST, FIRST_PORT)).ok();
         let _taken = (0..100_000).find_map(bind);
         assert!(!text("mine").unwrap().contains(&format!("paxos_port: {FIRST_PORT}\n")));

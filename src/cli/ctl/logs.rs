@@ -1,7 +1,7 @@
-//! `paxos-ctl logs`: the last lines that nodes wrote, node by node; or, with `-f` and with
-//! `--protocol`, what all of them say as one story.
+//! `paxos-ctl logs`: prints the last lines of each node's log. With `--follow` or `--protocol`, the
+//! output of all nodes is merged into one stream.
 //!
-//! With `--follow` the output has no end, so `-o json` prints one object per line.
+//! With `--follow` the output never ends, so `-o json` prints one object per line.
 
 use super::reply::Reply;
 use crate::cli::{exit, output};
@@ -67,7 +67,8 @@ pub(crate) fn logs(
 }
 
 fn files(cluster: &Cluster, names: &[String], query: &LogQuery) -> Result<Reply, Failure> {
-    // A match may be older than the last lines.
+    // With `--grep`, read the whole log, because a match may be older than the last `query.lines`
+    // lines.
     let read = if query.grep.is_some() { usize::MAX } else { query.lines };
     let mut logs = last_lines(cluster, names, read)?;
     for (_, lines) in &mut logs {
@@ -87,7 +88,7 @@ fn files(cluster: &Cluster, names: &[String], query: &LogQuery) -> Result<Reply,
     Ok(Reply { exit: exit::DONE, text, json: json!({"ok": true, "nodes": logs}) })
 }
 
-/// How lines look.
+/// The output format and column widths for log lines.
 struct LineStyle {
     format: Format,
     columns: Columns,
@@ -101,7 +102,7 @@ impl LineStyle {
         LineStyle { format, columns: Columns::for_names(names()), node_width }
     }
 
-    /// With a newline.
+    /// Formats a log line, including the trailing newline.
     fn line(&self, line: &NodeLine) -> String {
         let (node, width) = (&line.node, self.node_width);
         match (&line.body, self.format) {
@@ -149,7 +150,7 @@ fn followed(
     Ok(Reply { exit, text: String::new(), json: Value::Null })
 }
 
-/// The last events of all nodes, in order.
+/// Returns the most recent protocol events of all nodes, in time order.
 fn events(
     cluster: &Cluster,
     names: &[String],

@@ -18,7 +18,7 @@ pub(crate) struct MemberArgs {
 }
 
 impl MemberArgs {
-    /// The options of a deployment with these flags and this `--limit`.
+    /// Builds the deployment options from these flags and the value of `--limit`.
     pub(crate) fn options(&self, limit: Option<&str>) -> DeployOptions {
         let MemberArgs { remove, purge, replace } = self.clone();
         let members = MemberOptions { remove, purge, replace, is_resumed: false };

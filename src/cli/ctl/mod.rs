@@ -1,15 +1,16 @@
 //! `paxos-ctl`: parses a command, calls the controller, and prints the result.
 //!
-//! Every command takes the inventory as an argument, as `-i FILE` or from `PAXOS_INVENTORY`. With
-//! `-o json`, standard output always gets exactly one result; commands that change the cluster
-//! print one event per line before it. Otherwise answers go to standard output and failures to
-//! standard error.
+//! Every command takes the inventory as an argument, as `-i FILE` or from `PAXOS_INVENTORY`. By
+//! default, results go to standard output and errors to standard error. With `-o json`, standard
+//! output always gets exactly one result. Commands that change the cluster print progress events,
+//! one per line, before that result.
 //!
-//! * `arguments` defines the commands, with `words` and `member_args`. `open` loads the inventory,
-//!   and this file dispatches. `foreign` and `other_forms` explain commands and inventory formats
-//!   of other tools.
-//! * One file for each command or group: `backup`, `bench`, `check`, `deploy`, `exec`, `k8s`,
-//!   `life`, `local_inventory` (`init`), `logs`, `plan`, `recover`, `resume`, `scale`, `start`.
+//! * `arguments`, `words` and `member_args` define the commands and their arguments. `open` loads
+//!   the inventory, and this file dispatches the command. `foreign` and `other_forms` give hints to
+//!   users who try the commands or inventory formats of other tools.
+//! * Each command or group of commands has its own file: `backup`, `bench`, `check`, `deploy`,
+//!   `exec`, `k8s`, `life`, `local_inventory` (`init`), `logs`, `plan`, `recover`, `resume`,
+//!   `scale`, `start`.
 //! * While a command runs, `audit` writes its journal, `progress` reports its steps, and
 //!   `interrupt` handles signals. `reply` prints the result.
 
@@ -73,7 +74,7 @@ use std::ffi::OsString;
 
 pub use arguments::grammar;
 
-/// Runs the controller's program and gives its exit status.
+/// Runs `paxos-ctl` and returns its exit status.
 pub fn run(args: Vec<OsString>) -> u8 {
     let format = wanted_format(&args);
     let path = args.first().map(|name| name.to_string_lossy()).filter(|name| name.contains('/'));

@@ -15,8 +15,10 @@ use crate::wire::error::{Code, Failure};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Tells the inventory from the names of nodes: what looks like a path is the inventory, and where
-/// none is given otherwise, what is the name of a file.
+/// Splits the positional arguments into the inventory path and the node names.
+///
+/// The inventory is the first argument that looks like a path. The fallbacks are `-i` or
+/// `PAXOS_INVENTORY`, and then the first argument that is the name of an existing file.
 pub(super) fn split(line: &Arguments, words: &[String]) -> Result<(PathBuf, Vec<String>), Failure> {
     let is_path =
         |word: &String| word.contains('/') || word.ends_with(".yaml") || word.ends_with(".yml");
@@ -64,7 +66,8 @@ pub(super) fn open(line: &Arguments, file: &Path) -> Result<(Cluster, Desired), 
     Ok((Cluster { topology, file, keys_dir, tool, binary: None, backup: None, host, ask }, desired))
 }
 
-/// Records the flags by which the commands in hints name this cluster.
+/// Records the `-i` and `--keys-dir` flags, so that commands suggested in hints refer to the same
+/// cluster.
 fn record_flags(inventory: &Path, keys_dir: Option<&Path>) {
     let flag = |name: &str, path: Option<&Path>| {
         let flag = |path: &Path| format!(" {name} {}", shell_words::quote(&path.to_string_lossy()));
@@ -78,7 +81,7 @@ fn record_flags(inventory: &Path, keys_dir: Option<&Path>) {
     });
 }
 
-/// The path absolute and without "..", though it may not exist yet.
+/// Makes `path` absolute and removes `..` components. The path does not need to exist.
 fn plain(path: &Path) -> std::io::Result<PathBuf> {
     use std::path::Component;
     let mut plain = PathBuf::new();

@@ -1,10 +1,12 @@
-//! Tells inventories that Ansible reads and this program does not from a slip in one that is YAML:
-//! those in the older form, INI, those of a plugin, and programs that print one.
+//! Detects the Ansible inventory formats that `paxos-ctl` does not support: INI files, plugin
+//! configurations and inventory scripts. The user then gets a conversion hint instead of a YAML
+//! syntax error.
 
 use crate::wire::error::{Code, Failure};
 use std::path::{Path, PathBuf};
 
-/// The failure for an inventory of another form; none if it is meant to be a plain one in YAML.
+/// Returns an error if the inventory is in an unsupported format, or `None` if it appears to be
+/// plain YAML.
 pub(crate) fn refusal(file: &Path, text: &str) -> Option<Failure> {
     let form = form(text)?;
     let path = file.to_string_lossy();
@@ -17,8 +19,8 @@ pub(crate) fn refusal(file: &Path, text: &str) -> Option<Failure> {
     Some(Failure::new(Code::BadSettings, message, hint))
 }
 
-/// Where the converted inventory can go: never to the file itself, which the shell would empty
-/// before it is read.
+/// Suggests a path for the converted inventory. The path always differs from `file`, because the
+/// shell's redirection would truncate the input before it is read.
 fn beside(file: &Path) -> PathBuf {
     let converted = file.with_extension("yaml");
     if converted != file {
@@ -38,7 +40,8 @@ fn form(text: &str) -> Option<&'static str> {
     }
 }
 
-/// Whether a text begins with a section, or with a host and its variables in one line.
+/// Returns whether `text` starts with an INI section header or a line of the form
+/// `host name=value`.
 fn is_ini(text: &str) -> bool {
     let is_said = |line: &&str| !line.is_empty() && !line.starts_with(['#', ';']);
     let Some(first) = text.lines().map(str::trim).find(is_said) else { return false };

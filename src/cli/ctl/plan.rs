@@ -1,4 +1,4 @@
-//! What `paxos-ctl plan` prints, and `deploy` before it begins.
+//! Builds and formats the plan that `paxos-ctl plan` and `paxos-ctl deploy` print.
 
 use super::reply::Reply;
 use crate::cli::exit;
@@ -40,7 +40,7 @@ pub(super) fn plan_text(plan: &Plan, cluster: &str) -> String {
     text
 }
 
-/// The steps of a deployment, or those of a rotation.
+/// Formats the steps of a deployment or key rotation.
 pub(crate) fn steps_text(steps: &[impl Display], cluster: &str) -> String {
     let lines: String = steps.iter().map(|step| format!("  {step}\n")).collect();
     format!("to do for cluster {cluster}:\n{lines}")
@@ -69,7 +69,8 @@ fn plan_exit(plan: &Plan) -> u8 {
     }
 }
 
-/// The plan that `plan` prints and `deploy` carries out, and what it was made of.
+/// Gathers facts about the cluster's current state and plans the deployment. Returns the plan and
+/// the facts.
 pub(super) fn make_plan(
     cluster: &Cluster,
     desired: &Desired,
@@ -88,7 +89,7 @@ pub(super) fn make_plan(
     Ok((plan, facts))
 }
 
-/// Says so if the plan replaces the program of nodes.
+/// Adds a note to the plan if it replaces the binary on any node.
 pub(super) fn note_program(cluster: &Cluster, facts: &Facts, plan: &mut Plan) {
     let mut sending = plan.steps.iter().filter(|step| step.action == Action::SendProgram);
     if sending.any(|step| changes_any(cluster, facts, &step.nodes)) {
@@ -109,14 +110,15 @@ pub(super) fn plan_reply(plan: &Plan, cluster: &str) -> Reply {
     Reply { exit: plan_exit(plan), text: plan_text(plan, cluster), json: plan_json(plan, cluster) }
 }
 
-/// A step, and below it each change of who may do what.
+/// Formats a step, followed by one line for each permission change that it makes.
 fn with_changes(step: &Step) -> String {
     step.changes()
         .iter()
         .fold(step.to_string(), |text, it| format!("{text}\n    {}", change_text(it)))
 }
 
-/// The names may come from files on a host.
+/// Formats a permission change. The text is escaped, because the names may come from files on a
+/// remote host.
 pub(super) fn change_text(Change { who, before, after }: &Change) -> String {
     let line = match (before, after) {
         (Some(before), Some(after)) => format!("~ {who}: {before} -> {after}"),

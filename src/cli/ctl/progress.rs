@@ -1,13 +1,13 @@
-//! How people and programs see a run while it goes on.
+//! Reports the progress of a run, which is a `paxos-ctl` operation that consists of steps.
 //!
-//! * On a terminal: [moving lines](crate::cli::progress_view) for what is in hand, and a line above
-//!   them for each step that is over, with the time that it took.
-//! * Elsewhere: a line for each step as it begins.
-//! * With `-o json`: an object a line. Each step has one when it begins and one when it ends, and
-//!   executables on their way have some; the last of all is the answer, or the failure.
+//! * On a terminal, a [live display](crate::cli::progress_view) shows the work in progress. Each
+//!   finished step is printed above the display, with its duration.
+//! * Without a terminal, one line is printed at the start of each step.
+//! * With `-o json`, one event is printed per line: at the start and end of each step, and
+//!   periodically while a binary is uploaded. The last line is the result or the error.
 //!
-//! A process has one standard output and one terminal, and so it reports one run at a time,
-//! whichever thread works on it; a slow reader holds the work up.
+//! The state is global, because all threads share one standard output and one terminal. Only one
+//! run is reported at a time, and a slow reader of the output blocks the run.
 
 use crate::cli::output;
 use crate::cli::progress_view::{self, Foot};
@@ -22,13 +22,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-/// Between two events about the same bytes: often enough for a program that shows them to a person.
+/// The minimum interval between two progress events for one upload. It is short enough to drive a
+/// progress bar.
 const BYTES_EVERY: Duration = Duration::from_millis(250);
 
-/// The run that is reported.
+/// The run whose progress is currently being reported.
 static RUN: Mutex<Option<ShownRun>> = Mutex::new(None);
 
-/// Whether any event was printed.
+/// Whether JSON progress events have been printed.
 static EVENTS: AtomicBool = AtomicBool::new(false);
 
 fn run() -> MutexGuard<'static, Option<ShownRun>> {
@@ -43,14 +44,15 @@ pub(crate) struct Speaker {
 /// How the current step ended.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StepEnd {
-    /// It succeeded.
+    /// The step succeeded.
     Done,
-    /// With a failure.
+    /// The step failed.
     Failed,
 }
 
 impl StepEnd {
-    /// An interrupted run has finished its current step, unless the signal ended a wait in it.
+    /// Derives the outcome of the last step from the run's result. After an interruption the step
+    /// counts as done, unless the signal cancelled a wait within the step.
     pub(crate) fn of<T>(result: &Result<T, Failure>) -> StepEnd {
         match result {
             Err(failure) if failure.code != Code::Interrupted || was_cut_short() => StepEnd::Failed,
@@ -64,7 +66,8 @@ impl Speaker {
         Speaker { format }
     }
 
-    /// A run begins: its name, if it has one, and the nodes of the cluster.
+    /// Starts reporting a run. `id` is the run's journal ID, and `nodes` lists the cluster's node
+    /// names.
     pub(crate) fn begin(&mut self, id: Option<&str>, nodes: Vec<String>) -> Telling {
         let form = match self.format {
             Format::Json => {
@@ -82,11 +85,11 @@ impl Speaker {
     }
 }
 
-/// A run that is reported. Over when it is dropped.
+/// A handle for reporting the steps of a run. Dropping it stops the reporting.
 pub(crate) struct Telling;
 
 impl Telling {
-    /// A step begins, and that before is done.
+    /// Marks the previous step as done and starts a new step.
     pub(crate) fn step(&mut self, what: &str) {
         if let Some(run) = run().as_mut() {
             run.end(StepEnd::Done);
@@ -108,14 +111,14 @@ impl Drop for Telling {
     }
 }
 
-/// A signal asked the run to stop.
+/// Prints an `interrupted` event if the output format is JSON.
 pub(crate) fn interrupted(signal: &str) {
     if let Some(ShownRun { form: Form::Events, id, .. }) = run().as_ref() {
         event(&json!({"event": "interrupted", "run": id, "signal": signal}));
     }
 }
 
-/// The answer at the end of a run, as programs get it: it may be one event of several.
+/// Adds `"event": "done"` to the final JSON result if progress events preceded it.
 pub(crate) fn answer(mut answer: Value) -> Value {
     if EVENTS.load(Ordering::Relaxed) {
         answer["event"] = json!("done");
@@ -124,7 +127,7 @@ pub(crate) fn answer(mut answer: Value) -> Value {
 }
 
 fn event(event: &Value) {
-    // The reader may be gone, and the work goes on.
+    // Continue the run even if the reader has closed the pipe.
     let _unread = output::stdout(format!("{event}\n").as_bytes());
 }
 
@@ -150,7 +153,8 @@ struct ShownRun {
 }
 
 impl ShownRun {
-    /// Tells a node from what is done there: steps of one node begin with its name.
+    /// Splits a step of the form `NODE: ACTION` into the node name and the action. Other steps have
+    /// no node.
     fn split<'a>(&self, step: &'a str) -> (Option<&'a str>, &'a str) {
         match step.split_once(": ") {
             Some((node, what)) if self.nodes.iter().any(|known| known == node) => {
@@ -216,7 +220,7 @@ fn step_event(run: Option<&str>, node: Option<&str>, what: &str, state: &str) ->
     json!({"event": "step", "run": run, "host": node, "step": what, "state": state})
 }
 
-/// Adds what happens on hosts to the report of the run.
+/// Forwards the activity on each host to the progress report.
 pub(crate) struct Onlooker;
 
 impl Watch for Onlooker {
@@ -239,7 +243,6 @@ impl Watch for Onlooker {
     }
 }
 
-/// Reports a run in this form.
 pub(crate) fn speaker(format: Format) -> Speaker {
     Speaker::new(format)
 }

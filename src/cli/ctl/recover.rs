@@ -1,5 +1,5 @@
-//! `paxos-ctl recover`: shows the survivors of a cluster that lost its quorum for good, and
-//! continues with them.
+//! `paxos-ctl recover`: lists the surviving nodes of a cluster that has permanently lost its
+//! quorum, and restarts the cluster with only those nodes.
 
 use super::audit::journaled;
 use super::plan::CHANGES_PENDING;
@@ -41,7 +41,8 @@ pub(crate) struct RecoverArgs {
     revision: Option<u64>,
 }
 
-/// The warning for a cluster version at which revisions cannot jump.
+/// Recovery normally jumps to a much higher revision, so that the revisions of lost writes are not
+/// reused. This warning is printed if the cluster version is too old for the jump.
 const CANNOT_JUMP: &str = "below cluster version 4 revisions cannot jump: those of lost writes are \
                            given out again, so a condition on an old revision may hold of another \
                            value\n";

@@ -1,4 +1,4 @@
-//! What a command of `paxos-ctl` answers, and how an answer or a failure is printed.
+//! Prints the result or error of a `paxos-ctl` command.
 
 use super::progress::answer;
 use crate::cli::output;
@@ -8,7 +8,7 @@ use crate::wire::show::redact::without_private_keys;
 use crate::wire::words::request::Format;
 use serde_json::Value;
 
-/// What a command answers: an exit status, a text for people, an object for programs.
+/// The result of a command: its exit status, and its output both as text and as JSON.
 pub(crate) struct Reply {
     pub(crate) exit: u8,
     pub(crate) text: String,
@@ -17,7 +17,7 @@ pub(crate) struct Reply {
 
 pub(crate) fn print(reply: &Reply, format: Format) -> u8 {
     let text = match format {
-        // Everything was said as it came.
+        // The command has already streamed its output.
         Format::Json if reply.json.is_null() => String::new(),
         Format::Json => format!("{}\n", answer(reply.json.clone())),
         Format::Table => harmless(&reply.text),
@@ -40,7 +40,7 @@ pub(crate) fn fail(failure: &Failure, format: Format) -> u8 {
     }
 }
 
-/// Takes private keys out of an answer.
+/// Removes private keys from a command's output.
 pub(crate) fn redacted(mut reply: Reply) -> Reply {
     fn redact(value: &mut Value) {
         match value {

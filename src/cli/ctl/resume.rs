@@ -1,4 +1,5 @@
-//! `paxos-ctl resume`: runs the command for what the controller finds left of a run.
+//! `paxos-ctl resume`: finds the remaining work of an interrupted or failed operation, and runs the
+//! command that completes it.
 
 use super::backup::restore;
 use super::deploy::{Invocation, deploy, raise, rollback, upgrade};

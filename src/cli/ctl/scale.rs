@@ -1,4 +1,5 @@
-//! `paxos-ctl scale`: has a number of the inventory's nodes vote, by the steps of a deployment.
+//! `paxos-ctl scale`: sets how many of the inventory's nodes are voters, and applies the change as
+//! a deployment.
 
 use super::deploy::{Invocation, after_repair, carry_out, show};
 use super::reply::Reply;
@@ -34,7 +35,7 @@ pub(super) fn scale_to(
     voters: usize,
 ) -> Result<Reply, Failure> {
     let (mut plan, facts, _) = after_repair(cluster, given, || {
-        // Sidecars know all nodes, whether they vote or not.
+        // Skip the sidecars. They already know all nodes, both voters and non-voters.
         let mut facts = gather(cluster, given.desired, Default::default(), Some(&[].into()))?;
         check_voters(&cluster.topology, &facts, voters)?;
         if let Some(state) = &mut facts.state {
@@ -45,7 +46,7 @@ pub(super) fn scale_to(
     super::plan::note_program(cluster, &facts, &mut plan);
     let plan = &plan;
     show(cluster, plan, given, &heading(voters))?;
-    // From here on every deployment applies this number.
+    // Save the number, so that later deployments use it too.
     save_voters(cluster, voters)?;
     let mut reply = carry_out(cluster, given, &Operation::Scale(voters), plan, &facts)?;
     reply.json["voters"] = json!(voters);

@@ -1,5 +1,5 @@
-//! `paxos-ctl start`: starts what is stopped, as it is installed. What else `deploy` would do is
-//! left.
+//! `paxos-ctl start`: starts stopped nodes with their installed binary and settings. Unlike
+//! `deploy`, it applies no other changes.
 
 use super::audit::journaled;
 use super::progress::speaker;
@@ -15,7 +15,8 @@ use crate::wire::words::request::Format;
 use serde_json::json;
 use std::collections::BTreeSet;
 
-/// Starts these nodes, or all, unless they run.
+/// Starts the nodes in `names`, or all nodes if `names` is empty. Skips nodes that are already
+/// running.
 pub(crate) fn start(cluster: &Cluster, names: &[String], format: Format) -> Result<Reply, Failure> {
     let nodes: BTreeSet<String> =
         cluster.named_nodes(names)?.into_iter().map(|node| node.name.clone()).collect();

@@ -1,5 +1,5 @@
-//! `paxos-ctl keys diagnose`: explains why a key or certificate is accepted or refused, which a
-//! node does not reveal over SSH.
+//! `paxos-ctl keys diagnose`: explains why nodes would accept or refuse a key or certificate. Nodes
+//! do not reveal the reason to SSH clients.
 
 use super::time;
 use crate::cli::ctl::reply::Reply;
@@ -15,7 +15,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// Exit status when it would be refused: a negative answer.
+/// The exit status if nodes would refuse the key.
 const REFUSED: u8 = 3;
 
 pub(super) fn diagnose(
@@ -42,7 +42,8 @@ pub(super) fn diagnose(
     Ok(Reply { exit, text, json: to_json(&read, &diagnosis) })
 }
 
-/// The file that ssh would present: for a private key, the certificate next to it.
+/// Returns the file that `ssh` would present: `FILE-cert.pub` if it exists, and otherwise `file`
+/// itself.
 fn beside(file: &Path) -> PathBuf {
     let mut certificate = file.as_os_str().to_owned();
     certificate.push("-cert.pub");
@@ -51,7 +52,7 @@ fn beside(file: &Path) -> PathBuf {
 }
 
 fn at(seconds: u64) -> String {
-    // The last moment that this form of writing has.
+    // The latest time that RFC 3339 can represent.
     const YEAR_9999: u64 = 253_402_300_799;
     time(UNIX_EPOCH + Duration::from_secs(seconds.min(YEAR_9999)))
 }

@@ -1,4 +1,4 @@
-//! A public key that a person sent, in a file as they saved it.
+//! Reads and validates a public key file supplied by a user.
 
 use crate::files::encoding;
 use crate::transport::pki::certify::PublicKey;
@@ -6,10 +6,10 @@ use crate::transport::pki::identity::check_person_key;
 use crate::wire::error::{Code, Failure};
 use std::path::Path;
 
-/// The line of the key in this file.
+/// Returns the file's public key as one line in OpenSSH format.
 ///
 /// # Errors
-/// When it holds none that a node accepts, or several.
+/// Fails unless the file contains exactly one key, of a type that nodes accept.
 pub(crate) fn read(path: &Path) -> Result<String, Failure> {
     let text = encoding::read_to_string(path).map_err(|error| {
         let message = format!("cannot read the public key {}: {error}", path.display());
@@ -21,7 +21,7 @@ pub(crate) fn read(path: &Path) -> Result<String, Failure> {
     })
 }
 
-/// The key, or what is wrong and what to do.
+/// Extracts the only key in `text`. The error contains a reason and a hint.
 fn only_key(text: &str) -> Result<String, (String, &'static str)> {
     let fault = |reason: &str, hint| Err((reason.to_owned(), hint));
     if text.contains("PRIVATE KEY-----") {

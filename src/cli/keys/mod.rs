@@ -1,8 +1,9 @@
-//! `paxos-ctl keys` and `paxos-ctl ssh-config`: issues, lists and revokes keys, and writes the
-//! ssh_config with which OpenSSH uses them.
+//! `paxos-ctl keys` issues, lists and revokes keys. `paxos-ctl ssh-config` prints an OpenSSH
+//! configuration that uses these keys.
 //!
-//! `rotate`, `renew` and `diagnose` are the commands of those names. `given_key` reads a public key
-//! from the command line, and `passphrase` asks for the passphrase of a CA.
+//! The modules `rotate`, `renew` and `diagnose` implement the corresponding subcommands.
+//! `given_key` reads a public key file supplied by the user, and `passphrase` prompts for the
+//! passphrase of a CA.
 
 mod diagnose;
 mod given_key;
@@ -163,7 +164,8 @@ pub(super) struct Issue {
     force_command: Option<String>,
 }
 
-/// The options of rotations that have a single stage.
+/// The `keys rotate` options that conflict with `--until`, because their rotations have only one
+/// stage.
 const NOT_STAGED: [&str; 4] = ["node", "hosts", "peers", "operators"];
 
 impl KeysVerb {
@@ -182,14 +184,14 @@ impl KeysVerb {
         }
     }
 
-    /// Whether names of nodes may be among the words.
+    /// Returns whether the subcommand accepts node names as positional arguments.
     pub(super) fn takes_names(&self) -> bool {
         matches!(self, KeysVerb::Renew { .. })
     }
 }
 
-/// The ssh_config of the operator, or of another person with a certificate; `files_in` is where
-/// that person keeps the files, on whatever machine.
+/// Generates the ssh_config for `person`, who is the operator or another certificate holder.
+/// `files_in` is the folder that will hold the key files on that person's machine.
 pub(super) fn ssh_config(
     cluster: &Cluster,
     person: &str,
@@ -229,11 +231,11 @@ fn folder_in_config(folder: &str) -> Result<&Path, Failure> {
     Ok(Path::new(folder))
 }
 
-/// A command about keys that is noted in a journal.
+/// The context of a `keys` subcommand that records its steps in a journal.
 #[derive(Clone, Copy)]
 pub(super) struct KeysCommand<'a> {
     pub(super) cluster: &'a Cluster,
-    /// Nodes that are not waited for.
+    /// The nodes that the command does not wait for (`--force`).
     pub(super) left_out: &'a [String],
     pub(super) format: Format,
 }
@@ -261,7 +263,8 @@ pub(super) fn keys(
     format: Format,
 ) -> Result<Reply, Failure> {
     if !matches!(verb, KeysVerb::Init { .. }) {
-        // Keys of a cluster that was never deployed are not made in passing, nor is a journal.
+        // Fail early if the cluster has no keys, so that no keys or journal are created as a side
+        // effect.
         cluster.existing_keys()?;
     }
     let command = KeysCommand { cluster, left_out: &[], format };
@@ -325,7 +328,8 @@ fn issue(cluster: &Cluster, wanted: &Issue) -> Result<Reply, Failure> {
         source_addresses: wanted.source_address.clone(),
         force_command: wanted.force_command.clone(),
     };
-    // Checked before anything is signed, because an ssh_config cannot hold every path.
+    // Write the ssh_config before signing anything, because it fails for paths that the format
+    // cannot represent.
     let private = public_key.as_deref().and_then(private_half);
     let ssh_config =
         issuer.write_ssh_config_of(name, private.as_deref(), &cluster.ssh_targets())?;
@@ -357,12 +361,13 @@ fn issue(cluster: &Cluster, wanted: &Issue) -> Result<Reply, Failure> {
     Ok(Reply { exit: exit::DONE, text, json })
 }
 
-/// The private key beside a `.pub` file, where an ssh_config can name it.
+/// Returns the private key next to a `.pub` file, if the key exists and its path can be written in
+/// an ssh_config.
 fn private_half(public: &Path) -> Option<PathBuf> {
     let is_public = public.extension().is_some_and(|extension| extension == "pub");
     let private = std::fs::canonicalize(public.with_extension("")).ok()?;
     let text = private.to_str()?;
-    // A path that an ssh_config cannot hold is left for the user to fill in.
+    // If an ssh_config cannot represent the path, the user has to add the key manually.
     let is_writable = !text.contains("${") && !text.contains(char::is_control);
     (is_public && is_writable && private.is_file()).then_some(private)
 }
@@ -410,7 +415,8 @@ fn list(cluster: &Cluster) -> Result<Reply, Failure> {
     Ok(Reply { exit: exit::DONE, text, json })
 }
 
-/// Digits are a serial, what looks like a path is a file, and the rest is a name.
+/// Interprets the argument of `keys revoke` as a serial number, a file path or a name, in that
+/// order.
 fn target(what: &str) -> Target {
     if let Ok(serial) = what.parse() {
         return Target::Serial(serial);
@@ -422,7 +428,7 @@ fn target(what: &str) -> Target {
     }
 }
 
-/// A revocation in the trust bundle, for people.
+/// Formats a revocation for display.
 fn revocation_text(revocation: &Revocation) -> String {
     match revocation {
         Revocation::Serial(ca, serial) => format!("certificate {serial} of the {ca} CA"),
@@ -450,7 +456,7 @@ impl KeysCommand<'_> {
     }
 }
 
-/// Adds to a reply how far the keys came on each node.
+/// Builds a reply from `text` and `json`, adding the key delivery status of each node.
 pub(super) fn delivered_reply(mut text: String, mut json: Value, delivered: &[Delivered]) -> Reply {
     let mut nodes = Vec::new();
     for Delivered { node, reached } in delivered {

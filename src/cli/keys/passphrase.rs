@@ -1,14 +1,13 @@
-//! Asks for the passphrase of a key where `ssh-add` would: on the terminal, which does not show it,
-//! or by the program that `SSH_ASKPASS` names (ssh-add(1), `SSH_ASKPASS_REQUIRE` included).
+//! Prompts for a key's passphrase as `ssh-add` does: on the terminal with echo disabled, or through
+//! the program in `SSH_ASKPASS`. `SSH_ASKPASS_REQUIRE` is also supported; see ssh-add(1).
 //!
-//! It is asked on `/dev/tty`, so that standard output stays an answer, and what is piped in stays
-//! what was piped in. Keys that send signals at other times are read like any other: Ctrl-C, Ctrl-\
-//! and Ctrl-D give the run up, Ctrl-U and Ctrl-W begin the line anew, Ctrl-Z is nothing. If a
-//! signal from elsewhere stops the program, the user finds the terminal as their shell left it, and
-//! is asked again afterwards.
+//! The prompt uses `/dev/tty`, so it does not interfere with standard input or output. Control keys
+//! are read as input instead of generating signals. Ctrl-C, Ctrl-\ and Ctrl-D abort the command,
+//! Ctrl-U and Ctrl-W clear the line, and Ctrl-Z is ignored. If another process suspends this
+//! process, the shell restores the terminal, and the prompt is repeated after resuming.
 //!
-//! What must never happen: a terminal that is left without its echo; a passphrase that is shown, or
-//! that is left for the shell to read.
+//! Invariants: terminal echo is always restored, and a passphrase is never displayed or left in the
+//! input buffer for the shell to read.
 
 use crate::cli::ctl::interrupt;
 use crate::cli::progress_view;
@@ -44,40 +43,41 @@ const LOUD: LocalModes = LocalModes::ECHO
     .union(LocalModes::ISIG)
     .union(LocalModes::IEXTEN);
 
-/// How the terminal is.
+/// The state of the terminal's echo.
 enum Echo {
-    /// The normal modes.
+    /// The terminal is in its normal mode.
     On,
-    /// Quiet, and how it was before.
+    /// Echo is disabled. Holds the terminal and the settings to restore.
     Off(File, Box<Termios>),
-    /// The program ends, and it stays as it is.
+    /// The process is exiting, so the terminal must not be changed again.
     ForGood,
 }
 
 static ECHO: Mutex<Echo> = Mutex::new(Echo::On);
 
 fn echo() -> MutexGuard<'static, Echo> {
-    // A thread that panicked left one of the three.
+    // The state is valid even if a thread panicked while holding the lock.
     ECHO.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The error for a program that is exiting; its text is never shown.
+/// Returns the error that aborts a prompt when the process is exiting. It is never displayed.
 fn over() -> io::Error {
     io::ErrorKind::Other.into()
 }
 
-/// Does not come back once the program ends: the last words are another thread's.
+/// Blocks forever if the process is exiting, because another thread prints the final message.
 fn wait_if_over() {
     while matches!(*echo(), Echo::ForGood) {
         std::thread::park();
     }
 }
 
-/// Asks for the passphrase of the key in `path`; `again` when the one before was wrong.
+/// Prompts for the passphrase of the key in `path`. `again` means that the previous attempt was
+/// wrong.
 ///
-/// When there is no way to ask, or the user wants the run to stop.
+/// Fails if neither a terminal nor `SSH_ASKPASS` is usable, or if the user aborts.
 pub(crate) fn ask(path: &Path, again: bool) -> Result<Passphrase, Unasked> {
-    // A core would hold what is typed now. Where the limit cannot be set, it stays as it is.
+    // Try to disable core dumps, which would contain the passphrase.
     let _as_it_is = setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) });
     let wrong = if again { "That was not it. " } else { "" };
     let question = format!("{wrong}Passphrase of {}: ", path.display());
@@ -101,8 +101,8 @@ pub(crate) fn ask(path: &Path, again: bool) -> Result<Passphrase, Unasked> {
     }
 }
 
-/// The first line of its output is the passphrase. The terminal's interrupt does not reach it: this
-/// program handles the signal, and the other one ends with it.
+/// Runs the askpass program and returns the first line of its output. Ctrl-C does not reach the
+/// askpass program directly. This process handles the signal and terminates the program.
 fn by_program(program: &OsString, question: &str) -> Result<Passphrase, Unasked> {
     let failed = |what: &dyn std::fmt::Display| {
         Unasked::Nobody(format!("SSH_ASKPASS ({}) {what}", program.display()))
@@ -137,14 +137,14 @@ fn on_terminal(mut terminal: File, question: &str) -> Result<Passphrase, Unasked
         terminal.write_all(question.as_bytes())?;
         let codes = quiet.special_codes.clone();
         let key = |byte| match byte {
-            // A special code that is not set is 0 as well.
+            // Match 0 first, because disabled special characters also have the value 0.
             0 => Key::Nothing,
             _ if byte == codes[SpecialCodeIndex::VINTR] => Key::GiveUp,
             _ if byte == codes[SpecialCodeIndex::VQUIT] => Key::GiveUp,
             _ if byte == codes[SpecialCodeIndex::VEOF] => Key::GiveUp,
             _ if byte == codes[SpecialCodeIndex::VERASE] || byte == 8 => Key::Erase,
             _ if byte == codes[SpecialCodeIndex::VKILL] => Key::Anew,
-            // The user does not see where a word begins, so the whole line goes.
+            // Ctrl-W clears the whole line, because the user cannot see word boundaries.
             _ if byte == codes[SpecialCodeIndex::VWERASE] => Key::Anew,
             _ if byte == codes[SpecialCodeIndex::VSUSP] => Key::Nothing,
             _ => Key::Other,
@@ -155,7 +155,8 @@ fn on_terminal(mut terminal: File, question: &str) -> Result<Passphrase, Unasked
             if let Echo::ForGood = *echo {
                 return Err(over());
             }
-            // The program was stopped, and the user's shell gave the terminal its echo back.
+            // If echo is on again, the process was suspended and the shell reset the terminal. In
+            // that case, disable echo and repeat the prompt.
             if !tcgetattr(&shown)?.local_modes.intersects(LOUD) {
                 return Ok(());
             }
@@ -170,7 +171,7 @@ fn on_terminal(mut terminal: File, question: &str) -> Result<Passphrase, Unasked
     match typed {
         Ok(TypedLine::Typed(line)) => Ok(line),
         Ok(TypedLine::GivenUp | TypedLine::None) => Err(Unasked::Interrupted),
-        // The terminal is gone, and its user with it.
+        // The terminal has hung up.
         Err(error) if error.raw_os_error() == Some(Errno::IO.raw_os_error()) => {
             Err(Unasked::Interrupted)
         }
@@ -190,7 +191,7 @@ fn be_quiet(terminal: &File) -> io::Result<Termios> {
     quiet.input_modes.remove(InputModes::IXON);
     quiet.special_codes[SpecialCodeIndex::VMIN] = 1;
     quiet.special_codes[SpecialCodeIndex::VTIME] = 0;
-    // Before it is so: a signal may come at any time.
+    // Save the old settings before changing them, because a signal may arrive at any time.
     *echo = Echo::Off(terminal.try_clone()?, Box::new(before));
     make(terminal, &quiet)?;
     Ok(quiet)
@@ -202,16 +203,16 @@ fn make(terminal: &File, modes: &Termios) -> io::Result<()> {
     Ok(tcsetattr(terminal, OptionalActions::Now, modes)?)
 }
 
-/// Gives the terminal its echo back, and drops what was typed.
+/// Restores the terminal's echo and discards pending input.
 fn leave_terminal() {
     if let Some(mut terminal) = take_back(Echo::On) {
-        // In the place of the line break that was typed and not shown.
+        // Print the newline that was not echoed when the user pressed Enter.
         let _gone = terminal.write_all(b"\n");
     }
 }
 
-/// The program ends: no passphrase is asked for any more, and the terminal gets its echo back, if
-/// one was being asked for just now. Never waits, for a terminal may be stopped.
+/// Restores the terminal's echo before the process exits, and prevents further prompts. Returns
+/// whether a prompt was active. Does not wait for terminal output, which may be paused.
 pub(crate) fn leave_terminal_for_good() -> bool {
     take_back(Echo::ForGood).is_some()
 }
@@ -222,7 +223,8 @@ fn take_back(next: Echo) -> Option<File> {
         return None;
     }
     let Echo::Off(terminal, before) = std::mem::replace(&mut *echo, next) else { return None };
-    // A background process would be stopped by this, and does not own the terminal anyway.
+    // Restore the settings only in the foreground. A background process does not own the terminal,
+    // and would be stopped by SIGTTOU.
     if tcgetpgrp(terminal.as_fd())
         .is_ok_and(|group| Some(group) == crate::cli::process_group::own_group())
     {
@@ -247,19 +249,20 @@ enum TypedLine {
     None,
 }
 
-/// Where the last letter of a line begins, in UTF-8.
+/// Returns the offset of the last UTF-8 character in `line`.
 fn before_last(line: &[u8]) -> usize {
     line.iter().rposition(|byte| byte & 0xc0 != 0x80).unwrap_or(0)
 }
 
-/// Reads a line, and what is too long of it to no purpose. `look` is asked before each read, and
-/// makes the line begin anew with [`io::ErrorKind::Interrupted`].
+/// Reads a line. A line that is too long is consumed and returned as empty. `look` is called before
+/// each read, and can discard the input so far by returning [`io::ErrorKind::Interrupted`].
 fn line_of(
     source: &mut (impl Read + AsFd),
     key: impl Fn(u8) -> Key,
     mut look: impl FnMut() -> io::Result<()>,
 ) -> io::Result<TypedLine> {
-    // In one piece, for what is moved to make room leaves itself behind.
+    // Allocate the full size now, because a reallocation would leave a copy of the passphrase in
+    // memory.
     let mut line = Zeroizing::new(vec![0; PASSPHRASE_BYTES_MAX]);
     let mut length: usize = 0;
     loop {

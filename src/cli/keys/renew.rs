@@ -28,12 +28,12 @@ pub(crate) struct PeopleArgs {
     secrets: Vec<ApplicationSecret>,
 }
 
-/// How [`PeopleArgs`] begin among the words of a journal.
+/// The prefixes of the [`PeopleArgs`] flags, as recorded in a journal.
 const PERSON: &str = "--person=";
 const SECRET: &str = "--secret=";
 
 impl PeopleArgs {
-    /// These arguments as command-line words, for a journal or a schedule.
+    /// Converts these options back into command-line arguments, for a journal or a systemd unit.
     fn words(&self) -> Vec<String> {
         let people = self.people.iter().map(|name| format!("{PERSON}{name}"));
         people.chain(self.secrets.iter().map(|secret| format!("{SECRET}{secret}"))).collect()
@@ -44,7 +44,7 @@ impl PeopleArgs {
         RenewalRequest { nodes: nodes.to_vec(), people, secrets }
     }
 
-    /// The names of nodes and the flags among the words of a journal.
+    /// Parses the arguments recorded in a journal into node names and flags.
     fn split(words: &[String]) -> (Vec<String>, PeopleArgs) {
         let (mut nodes, mut given) = (Vec::new(), PeopleArgs::default());
         for word in words {
@@ -59,11 +59,12 @@ impl PeopleArgs {
 }
 
 impl KeysCommand<'_> {
-    /// Renews the certificates of the named nodes, or all that are due.
+    /// Renews the certificates of `nodes`. If `nodes` is empty, renews all certificates that expire
+    /// soon.
     pub(super) fn renew(self, nodes: &[String], people: &PeopleArgs) -> Result<Reply, Failure> {
         let (wanted, words) = (people.request(nodes), [nodes, &people.words()].concat());
         let mut renewal = None;
-        // The journal calls a run failed that missed something.
+        // If any certificate could not be renewed, the journal records the run as failed.
         let ran = self.run(&KeyOperation::Renew(words), |keys, say| {
             let renewal = renewal.insert(keys.renew(&wanted, say)?);
             renewal.failure().map_or(Ok(()), Err)
@@ -75,14 +76,15 @@ impl KeysCommand<'_> {
         }
     }
 
-    /// Like [`KeysCommand::renew`], with the words of a journal.
+    /// Like [`KeysCommand::renew`], but takes the arguments from the journal of an interrupted run.
     pub(super) fn renew_again(self, words: &[String]) -> Result<Reply, Failure> {
         let (nodes, people) = PeopleArgs::split(words);
         self.renew(&nodes, &people)
     }
 
-    /// What was renewed, and the failure: in one object for programs, and for people on the two
-    /// outputs.
+    /// Reports a partially successful renewal. JSON output combines the renewed certificates and
+    /// the error in one object. Text output prints them to standard output and standard error
+    /// respectively.
     fn partial_reply(self, renewal: &Renewal, failure: Failure) -> Result<Reply, Failure> {
         let mut reply = reply(renewal);
         if self.format == Format::Table {
@@ -96,7 +98,8 @@ impl KeysCommand<'_> {
     }
 }
 
-/// Renews what is due, and writes the credentials of applications to their Secrets.
+/// Renews the certificates that expire soon, and writes each application's credentials to its
+/// Kubernetes Secret.
 pub(crate) fn renew_into(
     cluster: &Cluster,
     secrets: Vec<ApplicationSecret>,
@@ -127,7 +130,7 @@ fn reply(renewal: &Renewal) -> Reply {
     delivered_reply(text, json, &renewal.delivered)
 }
 
-/// Prints the units that renew every day, or writes them into a directory.
+/// Prints the systemd units for daily renewal, or writes them into `directory`.
 pub(crate) fn schedule(
     cluster: &Cluster,
     people: &PeopleArgs,
@@ -162,7 +165,7 @@ pub(crate) fn print_or_install(
     Ok(Reply { exit: exit::DONE, text, json })
 }
 
-/// The commands that start a timer whose units were written into this directory.
+/// Returns instructions for starting a timer whose unit files are in `directory`.
 fn how_to_start(directory: &Path, units: &[PathBuf], timer: &str) -> String {
     let start = format!("start it: sudo systemctl enable --now {timer}\n");
     if directory.canonicalize().as_deref().unwrap_or(directory) == Path::new(UNIT_DIRECTORY) {

@@ -45,7 +45,7 @@ fn ca_role() -> impl TypedValueParser<Value = CaRole> {
     names.map(|name| CaRole::from_name(&name).expect("it is one of these"))
 }
 
-/// Where a rotation may stop.
+/// Returns the parser for `--until`, the stage at which a CA rotation pauses.
 pub(crate) fn stage() -> impl TypedValueParser<Value = Goal> {
     let names = PossibleValuesParser::new(["learned", "switched"]);
     names.map(|name| Goal::named(&name).expect("it is one of these"))
@@ -119,7 +119,8 @@ impl KeysCommand<'_> {
         Ok(delivered_reply(String::new(), json!({}), &delivered))
     }
 
-    /// Shows people the steps of a rotation before it begins, or goes on.
+    /// Prints the planned steps before a rotation starts or resumes, unless the output format is
+    /// JSON.
     fn show_rotation(self, role: Option<CaRole>, goal: Goal) -> Result<(), Failure> {
         if self.format == Format::Table {
             let steps = KeyManager::of(self.cluster).leaving_out(self.left_out)?;
@@ -132,7 +133,7 @@ impl KeysCommand<'_> {
         Ok(())
     }
 
-    /// How far a rotation came.
+    /// Builds the reply that reports which stage a CA rotation has reached.
     fn rotated(self, rotated: &Rotated) -> Result<Reply, Failure> {
         let keys = self.cluster.existing_keys()?;
         let (role, epoch) = (rotated.role, keys.bundle().epoch);
@@ -181,7 +182,7 @@ impl KeysCommand<'_> {
     }
 }
 
-/// Carries out what is left of an unfinished run of `keys`.
+/// Resumes an unfinished `paxos-ctl keys` operation.
 pub(crate) fn resume(
     cluster: &Cluster,
     operation: KeyOperation,

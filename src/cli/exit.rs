@@ -1,13 +1,14 @@
-//! Exit statuses of both programs; the table is in `wire/error/`, beside the codes that they go
-//! with.
+//! Exit statuses of `paxos` and `paxos-ctl`. The mapping from error codes to exit statuses is in
+//! `wire/error/`.
 
 use crate::wire::error::Code;
 
 /// Success.
 pub const DONE: u8 = 0;
 
-/// The exit status of a command on a node, as this program's own. What does not fit, and 255, which
-/// a reader would take for ssh's own failure, become "internal".
+/// Converts a remote command's exit status into an exit status for this process. Values of 255 and
+/// above become the status of an internal error: 255 would look like a failure of `ssh` itself, and
+/// larger values do not fit.
 pub fn from_remote(status: u32) -> u8 {
     match u8::try_from(status) {
         Ok(255) | Err(_) => Code::Internal.exit(),
@@ -15,12 +16,13 @@ pub fn from_remote(status: u32) -> u8 {
     }
 }
 
-/// As a shell reports a program that the signal has ended.
+/// Returns the status that a shell reports for a process killed by `signal`.
 pub(super) fn by_signal(signal: i32) -> u8 {
     u8::try_from(128 + signal).unwrap_or(Code::Internal.exit())
 }
 
-/// As in a shell, for a command that is not found, and for one that cannot be run.
+/// The shell's conventional statuses: 127 if a command is not found, and 126 if it cannot be
+/// executed.
 pub(super) const NOT_FOUND: u8 = 127;
 pub(super) const NOT_RUNNABLE: u8 = 126;
 

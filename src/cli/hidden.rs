@@ -1,4 +1,5 @@
-//! Words that this program says to itself, and that no help mentions.
+//! Internal subcommands that the binary uses to start its own helper processes. They do not appear
+//! in the help.
 
 use super::daemon::supervise;
 use super::lock::{ear, gate, guard};
@@ -14,7 +15,8 @@ use crate::wire::error::Code;
 use std::ffi::OsString;
 use std::path::Path;
 
-/// Does what a hidden word says, if the first one is; gives the exit status then.
+/// Runs an internal subcommand and returns its exit status. Returns `None` if the first argument is
+/// not an internal subcommand.
 pub(super) fn run(args: &[OsString]) -> Option<u8> {
     let (word, rest) = args.get(1..)?.split_first()?;
     match word.to_str()? {
@@ -33,7 +35,8 @@ pub(super) fn run(args: &[OsString]) -> Option<u8> {
     }
 }
 
-/// Ends in another program; only a failure comes back. See [`background::become_daemon`].
+/// Replaces this process with the given command, and returns only on failure. See
+/// [`background::become_daemon`].
 fn become_daemon(words: &[OsString]) -> u8 {
     let error = match words {
         [pid_file, dashes, command @ ..] if dashes == "--" => {
@@ -45,7 +48,8 @@ fn become_daemon(words: &[OsString]) -> u8 {
     Code::Internal.exit()
 }
 
-/// As [`become_daemon`]; see [`background::become_service`].
+/// Starts the node as a service. Like [`become_daemon`], returns only on failure. See
+/// [`background::become_service`].
 fn become_service(words: &[OsString]) -> u8 {
     let error = match words {
         [directory, settings] => {
@@ -57,7 +61,8 @@ fn become_service(words: &[OsString]) -> u8 {
     Code::Internal.exit()
 }
 
-/// The first word is the file of its settings.
+/// Runs a sidecar under the built-in supervisor. The first argument is the path of the settings
+/// file.
 fn become_supervised_sidecar(words: &[OsString]) -> u8 {
     if let Err(error) = supervise::end_with_supervisor() {
         output::stderr(format!("paxos: cannot start the sidecar: {error}\n").as_bytes());

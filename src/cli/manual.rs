@@ -1,6 +1,7 @@
-//! Man pages and completion scripts of both programs, for packages.
+//! Generates the man pages and shell completions that are packaged with `paxos` and `paxos-ctl`.
 //!
-//! `paxos` has a grammar of its own. It is described to clap here only for these files.
+//! `paxos` does not use clap to parse its arguments. This module converts its grammar to a clap
+//! definition only to generate these files.
 
 use super::{exit, output};
 use crate::wire::error::Code;
@@ -10,7 +11,7 @@ use clap_complete::Shell;
 use std::ffi::OsString;
 use std::path::Path;
 
-/// The hidden word: `paxos write-manual FOLDER`.
+/// The internal subcommand `paxos write-manual FOLDER`.
 pub(super) const WRITE_MANUAL: &str = "write-manual";
 
 fn flag(spec: &'static FlagSpec) -> Arg {
@@ -52,7 +53,7 @@ fn paxos() -> Command {
         .subcommand(super::sidecar::grammar().name("sidecar"))
 }
 
-/// Writes the files below `folder` as they lie below `/usr/share` in Debian.
+/// Writes the files under `folder`, using the layout of `/usr/share` on Debian.
 fn write_all(folder: &Path, controller: Command) -> std::io::Result<()> {
     let made =
         |below: &str| std::fs::create_dir_all(folder.join(below)).map(|()| folder.join(below));

@@ -1,15 +1,16 @@
-//! The command line: two programs in one executable, selected by the name that it is started under.
+//! The command-line interface. One executable acts as either `paxos` or `paxos-ctl`, depending on
+//! the name that it is started under.
 //!
-//! * [`paxos`] is the client, and starts a node ([`daemon`]) or a [`sidecar`].
-//! * [`ctl`] is `paxos-ctl`; `keys` has its commands for credentials.
-//! * `backups` reads and writes backup files, and `top` runs the live view, for both programs.
-//!   `lock` runs a command under a lock.
-//! * `hidden` has the commands that only the controller runs, such as `survey`. `manual` writes
-//!   man pages and completions for packages.
-//! * [`output`] writes to the terminal, above the live lines of `progress_view`.
+//! * [`paxos`] is the client, and also starts a node ([`daemon`]) or a [`sidecar`].
+//! * [`ctl`] implements `paxos-ctl`, and `keys` contains its commands for credentials.
+//! * `backups` reads and writes backup files, and `top` runs the live view. Both programs use them.
+//! * `lock` runs a command while holding a lock.
+//! * `hidden` dispatches internal subcommands, such as `survey`.
+//! * `manual` generates man pages and shell completions.
+//! * [`output`] prints results and errors without disturbing the progress bars of `progress_view`.
 //!
-//! A program always ends with one of the documented [`exit`] statuses, and never with 255, which
-//! `ssh` uses for its own failures.
+//! Both programs always exit with a documented [`exit`] status. They never use 255, which `ssh`
+//! reserves for its own failures.
 
 mod backups;
 mod command_groups;
@@ -31,8 +32,8 @@ mod top;
 use std::ffi::OsString;
 use std::path::Path;
 
-/// Runs the program whose name the process was started under: `paxos-ctl…` is the controller,
-/// anything else is `paxos`. Answers the exit status.
+/// Runs `paxos-ctl` if the executable's name starts with `paxos-ctl`, and `paxos` otherwise.
+/// Returns the exit status.
 pub fn main() -> u8 {
     let args: Vec<OsString> = std::env::args_os().collect();
     if let Some(exit) = hidden::run(&args) {

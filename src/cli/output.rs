@@ -1,6 +1,6 @@
-//! Writes the local program's own answers and failures, in the requested format.
+//! Prints results and errors in the requested format.
 //!
-//! The reader may be gone (`paxos list | head`); that is not an error.
+//! A closed pipe, as in `paxos list | head`, is not treated as an error.
 
 use super::{exit, progress_view};
 use crate::wire::error::{Code, Failure};
@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 #[doc(hidden)]
 pub use crate::released::cli_output::*;
 
-/// Writes an answer to standard output and says how to exit.
+/// Prints a result to standard output and returns the exit status.
 pub(crate) fn print_answer(answer: &Answer, format: Format) -> u8 {
     match stdout(&answer.render(format)) {
         Written::Done => answer.exit(),
@@ -25,7 +25,7 @@ pub(crate) fn print_answer(answer: &Answer, format: Format) -> u8 {
     }
 }
 
-/// Writes a failure (JSON to standard output, text to standard error) and says how to exit.
+/// Prints an error (JSON to standard output, text to standard error) and returns the exit status.
 pub(crate) fn print_failure(failure: &Failure, format: Format) -> u8 {
     let text = render_failure(failure, format);
     match format {
@@ -38,15 +38,15 @@ pub(crate) fn print_failure(failure: &Failure, format: Format) -> u8 {
 /// The result of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Written {
-    /// It is written.
+    /// All bytes were written.
     Done,
-    /// The reader is gone, as in `paxos list | head`.
+    /// The reader closed the pipe, as in `paxos list | head`.
     Unread,
-    /// It cannot be written, say to a full disk; standard error says so.
+    /// The write failed, for example on a full disk. The error has been printed to standard error.
     Failed,
 }
 
-/// Writes to standard output, at once and whole. Blocks while its reader is slow.
+/// Writes all of `bytes` to standard output and flushes it. Blocks if the reader is slow.
 pub fn stdout(bytes: &[u8]) -> Written {
     let write = || {
         let mut out = io::stdout().lock();
@@ -62,13 +62,13 @@ pub fn stdout(bytes: &[u8]) -> Written {
     }
 }
 
-/// Resolves when standard output is a pipe whose reader is gone. A stream that has nothing to write
-/// would not notice that otherwise.
+/// Completes when the reader of standard output closes the pipe. Without this, an idle command such
+/// as a watch would only notice at its next write.
 pub(super) async fn unread() {
     static IS_UNREAD: LazyLock<CancellationToken> = LazyLock::new(|| {
         let is_unread = CancellationToken::new();
         let found = is_unread.clone();
-        // Without the thread the next write notices it.
+        // If the thread cannot be started, the next write still detects the closed pipe.
         let _may_fail = std::thread::Builder::new().spawn(move || {
             if has_reader_left() {
                 found.cancel();
@@ -79,22 +79,24 @@ pub(super) async fn unread() {
     IS_UNREAD.cancelled().await;
 }
 
-/// Blocks as long as standard output is a pipe with a reader.
+/// Blocks until the reader of standard output closes its end, then returns true. Returns false
+/// immediately if standard output is not a pipe or socket.
 fn has_reader_left() -> bool {
     let out = io::stdout();
     let kind = fstat(&out).map(|stat| FileType::from_raw_mode(stat.st_mode));
-    // poll(2) reports errors and hang-ups whichever events are asked for.
+    // poll(2) reports errors and hang-ups even if no events are requested.
     let mut watched = [PollFd::new(&out, PollFlags::empty())];
     matches!(kind, Ok(FileType::Fifo | FileType::Socket))
         && rustix::io::retry_on_intr(|| poll(&mut watched, None)).is_ok()
         && watched[0].revents().intersects(PollFlags::ERR | PollFlags::HUP)
 }
 
-/// Writes to standard error; an error of that cannot be reported anywhere.
+/// Writes to standard error. Write errors are ignored, because there is nowhere to report them.
 pub fn stderr(bytes: &[u8]) {
     progress_view::beside(|| {
         let mut err = io::stderr().lock();
-        // Under `stty tostop`, a program in the background that catches it would try for ever.
+        // Block SIGTTOU. With `stty tostop`, a background process that catches this signal would
+        // retry the write forever.
         let before = SigSet::from(Signal::SIGTTOU).thread_swap_mask(SigmaskHow::SIG_BLOCK);
         let _nobody_left = err.write_all(bytes).and_then(|()| err.flush());
         let _is_valid = before.and_then(|mask| mask.thread_set_mask());

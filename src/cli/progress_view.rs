@@ -1,11 +1,11 @@
-//! Moving lines at the foot of a terminal: one for each host that is worked on, with what is done
-//! there, for how long, and how much of an executable is on its way.
+//! A live progress display at the bottom of the terminal. It has one line per active host, showing
+//! the current action, the elapsed time and the progress of a binary upload.
 //!
-//! They are on standard error, and only where that is a terminal which can move its cursor and the
-//! user has not turned them off (`NO_COLOR`, `TERM=dumb`). Whatever else this program writes goes
-//! through [`beside`], which takes the lines away meanwhile, so that neither tears the other.
+//! The display is drawn on standard error, and only if that is a terminal with cursor movement.
+//! `NO_COLOR` and `TERM=dumb` disable it. All other output must go through [`beside`], which hides
+//! the display during the write, so that the two do not get mixed up.
 //!
-//! What must never happen: a run that fails because a terminal does not take its lines.
+//! An error in drawing the display never fails the command.
 
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle, TermLike};
 use std::collections::BTreeMap;
@@ -14,29 +14,30 @@ use std::io::{self, IsTerminal, Write};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Between two looks of the spinner.
+/// The interval between spinner frames.
 const TICK: Duration = Duration::from_millis(120);
 
-/// How often the lines are drawn at most; a connection that is slow is drawn on as well.
+/// The maximum redraw rate. It is low because the terminal may be on a slow connection.
 const DRAWN_PER_SECOND: u8 = 10;
 
 /// The size that is assumed if the terminal reports none.
 const SIZE_DEFAULT: (u16, u16) = (24, 80);
 
-/// Every terminal shows these; the last one is for a line where nothing is done any more.
+/// The spinner frames, in ASCII so that every terminal can show them. The last frame marks a
+/// finished line.
 const SPINNER: &str = r"-\|/ ";
 
-/// A bar that is full, at its head, and empty.
+/// The characters for the filled part, the tip and the empty part of a progress bar.
 const BAR: &str = "=> ";
 
-/// The lines that are shown now, if any are.
+/// The active display.
 static SHOWN: Mutex<Option<MultiProgress>> = Mutex::new(None);
 
 fn shown() -> MutexGuard<'static, Option<MultiProgress>> {
     SHOWN.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Writes something else to the terminal, or to what may be it.
+/// Runs `write` with the display temporarily hidden.
 pub(super) fn beside<T>(write: impl FnOnce() -> T) -> T {
     let lines = shown().clone();
     match lines {
@@ -45,7 +46,7 @@ pub(super) fn beside<T>(write: impl FnOnce() -> T) -> T {
     }
 }
 
-/// Takes the lines away for good, for the program ends.
+/// Removes the display permanently, before the process exits.
 pub(super) fn take_away() {
     if let Some(lines) = shown().take() {
         let _nobody_looks = lines.clear();
@@ -53,22 +54,22 @@ pub(super) fn take_away() {
     }
 }
 
-/// Whether standard error is a terminal for moving lines, and the user has not turned them off.
+/// Returns whether standard error supports the display and the user has not disabled it.
 pub(super) fn is_wanted() -> bool {
     let set = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
     let dumb = set("TERM").is_none_or(|term| term == "dumb");
     io::stderr().is_terminal() && !dumb && set("NO_COLOR").is_none()
 }
 
-/// The lines of the current step.
+/// The progress display for the current step.
 pub(super) struct Foot {
     lines: MultiProgress,
     looks: Looks,
-    /// The step's own line.
+    /// The line that shows the step itself.
     step: Option<ProgressBar>,
-    /// The node that it is done for, and its words.
+    /// The node name and step description, if the step applies to a single node.
     of_node: Option<(String, String)>,
-    /// Other nodes that are worked on.
+    /// The lines of the other active nodes, by node name.
     nodes: BTreeMap<String, ProgressBar>,
 }
 
@@ -80,7 +81,7 @@ impl Drop for Foot {
 }
 
 impl Foot {
-    /// At the foot of the terminal that standard error is.
+    /// Creates a display on standard error. The node names determine the column width.
     pub(super) fn on_terminal(names: &[String]) -> Foot {
         Foot::on(Box::<Terminal>::default(), names)
     }
@@ -103,7 +104,7 @@ impl Foot {
         self.of_node = None;
     }
 
-    /// A step begins, and that before is over.
+    /// Clears the previous step and shows a new step.
     pub(super) fn step(&mut self, node: Option<&str>, what: &str) {
         self.clear();
         let look = if node.is_some() { &self.looks.node } else { &self.looks.step };
@@ -118,7 +119,7 @@ impl Foot {
         line
     }
 
-    /// Something begins on the host of a node.
+    /// Shows that the action `what` has started on a node's host.
     pub(super) fn begins(&mut self, node: &str, what: &str) {
         if let (Some(line), Some(step)) = (&self.step, self.step_of(node)) {
             line.set_message(format!("{step}: {what}"));
@@ -158,7 +159,7 @@ impl Foot {
         line.set_position(sent);
     }
 
-    /// The words of the step, if it is done for this node.
+    /// Returns the current step's description if the step applies to `node`.
     fn step_of(&self, node: &str) -> Option<&str> {
         let (of, what) = self.of_node.as_ref()?;
         (of == node).then_some(what)
@@ -176,7 +177,7 @@ impl Looks {
     fn new(names: &[String]) -> Looks {
         let width = names.iter().map(|name| name.chars().count()).max().unwrap_or_default();
         let look = |template: String| {
-            // A template that is wrong is ours, and no reason to stop.
+            // An invalid template is a bug, but it should not abort the command.
             let style = ProgressStyle::with_template(&template);
             let style = style.unwrap_or_else(|_| ProgressStyle::default_spinner());
             style.tick_chars(SPINNER).progress_chars(BAR)
@@ -192,7 +193,8 @@ impl Looks {
     }
 }
 
-/// The terminal that standard error is. It may be gone by now, which is no error.
+/// A buffered writer for the terminal on standard error. Write errors are ignored, because the
+/// terminal may have been closed.
 #[derive(Debug, Default)]
 struct Terminal {
     kept: Mutex<String>,
@@ -252,18 +254,18 @@ impl TermLike for Terminal {
     fn flush(&self) -> io::Result<()> {
         let mut kept =
             std::mem::take(&mut *self.kept.lock().unwrap_or_else(PoisonError::into_inner));
-        // A terminal shows `^C` where the cursor is, and behind a full line that would be in one
-        // that is never cleared.
+        // Move the cursor to the start of the line. Otherwise, an echoed `^C` after a full line
+        // would wrap onto a new line that is never cleared.
         kept.push('\r');
         let mut terminal = io::stderr().lock();
-        // indicatif stops drawing at an error, and a terminal that is gone is none.
+        // Ignore write errors, because indicatif stops drawing after an error.
         let _nobody_looks = terminal.write_all(kept.as_bytes()).and_then(|()| terminal.flush());
         Ok(())
     }
 }
 
 impl Terminal {
-    /// ECMA-48: the cursor moves `n` places.
+    /// Moves the cursor by `n` cells with an ECMA-48 escape sequence. `way` selects the direction.
     fn moved(&self, n: usize, way: char) -> io::Result<()> {
         match n {
             0 => Ok(()),

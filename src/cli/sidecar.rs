@@ -14,7 +14,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// How long tasks of the runtime may take to end when all requests have.
+/// How long to wait for the runtime's remaining tasks after all requests have finished.
 const RUNTIME_STOP_MAX: Duration = Duration::from_secs(1);
 
 /// The help text below the flags.
@@ -22,7 +22,7 @@ const ENVIRONMENT: &str = "\
 Each setting can also be set in the file of --config (ssh_config: FILE) or in the environment \
 (PAXOS_CFG__SSH_CONFIG=FILE). Flags override the environment, which overrides the file.";
 
-/// The flags of `paxos sidecar`, made from its settings.
+/// Builds the argument parser of `paxos sidecar`, with one flag per setting.
 pub fn grammar() -> Command {
     let about = "Serves the cluster to local applications: to paxos, over HTTP and as etcd's API";
     let config = Arg::new("config").long("config").value_name("FILE").help("A file of settings");
@@ -39,13 +39,13 @@ pub fn grammar() -> Command {
     command.arg(config).args(SETTINGS.iter().map(setting))
 }
 
-/// Runs a sidecar until a signal stops it. Answers the exit status.
+/// Runs a sidecar until a signal stops it, and returns the exit status.
 pub(super) fn run(words: Vec<OsString>) -> u8 {
     let ended = settings(words).and_then(|settings| match settings {
         Some(settings) => serve(settings),
         None => Ok(()),
     });
-    // The thread that writes them ends with the process.
+    // Flush pending log messages, because the logging thread dies with the process.
     log_lines::flush(LOG_LINES_MAX);
     match ended {
         Ok(()) => 0,
@@ -53,7 +53,8 @@ pub(super) fn run(words: Vec<OsString>) -> u8 {
     }
 }
 
-/// None if only help was asked for, which is written here.
+/// Reads the settings from the file, the environment and the flags. For `--help`, prints the help
+/// and returns `None`.
 fn settings(words: Vec<OsString>) -> Result<Option<SidecarSettings>, Failure> {
     let words = std::iter::once(OsString::from("paxos sidecar")).chain(words);
     let given = match grammar().try_get_matches_from(words) {
@@ -103,7 +104,8 @@ fn serve(settings: SidecarSettings) -> Result<(), Failure> {
     ended
 }
 
-/// Listens for the signals to stop from now on, and answers what waits for one of them.
+/// Installs handlers for SIGTERM and SIGINT, and returns a future that completes when either signal
+/// arrives.
 fn told_to_stop() -> std::io::Result<impl Future<Output = ()>> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;

@@ -1,4 +1,4 @@
-//! Reads what the log of a stopped node holds, for the controller; see
+//! Internal subcommands that `paxos-ctl` runs on a host to inspect the log of a stopped node. See
 //! [`crate::controller::host::agent::remains`].
 
 use super::backups::folder::head_of;
@@ -26,7 +26,8 @@ use std::time::{Duration, SystemTime};
 
 type Outcome<T> = Result<T, Box<dyn std::error::Error>>;
 
-/// Reads the disk of the node with the settings that the words name, and prints the result.
+/// Calls `read` on a node's data directory and prints the result. The only argument in `words` is
+/// the path of the node's settings file.
 pub(super) fn run<T: Serialize>(
     words: &[OsString],
     read: fn(&Path, &LogOwner) -> Outcome<T>,
@@ -52,8 +53,9 @@ pub(super) fn remains(data: &Path, owner: &LogOwner) -> Outcome<Remains> {
     Ok(Remains { idle: written(&directory), ..Remains::of(&recovered) })
 }
 
-/// The highest cluster version that the log or the newest snapshot names. A mere vote counts, for
-/// it may be chosen. Nothing is applied: an entry may be what ends the node.
+/// Returns the highest cluster version in the log or the newest snapshot. Entries that are only
+/// accepted count too, because they may have been chosen. The entries are not applied, because
+/// applying an entry may be what crashed the node.
 pub(super) fn cluster_version(data: &Path, owner: &LogOwner) -> Outcome<u16> {
     let mut logged = None;
     let mut visit = |record: &Record<Bytes>| logged = logged.max(version_in(record));
@@ -82,7 +84,7 @@ fn version_in(record: &Record<Bytes>) -> Option<u16> {
     }
 }
 
-/// How long ago anything in the directory was written.
+/// Returns the time since a file in the directory was last modified.
 fn written(directory: &Path) -> Option<Duration> {
     let entries = fs::read_dir(directory).ok()?.flatten();
     let newest = entries.filter_map(|entry| entry.metadata().ok()?.modified().ok()).max()?;

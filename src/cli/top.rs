@@ -1,5 +1,5 @@
-//! `paxos top` and `paxos-ctl top` on this machine's terminal. They ask one node for each frame,
-//! and turn to the next node when it fails.
+//! Runs the live view of `paxos top` and `paxos-ctl top` on the local terminal. Each frame is drawn
+//! from a report fetched from one node. If that node fails, the view fails over to the next node.
 
 use super::output::{self, Written};
 use super::paxos::relay::stdin_pieces;
@@ -20,23 +20,24 @@ use std::io::{self, IsTerminal};
 use std::time::Duration;
 use tokio::sync::{Mutex, mpsc};
 
-/// For the way to a node.
+/// The timeout for connecting to a node.
 const DIAL_LIMIT: Duration = Duration::from_secs(5);
 
-/// For a report. The node waits less than half of it for its peers and its store.
+/// The timeout for one node's report. The node itself waits less than half as long for its peers
+/// and its store.
 const ANSWER_LIMIT: Duration = Duration::from_secs(3);
 
-/// A report with the most members and rows is shorter.
+/// The size limit for a report. It allows for the maximum number of members and rows.
 const REPORT_BYTES_MAX: usize = 16 << 20;
 
-/// Of a node that does not understand the query.
+/// The error code used when a node's version is too old to understand the query.
 const TOO_OLD: Code = Code::ConditionFailed;
 
-/// The nodes, and the one in use.
+/// The available nodes and the current connection.
 struct Nodes {
     endpoints: Vec<NodeEndpoint>,
     current: Mutex<(usize, Option<OpenEndpoint>)>,
-    /// For one report, whichever nodes are tried.
+    /// The total timeout for fetching a report, including failover.
     timeout: Duration,
 }
 
@@ -65,7 +66,8 @@ impl Nodes {
             let name = self.endpoints[*index].name();
             let mut report = report_of(&name, open, query).await;
             if query.key.is_some() && report.as_ref().is_err_and(|it| it.code == TOO_OLD) {
-                // The view then shows as much of the key as the list has.
+                // The node is too old to return a single key. Retry without the key, and let the
+                // view use the data in the key list.
                 let without_key = TopQuery { key: None, ..query.clone() };
                 if open.is_none() {
                     (*index, *open) =
@@ -112,7 +114,8 @@ fn unanswered(why: String) -> Failure {
     Failure::new(Code::NoQuorum, why, ctl_hint!("\"{}\" shows whether the nodes run", "status"))
 }
 
-/// Standard output of a command. An SSH connection stays open; a socket serves one command.
+/// Runs a command on the node and returns its standard output. An SSH connection is reused, but a
+/// local socket is closed after one command.
 async fn ask(open: &mut Option<OpenEndpoint>, line: Vec<u8>) -> Result<Vec<u8>, String> {
     if let Some(OpenEndpoint::Node(connection)) = open {
         let mut channel = connection.exec(line).await.map_err(|error| error.to_string())?;
@@ -151,7 +154,7 @@ fn read(node: &str, answer: &[u8]) -> Result<Report, Failure> {
     })
 }
 
-/// This program's terminal, in raw mode until it is dropped.
+/// The local terminal, which stays in raw mode until this value is dropped.
 struct Terminal {
     before: Termios,
     keys: mpsc::Receiver<Bytes>,
@@ -203,7 +206,7 @@ impl Screen for Terminal {
     }
 }
 
-/// The view of an inventory's cluster, through the named nodes or any.
+/// Runs the view for `paxos-ctl top`, using the nodes in `names`, or all nodes if `names` is empty.
 pub(super) fn of_cluster(
     cluster: &Cluster,
     names: &[String],
@@ -215,7 +218,8 @@ pub(super) fn of_cluster(
     client.run(run(endpoints, query, DIAL_LIMIT + ANSWER_LIMIT, format))
 }
 
-/// Runs the view, or prints one frame. Answers the exit status.
+/// Runs the live view, or prints one frame if the output is not interactive. Returns the exit
+/// status.
 pub(super) async fn run(
     endpoints: Vec<NodeEndpoint>,
     mut query: TopQuery,
@@ -228,7 +232,8 @@ pub(super) async fn run(
         Format::Json => top::json(&nodes, &query).await?,
         _ if is_terminal && top::can_show(&std::env::var("TERM").unwrap_or_default()) => {
             query.no_color |= std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
-            // Before raw mode, in which a wait could not be interrupted and ssh could not prompt.
+            // Connect before entering raw mode, which disables Ctrl-C and breaks prompts from
+            // `ssh`.
             nodes.report(&query).await?;
             return top::show(&nodes, query, &mut Terminal::open()?).await;
         }

@@ -1,4 +1,5 @@
-//! Assembles a node from its keys and log: links, driver, client API and SSH server.
+//! Builds the components of a node from its keys and log: the peer connections, the protocol
+//! driver, the client API and the SSH server.
 
 use super::instruments::Instruments;
 use super::internal;
@@ -46,7 +47,8 @@ pub(crate) struct Assembled {
     pub(super) contacts: watch::Receiver<Contacts>,
 }
 
-/// The peers from the settings, dialled while the log names no member.
+/// Returns the peers listed in the settings. The node connects to them until its log contains a
+/// membership.
 pub(crate) fn hints(settings: &Settings) -> Vec<PeerAddress> {
     let address = |hint: &PeerHint| PeerAddress {
         id: NodeId(hint.id),
@@ -56,8 +58,9 @@ pub(crate) fn hints(settings: &Settings) -> Vec<PeerAddress> {
     settings.peers.iter().map(address).collect()
 }
 
-/// Keeps links to the members until the node's thread ends, or to the peers in `hints` while the
-/// log names none. Passes their names to the keyring.
+/// Spawns tasks that maintain connections to the current members and pass membership changes to the
+/// keyring. The peers in `hints` are used until the log contains a membership. The tasks stop when
+/// the node's thread exits.
 pub(super) fn follow_members(
     mut contacts: watch::Receiver<Contacts>,
     hints: Vec<PeerAddress>,
@@ -79,7 +82,7 @@ pub(super) fn follow_members(
     });
 }
 
-/// Decides which trust bundles of the log are valid for this node.
+/// Returns a validator for the trust bundles (trusted CAs and revocations) published in the log.
 fn judge(keyring: &Keyring) -> Judge {
     let mut succession = keyring.succession();
     Box::new(move |epoch, signed| succession.judge(epoch, signed))
@@ -128,7 +131,8 @@ async fn bind(
     let bound = bound.map_err(|error| internal("cannot start the SSH server", &error))?;
     let bound = bound.inspect(|server| links.share_call_backs(server));
     bound.inspect(|_| links.keep_own_addresses(&settings.listen)).map_err(|error| {
-        // The port may be released, or the address may come up later: the supervisor tries again.
+        // Report a temporary error so that the supervisor retries. The port or address may become
+        // available later.
         Failure::of(Code::Busy, &error)
     })
 }
@@ -203,8 +207,8 @@ pub(super) async fn assemble(
     Ok(Assembled { contacts: runner.driver.contacts(), handle, api, server, links, runner })
 }
 
-/// Activates the trust bundle from the log before an older bundle can admit a connection, then
-/// follows new bundles until the node's thread ends.
+/// Activates the newest trust bundle in the log immediately, so that no connection is authenticated
+/// against an outdated bundle. Then activates each new bundle until the node's thread exits.
 fn follow_published(mut bundles: watch::Receiver<Option<Published>>, keyring: &Arc<Keyring>) {
     if let Some(newest) = bundles.borrow_and_update().clone() {
         keyring.take_published(newest);

@@ -18,12 +18,13 @@ pub(crate) struct Instruments {
     /// The transport's counters.
     pub(super) counters: Arc<Counters>,
     pub(crate) health: Arc<Health>,
-    /// None if the settings turn HTTP off.
+    /// The status of the HTTP listener, or `None` if HTTP is disabled.
     pub(super) http: Arc<ArcSwapOption<HttpStatus>>,
 }
 
 impl Instruments {
-    /// Creates the instruments of a node in this stage, and serves them over HTTP as configured.
+    /// Creates the metrics and the health state, with `stage` as the initial startup stage. Starts
+    /// the HTTP listener if one is configured.
     pub(crate) fn start(settings: &Settings, stage: Stage) -> Instruments {
         let metrics = Metrics::new(&settings.cluster, &settings.node);
         let counters = Arc::new(Counters::default());
@@ -31,7 +32,8 @@ impl Instruments {
         counters.show_in(&metrics);
         health_http::show_in(&metrics, &http);
         api::show_in(&metrics);
-        // Used until the log is read and names the members.
+        // Label the metrics with the configured peers until the membership has been read from the
+        // log.
         let peers: Vec<&str> = settings.peers.iter().map(|peer| peer.name.as_str()).collect();
         counters.show_peers(peers.iter().copied());
         metrics.peers.show(&peers);

@@ -26,7 +26,7 @@ pub(crate) struct Live {
 }
 
 impl Live {
-    /// Reads the initial settings and applies those of logging.
+    /// Reads the initial settings and configures logging from them.
     pub(crate) fn open(config: &Path, log: LogFilter) -> Result<Live, SettingsError> {
         let file = Arc::new(LiveSettings::open(config, Environment::of_process())?);
         let standing = file.standing();
@@ -37,7 +37,7 @@ impl Live {
         Ok(Live { file, log })
     }
 
-    /// The values in force.
+    /// Returns the settings that are currently in effect.
     pub(crate) fn settings(&self) -> Settings {
         self.file.standing().loaded.settings.clone()
     }

@@ -1,16 +1,21 @@
-//! `paxos node --config FILE`: puts a node together and runs it until a signal stops it.
+//! `paxos node --config FILE`: starts a node and runs it until a signal stops it.
 //!
-//! Order matters. Health and metrics are served before anything else, so that a long start can be
-//! followed. Then the log is opened, because its lock proves that no other process is this node;
-//! the genesis is consumed before the node sends anything; the SSH server listens before links are
-//! dialled; and the local socket appears last, because a program that finds it there assumes that
-//! the node is ready.
+//! The startup order matters:
+//!
+//! 1. Health and metrics are served first, so that a slow startup can be monitored.
+//! 2. The log is opened. Its lock guarantees that no other process is running as this node.
+//! 3. On the first start, the genesis file (the cluster's ID and initial membership) is written to
+//!    the log, before the node sends any message.
+//! 4. The SSH server starts listening before the node connects to its peers.
+//! 5. The local socket is created last, because clients that find it assume that the node is ready.
+//!
+//! Submodules:
 //!
 //! * `open` reads the keys and the log, and `assemble` builds the node from them.
 //! * `threads` assigns tasks to threads, and `instruments` serves health and metrics.
 //! * `live_settings` applies changed settings, and `stop` shuts the node down.
-//! * `pod` has what differs in Kubernetes.
-//! * `sd_notify` reports to a supervisor; `supervise` is a supervisor for hosts without one.
+//! * `pod` contains the behaviour specific to Kubernetes.
+//! * `sd_notify` reports to systemd, and `supervise` is a built-in supervisor for other hosts.
 
 mod assemble;
 mod instruments;
@@ -56,20 +61,20 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info};
 
-/// How often the runtime sends a beat to the watchdog.
+/// How often each async runtime sends a heartbeat to the watchdog.
 const RUNTIME_TURN: Duration = Duration::from_millis(100);
 
-/// The longest time that the runtime may delay a task that is due. Handshakes and large answers
-/// take milliseconds.
+/// How long a runtime may delay a ready task before the watchdog reports a stall. Even handshakes
+/// and large responses take only milliseconds.
 const RUNTIME_TURN_MAX: Duration = Duration::from_secs(2);
 
-/// Runs a node in the foreground and returns the exit status. With `waits_for_keys`, a node without
-/// keys or genesis waits for them; otherwise that is an error.
+/// Runs a node in the foreground and returns the exit status. If the keys or the genesis file are
+/// missing, waits for them if `waits_for_keys` is set, and fails otherwise.
 pub fn run(config: &Path, waits_for_keys: bool) -> u8 {
     run_on(config, waits_for_keys, Arc::new(Kernel))
 }
 
-/// As [`run`], with the log's files behind `disk`, so that a test can make the disk fail.
+/// Like [`run`], but accesses the log through `disk`, so that tests can inject disk faults.
 pub fn run_on(config: &Path, waits_for_keys: bool, disk: Arc<dyn Storage>) -> u8 {
     let exit = run_node(config, waits_for_keys, disk);
     log_lines::flush(LOG_LINES_MAX);
@@ -110,9 +115,9 @@ fn run_node(config: &Path, waits_for_keys: bool, disk: Arc<dyn Storage>) -> u8 {
     }
 }
 
-/// Turns off transparent huge pages for this process. Where the kernel's setting is `always`, it
-/// would give them although the allocator does not ask, and memory that is barely used would count
-/// in full. Child processes inherit this, so only daemons call it.
+/// Disables transparent huge pages for this process. With the kernel setting `always`, sparsely
+/// used memory would be backed by whole huge pages, even though the allocator does not request
+/// them. Child processes inherit the change, so only daemons call this function.
 pub(super) fn refuse_huge_pages() {
     #[cfg(target_os = "linux")]
     let _costs_only_memory = nix::sys::prctl::set_thp_disable(true);
@@ -120,12 +125,13 @@ pub(super) fn refuse_huge_pages() {
 
 fn complain(failure: &Failure) -> u8 {
     error!("{}", failure.message);
-    // Later output goes directly to standard error.
+    // Flush the log first, because `print_failure` writes directly to standard error.
     log_lines::flush(LOG_LINES_MAX);
     output::print_failure(failure, Format::Table)
 }
 
-/// The failure for unusable settings. It is final, unless the disk error may be transient.
+/// Converts a settings error into a failure. The exit code tells the supervisor not to restart the
+/// node, unless the cause is a disk error that may be transient.
 fn no_settings(error: &SettingsError) -> Failure {
     match error {
         SettingsError::Read { path, source } if may_pass(source) => {
@@ -142,7 +148,7 @@ pub(super) fn internal(what: &str, error: &dyn std::fmt::Display) -> Failure {
     Failure::new(Code::Internal, format!("{what}: {error}"), hint)
 }
 
-/// Serves health and metrics, and waits for the keys if it should.
+/// Starts serving health and metrics, then waits for the keys if `waits_for_keys` is set.
 async fn begin(
     settings: &Settings,
     waits_for_keys: bool,
@@ -153,7 +159,7 @@ async fn begin(
         let progress = Arc::clone(progress);
         Stage::ReadsLog(Box::new(move || progress.describe()))
     };
-    // Before the first disk access, which may hang.
+    // Start the HTTP listener before the first disk access, which may hang.
     let instruments = Instruments::start(settings, reads_log());
     if waits_for_keys {
         let tell = |missing: &str| {
@@ -178,8 +184,8 @@ async fn serve(
     disk: Arc<dyn Storage>,
 ) -> Result<(), Failure> {
     let settings = live.settings();
-    // Before any file is read: the signal that follows a delivery of files then makes this node
-    // load them. Without a handler it would end the process.
+    // `paxos-ctl` sends SIGHUP after it delivers files. Install the handler before reading the
+    // keys, so that the signal triggers a reload instead of killing the process.
     let hangup = listen_for(SignalKind::hangup())?;
     let stop_signals = StopSignals::listen(threads.workers())?;
     info!(node = %settings.node, version = Build::own().version, "{STARTS}");
@@ -232,7 +238,7 @@ async fn serve(
     ended
 }
 
-/// Gives the server its threads, and has the watchdog watch each.
+/// Assigns the client threads to the SSH server, and registers each runtime with the watchdog.
 fn spread_and_watch(server: &Server, threads: &Threads, watchdog: &Watchdog) {
     let turn = |name| turn_with_the_runtime(watchdog.watch(watched_runtime(name)));
     threads.server().spawn(turn(RUNTIME_LOOP.to_owned()));
@@ -252,7 +258,7 @@ fn watched_runtime(name: String) -> Watched {
     }
 }
 
-/// Sends beats to the watchdog as long as the runtime makes progress.
+/// Sends heartbeats to the watchdog as long as the runtime makes progress.
 async fn turn_with_the_runtime(beat: Beat) {
     let mut turn = tokio::time::interval(RUNTIME_TURN);
     loop {
@@ -265,8 +271,8 @@ pub(super) fn listen_for(kind: SignalKind) -> Result<Signal, Failure> {
     signal(kind).map_err(|error| internal("cannot listen for signals", &error))
 }
 
-/// Reloads keys and settings on each SIGHUP, which follows a delivery of files. The result appears
-/// in the log, the status and the metrics.
+/// Reloads keys and settings on each SIGHUP, which `paxos-ctl` sends after it delivers new files.
+/// The result appears in the log, the status and the metrics.
 async fn take_up_files(mut hangup: Signal, keyring: Arc<Keyring>, live: Live) {
     while hangup.recv().await.is_some() {
         let (keyring, live) = (Arc::clone(&keyring), live.clone());

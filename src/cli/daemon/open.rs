@@ -1,7 +1,8 @@
-//! Reads a node's keys and log before the node is assembled.
+//! Reads a node's keys, log and snapshots at startup.
 //!
-//! The log's lock proves that no other process is this node, so the log is opened, and the genesis
-//! consumed, before anything is sent.
+//! The log's lock guarantees that no other process is running as this node, so the log must be open
+//! before the node sends any message. On the first start, the genesis file (the cluster's ID and
+//! initial membership) is also written to the log at this point.
 
 use super::instruments::Instruments;
 use super::sd_notify::{LogProgress, ObservedDisk};
@@ -32,10 +33,11 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 use tracing::warn;
 
-/// The failure for a log that cannot be opened. [`Code::Corrupt`] and [`Code::BadSettings`] are
-/// final: the node is not restarted until an operator acts. So they are not used for transient
-/// errors, such as a full disk, or a previous process that holds the log while its last write
-/// hangs.
+/// Converts an error from opening the log into a failure.
+///
+/// The supervisor does not restart a node that exits with [`Code::Corrupt`] or
+/// [`Code::BadSettings`]. Transient errors therefore get other codes. Examples are a full disk, or
+/// a previous process that still holds the lock because its last write hangs.
 fn no_log(error: &LogError) -> Failure {
     let code = match error {
         LogError::Corrupt { .. } | LogError::Record { .. } => Code::Corrupt,
@@ -46,8 +48,8 @@ fn no_log(error: &LogError) -> Failure {
     Failure::of(code, error)
 }
 
-/// Room for the log's events while its first record is synced: durable, or disk full and then room
-/// again.
+/// The capacity of the channel that receives log events while the first record is synced. Only a
+/// few events are expected: disk full, space available again, and record durable.
 const FOUNDING_EVENTS_MAX: usize = 8;
 
 /// The data that is read before the node is assembled.
@@ -63,8 +65,9 @@ pub(crate) struct Ground {
     pub(crate) progress: Arc<LogProgress>,
 }
 
-/// How long a killed previous process may hold the log, while a busy disk finishes its last write.
-/// After that this process reports which process has the log, exits, and is restarted.
+/// How long to wait for a killed predecessor to release the log, which it holds until the disk
+/// completes its last write. After the timeout, this process reports the lock holder and exits, and
+/// the supervisor restarts it.
 const LOG_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// How often the log's lock is polled.
@@ -81,11 +84,11 @@ pub(super) async fn wait_for_log(directory: &Path) {
 /// The files that a node requires in its keys directory.
 const KEYS_NEEDED: [&str; 5] = [NODE_KEY, ROOT, BUNDLE, HOST_CERTIFICATE, PEER_CERTIFICATE];
 
-/// How often a waiting node polls for its keys: soon enough for a person who deploys.
+/// How often a waiting node polls for its keys. The delay is barely noticeable during a deployment.
 const KEYS_LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// Waits without a limit for all files that `paxos-ctl deploy` delivers. Reports the missing file
-/// whenever that changes.
+/// Waits indefinitely for the files that `paxos-ctl deploy` delivers. Calls `tell` with the reason
+/// for waiting each time the reason changes.
 pub(super) async fn wait_for_keys(settings: &Settings, tell: impl Fn(&str)) {
     let mut told = None;
     while let Some(missing) = missing(settings) {
@@ -97,9 +100,11 @@ pub(super) async fn wait_for_keys(settings: &Settings, tell: impl Fn(&str)) {
     }
 }
 
-/// Describes the first missing or unusable file. A genesis is consumed when the log begins.
+/// Describes the first missing or unusable file. The genesis file is required only if there is no
+/// log yet.
 fn missing(settings: &Settings) -> Option<String> {
-    // If a file cannot be examined, reading it gives the better error.
+    // If the check itself fails, treat the file as present. Reading it gives a better error
+    // message.
     let is_absent = |path: &PathBuf| !path.try_exists().unwrap_or(true);
     let mut needed = KEYS_NEEDED.map(|name| settings.keys_dir.join(name)).to_vec();
     if !log::exists(&settings.data_dir.join("log")) {
@@ -137,7 +142,8 @@ pub(crate) fn prepare(
     }
     let owner = LogOwner { cluster_name: settings.cluster.clone(), node: settings.node_id() };
     let inbox = Arc::new(Inbox::default());
-    // Read only while the log begins, which takes one sync; afterwards the channel has no reader.
+    // This channel is only read while startup records are synced. The receiver is dropped
+    // afterwards.
     let (founded, founding_events) = mpsc::sync_channel(FOUNDING_EVENTS_MAX);
     let on_event = log_events(Arc::clone(&inbox), founded);
     let metrics = &instruments.metrics;
@@ -154,7 +160,8 @@ pub(crate) fn prepare(
     genesis::found(here, &mut log, &mut recovered, &founding_events, &disk)
         .map_err(|error| Failure::of(error.failure_code(), &error))?;
     progress.loads();
-    // Before an unsafe recovery, which may assign other values to slots that the log does not know.
+    // Open the snapshots before an unsafe recovery, which may assign different values to slots that
+    // are missing from the log.
     let (snapshots, loaded) = open_snapshots(settings, &recovered, disk, &watchdog, &inbox)?;
     unsafe_recovery::take_up(&settings.data_dir, me, &mut log, &mut recovered, &founding_events)
         .map_err(|error| Failure::of(error.failure_code(), &error))?;
@@ -183,8 +190,8 @@ fn log_events(
     }
 }
 
-/// Opens the node's snapshots and loads the newest one that its log continues from. The log's lock
-/// covers both directories.
+/// Opens the snapshot directory and loads the newest snapshot from which the log can be replayed.
+/// The log's lock also protects the snapshot directory.
 fn open_snapshots(
     settings: &Settings,
     recovered: &Recovered<Bytes>,
@@ -223,7 +230,7 @@ fn open_snapshots(
     Ok((Box::new(snapshots), loaded))
 }
 
-/// Why the node cannot start from its snapshots; see [`no_log`].
+/// Converts a snapshot error into a failure, choosing the code by the same rule as [`no_log`].
 fn no_snapshots(error: &SnapshotError) -> Failure {
     let code = match error {
         SnapshotError::Directory(error) => return no_log(error),

@@ -1,7 +1,8 @@
-//! What a node does differently when the kubelet starts it, with `--wait-for-keys`.
+//! Startup behaviour for a node in a Kubernetes pod, which runs with `--wait-for-keys`.
 //!
-//! Nothing can be run in a container that keeps ending, so `paxos-ctl` could not repair its volume.
-//! The node therefore waits for whatever a deployment or a changed ConfigMap can supply.
+//! `paxos-ctl` cannot run commands in a crash-looping container, so it could not repair the pod's
+//! volume. Instead of exiting, the node therefore waits for anything that a deployment or a
+//! ConfigMap update can supply.
 
 use super::instruments::Instruments;
 use super::internal;
@@ -22,17 +23,18 @@ use tokio::signal::unix::SignalKind;
 use tracing::{info, warn};
 use zeroize::Zeroizing;
 
-/// How often a pod that is no member reads its settings again.
+/// How often a pod that is not a member rereads its settings.
 const SETTINGS_LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// The settings of any member, if their only fault is that no member has this host's name.
+/// Loads the settings without matching this host's name against the member list. Returns `None` if
+/// the settings are still invalid, or list no members.
 pub(super) fn of_others(config: &Path) -> Option<Settings> {
     let loaded = Loaded::read(config, &Environment::of_no_host()).ok()?;
     (!loaded.settings.members.is_empty()).then_some(loaded.settings)
 }
 
-/// Serves the probes until the settings name this host, and then starts the program again in this
-/// process. Returns on SIGTERM, which process 1 does not get without a handler.
+/// Serves the health probes until the settings list this host as a member, then re-executes the
+/// binary. Returns on SIGTERM, which needs an explicit handler because the node is PID 1.
 pub(super) async fn wait_to_be_named(config: &Path, of_others: &Settings) -> Result<(), Failure> {
     let mut terminate = super::listen_for(SignalKind::terminate())?;
     let node = Environment::of_process().host.unwrap_or_default();
@@ -57,8 +59,9 @@ pub(super) async fn wait_to_be_named(config: &Path, of_others: &Settings) -> Res
     Err(internal("cannot start this program again", &error))
 }
 
-/// Takes back the rights that the kubelet gives the pod's group on every file, for `fsGroup`. The
-/// files are rewritten because they may belong to the pod's previous user id.
+/// Removes from the private keys the group permissions that the kubelet adds for `fsGroup`. The
+/// files are rewritten instead of changed with `chmod`, because they may belong to the pod's
+/// previous UID.
 pub(super) fn protect_private_keys(keys_dir: &Path) {
     for path in [NODE_KEY, NEXT_NODE_KEY].map(|name| keys_dir.join(name)) {
         let is_of_group = |mode: u32| mode & 0o077 == 0o060;
@@ -73,7 +76,8 @@ pub(super) fn protect_private_keys(keys_dir: &Path) {
     }
 }
 
-/// A failure to start, with a hint that needs neither a shell nor a running container.
+/// Replaces the hint of a startup failure with advice that works without a shell or a running
+/// container.
 pub(super) fn with_hint_for_pods(failure: Failure, is_of_settings: bool) -> Failure {
     let pod = Environment::of_process().host.unwrap_or_default();
     let replace = format!(

@@ -1,20 +1,18 @@
-//! Reports a node's state to its supervisor, in the protocol of sd_notify(3): one datagram for each
-//! change, to the socket that `NOTIFY_SOCKET` names.
+//! Reports a node's state to systemd with the sd_notify(3) protocol. Each state change is one
+//! datagram, sent to the socket in `NOTIFY_SOCKET`. If that variable is unset, nothing is sent. If
+//! the supervisor does not read the socket, the send times out and logs a warning.
 //!
-//! A node reports that it is ready when it listens, and not when it has a quorum: a restart of one
-//! node after another would otherwise wait for ever for the first of a cluster that is down.
-//! Without the variable nothing is sent, and a supervisor that does not read does not block the
-//! node: it causes a warning and a bounded wait.
+//! A node reports that it is ready as soon as it is listening, without waiting for a quorum.
+//! Otherwise, starting a stopped cluster one node at a time would block forever on the first node.
 //!
-//! **While it reads its log** the node extends its start ([`LogProgress`]): that may take longer
-//! than the unit's `TimeoutStartSec=`. `EXTEND_TIMEOUT_USEC=` moves the timeout to that many
-//! microseconds after systemd received the message, and never to an earlier time. The first message
-//! must arrive before the timeout, and each further one before the time that the last one gave is
-//! over (sd_notify(3), systemd.service(5); systemd 236 or later). A message is sent only when the
-//! disk has returned data since the last one, so a disk that hangs still ends the start.
+//! Reading the log may take longer than the unit's `TimeoutStartSec=`, so [`LogProgress`] keeps
+//! extending the timeout. Each `EXTEND_TIMEOUT_USEC=` message sets a new deadline relative to the
+//! message's arrival, and never shortens the current deadline. Each message must arrive before the
+//! current deadline (sd_notify(3), systemd.service(5); systemd 236 or later). Messages are sent
+//! only after a successful read, so startup still times out if the disk hangs.
 //!
-//! The variable stays in the environment. The node starts no other program that could inherit it,
-//! and systemd accepts messages from the node's own process alone (`NotifyAccess=main`).
+//! It is safe to leave `NOTIFY_SOCKET` in the environment. The node starts no child processes, and
+//! systemd accepts messages only from the main process (`NotifyAccess=main`).
 
 use crate::controller::host::unit::START_TIMEOUT;
 use crate::disk::files::{Handle, Storage};
@@ -35,16 +33,16 @@ use tracing::{info, warn};
 /// The environment variable that names the socket.
 const VARIABLE: &str = "NOTIFY_SOCKET";
 
-/// How long a supervisor whose socket is full may take to read from it.
+/// The send timeout, which applies when the supervisor's socket buffer is full.
 const SEND_LIMIT: Duration = Duration::from_secs(5);
 
-/// How often progress is reported. Each report is good for [`START_TIMEOUT`], so many may be lost,
-/// and a log that takes an hour to read adds a few hundred lines to `paxos.log`.
+/// The longest interval between progress reports. Each report extends the deadline by
+/// [`START_TIMEOUT`], so losing several reports is harmless. A startup of one hour adds only a few
+/// hundred lines to `paxos.log`.
 pub(super) const REPORT_EVERY: Duration = Duration::from_secs(10);
 
-/// A start that takes longer than this is reported, so that `paxos-ctl status` can tell how far it
-/// has come. The next reports follow when the start has taken twice as long each time, until they
-/// are [`REPORT_EVERY`] apart.
+/// The delay before progress is first logged, where `paxos-ctl status` can read it. The interval
+/// between reports then doubles until it reaches [`REPORT_EVERY`].
 const FIRST_REPORT: Duration = Duration::from_secs(1);
 
 /// The supervisor's socket, if there is one.
@@ -54,7 +52,7 @@ pub(crate) struct Notifier {
 }
 
 impl Notifier {
-    /// A notifier for the socket that the environment names, if any.
+    /// Creates a notifier for `NOTIFY_SOCKET`. The notifier does nothing if the variable is unset.
     pub(super) fn from_environment() -> Notifier {
         let Some(address) = std::env::var_os(VARIABLE) else { return Notifier::default() };
         Notifier::new(&address).unwrap_or_else(|error| {
@@ -63,7 +61,8 @@ impl Notifier {
         })
     }
 
-    /// `address` is a path, or an abstract socket name after an `@`; an empty text means no socket.
+    /// Creates a notifier for `address`, which is a path, or `@` followed by an abstract socket
+    /// name. An empty address disables notifications.
     fn new(address: &OsStr) -> io::Result<Notifier> {
         let to = match address.as_bytes() {
             [] => return Ok(Notifier::default()),
@@ -77,12 +76,12 @@ impl Notifier {
         Ok(Notifier { to: Some((socket, to)) })
     }
 
-    /// Reports what the node is doing, as text for people.
+    /// Sends a human-readable status.
     pub(crate) fn status(&self, text: &str) {
         self.send(&format!("STATUS={}", flat(text)));
     }
 
-    /// Reports that the start made progress and needs more time.
+    /// Reports startup progress and extends the startup timeout.
     fn progress(&self, text: &str) {
         let micros = START_TIMEOUT.as_micros();
         self.send(&format!("EXTEND_TIMEOUT_USEC={micros}\nSTATUS={}", flat(text)));
@@ -117,23 +116,24 @@ pub(crate) struct LogProgress {
     notifier: Arc<Notifier>,
     every: Duration,
     has_ended: AtomicBool,
-    /// The index into [`STEPS`], and the progress of that step. Kept outside `pass`, whose lock is
-    /// held during a report.
+    /// The current step, as an index into [`STEPS`]. `step` and `percent` are outside the `pass`
+    /// mutex, so they can be read while a report holds that mutex.
     step: AtomicUsize,
     percent: AtomicU64,
     pass: Mutex<Pass>,
 }
 
 struct Pass {
-    /// The offset of each segment, with the log seen as one file.
+    /// The offset at which each segment would start if all segments were concatenated.
     begins: BTreeMap<OsString, u64>,
     bytes: u64,
-    /// When the first data came, and when a report was last made.
+    /// The times of the first read and of the most recent report.
     reported: Option<(Instant, Instant)>,
 }
 
 impl LogProgress {
-    /// Reports to this supervisor, and to the node's log, at most once in each interval.
+    /// Creates a tracker that reports to `notifier` and to the node's log file. The interval
+    /// between reports grows up to `every`.
     pub(crate) fn new(notifier: Arc<Notifier>, every: Duration) -> Arc<LogProgress> {
         let pass = Pass { begins: BTreeMap::new(), bytes: 0, reported: None };
         let (has_ended, step) = (AtomicBool::new(false), AtomicUsize::new(0));
@@ -141,12 +141,12 @@ impl LogProgress {
         Arc::new(LogProgress { notifier, every, has_ended, step, percent, pass })
     }
 
-    /// All records of the log are read, and the newest snapshot comes next.
+    /// Advances to the second step: loading the newest snapshot.
     pub(super) fn loads(&self) {
         self.begin(1);
     }
 
-    /// The entries after the snapshot come next.
+    /// Advances to the third step: applying the log entries after the snapshot.
     pub(super) fn applies(&self) {
         self.begin(2);
     }
@@ -156,7 +156,7 @@ impl LogProgress {
         self.step.store(step, Ordering::Relaxed);
     }
 
-    /// The start is over; later reads do not count as progress.
+    /// Marks startup as finished. Later reads do not count as progress.
     pub(crate) fn end(&self) {
         self.has_ended.store(true, Ordering::Relaxed);
     }
@@ -175,7 +175,8 @@ impl LogProgress {
         self.pass.lock().expect("no holder of this lock panics")
     }
 
-    /// Records that the disk returned data up to this offset, of the given total.
+    /// Records that reading has reached offset `byte` out of `bytes`, and sends a report if one is
+    /// due.
     fn came_to(&self, byte: u64, bytes: u64) {
         if self.has_ended() {
             return;
@@ -191,7 +192,8 @@ impl LogProgress {
         }
         let text = self.describe();
         pass.reported = Some((begun, now));
-        // Most logs are read before there is a second report, and need no lines about it.
+        // Do not log the first report. Most startups finish before the second report and need no
+        // progress messages.
         if !is_first {
             info!("{text}");
         }
@@ -199,12 +201,12 @@ impl LogProgress {
     }
 }
 
-/// The pause after a report that was made `since` after the first data.
+/// Returns the delay until the next report, given the time from the first read to the last report.
 fn pause(since: Duration) -> Duration {
     since.max(FIRST_REPORT)
 }
 
-/// The node's disk, with its reads seen by [`LogProgress`] while the node starts.
+/// A storage wrapper that reports reads to [`LogProgress`] during startup.
 pub(crate) struct ObservedDisk {
     pub(crate) disk: Arc<dyn Storage>,
     pub(crate) progress: Arc<LogProgress>,
@@ -226,7 +228,7 @@ impl Storage for ObservedDisk {
             for name in segments {
                 let begins = pass.bytes;
                 pass.begins.insert(name.clone(), begins);
-                // If a segment cannot be opened, the log reports that when it opens it next.
+                // Ignore errors here. The log reports them when it opens the segment.
                 let length = self.disk.open(&directory.join(name)).and_then(|file| file.length());
                 pass.bytes += length.unwrap_or(0);
             }
@@ -244,7 +246,7 @@ impl Storage for ObservedDisk {
             let begins = path.file_name().and_then(|name| pass.begins.get(name).copied());
             begins.map_or((0, None), |begins| (begins, Some(pass.bytes)))
         };
-        // A file that is not a segment counts by itself.
+        // For other files, such as snapshots, progress is measured against the file's own length.
         let bytes = all.map_or_else(|| file.length(), Ok)?;
         Ok(Box::new(ObservedFile { file, begins, bytes, progress: Arc::clone(&self.progress) }))
     }
@@ -276,7 +278,7 @@ impl Storage for ObservedDisk {
 
 struct ObservedFile {
     file: Box<dyn Handle>,
-    /// The file's offset within the current pass, and the length of that pass.
+    /// The file's starting offset within the `bytes` bytes that the current step reads.
     begins: u64,
     bytes: u64,
     progress: Arc<LogProgress>,
@@ -341,8 +343,8 @@ mod tests {
         assert_eq!(heard(&socket), "READY=1\nSTATUS=listens");
     }
 
-    /// Two segments of 100 and 300 bytes, and the supervisor's socket, which gets the reports of
-    /// reading them.
+    /// A fixture with two log segments of 100 and 300 bytes, and a socket that receives the
+    /// progress reports.
     struct Scene {
         folder: tempfile::TempDir,
         socket: UnixDatagram,
@@ -364,7 +366,7 @@ mod tests {
             Scene { folder, socket, disk }
         }
 
-        /// Reads this many bytes at an offset, if the file has them.
+        /// Reads `bytes` bytes at `offset`, and returns whether the read succeeded.
         fn read(&self, name: &str, bytes: usize, offset: u64) -> bool {
             let file = self.disk.open(&self.folder.path().join(name)).unwrap();
             file.read(&mut vec![0; bytes], offset).is_ok()
@@ -409,7 +411,7 @@ mod tests {
         assert!(scene.read("1.log", 40, 0) && scene.read("1.log", 60, 40));
         assert!(scene.heard().is_some());
         assert_eq!(scene.heard(), None);
-        // Many reports fit into the extension that each of them grants.
+        // The timeout extension must be much longer than the report interval.
         assert!(10 * REPORT_EVERY <= START_TIMEOUT);
     }
 

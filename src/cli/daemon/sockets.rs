@@ -1,4 +1,5 @@
-//! The node's local sockets: root's, and that for the accounts of its host.
+//! The node's two Unix sockets: a private socket for root, and a socket for the host's other user
+//! accounts.
 
 use super::threads::Threads;
 use crate::api::access::{Access, LocalClient};
@@ -20,7 +21,8 @@ pub(super) fn bind_own(settings: &Settings, threads: &Threads) -> Result<LocalSo
     LocalSocket::bind(&settings.data_dir).map_err(|error| Failure::of(Code::Busy, &error))
 }
 
-/// The node runs without it, for the cluster does not need it.
+/// Binds the socket for user accounts. A failure only logs a warning, because the cluster works
+/// without this socket.
 pub(super) fn bind_for_accounts(
     settings: &Settings,
     keyring: &Keyring,
@@ -34,7 +36,7 @@ pub(super) fn bind_for_accounts(
     bound.inspect_err(|error| tracing::warn!(%error, "accounts of the host are not served")).ok()?
 }
 
-/// Serves both until it is dropped.
+/// Serves both sockets until the future is dropped.
 pub(super) async fn serve(
     own: LocalSocket,
     accounts: Option<AccountSocket>,

@@ -15,45 +15,45 @@ use tokio::task::{JoinError, JoinHandle};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
-/// How long the last lines of the log may take to be written.
+/// The timeout for flushing log messages before the process exits.
 pub(crate) const LOG_LINES_MAX: Duration = Duration::from_secs(1);
 
 /// How long a stopping leader waits for another node to take over. Far longer than a transfer
 /// takes, and shorter than any supervisor's timeout.
 const TRANSFER_MAX: Duration = Duration::from_secs(2);
 
-/// How long the node's thread may take to end, and the log to write what it holds. A disk that
-/// hangs longer would have a supervisor kill the process; what is left unwritten then was never
-/// acknowledged.
+/// The timeout for stopping the node's thread and flushing the write-ahead log. If the disk hung
+/// for longer, the supervisor would kill the process anyway. Unflushed records were never
+/// acknowledged, so losing them is safe.
 const NODE_STOP_MAX: Duration = Duration::from_secs(10);
 
-/// How long the asynchronous side may take to end: once for its connections, and once for the tasks
-/// that remain at the end.
+/// The grace period for async tasks. It applies twice: when the connections are closed, and when
+/// the runtimes shut down.
 pub(super) const STOP_GRACE: Duration = Duration::from_secs(2);
 
-/// The limit of the whole stop. The node's thread enforces the limits above, unless it is blocked
-/// itself.
+/// The timeout for the whole shutdown. It is a fallback in case the node's thread, which enforces
+/// the timeouts of the individual steps, is blocked.
 const STOP_MAX: Duration = Duration::from_secs(
     TRANSFER_MAX.as_secs() + NODE_STOP_MAX.as_secs() + 2 * STOP_GRACE.as_secs(),
 );
 
-// `paxos-ctl` waits this long for a stopping node, and must not consider it hung earlier.
+// Shutdown must finish within `STOP_LIMIT`, after which `paxos-ctl` considers the node hung.
 const _: () = assert!(STOP_MAX.as_secs() + LOG_LINES_MAX.as_secs() < STOP_LIMIT.as_secs());
 
 /// The parts of a running node that are needed to stop it.
 pub(crate) struct Running {
     pub(crate) handle: NodeHandle,
     pub(super) inbox: Arc<Inbox>,
-    /// Ends the SSH server, and its task.
+    /// Cancelling this token stops the SSH server's task, `server`.
     pub(crate) stop: CancellationToken,
     pub(super) server: JoinHandle<()>,
     pub(crate) socket: JoinHandle<()>,
-    /// The driver's task, which ends when the log has written what it holds.
+    /// The driver's task, which completes when the write-ahead log has been flushed.
     pub(crate) node: JoinHandle<Result<(), JoinError>>,
 }
 
 impl Running {
-    /// Transfers leadership and stops each part within its limit.
+    /// Transfers leadership, then stops each component with a timeout.
     pub(crate) async fn end(self) -> Result<(), Failure> {
         let Running { handle, inbox, stop, server, socket, node } = self;
         transfer_leadership(&handle).await;
@@ -86,8 +86,9 @@ pub(crate) struct StopSignals {
 }
 
 impl StopSignals {
-    /// Until [`StopSignals::node_runs`] a signal ends the process at once: a node that starts has
-    /// nothing to hand over, and may be blocked by its disk.
+    /// Installs the signal handlers. Until [`StopSignals::node_runs`] is called, a signal exits the
+    /// process immediately, because a starting node has no leadership to transfer and may be
+    /// blocked on its disk.
     pub(crate) fn listen(workers: &Handle) -> Result<StopSignals, Failure> {
         let mut terminate = listen_for(SignalKind::terminate())?;
         let mut interrupt = listen_for(SignalKind::interrupt())?;
@@ -111,7 +112,7 @@ impl StopSignals {
         Ok(StopSignals { came, runs })
     }
 
-    /// From now on a signal completes the returned task.
+    /// Switches to graceful shutdown, and returns a task that completes when a stop signal arrives.
     pub(super) fn node_runs(self) -> JoinHandle<()> {
         self.runs.store(true, Ordering::SeqCst);
         self.came

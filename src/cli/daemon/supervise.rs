@@ -1,9 +1,12 @@
-//! A small supervisor for hosts without one: restarts a node that exits unexpectedly.
+//! A minimal supervisor for hosts without a service manager. It restarts a node that exits
+//! unexpectedly.
 //!
-//! The delay grows with each restart, so that a node that cannot start does not overload its host,
-//! and is reset once a node has run well. A node that exited because of its data or its settings is
-//! not restarted: both need an operator. Stop signals and SIGHUP (reload keys) are forwarded.
-//! However the supervisor ends, the node ends too: it asks the kernel for that.
+//! Restarts use exponential backoff, so that a crash loop does not overload the host. The backoff
+//! is reset after the node has run for a minute. A node that exits because of corrupt data or
+//! invalid settings is not restarted, because an operator must fix those problems.
+//!
+//! Stop signals and SIGHUP (reload keys) are forwarded to the node. On Linux, the node also asks
+//! the kernel to kill it if the supervisor dies.
 
 use crate::cli::output;
 use crate::controller::host::process::{self, SUPERVISED};
@@ -15,19 +18,22 @@ use std::time::{Duration, Instant};
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{SignalKind, signal};
 
-/// The first wait before another start: a port that is still held is free by then.
+/// The initial restart delay, which is long enough for the node's port to be released.
 const WAIT_MIN: Duration = Duration::from_millis(200);
 
-/// The wait doubles up to this limit: about the same as systemd's limits, but without giving up.
+/// The maximum restart delay. It is similar to systemd's limits, but this supervisor never gives
+/// up.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// A node that ran this long did not fail at its start.
+/// After a node has run for this long, the restart delay is reset.
 const RAN_WELL: Duration = Duration::from_secs(60);
 
-/// How often the supervisor lets go of a log file that was rotated, so that its space can be freed.
+/// How often the supervisor reopens the log file if it was rotated, so that the old file's space
+/// can be freed.
 const FOLLOW_EVERY: Duration = Duration::from_secs(60);
 
-/// Runs the command until a signal stops it or it needs an operator. Returns the exit status.
+/// Runs and restarts the command until a stop signal arrives or the command fails permanently.
+/// Returns the exit status.
 pub fn run(words: &[OsString]) -> u8 {
     let Some((program, words)) = words.split_first() else {
         output::stderr(b"paxos: become-supervisor needs a command\n");
@@ -51,7 +57,8 @@ async fn watch(program: &OsString, words: &[OsString]) -> std::io::Result<u8> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut hangup = signal(SignalKind::hangup())?;
     let mut wait = WAIT_MIN;
-    // The child rotates the file, and the next child inherits the supervisor's descriptors.
+    // The child rotates the log file. The supervisor must switch to the new file too, because the
+    // next child inherits its descriptors.
     let names = [log_file::OF_NODE, log_file::OF_SIDECAR];
     let mut log = names.into_iter().find_map(|name| LogFile::at(name.as_ref()));
     let mut follow_log = || log.iter_mut().for_each(LogFile::follow);
@@ -59,7 +66,7 @@ async fn watch(program: &OsString, words: &[OsString]) -> std::io::Result<u8> {
         follow_log();
         let started = Instant::now();
         let ended = match Command::new(program).args(words).arg(SUPERVISED).spawn() {
-            // Memory or processes may be short just now.
+            // Retry, because a shortage of memory or processes may be temporary.
             Err(error) => format!("cannot be started: {error}"),
             Ok(mut child) => {
                 let status = loop {
@@ -85,7 +92,7 @@ async fn watch(program: &OsString, words: &[OsString]) -> std::io::Result<u8> {
         say(&format!("the node {ended}; it is started again in {wait:?}"));
         tokio::select! {
             () = tokio::time::sleep(wait) => {}
-            // Files were delivered, perhaps those that the node was missing.
+            // SIGHUP means that new files were delivered. They may fix the problem, so restart now.
             _ = hangup.recv() => {}
             _ = terminate.recv() => return Ok(0),
             _ = interrupt.recv() => return Ok(0),
@@ -94,15 +101,16 @@ async fn watch(program: &OsString, words: &[OsString]) -> std::io::Result<u8> {
     }
 }
 
-/// The exit status, if the node finished or needs an operator.
+/// Returns the exit status if the node must not be restarted, because it exited cleanly or failed
+/// permanently.
 fn last_word(status: ExitStatus) -> Option<u8> {
     let exit = status.code().and_then(|code| u8::try_from(code).ok())?;
     let last = [0, Code::Corrupt.exit(), Code::BadSettings.exit()];
     last.contains(&exit).then_some(exit)
 }
 
-/// Forwards SIGHUP, unless the node has just started: the signal would kill it, and it has yet to
-/// read the new files anyway.
+/// Forwards SIGHUP if the node has installed its handler. Before that, the signal would kill the
+/// node, which is about to read the new files anyway.
 fn hang_up(child: &Child) {
     if let Some(pid) = child.id().filter(|pid| process::catches_hangup(*pid))
         && let Some(pid) = i32::try_from(pid).ok().and_then(rustix::process::Pid::from_raw)
@@ -112,7 +120,7 @@ fn hang_up(child: &Child) {
     }
 }
 
-/// Forwards the signal and waits; the node's own shutdown has a timeout.
+/// Sends SIGTERM to the node and waits for it to exit. The node enforces its own shutdown timeout.
 async fn end(child: &mut Child) -> std::io::Result<u8> {
     let number = child.id().and_then(|pid| i32::try_from(pid).ok());
     if let Some(pid) = number.and_then(rustix::process::Pid::from_raw) {
@@ -123,11 +131,11 @@ async fn end(child: &mut Child) -> std::io::Result<u8> {
     Ok(status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(0))
 }
 
-/// Asks the kernel to end this process when its parent ends. macOS cannot: there a node outlives a
-/// supervisor that is killed, until `paxos-ctl` finds it.
+/// Asks the kernel to kill this process when its parent exits. macOS does not support this, so
+/// there a node outlives a killed supervisor until `paxos-ctl` finds the node.
 ///
 /// # Errors
-/// When the kernel does not support that, or the supervisor is gone already.
+/// Fails if the kernel rejects the request or the supervisor has already exited.
 pub fn end_with_supervisor() -> std::io::Result<()> {
     #[cfg(target_os = "linux")]
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;

@@ -1,12 +1,12 @@
 //! Assigns a node's tasks to threads.
 //!
-//! Waking another thread costs about as much as serving a small request. So the *node's thread*,
-//! the first one of the process, runs the driver and the links to peers as tasks, and on a small
-//! machine the SSH server as well.
+//! Waking another thread costs about as much as serving a small request. The process's main thread,
+//! called the *node's thread*, therefore runs both the protocol driver and the peer connections. On
+//! a machine with few CPUs, it also runs the SSH server.
 //!
-//! *Workers*, one for each processor, handle signals and the local socket, which must be answered
-//! when the node's thread is blocked. With processors to spare they also accept connections, and
-//! hand those of clients to [`ClientThreads`].
+//! *Workers*, one per CPU, handle signals and the local socket, which must stay responsive even if
+//! the node's thread is blocked. If there are spare CPUs, the workers also accept SSH connections,
+//! and pass client connections to [`ClientThreads`].
 
 use super::stop::{LOG_LINES_MAX, STOP_GRACE};
 use crate::telemetry::log_lines;
@@ -17,11 +17,11 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::JoinHandle;
 use tracing::error;
 
-/// The node's thread and the log's writer keep so many processors busy.
+/// The number of CPUs reserved for the node's thread and the log writer.
 const BUSY_PROCESSORS: usize = 2;
 
-/// A single client thread gains less than its wake-ups cost, and the driver cannot feed more than
-/// the largest number.
+/// The minimum and maximum number of client threads. With a single thread, the wake-ups cost more
+/// than the thread saves. Above the maximum, the driver is the bottleneck.
 const CLIENT_THREADS: (usize, usize) = (2, 16);
 
 /// The threads of a node's process.
@@ -57,12 +57,12 @@ impl Threads {
         self.clients.as_ref()
     }
 
-    /// Runs the tasks of the node's thread until `life` ends.
+    /// Runs the tasks of the node's thread until the future `life` completes.
     pub(crate) fn run<T>(&self, life: impl Future<Output = T>) -> T {
         self.node.block_on(life)
     }
 
-    /// Ends all tasks.
+    /// Shuts down both runtimes, cancelling their tasks.
     pub(crate) fn end(self) {
         self.workers.shutdown_timeout(STOP_GRACE / 2);
         self.node.shutdown_timeout(STOP_GRACE / 2);
@@ -74,9 +74,9 @@ tokio::task_local! {
     static VITAL: ();
 }
 
-/// Spawns a task that the node cannot work without. If it panics, the process ends before anything
-/// is dropped, and its supervisor starts it again. A panic in the task of a connection ends only
-/// that connection.
+/// Spawns a task that is essential to the node. If the task panics, the process aborts without
+/// running destructors, and the supervisor restarts it. In contrast, a panic in a connection's task
+/// only closes that connection.
 pub(super) fn spawn_vital<T: Send + 'static>(
     task: impl Future<Output = T> + Send + 'static,
 ) -> JoinHandle<T> {

@@ -1,12 +1,13 @@
-//! The ear is a member of the command's process group, and hears what the terminal signals there.
+//! The *ear* is a helper process of `paxos lock NAME -- COMMAND`. It joins the command's process
+//! group to observe the signals that the terminal sends to that group.
 //!
-//! `paxos` sees only what becomes of the group's leader, and many programs catch these signals.
+//! `paxos` cannot observe these signals itself. It only sees the command's wait status, which
+//! reveals nothing if the command catches the signal.
 //!
-//! | signal | the ear |
-//! |---|---|
-//! | SIGINT | tells at the end that Ctrl-C was pressed |
-//! | SIGTTIN, SIGTTOU | asks `paxos` for the terminal |
-//! | SIGTSTP | continues the group: suspended, it would hold the lock and the terminal for ever |
+//! * On SIGINT, the ear records that Ctrl-C was pressed, and reports this before it exits.
+//! * On SIGTTIN or SIGTTOU, the ear asks `paxos` to move the group to the foreground.
+//! * On SIGTSTP, the ear resumes the group, because a suspended command would hold the lock and the
+//!   terminal forever.
 
 use super::spawn::{self, ANSWER_LIMIT, YES};
 use super::terminal::WANTED;
@@ -19,10 +20,10 @@ use std::os::unix::process::CommandExt;
 use tokio::io::AsyncWriteExt;
 use tokio::net::UnixStream;
 
-/// The hidden word that starts it.
+/// The internal subcommand that starts the ear.
 pub(crate) const EAR: &str = "__lock-ear";
 
-/// The ear, as `paxos` sees it.
+/// The handle through which `paxos` controls the ear.
 pub(super) struct Ear(UnixStream);
 
 impl Ear {
@@ -32,7 +33,7 @@ impl Ear {
         spawn::start(command).await.map(Ear)
     }
 
-    /// Ends it, and answers whether it has heard Ctrl-C.
+    /// Tells the ear to exit, and returns whether it observed Ctrl-C.
     pub(super) async fn has_heard(mut self) -> bool {
         let asking =
             async { self.0.shutdown().await.is_ok() && spawn::says_yes(&mut self.0).await };
@@ -40,7 +41,7 @@ impl Ear {
     }
 }
 
-/// Is the ear.
+/// Runs the ear process and returns its exit status.
 pub(crate) fn run() -> u8 {
     u8::from(listen().is_err())
 }
@@ -52,7 +53,8 @@ fn listen() -> io::Result<()> {
     };
     let mut interrupts = Interrupts::new([Signal::SIGINT as i32])?;
     let mut stopped = Signals::new(stops.map(|signal| signal as i32))?;
-    // Each thread takes only its own signals, so a SIGINT is noted before the answer is given.
+    // Only the main thread unblocks SIGINT, so the signal is always recorded before that thread
+    // sends its report.
     SigSet::all().thread_block()?;
     std::thread::Builder::new().spawn(move || {
         let _never_fails = stops.into_iter().collect::<SigSet>().thread_unblock();
@@ -68,7 +70,8 @@ fn listen() -> io::Result<()> {
     let parent = parent.as_raw_pid();
     let mut link = spawn::ready()?;
     io::copy(&mut link, &mut io::sink())?;
-    // `paxos` passes on signals that it gets itself. An inner `paxos lock` passes on a Ctrl-C.
+    // Ignore a SIGINT from the parent, which only forwards signals that it already knows about.
+    // Other senders count, because a nested `paxos lock` forwards Ctrl-C.
     if interrupts.pending().any(|origin| origin.process.is_none_or(|from| from.pid != parent)) {
         link.write_all(YES)?;
     }

@@ -1,5 +1,8 @@
-//! The gate becomes the command. It first stops itself, so that nothing runs before the guard knows
-//! the process group.
+//! The *gate* is the helper process that executes the command of `paxos lock NAME -- COMMAND`.
+//!
+//! The gate suspends itself before calling `exec`. `paxos` resumes it after sending its process
+//! group ID to the guard, the process that kills the command before the lock expires. The command
+//! therefore never runs unguarded.
 
 use crate::cli::exit::{NOT_FOUND, NOT_RUNNABLE};
 use crate::cli::paxos::child::cannot_run;
@@ -9,13 +12,15 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-/// The hidden word that starts it.
+/// The internal subcommand that starts the gate.
 pub(crate) const GATE: &str = "__lock-gate";
 
-/// Is the gate. Returns only if the command cannot be run, with the status that a shell has then.
+/// Runs the gate process. Returns only if the command cannot be executed, with status 126 or 127 as
+/// in a shell.
 pub(crate) fn run(command: &[OsString]) -> u8 {
     let Some((program, arguments)) = command.split_first() else { return NOT_FOUND };
-    // If `paxos` dies meanwhile, the kernel ends this orphaned, stopped group by SIGHUP.
+    // If `paxos` dies while the gate is suspended, the kernel terminates the orphaned process group
+    // with SIGHUP.
     let parent = rustix::process::getppid();
     if kill_process(getpid(), Signal::STOP).is_err() || rustix::process::getppid() != parent {
         return NOT_RUNNABLE;

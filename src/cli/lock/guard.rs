@@ -1,7 +1,13 @@
-//! The guard outlives `paxos`. It is told the command's process group, and each new deadline. It
-//! kills the group at the deadline, and stops it at once when `paxos` is gone.
+//! The *guard* is a helper process of `paxos lock NAME -- COMMAND`. It ensures that the command
+//! does not outlive the lock, even if `paxos` hangs or dies.
 //!
-//! It ends when the group and those of all inner locks are gone, and says so before.
+//! `paxos` sends the guard the command's process group ID, and a new deadline after each lease
+//! renewal. The guard kills the group at the deadline. If `paxos` dies, the guard starts
+//! terminating the group immediately.
+//!
+//! The command may itself run `paxos lock`, which creates an *inner* lock with its own group and
+//! guard. When the command's group and all inner groups have exited, the guard confirms this to
+//! `paxos` and exits.
 
 use super::leftovers;
 use super::nesting::{Inners, Outer};
@@ -17,25 +23,27 @@ use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::net::UnixStream;
 
-/// The hidden word that starts it.
+/// The internal subcommand that starts the guard.
 pub(crate) const GUARD: &str = "__lock-guard";
 
-/// How often a group that is ending is looked at.
+/// The polling interval while waiting for a process group to exit.
 pub(super) const LOOK_EVERY: Duration = Duration::from_millis(20);
 
-/// How long a killed group is waited for: a process may hang in the kernel, or be left unreaped.
+/// How long to wait for a group to disappear after SIGKILL. The wait is limited because a process
+/// may hang in the kernel or remain a zombie.
 pub(super) const KILLED_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Tells the guard that the group is gone, so that its number may soon be another's.
+/// The message that tells the guard that the group has exited. The guard then sends no more
+/// signals, because the group ID may be reused.
 const GONE: &str = "gone";
 
-/// What the guard is told.
+/// The instructions that `paxos` sends to the guard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Orders {
     pub(super) group: Pid,
-    /// When the group is killed.
+    /// The time at which the guard kills the group.
     pub(super) deadline: Moment,
-    /// The most that it gets between SIGTERM and SIGKILL.
+    /// The maximum time between SIGTERM and SIGKILL.
     pub(super) grace: Duration,
 }
 
@@ -52,7 +60,7 @@ impl Orders {
         Some(Orders { group, grace, deadline: Moment::parse(words.next()?)? })
     }
 
-    /// Those for a group that is asked to end now.
+    /// Returns these orders with the deadline at most one grace period from now.
     pub(super) fn ending(self) -> Orders {
         Orders { deadline: self.deadline.earlier(Moment::now().plus(self.grace)), ..self }
     }
@@ -68,17 +76,17 @@ impl Orders {
     }
 }
 
-/// The guard, as `paxos` sees it.
+/// The handle through which `paxos` controls the guard.
 pub(super) struct Guard {
     link: UnixStream,
-    /// Of its socket for inner guards.
+    /// The name of the socket on which the guard accepts connections from inner guards.
     pub(super) name: String,
-    /// Once it has ended: whether it has seen all groups go.
+    /// Whether the guard confirmed that all groups have exited. `None` while the guard is running.
     pub(super) verdict: Option<bool>,
 }
 
 impl Guard {
-    /// Returns once it has blocked its signals.
+    /// Starts the guard and waits until it has blocked all signals.
     pub(super) async fn start() -> io::Result<Guard> {
         let name = format!("paxos-lock-{:032x}", rand::random::<u128>());
         let mut command = spawn::command(GUARD)?;
@@ -94,13 +102,14 @@ impl Guard {
         let _may_have_ended = self.send(GONE);
     }
 
-    /// Never waits: a guard whose socket is full does not run.
+    /// Sends a line without blocking. A full socket is an error, because it means that the guard is
+    /// not running.
     fn send(&self, line: &str) -> io::Result<()> {
         rustix::io::write(&self.link, format!("{line}\n").as_bytes())?;
         Ok(())
     }
 
-    /// Resolves once, when it ends. Cancelling is safe.
+    /// Waits for the guard to exit. If the exit was already observed, never completes. Cancel safe.
     pub(super) async fn ended(&mut self) {
         if self.verdict.is_some() {
             return std::future::pending().await;
@@ -109,7 +118,7 @@ impl Guard {
     }
 }
 
-/// Is the guard. The word is the name of its socket.
+/// Runs the guard process. The only argument is the name of the socket for inner guards.
 pub(crate) fn run(words: &[OsString]) -> u8 {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let (Ok(runtime), [name]) = (runtime, words) else { return 1 };
@@ -117,7 +126,7 @@ pub(crate) fn run(words: &[OsString]) -> u8 {
 }
 
 async fn serve(name: &OsStr) -> io::Result<()> {
-    // What ends `paxos` and the command together must not end it before them.
+    // Block all signals, so that the guard survives a signal sent to all of the job's processes.
     SigSet::all().thread_block()?;
     let (inners, outer) = (Inners::listen(name)?, Outer::join().await?);
     let lines = BufReader::new(spawn::for_runtime(spawn::ready()?)?).lines();
@@ -137,14 +146,14 @@ async fn serve(name: &OsStr) -> io::Result<()> {
 }
 
 struct Duty {
-    /// From `paxos`.
+    /// The messages from `paxos`.
     lines: Lines<BufReader<UnixStream>>,
     outer: Option<Outer>,
     inners: Inners,
 }
 
 impl Duty {
-    /// Answers whether the group and all inner ones are gone.
+    /// Enforces the deadline, and returns whether the group and all inner groups have exited.
     async fn watch_over(&mut self, mut orders: Orders) -> bool {
         let (mut is_orphan, mut was_killed, mut has_gone) = (false, false, false);
         loop {

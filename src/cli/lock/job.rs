@@ -1,4 +1,8 @@
-//! The command under a lock, from its start until its process group is gone.
+//! Supervises the command of `paxos lock NAME -- COMMAND` until its whole process group has exited.
+//!
+//! Three helper processes take part. The *gate* waits until supervision is set up, then executes
+//! the command. The *guard* kills the group before the lock's lease expires, even if `paxos` dies.
+//! The *ear* observes the signals that the terminal sends to the group.
 
 use super::ear::Ear;
 use super::gate::GATE;
@@ -21,13 +25,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// SIGKILL goes out this long before the lease can end, for the kernel to act on it.
+/// SIGKILL is sent this long before the lease can expire, to give the kernel time to deliver it.
 const KILL_TIME: Duration = Duration::from_millis(100);
 
-/// What the command leaves running gets so long to end by itself, as `gzip` in `tee >(gzip)` does.
+/// How long leftover processes, such as `gzip` in `tee >(gzip)`, may keep running after the command
+/// exits.
 const LINGER: Duration = Duration::from_secs(5);
 
-/// How often a command that waits for the terminal is offered it.
+/// How often to retry moving a command that needs the terminal to the foreground.
 const TERMINAL_EVERY: Duration = Duration::from_millis(200);
 
 /// The command, its process group and its helpers.
@@ -37,9 +42,9 @@ pub(super) struct Job {
     tenure: Arc<Tenure>,
     renewals: watch::Receiver<Moment>,
     signals: Signals,
-    /// Every signal goes to the whole group.
+    /// Whether to forward every signal to the whole group instead of only to the command.
     signals_group: bool,
-    /// The command has had a SIGTERM or a SIGINT.
+    /// Whether SIGTERM or SIGINT has already been forwarded to the command.
     was_asked_to_end: bool,
     exit: Option<u8>,
     has_group_gone: bool,
@@ -63,7 +68,8 @@ impl Job {
     }
 
     async fn spawn(holder: &HeldLock, plan: &HoldPlan, signals: Signals) -> io::Result<Job> {
-        // The first process of a container may reap nothing, and the group would never be gone.
+        // Reap orphans in this process. A container's PID 1 may not reap them, and their zombies
+        // would keep the group alive forever.
         #[cfg(target_os = "linux")]
         let _may_be_refused = rustix::process::set_child_subreaper(Some(rustix::process::getpid()));
         let guard = Guard::start().await?;
@@ -91,7 +97,7 @@ impl Job {
             terminal: Terminal::open(),
             ear: None,
         };
-        // Stopped, it has done nothing yet.
+        // On failure, the gate can safely be killed, because it has not executed the command yet.
         job.begin().await.inspect_err(|_| job.orders().kill())?;
         Ok(job)
     }
@@ -125,7 +131,8 @@ impl Job {
         }
     }
 
-    /// Ends the ear, and passes on what it has heard.
+    /// Stops the ear, and records whether the user pressed Ctrl-C while the command had the
+    /// terminal.
     async fn ask_ear(&mut self) {
         let was_lent = self.terminal.as_ref().is_some_and(|terminal| terminal.was_lent);
         if let Some(ear) = self.ear.take().filter(|_| was_lent)
@@ -139,7 +146,8 @@ impl Job {
         self.terminal.iter().for_each(|terminal| terminal.take_back(self.group));
     }
 
-    /// Reaps all children, also those that were inherited, and notes what has become of the group.
+    /// Reaps all exited children, including adopted orphans. Records the command's exit status and
+    /// whether its group has exited.
     fn reap(&mut self) {
         while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
             if pid == self.group && self.exit.is_none() {
@@ -153,13 +161,14 @@ impl Job {
         }
     }
 
-    /// Whether the group is gone, and the guard waits for no inner one.
+    /// Returns whether both the group and the guard have exited. The guard also waits for the
+    /// commands of nested locks.
     fn is_over(&mut self) -> bool {
         self.reap();
         self.has_group_gone && self.guard.verdict.is_some()
     }
 
-    /// Waits until the command has ended, and the rest of its group has had its time.
+    /// Waits for the command to exit, and then up to `LINGER` for the rest of its group.
     pub(super) async fn wait(&mut self) -> Result<u8, Failure> {
         let exit = loop {
             self.reap();
@@ -183,7 +192,8 @@ impl Job {
         Ok(exit)
     }
 
-    /// Waits for one event, for so long at most, and passes on a signal or a new deadline.
+    /// Handles one event, waiting at most `most`. Forwards a signal to the command, or a renewed
+    /// deadline to the guard.
     async fn attend(&mut self, most: Duration) -> Result<Option<Signal>, Failure> {
         tokio::select! {
             (signal, sender) = self.signals.next_with_sender() => {
@@ -213,14 +223,16 @@ impl Job {
         match signal {
             Signal::CHILD | Signal::TSTP => {}
             WANTED => self.terminal.iter_mut().for_each(|terminal| terminal.is_wanted = true),
-            // Another program of our own group has used the terminal.
+            // Another process in the group of `paxos` accessed the terminal, so the signal is not
+            // meant for the command.
             _ if is_of_terminal && STOPPING.contains(&signal) => {}
             _ if self.signals_group || is_of_terminal || is_second => self.signal(signal),
-            // Until the command is reaped, its pid is no other process's.
+            // The command's PID cannot be reused until the command is reaped.
             _ if self.exit.is_none() => _ = kill_process(self.group, signal),
             _ => {}
         }
-        // A command that waits for the terminal is stopped, and would not act on it.
+        // A command that is waiting for the terminal is suspended, and must be resumed to handle
+        // the signal.
         if ENDING.contains(&signal) {
             self.signal(Signal::CONT);
         }
@@ -240,9 +252,10 @@ impl Job {
         output::stderr(note.as_bytes());
     }
 
-    /// Ends what is left, by SIGTERM and then by SIGKILL. Answers whether all is gone.
+    /// Terminates the remaining processes with SIGTERM and then SIGKILL. Returns whether all of
+    /// them have exited.
     pub(super) async fn stop(mut self) -> bool {
-        // Unasked, it would keep the group alive.
+        // Stop the ear first. As a member of the group, it would keep the group alive.
         self.ear = None;
         let orders = self.orders().ending();
         if !self.is_over() {

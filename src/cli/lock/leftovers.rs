@@ -1,17 +1,17 @@
-//! Names the processes that a command has left running.
+//! Lists the processes that remain in a command's process group, by reading `/proc`.
 
 use crate::wire::show::escape::printable;
 use rustix::process::Pid;
 use std::fs;
 
-/// More would not help a person who reads the message.
+/// The maximum number of processes listed in a message, to keep it readable.
 const NAMED_MAX: usize = 10;
 
-/// A process of a group.
+/// A member of a process group.
 #[derive(Debug, PartialEq, Eq)]
 struct Member {
     name: String,
-    /// It only waits to be reaped.
+    /// Whether the process is a zombie.
     has_ended: bool,
 }
 
@@ -20,13 +20,15 @@ fn members(group: Pid) -> impl Iterator<Item = Member> {
     folders.filter_map(move |it| member(&fs::read(it.path().join("stat")).ok()?, group))
 }
 
-/// Whether all that is left of a group only waits to be reaped, by a parent that does not run.
+/// Returns whether the group is non-empty and contains only zombies, which happens when their
+/// parent does not reap them.
 pub(super) fn are_all_dead(group: Pid) -> bool {
     let mut members = members(group).peekable();
     members.peek().is_some() && members.all(|member| member.has_ended)
 }
 
-/// The processes of a group, as in `gzip (pid 7), sleep (pid 9)`. None if `/proc` shows none.
+/// Lists the live processes of a group, as in `gzip (pid 7), sleep (pid 9)`. Returns `None` if no
+/// process is found.
 pub(super) fn named(group: Pid) -> Option<String> {
     let running = members(group).filter(|member| !member.has_ended);
     let mut names: Vec<String> = running.map(|member| member.name).collect();
@@ -36,7 +38,8 @@ pub(super) fn named(group: Pid) -> Option<String> {
     (!names.is_empty()).then(|| names.join(", "))
 }
 
-/// proc_pid_stat(5): `PID (NAME) STATE PARENT GROUP …`. The name may hold any byte.
+/// Parses a `stat` file, and returns the process if it belongs to `group`. The format is
+/// `PID (NAME) STATE PARENT GROUP …`, where the name may contain any byte (proc_pid_stat(5)).
 fn member(stat: &[u8], group: Pid) -> Option<Member> {
     let (open, close) = (memchr::memchr(b'(', stat)?, memchr::memrchr(b')', stat)?);
     let mut fields = std::str::from_utf8(&stat[close + 1..]).ok()?.split_whitespace();

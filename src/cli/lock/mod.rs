@@ -1,15 +1,17 @@
-//! `paxos lock NAME -- COMMAND`: runs a command under a lock, and ends its whole process group
-//! before the lock can pass on.
+//! `paxos lock NAME -- COMMAND`: runs a command while holding a lock, and terminates the command's
+//! whole process group before another client can acquire the lock.
 //!
-//! [`job`] supervises the command, with three processes of this program, which [`spawn`] starts:
+//! [`job`] supervises the command. It uses three helper processes, which [`spawn`] starts from the
+//! same binary:
 //!
-//! * The [`gate`] becomes the command, once the guard knows its process group.
-//! * The [`guard`] outlives `paxos`, and kills the group at its deadline. Through [`nesting`] it
-//!   passes that deadline on to the guards of locks that the command takes.
-//! * The [`ear`] is in the command's group, and hears what the terminal signals there.
+//! * The [`guard`] kills the group before the lock's lease expires, even if `paxos` dies. If the
+//!   command runs a nested `paxos lock`, [`nesting`] forwards the deadline to that lock's guard.
+//! * The [`gate`] waits until the guard has been sent the process group ID, then executes the
+//!   command.
+//! * The [`ear`] joins the command's group to observe signals from the terminal.
 //!
-//! What must never happen: the lock is released while a process of the group, or of an inner lock's
-//! group, runs.
+//! Invariant: the lock is never released while a process is still running in the command's group or
+//! in the group of a nested lock.
 
 pub(super) mod ear;
 pub(super) mod gate;
@@ -33,7 +35,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
-/// Waits for the lock, runs the command, and answers its exit status.
+/// Waits for the lock, runs the command, and returns its exit status.
 pub(super) async fn run(client: &impl Ask, plan: &HoldPlan) -> Result<u8, Failure> {
     let reloading = if plan.ignores_reload { &RELOADING[..] } else { &[] };
     let mut signals = Signals::ending()?.and(Signals::of(&[reloading, &STOPPING].concat())?);
@@ -65,7 +67,7 @@ pub(super) async fn run(client: &impl Ask, plan: &HoldPlan) -> Result<u8, Failur
     ended
 }
 
-/// The next signal for which a waiter leaves the queue.
+/// Returns the next signal that cancels the wait for the lock.
 async fn ends_the_wait(signals: &mut Signals, plan: &HoldPlan) -> Signal {
     loop {
         match signals.next_with_sender().await {
@@ -76,7 +78,7 @@ async fn ends_the_wait(signals: &mut Signals, plan: &HoldPlan) -> Signal {
     }
 }
 
-/// Keeps the lock until the job is over, or must be stopped.
+/// Renews the lock until the job finishes or the lock is lost.
 async fn supervise(client: &impl Ask, holder: &mut HeldLock, job: &mut Job) -> Result<u8, Failure> {
     let ended = tokio::select! {
         biased;

@@ -1,11 +1,14 @@
-//! A lock that is taken under another: the links between their guards.
+//! Supports nested locks, as in `paxos lock a -- paxos lock b -- COMMAND`.
 //!
-//! The inner command has a process group of its own, which the outer guard's SIGKILL would miss. So
-//! the inner guard connects to the outer one, at the abstract socket that [`VARIABLE`] names. It is
-//! sent each deadline as a line, and answers one byte when its group is gone.
+//! Each `paxos lock` has a *guard*, a process that kills the command's process group before the
+//! lock expires. The inner command has its own group, which the outer guard's SIGKILL would miss.
+//! The inner guard therefore connects to the outer guard, through the abstract socket given in
+//! [`VARIABLE`]. The outer guard sends each new deadline as a line of text. The inner guard replies
+//! with one byte when its group has exited.
 //!
-//! Both must be in one session. That keeps other users out, and leaves a daemon free, which has
-//! left the outer group too. Only Linux has such sockets; elsewhere no guard has an outer one.
+//! Both guards must be in the same Unix session. This check excludes other users. It also exempts
+//! daemons started with `setsid`, which are no longer under the outer lock. Abstract sockets exist
+//! only on Linux, so on other systems the guards are not connected.
 
 use super::spawn::{self, ANSWER_LIMIT, YES};
 use crate::recipes::clock::Moment;
@@ -19,10 +22,10 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// In the command's environment.
+/// The environment variable that passes the guard's socket name to the command.
 pub(super) const VARIABLE: &str = "PAXOS_LOCK_GUARD";
 
-/// After a failed accept, as when the guard has no file descriptor left.
+/// The delay after a failed `accept`, for example when the guard is out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
 
 #[cfg(target_os = "linux")]
@@ -36,13 +39,14 @@ fn address(_name: &OsStr) -> Option<net::SocketAddr> {
     None
 }
 
-/// None if the peer is outside of this pid namespace, or has ended.
+/// Returns whether the peer is in the same Unix session as this process. Returns `None` if the peer
+/// has exited or is in another PID namespace.
 fn is_of_our_session(link: &UnixStream) -> Option<bool> {
     let pid = link.peer_cred().ok()?.pid().filter(|pid| *pid > 0)?;
     Some(getsid(Some(Pid::from_raw(pid))).ok()? == getsid(None).ok()?)
 }
 
-/// The guard of the lock under which this one is taken.
+/// The connection to the guard of the enclosing lock.
 pub(super) struct Outer {
     lines: Lines<BufReader<UnixStream>>,
     pub(super) deadline: Moment,
@@ -50,7 +54,8 @@ pub(super) struct Outer {
 }
 
 impl Outer {
-    /// None if there is none, or it has ended.
+    /// Connects to the outer guard. Returns `None` if there is no enclosing lock or its guard has
+    /// exited.
     pub(super) async fn join() -> io::Result<Option<Outer>> {
         let address = std::env::var_os(VARIABLE).and_then(|name| address(&name));
         let Some(Ok(link)) = address.as_ref().map(net::UnixStream::connect_addr) else {
@@ -66,8 +71,8 @@ impl Outer {
         Ok(deadline.map(|deadline| Outer { lines, deadline, is_closed: false }))
     }
 
-    /// Waits for a new deadline. Without its guard the outer lock counts as lost. Cancelling is
-    /// safe.
+    /// Waits for a new deadline. If the outer guard disconnects, the outer lock is considered lost
+    /// and the deadline is set to now. Cancel safe.
     pub(super) async fn changed(&mut self) {
         if self.is_closed {
             return std::future::pending().await;
@@ -81,12 +86,13 @@ impl Outer {
     }
 }
 
-/// The guards of the locks that the command takes. Each costs a file descriptor, which bounds them.
+/// The connections from the guards of nested locks. Their number is bounded by the file descriptor
+/// limit.
 pub(super) struct Inners {
     listener: Option<UnixListener>,
     deadline: watch::Sender<Moment>,
     links: JoinSet<bool>,
-    /// One has ended without saying that its group is gone.
+    /// Whether an inner guard disconnected without confirming that its group had exited.
     pub(super) has_lost_one: bool,
 }
 
@@ -113,13 +119,14 @@ impl Inners {
         self.links.is_empty()
     }
 
-    /// After the deadline, when they end by themselves: whether all their groups are gone.
+    /// Waits for the inner guards, and returns whether all their groups have exited. Called after
+    /// the deadline, when the inner guards exit on their own.
     pub(super) async fn are_gone(&mut self) -> bool {
         let ending = tokio::time::timeout(ANSWER_LIMIT, std::mem::take(&mut self.links).join_all());
         ending.await.is_ok_and(|gone| !self.has_lost_one && !gone.contains(&false))
     }
 
-    /// Waits until one comes or goes. Cancelling is safe.
+    /// Waits until an inner guard connects or disconnects. Cancel safe.
     pub(super) async fn changed(&mut self) {
         let Some(listener) = &self.listener else { return std::future::pending().await };
         tokio::select! {
@@ -137,7 +144,8 @@ impl Inners {
     }
 }
 
-/// Answers whether the inner group is known to be gone.
+/// Sends deadlines to one inner guard. Returns whether that guard confirmed that its group has
+/// exited.
 async fn serve(mut link: UnixStream, mut deadline: watch::Receiver<Moment>) -> bool {
     let (mut from, mut to) = link.split();
     let telling = async {

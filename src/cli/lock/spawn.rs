@@ -1,7 +1,9 @@
-//! Starts this program once more, under a hidden word.
+//! Starts the helper processes of `paxos lock`, by running the same binary with an internal
+//! subcommand.
 //!
-//! A helper's standard input is a socket, over which it also answers. `paxos` ends a helper through
-//! that socket, and never by a signal: once the helper is reaped, its pid may be another process's.
+//! A helper's standard input is a socket that carries messages in both directions. `paxos` stops a
+//! helper through this socket and never with a signal, because the helper may already have been
+//! reaped and its PID reused.
 
 use std::io::{self, Write};
 use std::os::fd::{AsFd, OwnedFd};
@@ -12,15 +14,16 @@ use std::time::Duration;
 use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
 
-/// For a helper to start, or to answer, on a machine that is very busy.
+/// The timeout for a helper to start or respond. It allows for a heavily loaded machine.
 pub(super) const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 
-/// A helper's only word. First it means that the helper is ready.
+/// The only message that helpers send. The first occurrence means that the helper is ready. The
+/// meaning of a second occurrence depends on the helper.
 pub(super) const YES: &[u8] = b"y";
 
-/// The command that starts a helper in a process group of its own.
+/// Builds the command that starts a helper in a new process group.
 pub(super) fn command(word: &str) -> io::Result<Command> {
-    // The link still leads to the program after an upgrade has replaced its file.
+    // `/proc/self/exe` still refers to the running binary after an upgrade has replaced the file.
     let link = std::path::Path::new("/proc/self/exe");
     let mut command =
         Command::new(if link.exists() { link.into() } else { std::env::current_exe()? });
@@ -32,7 +35,7 @@ pub(super) fn command(word: &str) -> io::Result<Command> {
 pub(super) async fn start(mut command: Command) -> io::Result<UnixStream> {
     let (near, far) = net::UnixStream::pair()?;
     command.stdin(OwnedFd::from(far)).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
-    // It holds our copy of the far end.
+    // Dropping `command` closes this process's copy of the helper's end of the socket.
     drop(command);
     let mut link = for_runtime(near)?;
     match tokio::time::timeout(ANSWER_LIMIT, says_yes(&mut link)).await {
@@ -41,7 +44,8 @@ pub(super) async fn start(mut command: Command) -> io::Result<UnixStream> {
     }
 }
 
-/// False if the other end closes instead. Cancelling is safe.
+/// Waits for one byte from the peer. Returns false if the peer closes the socket instead. Cancel
+/// safe.
 pub(super) async fn says_yes(link: &mut (impl AsyncReadExt + Unpin)) -> bool {
     link.read_u8().await.is_ok()
 }
@@ -51,7 +55,7 @@ pub(super) fn for_runtime(link: net::UnixStream) -> io::Result<UnixStream> {
     UnixStream::from_std(link)
 }
 
-/// In a helper: tells `paxos` that it is ready.
+/// Reports to `paxos` that the calling helper is ready, and returns the socket.
 pub(super) fn ready() -> io::Result<net::UnixStream> {
     let mut link = net::UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     link.write_all(YES)?;

@@ -1,4 +1,5 @@
-//! Lends the controlling terminal to the command's process group.
+//! Lets the command of `paxos lock` use the terminal, by temporarily making the command's process
+//! group the foreground group.
 
 use crate::cli::paxos::signals::is_ignored;
 use crate::cli::process_group::{is_gone, own_group};
@@ -8,29 +9,34 @@ use rustix::termios::{tcgetpgrp, tcsetpgrp};
 use std::fs::File;
 use std::io::{self, IsTerminal};
 
-/// Asks `paxos lock` for the terminal. Other programs ignore it.
+/// The signal that asks `paxos lock` to move its command to the foreground. Other programs ignore
+/// SIGURG by default.
 pub(super) const WANTED: Signal = Signal::URG;
 
 pub(super) struct Terminal {
     file: File,
     own_group: Pid,
-    /// Whether the command is to have it.
+    /// Whether the command should be in the foreground.
     pub(super) is_wanted: bool,
     pub(super) was_lent: bool,
 }
 
 impl Terminal {
-    /// None if there is none, or if it could not be taken back.
+    /// Opens the controlling terminal. Returns `None` if there is no terminal, or if this process
+    /// cannot determine its own group, which it needs to return to the foreground.
     pub(super) fn open() -> Option<Terminal> {
-        // In a pipeline another program may need it; the command gets it when it asks. It cannot
-        // ask where the signal for that is ignored, as in the `$(…)` of an interactive bash.
+        // In a pipeline, another process may need the terminal, so the command stays in the
+        // background until it triggers SIGTTIN or SIGTTOU. That does not work if SIGTTIN is
+        // ignored, as in `$(…)` in an interactive bash, so then the command starts in the
+        // foreground.
         let is_wanted =
             io::stdin().is_terminal() && (io::stdout().is_terminal() || is_ignored(Signal::TTIN));
         let (file, own_group) = (File::open("/dev/tty").ok()?, own_group()?);
         Some(Terminal { file, own_group, is_wanted, was_lent: false })
     }
 
-    /// Lends it, if it is wanted and we are in the foreground. Answers whether that happened.
+    /// Moves `group` to the foreground if it needs the terminal and this process is in the
+    /// foreground. Returns whether the group was moved.
     pub(super) fn offer(&mut self, group: Pid) -> bool {
         let has_passed = self.is_wanted && self.pass(self.own_group, group);
         self.was_lent |= has_passed;
@@ -41,7 +47,8 @@ impl Terminal {
         has_passed
     }
 
-    /// Also from a group that has ended, such as that of an inner lock whose `paxos` was killed.
+    /// Takes the foreground back from `group`. Also takes it back from a group that no longer
+    /// exists, which can happen when a nested `paxos lock` is killed.
     pub(super) fn take_back(&self, group: Pid) {
         let is_ours = |holder: &Pid| *holder == group || (self.was_lent && is_gone(*holder));
         if let Some(holder) = tcgetpgrp(&self.file).ok().filter(is_ours) {
@@ -53,7 +60,7 @@ impl Terminal {
         if tcgetpgrp(&self.file) != Ok(from) {
             return false;
         }
-        // A process in the background is stopped by this call, unless it blocks the signal.
+        // `tcsetpgrp` suspends a background process unless SIGTTOU is blocked.
         let mask = SigSet::from(masks::Signal::SIGTTOU);
         let has_passed = mask.thread_block().is_ok() && tcsetpgrp(&self.file, to).is_ok();
         let _was_blocked = mask.thread_unblock();

@@ -1,5 +1,8 @@
-//! Chooses a node that can serve a request, and keeps a node's refusal back while another may do
-//! better.
+//! Sends a command to one node and prints its output. A refusal ("no quorum") is buffered instead
+//! of printed, so that the caller can try another node first.
+//!
+//! Hints from a node suggest `paxos` commands. The user's connection flags, such as `-F`, are
+//! inserted into these commands before they are printed.
 
 use crate::advice;
 use crate::cli::output::{self, Written};
@@ -12,23 +15,24 @@ use bytes::Bytes;
 use std::borrow::Cow;
 use std::time::Duration;
 
-/// A node reports its health from memory. One that takes longer is given the request anyway.
+/// The timeout for a health check, which a node serves from memory. If the check times out, the
+/// request is sent anyway.
 const HEALTH_LIMIT: Duration = Duration::from_secs(1);
 
-/// A failure is a few lines; more output is not kept back.
+/// The maximum amount of output to buffer. An error message is only a few lines long.
 const REFUSAL_BYTES_MAX: usize = 64 << 10;
 
-/// How a failure begins in JSON.
+/// The prefix of an error in JSON output.
 const JSON_FAILURE: &[u8] = b"{\"ok\":false";
 
-/// Why a node is not used.
+/// The reason why a node was skipped.
 pub(super) enum Unused {
     Closed(AskError),
-    /// It would keep the request until its deadline, waiting for a leader.
+    /// The node has no quorum, so the request would only wait for a leader until its deadline.
     NoQuorum,
 }
 
-/// Sends the command. With `needs_quorum`, a node that reports none does not run it.
+/// Sends the command. If `needs_quorum` is set, the node runs it only if the node has a quorum.
 pub(super) async fn ask(
     opened: OpenEndpoint,
     command: &[u8],
@@ -58,7 +62,8 @@ pub(super) async fn ask(
             ChannelEvent::Closed(reason) => return Err(broken(reason)),
         }
     };
-    // Any other status is that of an older node, which is asked for its health first.
+    // A status other than "no quorum" comes from an older node that does not support `IF_QUORUM`.
+    // Check its health separately, then resend the command.
     let no_quorum = u32::from(Code::NoQuorum.exit());
     let StreamOutput::Ssh(_, connection) = stream.output else { unreachable!("it is no socket") };
     if status == no_quorum
@@ -70,7 +75,7 @@ pub(super) async fn ask(
     OpenEndpoint::Node(connection).ask(command, limit).await.map_err(Unused::Closed)
 }
 
-/// The exit status of `paxos health`.
+/// Runs `paxos health` on the node and returns the exit status.
 async fn health(connection: &Connection) -> Option<u32> {
     let mut channel = connection.exec("paxos health").await.ok()?;
     loop {
@@ -82,7 +87,7 @@ async fn health(connection: &Connection) -> Option<u32> {
     }
 }
 
-/// Standard error of a node, with this program's flags in the hint of a failure.
+/// Inserts the user's connection flags into the hint in a node's error message.
 fn with_flags(stderr: &[u8]) -> Cow<'_, [u8]> {
     match str::from_utf8(stderr).ok().and_then(Failure::split_at_hint) {
         Some((message, hint)) => [message, &advice::decode(hint)].concat().into_bytes().into(),
@@ -90,7 +95,8 @@ fn with_flags(stderr: &[u8]) -> Cow<'_, [u8]> {
     }
 }
 
-/// Where a node's standard output has a hint. The request decides, since a value may look like one.
+/// The location of the hint in a node's standard output. It is derived from the request and not
+/// from the output, because a stored value could look like a hint.
 #[derive(Clone, Copy)]
 enum HintAt {
     Nowhere,
@@ -100,7 +106,8 @@ enum HintAt {
 }
 
 impl HintAt {
-    /// The output with this program's flags in its hint; none if it has no hint.
+    /// Returns the output with the user's connection flags inserted into the hint, or `None` if
+    /// there is no hint.
     fn decode(self, stdout: &[u8]) -> Option<String> {
         let text = || str::from_utf8(stdout).ok();
         let (parent, name) = match self {
@@ -114,18 +121,20 @@ impl HintAt {
         };
         let object: serde_json::Value = serde_json::from_slice(stdout).ok()?;
         let hint = object.pointer(parent)?[name].as_str()?;
-        // The other fields keep their order and their digits.
+        // Edit the text instead of serializing again, to preserve the field order and number
+        // formatting.
         let field = |hint: &str| format!("\"{name}\":{}", serde_json::Value::from(hint));
         Some(text()?.replacen(&field(hint), &field(&advice::decode(hint)), 1))
     }
 }
 
-/// A command's output. What may be a refusal is kept until its exit status is known.
+/// Prints a command's output. Output that may be a refusal is buffered until the exit status is
+/// known.
 pub(super) struct Printer {
     hint: HintAt,
-    /// Standard output and standard error; none once output is passed on as it comes.
+    /// The buffered standard output and standard error, or `None` once buffering has stopped.
     kept: Option<(Vec<u8>, Vec<u8>)>,
-    /// Whether the user has seen some of it, so that the request cannot be repeated.
+    /// Whether any output has been printed. If so, the request cannot be retried.
     pub(super) was_shown: bool,
 }
 
@@ -150,7 +159,7 @@ impl Printer {
         self.show(bytes)
     }
 
-    /// Only the first piece of the output can have a hint.
+    /// Prints a chunk of standard output. Only the first chunk can contain a hint.
     fn show(&mut self, bytes: &[u8]) -> Written {
         let decoded = std::mem::replace(&mut self.hint, HintAt::Nowhere).decode(bytes);
         output::stdout(decoded.as_ref().map_or(bytes, String::as_bytes))
@@ -167,12 +176,12 @@ impl Printer {
         }
     }
 
-    /// Whether all output so far is kept back.
+    /// Returns whether all output so far is still buffered.
     pub(super) fn is_kept(&self) -> bool {
         self.kept.is_some()
     }
 
-    /// Shows what was kept back.
+    /// Prints the buffered output and stops buffering.
     pub(super) fn flush(&mut self) -> Written {
         let Some((stdout, stderr)) = self.kept.take() else { return Written::Done };
         self.was_shown |= !(stdout.is_empty() && stderr.is_empty());

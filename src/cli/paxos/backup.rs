@@ -1,5 +1,5 @@
-//! `paxos snapshot save FILE` and `paxos snapshot info FILE`: backups with a key and an ssh_config,
-//! where there is no `paxos-ctl`.
+//! `paxos snapshot save FILE` and `paxos snapshot info FILE`: save and inspect backups without
+//! `paxos-ctl`, using only a key and an ssh_config.
 
 use super::relay::runtime;
 use crate::cli::backups::read::check;

@@ -1,6 +1,7 @@
-//! `paxos watch KEY -- COMMAND`: runs a command with the newest state of some keys.
+//! `paxos watch KEY -- COMMAND`: runs a command whenever the watched keys change, passing their
+//! latest values on standard input.
 //!
-//! What must never happen: a run gets a part of a state, or a value becomes one of its words.
+//! The command never receives partial input, and values are never passed as command-line arguments.
 
 use super::child;
 use super::signals::Signals;
@@ -19,10 +20,12 @@ use std::time::Duration;
 use tokio::process::Child;
 use tokio::time::{Instant, sleep_until};
 
-/// The pause after a failed run doubles from the first of these to the second.
+/// The initial and maximum delay before a failed command is retried. The delay doubles after each
+/// failure.
 const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 
-/// A file without a name. From a pipe the command would read half of it if `paxos` were killed.
+/// Stores the command's input in an unnamed file. With a pipe, the command would read truncated
+/// input if `paxos` were killed.
 fn input(bytes: &[u8]) -> io::Result<File> {
     #[cfg(target_os = "linux")]
     let mut file = File::from(rustix::fs::memfd_create("paxos", rustix::fs::MemfdFlags::CLOEXEC)?);
@@ -33,7 +36,7 @@ fn input(bytes: &[u8]) -> io::Result<File> {
     Ok(file)
 }
 
-/// Begins a run; none if the key is absent, and the plan wants no run then.
+/// Starts the command. Returns `None` if the key does not exist and `plan.runs_if_absent` is false.
 fn start(plan: &FollowPlan, mirror: &Mirror) -> io::Result<Option<Child>> {
     let mut command = child::command(&plan.command);
     command.env("PAXOS_WATCH_REVISION", mirror.revision.unwrap_or_default().to_string());
@@ -50,7 +53,8 @@ fn start(plan: &FollowPlan, mirror: &Mirror) -> io::Result<Option<Child>> {
     command.stdin(state?).spawn().map(Some)
 }
 
-/// Runs until a signal or the plan's limit, and answers the exit status. It outlasts its last run.
+/// Watches until a signal arrives or the command has succeeded `plan.limit` times. Waits for a
+/// running command to exit, then returns the exit status for `paxos`.
 pub(super) async fn run(cluster: &impl Ask, plan: &FollowPlan) -> Result<u8, Failure> {
     let (mut signals, _to_wait) = (Signals::ending()?, Signals::of(&[Signal::CHILD])?);
     let mut running = None;
@@ -91,7 +95,8 @@ async fn follow(
                         *running = run;
                         continue;
                     }
-                    // A slip of typing is no failure that passes.
+                    // If the command has never started, its name is probably mistyped, so do not
+                    // retry.
                     Err(status) if !has_run => return Ok(status),
                     Err(status) => status,
                 }

@@ -1,14 +1,15 @@
-//! The local program `paxos`: the same words as over ssh, sent to a node of one's choice.
+//! The local `paxos` command. It accepts the same arguments as `ssh NODE paxos`, and sends the
+//! request to the chosen nodes.
 //!
 //! ```text
-//! paxos [-F SSH_CONFIG] [--to NODE[,NODE]] VERB …     over SSH, with the keys that it names
-//! paxos [--socket PATH] VERB …                        the node on this machine
-//! paxos node --config FILE [--wait-for-keys]          is a node
+//! paxos [-F SSH_CONFIG] [--to NODE[,NODE]] VERB …     connects over SSH
+//! paxos [--socket PATH] VERB …                        connects to the node on this machine
+//! paxos node --config FILE [--wait-for-keys]          runs a node
 //! paxos sidecar [FLAGS]                               connects an application to a cluster
 //! ```
 //!
-//! Words are understood here first, so that mistakes cost no connection, and so that what is sent
-//! is what was meant, whatever quoting it needs.
+//! The arguments are parsed locally first. Usage errors are therefore reported without connecting,
+//! and the request is quoted correctly when it is sent.
 
 mod attempts;
 mod backup;
@@ -60,7 +61,7 @@ Connection flags, which come before the command:
   --cluster NAME        use this cluster's local node, if several clusters have one
 ";
 
-/// Which way the words say to go.
+/// The connection flags, which select the nodes to contact.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Route {
     ssh_config: Option<PathBuf>,
@@ -69,7 +70,7 @@ struct Route {
     cluster: Option<String>,
 }
 
-/// Runs `paxos` with the whole argument list, and answers the exit status.
+/// Runs `paxos` with the whole argument list, and returns the exit status.
 pub fn run(args: Vec<OsString>) -> u8 {
     let words: Vec<Vec<u8>> = args.into_iter().skip(1).map(OsStringExt::into_vec).collect();
     let format = if asks_for_json(&words) { Format::Json } else { Format::Table };
@@ -100,22 +101,22 @@ pub fn run(args: Vec<OsString>) -> u8 {
     ended.unwrap_or_else(|failure| output::print_failure(&failure, format))
 }
 
-/// What to do.
+/// The action selected by the arguments.
 enum Plan {
-    /// Known without a question to a node.
+    /// Print a result that does not require a node.
     Say(Answer),
-    /// Ask the first node that can be reached.
+    /// Send the request to the first reachable node.
     Ask(Nodes, Line),
-    /// Check this backup.
+    /// Verify a backup file.
     Check(PathBuf),
-    /// The keys under a prefix, from a backup.
+    /// Export the keys under a prefix from a backup file.
     Export(PathBuf, Vec<u8>),
 }
 
-/// The nodes to ask, best first.
+/// The nodes to contact, in order of preference.
 struct Nodes {
     endpoints: Vec<NodeEndpoint>,
-    /// Whether the user wants these and no others.
+    /// Whether the user restricted the request to these nodes with `--to`.
     are_chosen: bool,
 }
 
@@ -148,7 +149,7 @@ fn prepare(words: Vec<Vec<u8>>) -> Result<Plan, Failure> {
     Ok(Plan::Ask(Nodes { endpoints, are_chosen }, request))
 }
 
-/// The answer to a verb that needs no node.
+/// Returns the result of a command that runs locally, or `None` if the command needs a node.
 fn answer_here(verb: &Verb) -> Result<Option<Answer>, Failure> {
     match verb {
         Verb::Version => return Ok(Some(version())),
@@ -174,8 +175,8 @@ fn version() -> Answer {
     Answer::Text { name: "version", text: Build::own().version.clone() }
 }
 
-/// Takes the flags that are ours alone from the front of the words; the environment stands in for
-/// those that are not given. Returns the route, those flags quoted for hints, and the other words.
+/// Extracts the connection flags that precede the subcommand, using environment variables as
+/// defaults. Returns the route, the flags quoted for use in hints, and the remaining arguments.
 fn split_way(words: Vec<Vec<u8>>) -> Result<(Route, String, Vec<Vec<u8>>), Failure> {
     let mut route = Route::default();
     let (mut rest, mut typed) = (Vec::new(), String::new());
@@ -198,7 +199,7 @@ fn split_way(words: Vec<Vec<u8>>) -> Result<(Route, String, Vec<Vec<u8>>), Failu
         };
         if !is_ours {
             rest.push(word.clone());
-            // The value was taken from the words only if it was not glued on.
+            // In the form `--flag=value`, the value is already part of `word`.
             rest.extend(value.filter(|_| !word.contains(&b'=')));
             continue;
         }
@@ -223,7 +224,8 @@ fn split_way(words: Vec<Vec<u8>>) -> Result<(Route, String, Vec<Vec<u8>>), Failu
 }
 
 impl Route {
-    /// To one node of several. A socket is one node's anyway, which knows its own name.
+    /// Restricts the route to `node`. A socket route is unchanged, because it leads to a single
+    /// node, which checks the name itself.
     fn narrowed(self, node: &str) -> Result<Route, Failure> {
         match &self.to {
             Some(to) if to.split(',').all(|name| name.trim() != node) => Err(Failure::usage(
@@ -235,7 +237,8 @@ impl Route {
         }
     }
 
-    /// Flags win over the environment as a whole: `--socket` is not overruled by `PAXOS_TO`.
+    /// Fills in defaults from the environment. A flag also overrides the variables for other
+    /// transports: for example, `PAXOS_TO` is ignored if `--socket` is given.
     fn or_environment(self) -> Route {
         let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
         let path = |name| variable(name).map(PathBuf::from);
@@ -257,7 +260,7 @@ impl Route {
     }
 }
 
-/// The ways in, best first.
+/// Returns the route's endpoints in order of preference.
 fn endpoints(route: &Route) -> Result<Vec<NodeEndpoint>, Failure> {
     match route {
         Route { cluster: Some(_), .. } if route.ssh_config.is_some() || route.socket.is_some() => {
@@ -299,8 +302,8 @@ fn nodes(path: &Path, to: Option<&str>) -> Result<Vec<NodeEndpoint>, Failure> {
     names.into_iter().map(node).collect()
 }
 
-/// Reads the value of `put KEY -` before any node is asked: so it can be sent again to another
-/// node, and a value that is too large costs no connection.
+/// Reads the value of `put KEY -` from standard input before connecting. The request can then be
+/// retried on another node, and an oversized value is rejected locally.
 fn read_value(verb: &mut Verb) -> Result<(), Failure> {
     let Verb::Data(words) = verb else { return Ok(()) };
     if !words.reads_stdin() {
@@ -315,7 +318,7 @@ fn read_value(verb: &mut Verb) -> Result<(), Failure> {
     words.set_value(bytes)
 }
 
-/// `paxos node --config FILE`.
+/// Runs `paxos node --config FILE`.
 fn run_node(words: &[Vec<u8>]) -> u8 {
     let supervised = words.last().is_some_and(|word| word == SUPERVISED.as_bytes());
     let mut words = words[..words.len() - usize::from(supervised)].to_vec();

@@ -1,5 +1,6 @@
-//! Watches, locks, undo, export and import in the local program. It runs them itself, over the
-//! channel for programs, so they go on at another node when theirs fails.
+//! Runs recipes, which are commands that take several requests: watches, locks, undo, export and
+//! import. They run in the local process on top of the client library, so they can fail over to
+//! another node.
 
 use super::relay::stdin_pieces;
 use super::signals::Signals;
@@ -21,7 +22,8 @@ use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::time::Duration;
 use tokio::sync::{Mutex, mpsc};
 
-/// The cluster for a command that outlasts outages. It says once in each why nothing happens.
+/// A client for commands that retry through outages. It prints a message when an outage starts and
+/// when it ends.
 struct Patient {
     client: Client,
     is_waiting: AtomicBool,
@@ -52,21 +54,22 @@ impl Ask for Patient {
     }
 }
 
-/// This program's own streams.
+/// The standard streams and signals of this process.
 struct Terminal {
-    /// Read from the first time that it is asked for.
+    /// Chunks of standard input. The reader thread starts on first use.
     stdin: Mutex<Option<mpsc::Receiver<Bytes>>>,
     signals: Mutex<Signals>,
-    /// The exit status that a signal or a failed write has decided; 0 for none.
+    /// The exit status caused by a signal or a failed write, or 0 if neither has occurred.
     exit: AtomicU8,
 }
 
 impl Console for Terminal {
-    /// Twice this is in memory for a moment.
+    /// An import briefly needs twice this much memory.
     const IMPORT_BYTES_MAX: usize = 1 << 30;
 
     async fn print(&self, bytes: Bytes) -> bool {
-        // On another thread: a slow reader must not hold up renewals and signals.
+        // Write on another thread, so that a slow reader does not delay lease renewals or signal
+        // handling.
         let written = tokio::task::spawn_blocking(move || output::stdout(&bytes)).await;
         let written = written.unwrap_or(Written::Failed);
         if written == Written::Failed {
@@ -96,7 +99,8 @@ impl Console for Terminal {
     }
 }
 
-/// The file appears whole, and only for its owner. One of an earlier run may be the only copy.
+/// Creates a file atomically, readable only by its owner. Never overwrites an existing file, which
+/// may be the only copy of the data saved by an earlier run.
 fn save_once(path: &Path, text: &[u8]) -> io::Result<()> {
     if std::fs::metadata(path).is_ok_and(|it| it.is_file() && it.len() == text.len() as u64)
         && std::fs::read(path)? == text
@@ -111,7 +115,7 @@ fn save_once(path: &Path, text: &[u8]) -> io::Result<()> {
     std::fs::File::open(folder)?.sync_all()
 }
 
-/// Runs a recipe, and answers the exit status.
+/// Runs a recipe and returns the exit status.
 pub(super) fn run(
     client: Client,
     recipe: &Recipe,
@@ -144,7 +148,7 @@ pub(super) fn run(
         };
         Ok(Some(terminal.exit.into_inner()).filter(|exit| *exit > 0).unwrap_or(exit))
     });
-    // A write may wait for a reader that takes nothing.
+    // Do not wait for blocking tasks, because a write to standard output may never complete.
     runtime.shutdown_background();
     ended.or_else(|failure| {
         let Ending { exit, is_quiet } = recipe.ending(&failure);
@@ -155,7 +159,7 @@ pub(super) fn run(
     })
 }
 
-/// `export --from FILE`, which needs no cluster.
+/// Runs `export --from FILE`, which needs no cluster.
 pub(super) fn export_file(file: &Path, prefix: &[u8]) -> Result<u8, Failure> {
     let mut written = Written::Done;
     each_page(file, prefix, |items| {

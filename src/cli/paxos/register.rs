@@ -1,6 +1,7 @@
-//! `paxos register KEY VALUE -- COMMAND`: keeps a key while a command runs and its check succeeds.
+//! `paxos register KEY VALUE -- COMMAND`: keeps a key registered while a command is running and its
+//! optional health check succeeds.
 //!
-//! What must never happen: the command is stopped because of the cluster.
+//! The command is never stopped because of a cluster failure.
 
 use super::child;
 use super::signals::{RELOADING, STOPPING, Signals};
@@ -18,10 +19,11 @@ use std::time::Duration;
 use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 
-/// A check that takes longer than this, and than its pause, has failed.
+/// The timeout for a health check. If the check interval is longer, the interval is used instead.
 const CHECK_TIME: Duration = Duration::from_secs(5);
 
-/// One run of the check. Unless it has ended, it is killed with its group when this is dropped.
+/// A running health check. Dropping it kills the check's process group, unless the check has
+/// finished.
 struct Check(Child);
 
 impl Drop for Check {
@@ -30,7 +32,7 @@ impl Drop for Check {
     }
 }
 
-/// Fails with what became of it.
+/// Runs the health check once. The error describes how the check failed.
 async fn check((line, pause): &(Vec<u8>, Duration)) -> Result<(), String> {
     let (mut shell, limit) = (Command::new("/bin/sh"), CHECK_TIME.max(*pause));
     shell.arg("-c").arg(OsStr::from_bytes(line)).process_group(0);
@@ -43,7 +45,7 @@ async fn check((line, pause): &(Vec<u8>, Duration)) -> Result<(), String> {
     }
 }
 
-/// Runs the command, and answers its exit status.
+/// Runs the command and returns its exit status.
 pub(super) async fn run(cluster: &impl Ask, plan: &RegisterPlan) -> Result<u8, Failure> {
     let note = own_note(OsStr::from_bytes(&plan.command[0]));
     let mut registrar =

@@ -1,14 +1,15 @@
-//! Sends a request through the first endpoint that opens, and passes its streams on. Where that
-//! leads to nothing, and nothing was shown yet, the other endpoints are tried. That includes a node
-//! without a quorum, which has certainly not applied the request.
+//! Sends a command to the first reachable node, and relays its standard input and output.
 //!
-//! Where none opens, a request that reads or writes keys tries all of them again until the time is
-//! up: a cluster that is being restarted is there a second later. A request about the state of
-//! nodes fails at once, because that no node answers is what the user wants to know.
+//! If the attempt fails before any output is printed, and a retry is safe, the other nodes are
+//! tried. A refusal from a node without a quorum is always safe to retry, because that node has not
+//! applied the request.
 //!
-//! Everything runs on one thread. Output is written where it arrives and blocks while its reader is
-//! slow: then nothing is read from the connection either, which holds the node back without any
-//! buffer of ours.
+//! If no node is reachable, requests that read or write keys are retried until their timeout,
+//! because a restarting cluster may be back within a second. Status requests fail immediately,
+//! because the user wants to know that the nodes are unreachable.
+//!
+//! The relay runs on one thread and writes output synchronously. A slow reader therefore pauses
+//! reads from the connection, which applies backpressure to the node without extra buffering.
 
 use super::attempts::{self, Printer, Unused};
 use crate::cli::{exit, output};
@@ -29,52 +30,55 @@ use std::time::{Duration, Instant};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Notify, mpsc};
 
-/// The node answers by the request's timeout; its answer then needs a little to get here.
+/// Extra time after the request's timeout for the node's response to arrive.
 const ANSWER_GRACE: Duration = Duration::from_secs(2);
 
-/// The least time for a node that was reached to take the command: a round trip over a slow line.
+/// The minimum time that a connected node gets to accept the command. It allows for one round trip
+/// on a slow link.
 const TAKEN_LIMIT_MIN: Duration = Duration::from_secs(1);
 
-/// The least time that another round of all endpoints is worth beginning with: a handshake or two.
+/// A new round of connection attempts starts only if this much time remains, enough for one or two
+/// handshakes.
 const ROUND_MIN: Duration = Duration::from_millis(500);
 
-/// After Ctrl-C the node gets this long to end the command by itself.
+/// How long to wait after Ctrl-C for the node to cancel the command.
 const INTERRUPT_GRACE: Duration = Duration::from_secs(1);
 
-/// A longer value goes through standard input: command lines are limited, on the wire and in the
-/// kernel.
+/// The largest value that is sent as an argument. Larger values are sent on standard input, because
+/// both the protocol and the kernel limit the length of a command line.
 const VALUE_IN_WORDS_BYTES_MAX: usize = 8 << 10;
 
-/// Bytes of standard input read at once.
+/// The chunk size for reading standard input.
 const STDIN_BYTES: usize = 32 << 10;
 
-/// Pieces of standard input that wait to be sent.
+/// The maximum number of chunks queued for sending.
 const STDIN_PIECES: usize = 4;
 
-/// What the command reads.
+/// The standard input of the remote command.
 enum Input {
     Nothing,
     Value(Bytes),
     Stream(mpsc::Receiver<Bytes>),
 }
 
-/// How a conversation ended.
+/// The outcome of running the command on one node.
 enum End {
-    /// With this exit status, of the command's or our own.
+    /// Exit with this status, which comes from the remote command or from a local error or
+    /// interrupt.
     Exit(u8),
-    /// The node has no quorum, and its answer was not shown.
+    /// The node has no quorum. Its error message is buffered and has not been printed.
     Refused(Printer),
-    /// The reader of standard output is gone.
+    /// The reader of standard output closed the pipe.
     Unread,
-    /// Without an exit status.
+    /// The connection closed or timed out before an exit status arrived.
     Lost {
         reason: String,
-        /// Something of it was shown already, so it cannot be had a second time.
+        /// Whether output has already been printed, in which case the request cannot be retried.
         was_shown: bool,
     },
 }
 
-/// Asks, and answers the exit status.
+/// Sends the request, prints the response, and returns the exit status.
 pub(crate) fn run(endpoints: &[NodeEndpoint], request: Line, format: Format) -> u8 {
     let result = runtime().and_then(|runtime| runtime.block_on(ask(endpoints, request)));
     result.unwrap_or_else(|failure| output::print_failure(&failure, format))
@@ -96,7 +100,8 @@ async fn ask(endpoints: &[NodeEndpoint], mut request: Line) -> Result<u8, Failur
     let mut search = Search::new(endpoints, &request);
     while let Some((endpoint, opened)) = search.next(&request.verb).await? {
         let left = timeout.saturating_sub(search.started.elapsed());
-        // A batch's timeout is each line's, and is not used up by finding a node.
+        // A batch's timeout applies to each of its requests, so the time spent connecting is not
+        // subtracted.
         request.timeout = if is_endless { timeout } else { left.max(Duration::from_millis(1)) };
         let mut printer =
             Printer::new(&request, request.verb.needs_quorum() && endpoints.len() > 1);
@@ -115,8 +120,8 @@ async fn ask(endpoints: &[NodeEndpoint], mut request: Line) -> Result<u8, Failur
             }
         };
         let given = value.clone().map(Input::Value).or_else(|| input.take());
-        // What has no end by itself (a batch, a log that is followed) lasts as long as its input or
-        // its reader: ssh tells when the node is gone, and the user can stop it.
+        // Open-ended commands, such as a batch or `logs --follow`, have no overall timeout. SSH
+        // detects a dead node, and the user can press Ctrl-C.
         let limit = (!is_endless).then_some(left + ANSWER_GRACE);
         let end = tokio::select! {
             end = converse(stream, given.unwrap_or(Input::Nothing), limit, printer) => end,
@@ -143,7 +148,8 @@ async fn ask(endpoints: &[NodeEndpoint], mut request: Line) -> Result<u8, Failur
     search.trouble.into_result(endpoints, search.started.elapsed())
 }
 
-/// `paxos list | head` has done its work, but half of a backup is none.
+/// Returns the result for a closed standard output. This is a success for `paxos list | head`, but
+/// an error for a backup, which would be incomplete.
 fn unread(verb: &Verb) -> Result<u8, Failure> {
     if matches!(verb, Verb::Snapshot(SnapshotCommand::Save { .. })) {
         let message = "the backup is incomplete: standard output was closed";
@@ -152,16 +158,16 @@ fn unread(verb: &Verb) -> Result<u8, Failure> {
     Ok(exit::DONE)
 }
 
-/// Goes through the endpoints in rounds, until the request's time is up.
+/// Tries the endpoints in rounds until the request times out. Each round tries every endpoint once.
 struct Search<'a> {
     endpoints: &'a [NodeEndpoint],
-    /// Those that this round has not tried.
+    /// The endpoints not yet tried in this round.
     waiting: Vec<&'a NodeEndpoint>,
     started: Instant,
     timeout: Duration,
-    /// Whether nodes without a quorum are passed over.
+    /// Whether to skip nodes that have no quorum.
     wants_quorum: bool,
-    /// Whether this round has passed over one.
+    /// Whether this round has skipped a node that had no quorum.
     has_passed_over: bool,
     is_interrupted: bool,
     backoff: Backoff,
@@ -214,19 +220,20 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// False if there is none.
+    /// Backs off and starts the next round. Returns false if the search should give up.
     async fn next_round(&mut self, verb: &Verb) -> bool {
         let (wait, elapsed) = (self.backoff.next_wait(), self.started.elapsed());
         (self.trouble.is_over, self.waiting) = (true, self.endpoints.iter().collect());
         let has_passed_over = std::mem::take(&mut self.has_passed_over);
-        // Without a quorum anywhere, any node gets the second half of the time. It waits for an
-        // election, or says what is missing. A batch may hold local reads.
+        // If no node has a quorum after half the timeout, accept any node. That node waits for an
+        // election or explains why there is no quorum. A batch accepts any node after the first
+        // round, because it may contain local reads.
         if has_passed_over && (verb.is_batch() || elapsed + wait >= self.timeout / 2) {
             self.wants_quorum = false;
             return true;
         }
         let is_hopeless = !verb.wants_keys() || self.trouble.denied == self.endpoints.len();
-        // A round that is cut short at once would only hide what was wrong in this one.
+        // A round that times out immediately would only replace this round's more useful errors.
         let is_late = elapsed + wait + ROUND_MIN >= self.timeout;
         if !has_passed_over && (is_hopeless || is_late || self.trouble.refusal.is_some()) {
             return false;
@@ -236,7 +243,8 @@ impl<'a> Search<'a> {
     }
 }
 
-/// None if the user pressed Ctrl-C first. For waits during which no command is under way.
+/// Runs `work`, or returns `None` if the user presses Ctrl-C first. Used only while no remote
+/// command is running.
 async fn unless_interrupted<T>(work: impl Future<Output = T>) -> Option<T> {
     tokio::select! {
         biased;
@@ -248,7 +256,7 @@ async fn unless_interrupted<T>(work: impl Future<Output = T>) -> Option<T> {
 /// Resolves at the next SIGINT.
 async fn interrupt() {
     let Ok(mut signal) = signal(SignalKind::interrupt()) else {
-        // Not caught, the signal ends the program.
+        // Without a handler, SIGINT terminates the process anyway.
         return std::future::pending().await;
     };
     crate::ctrl_c::listen();
@@ -261,7 +269,8 @@ fn others<'a>(endpoints: Vec<&'a NodeEndpoint>, tried: &[usize]) -> Vec<&'a Node
     endpoints.filter(|(place, _)| !tried.contains(place)).map(|(_, endpoint)| endpoint).collect()
 }
 
-/// Takes a value that does not belong into words out of the request, to be sent as standard input.
+/// Removes a large or non-UTF-8 value from the request's arguments, so that it can be sent on
+/// standard input.
 fn take_value(verb: &mut Verb) -> Option<Bytes> {
     let Verb::Data(words) = verb else { return None };
     words.take_value(|value| {
@@ -269,15 +278,15 @@ fn take_value(verb: &mut Verb) -> Option<Bytes> {
     })
 }
 
-/// What went wrong with each endpoint so far.
+/// The errors collected from the endpoints.
 #[derive(Default)]
 struct Trouble {
     reasons: Vec<String>,
     denied: usize,
     may_be_applied: bool,
-    /// All endpoints were tried. Their errors are reported until the next round gives others.
+    /// Whether the round is complete. Its errors are kept until the next round produces an error.
     is_over: bool,
-    /// The answer of the last node that had no quorum.
+    /// The buffered response of the last node that had no quorum.
     refusal: Option<Printer>,
 }
 
@@ -303,7 +312,8 @@ impl Trouble {
         Ok(())
     }
 
-    /// The first of another round; what may have happened in the one before stays so.
+    /// Clears the previous round's errors if a new round has started. `may_be_applied` is kept,
+    /// because an earlier attempt may still have taken effect.
     fn begin_anew(&mut self) {
         if std::mem::take(&mut self.is_over) {
             self.reasons.clear();
@@ -381,7 +391,7 @@ fn lost(reason: &str, is_write: bool) -> Failure {
     }
 }
 
-/// Passes the streams on until the command ends, the user stops it, or the time is up.
+/// Relays input and output until the command exits, the user interrupts it, or `limit` expires.
 async fn converse(
     stream: CommandStream,
     given: Input,
@@ -439,8 +449,8 @@ async fn converse(
     }
 }
 
-/// Gives the command its input, then stays ready to interrupt it. Errors are left to the output,
-/// which ends when the node is gone.
+/// Sends the command's input, and forwards an interrupt if one occurs. Send errors are ignored,
+/// because the output stream also reports a lost connection.
 async fn feed(mut input: StreamInput, given: Input, interrupted: &Notify) {
     let giving = async {
         match given {
@@ -467,8 +477,8 @@ async fn feed(mut input: StreamInput, given: Input, interrupted: &Notify) {
     }
 }
 
-/// Standard input, piece by piece, from a thread of its own: reading it cannot be cancelled, and
-/// must not keep the program from ending.
+/// Reads standard input in chunks on a detached thread. A blocking read cannot be cancelled, and
+/// must not prevent the process from exiting.
 pub(crate) fn stdin_pieces() -> mpsc::Receiver<Bytes> {
     let (pieces, receiver) = mpsc::channel(STDIN_PIECES);
     std::thread::spawn(move || {

@@ -1,4 +1,4 @@
-//! The signals that the local program takes while it waits or holds a lock.
+//! Signal handling for long-running `paxos` commands, such as `watch` and `lock`.
 
 use crate::ctrl_c::{Interrupts, enclosing_lock};
 use crate::wire::error::{Code, Failure};
@@ -6,16 +6,17 @@ use rustix::process::Signal;
 use std::task::Poll;
 use tokio::signal::unix::{self, SignalKind};
 
-/// Those that end a program.
+/// The signals that ask a process to terminate.
 pub(crate) const ENDING: [Signal; 4] = [Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT];
 
-/// Those with which a service is told to reload, beside SIGHUP.
+/// The signals other than SIGHUP that services commonly use for reloading.
 pub(crate) const RELOADING: [Signal; 2] = [Signal::USR1, Signal::USR2];
 
-/// They would stop this program, and so its renewals. gunicorn takes them as commands.
+/// Signals that, unless caught, would suspend this process and stop its lease renewals. Some
+/// servers, such as gunicorn, use them as control signals.
 pub(crate) const STOPPING: [Signal; 2] = [Signal::TTIN, Signal::TTOU];
 
-/// Those that a terminal sends too, to a whole process group.
+/// The signals that a terminal can send to a whole process group.
 const OF_TERMINAL: [Signal; 6] =
     [Signal::INT, Signal::QUIT, Signal::HUP, Signal::WINCH, Signal::TTIN, Signal::TTOU];
 
@@ -23,12 +24,12 @@ const OF_TERMINAL: [Signal; 6] =
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Sender {
     Terminal,
-    /// The `paxos lock` whose command this program is, or is a part of.
+    /// The `paxos lock` process that started this process, directly or indirectly.
     EnclosingLock,
     Process,
 }
 
-/// False also where `/proc` does not tell.
+/// Returns whether this process ignores `signal`. Returns false if `/proc` is unavailable.
 pub(crate) fn is_ignored(signal: Signal) -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
@@ -36,7 +37,7 @@ pub(crate) fn is_ignored(signal: Signal) -> bool {
     ignored >> (signal.as_raw() - 1) & 1 == 1
 }
 
-/// Signals that are caught.
+/// A set of signals for which handlers are installed.
 pub(crate) struct Signals(Vec<(Signal, unix::Signal, Option<Interrupts>)>);
 
 impl Signals {
@@ -44,12 +45,14 @@ impl Signals {
         Signals::of(&ENDING)
     }
 
-    /// Leaves out those that the program was started to ignore, as under `nohup`.
+    /// Installs handlers for `signals`. Skips signals that are already ignored, such as SIGHUP
+    /// under `nohup`.
     pub(crate) fn of(signals: &[Signal]) -> Result<Signals, Failure> {
-        // Children cannot be waited for while their signal is ignored.
+        // Always catch SIGCHLD, because `wait` does not work while SIGCHLD is ignored.
         let is_wanted = |signal: &&Signal| **signal == Signal::CHILD || !is_ignored(**signal);
         let catch = |signal: &Signal| {
-            // First, so that the sender is noted before the runtime is woken.
+            // Register this handler first, so that it records the sender before tokio's handler
+            // wakes the runtime.
             let senders = OF_TERMINAL.contains(signal).then(|| Interrupts::new([signal.as_raw()]));
             let caught = unix::signal(SignalKind::from_raw(signal.as_raw()))?;
             if *signal == Signal::INT {
@@ -69,7 +72,7 @@ impl Signals {
         self
     }
 
-    /// Cancelling is safe.
+    /// Waits for the next signal. Cancel safe.
     pub(crate) async fn next(&mut self) -> Signal {
         self.next_with_sender().await.0
     }

@@ -1,4 +1,7 @@
-//! Finds the sockets of this machine's nodes, and says who is calling.
+//! Finds the Unix sockets of the nodes on this machine, and determines the caller's login name.
+//!
+//! A node has a private socket in its data directory. It may also have a public socket under
+//! `ACCOUNTS_ROOT` for the host's other users.
 
 use crate::client::endpoint::{NodeEndpoint, claim_login};
 use crate::controller::host::system::STATE;
@@ -15,7 +18,8 @@ struct Found {
     sockets: Vec<PathBuf>,
 }
 
-/// Sends the login name to nodes for the history: under sudo the caller's, and never "root".
+/// Sets the login name that nodes record in the change history. Under `sudo`, this is the invoking
+/// user's name. The name "root" is never sent.
 pub(super) fn claim_own_login() {
     let is_root = rustix::process::geteuid().is_root();
     let variables: &[&str] = if is_root { &["SUDO_USER"] } else { &["LOGNAME", "USER"] };
@@ -25,12 +29,13 @@ pub(super) fn claim_own_login() {
     }
 }
 
-/// The sockets where they are by default: any node of a cluster will do, but of which cluster is
-/// not ours to guess.
+/// Returns the sockets of one cluster's nodes, searching the default locations. Fails if several
+/// clusters match `wanted`, because the user must choose between them.
 pub(super) fn here(wanted: Option<&str>) -> Result<Vec<NodeEndpoint>, Failure> {
     let is_wanted = |found: &Found| wanted.is_none_or(|wanted| found.cluster == wanted);
     let mut clusters: Vec<Found> = in_data_directories().into_iter().filter(is_wanted).collect();
-    // Nodes whose data is elsewhere. Who may open a node's own socket gets that node, as released.
+    // Also search the public sockets, to find nodes with a custom data directory. For backward
+    // compatibility, skip this search if a private socket was found.
     if clusters.iter().all(|found| found.sockets[0].starts_with(ACCOUNTS_ROOT)) {
         let mut public = directories(Path::new(ACCOUNTS_ROOT));
         public.retain(|directory| clusters.iter().all(|found| found.cluster != name(directory)));
@@ -63,7 +68,8 @@ pub(super) fn here(wanted: Option<&str>) -> Result<Vec<NodeEndpoint>, Failure> {
     }
 }
 
-/// On a host, and in the quick start.
+/// Finds sockets in the system-wide state directory, and in the per-user state directory that local
+/// clusters use.
 fn in_data_directories() -> Vec<Found> {
     let home = std::env::var_os("HOME").map(PathBuf::from);
     let state = std::env::var_os("XDG_STATE_HOME").filter(|path| !path.is_empty());
@@ -76,7 +82,9 @@ fn in_data_directories() -> Vec<Found> {
         let has_public = directory.starts_with(STATE) && public.is_dir();
         let socket_in = |directory: &PathBuf| match directory.join(SOCKET_NAME).try_exists() {
             Ok(exists) => exists.then(|| directory.join(SOCKET_NAME)),
-            // This user may not look there. Without the other socket, connecting says who may.
+            // The user cannot access this directory, so use the public socket. If there is no
+            // public socket, keep the private path, so that connecting reports the permission
+            // error.
             Err(_) => Some(if has_public { &public } else { directory }.join(SOCKET_NAME)),
         };
         let sockets: Vec<PathBuf> =
@@ -92,7 +100,7 @@ fn name(directory: &Path) -> String {
     directory.file_name().map(OsStr::to_string_lossy).unwrap_or_default().into_owned()
 }
 
-/// The directories in a directory, in order; none if it cannot be read.
+/// Returns the sorted subdirectories of `path`, or an empty list if `path` cannot be read.
 fn directories(path: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
     let mut found: Vec<PathBuf> =

@@ -1,4 +1,5 @@
-//! A small gRPC client of etcd, over TCP, TLS or a Unix socket. The caller sets the deadlines.
+//! A minimal gRPC client for etcd, over TCP, TLS or a Unix socket. Callers must apply their own
+//! timeouts.
 
 use super::frames::{Format, Message, Splitter};
 use super::status::{INTERNAL, INVALID_ARGUMENT, OK, Status, UNAVAILABLE};
@@ -20,43 +21,45 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::ClientConfig;
 use tokio_rustls::rustls::pki_types::ServerName;
 
-/// h2 closes a connection whose unread frames, at up to 256 bytes each, exceed half of this.
+/// The HTTP/2 connection window. It is large because the h2 crate counts up to 256 bytes per unread
+/// frame, and closes the connection if the total exceeds half the window.
 const CONNECTION_WINDOW: u32 = 32 << 20;
 
-/// The longest answer: a page of several hundred of the largest values.
+/// The maximum size of a gRPC response. It allows for several hundred values of the maximum size.
 const ANSWER_BYTES_MAX: usize = 1 << 30;
 
 pub(crate) const PORT_CLOSED: Status = Status::fixed(UNAVAILABLE, "Connection refused");
 
-/// The longest page: the top level of a large store of API v2.
+/// The maximum size of a plain HTTP response. It allows for the top-level listing of a large API v2
+/// store.
 const PAGE_BYTES_MAX: usize = 64 << 20;
 
 const DEFAULT_PORT: u16 = 2379;
 
 type Body = StreamBody<BoxStream<'static, Result<Frame<Bytes>, Infallible>>>;
 
-/// Files in PEM, as etcdctl takes them.
+/// The PEM files that correspond to etcdctl's `--cacert`, `--cert` and `--key`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct TlsFiles {
-    /// The CAs of the server.
+    /// The CA certificates used to verify the server.
     pub(crate) authorities: Option<PathBuf>,
     /// The client's certificate and its key.
     pub(crate) identity: Option<(PathBuf, PathBuf)>,
 }
 
-/// One connection. Clones share it.
+/// A connection to etcd. Clones share the connection.
 #[derive(Clone)]
 pub(crate) struct Client {
     sender: SendRequest<Body>,
-    /// Scheme and authority of requests.
+    /// The URI prefix for requests, such as `https://host:2379`.
     base: String,
-    /// What `Authenticate` gave.
+    /// The auth token returned by `Authenticate`.
     pub(crate) token: Option<String>,
-    /// None for a Unix socket.
+    /// The server's address, or `None` for a Unix socket.
     pub(crate) peer: Option<SocketAddr>,
 }
 
-/// The answers of a call.
+/// The stream of response messages of one call.
 pub(crate) struct Answers {
     body: Incoming,
     splitter: Splitter,
@@ -84,7 +87,8 @@ fn unreached(why: impl ToString) -> Status {
     Status::new(UNAVAILABLE, why.to_string())
 }
 
-/// An error with its causes: hyper's own text names only the layer.
+/// Converts a hyper error into a status. Includes the chain of causes, because hyper's own message
+/// has no details.
 fn broken(error: &hyper::Error) -> Status {
     let causes = std::iter::successors(Some(error as &dyn std::error::Error), |it| it.source());
     Status::new(UNAVAILABLE, causes.map(ToString::to_string).collect::<Vec<_>>().join(": "))
@@ -141,7 +145,8 @@ async fn dial(endpoint: &str, files: &TlsFiles, protocol: &[u8]) -> Result<Diall
     Ok(Dialled { stream: Box::new(stream), base: format!("https://{authority}"), peer })
 }
 
-/// The status and the body of one of etcd's pages, which a plain port serves only over HTTP/1.
+/// Sends a GET request for a path such as `/version`, and returns the status code and body. Uses
+/// HTTP/1, because etcd does not serve these paths over HTTP/2 on a port without TLS.
 pub(crate) async fn page(endpoint: &str, files: &TlsFiles, path: &str) -> Option<(u16, Bytes)> {
     let Dialled { stream, base, .. } = dial(endpoint, files, b"http/1.1").await.ok()?;
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.ok()?;
@@ -156,9 +161,10 @@ pub(crate) async fn page(endpoint: &str, files: &TlsFiles, path: &str) -> Option
 }
 
 impl Client {
-    /// To `HOST:PORT`, `http://…`, `https://…` or `unix://PATH`. Without a scheme, files mean TLS.
+    /// Connects to `HOST:PORT`, `http://…`, `https://…` or `unix://PATH`. An endpoint without a
+    /// scheme uses TLS if any TLS files are given.
     ///
-    /// Fails with `INVALID_ARGUMENT` if a file or a certificate is at fault.
+    /// Fails with `INVALID_ARGUMENT` if a TLS file or a certificate is invalid.
     pub(crate) async fn connect(endpoint: &str, files: &TlsFiles) -> Result<Client, Status> {
         let Dialled { stream, base, peer } = dial(endpoint, files, b"h2").await?;
         let mut builder = http2::Builder::new(TokioExecutor::new());
@@ -169,7 +175,7 @@ impl Client {
         Ok(Client { sender, base, token: None, peer })
     }
 
-    /// Begins a call with these encoded messages.
+    /// Starts a streaming call that sends the encoded messages in `requests`.
     pub(crate) async fn open(
         &self,
         path: &str,
@@ -197,7 +203,7 @@ impl Client {
         }
     }
 
-    /// A call with one request and one answer.
+    /// Makes a unary call.
     pub(crate) async fn call_at<A: Message>(
         &self,
         path: &str,
@@ -211,7 +217,7 @@ impl Client {
 }
 
 impl Answers {
-    /// The next message; none at the end of a call that succeeded. Cancelling is safe.
+    /// Returns the next message, or `None` when the call has completed successfully. Cancel safe.
     pub(crate) async fn next<A: Message>(&mut self) -> Result<Option<A>, Status> {
         loop {
             if let Some(raw) = self.splitter.next()? {

@@ -1,14 +1,15 @@
-//! Messages in the body of a request or a response: with gRPC's prefix, or as JSON objects.
+//! Frames etcd API messages in an HTTP body, either with gRPC's length prefix or as consecutive
+//! JSON objects.
 
 use super::json::Json;
 use super::status::{INTERNAL, INVALID_ARGUMENT, RESOURCE_EXHAUSTED, Status, UNIMPLEMENTED};
 use bytes::{Buf, Bytes, BytesMut};
 use serde_json::Value;
 
-/// A flag for compression, and the message's length.
+/// The size of the gRPC prefix: a compression flag (1 byte) and the message length (4 bytes).
 const PREFIX_BYTES: usize = 5;
 
-/// A message of the API.
+/// An API message that can be encoded as both protobuf and JSON.
 pub(crate) trait Message: prost::Message + Json + 'static {}
 
 impl<M: prost::Message + Json + 'static> Message for M {}
@@ -57,10 +58,10 @@ fn invalid(why: impl std::fmt::Display) -> Status {
     Status::new(INVALID_ARGUMENT, format!("the body is no request in JSON: {why}"))
 }
 
-/// Cuts a body into messages.
+/// Splits an HTTP body into messages.
 pub(crate) struct Splitter {
     format: Format,
-    /// Of one message.
+    /// The maximum size of one message.
     bytes_max: usize,
     input: BytesMut,
 }
@@ -74,12 +75,12 @@ impl Splitter {
         self.input.extend_from_slice(bytes);
     }
 
-    /// Bytes that wait for the rest of their message.
+    /// Returns the number of buffered bytes that have not been consumed yet.
     pub(crate) fn pending(&self) -> usize {
         self.input.len()
     }
 
-    /// Refuses a message of this length if it is too long.
+    /// Fails if `length` exceeds the maximum message size.
     pub(crate) fn check_length(&self, length: usize) -> Result<(), Status> {
         let most = self.bytes_max;
         if length <= most {
@@ -89,7 +90,7 @@ impl Splitter {
         Err(Status::new(RESOURCE_EXHAUSTED, message))
     }
 
-    /// Refuses the next message as soon as it is known to be too long.
+    /// Fails if the next message is too large, without waiting for the whole message to arrive.
     pub(crate) fn check(&self) -> Result<(), Status> {
         self.check_length(match self.format {
             Format::Grpc => self.input.get(1..PREFIX_BYTES).map_or(0, |mut n| n.get_u32() as usize),
@@ -97,7 +98,7 @@ impl Splitter {
         })
     }
 
-    /// The next message, if all of it is there.
+    /// Returns the next message, or `None` if it has not fully arrived.
     pub(crate) fn next(&mut self) -> Result<Option<Raw>, Status> {
         if self.format == Format::Json {
             let mut values = serde_json::Deserializer::from_slice(&self.input).into_iter();
@@ -121,7 +122,7 @@ impl Splitter {
         }))
     }
 
-    /// At the end of the body: refuses half a message.
+    /// Fails if a partial message remains. Call this at the end of the body.
     pub(crate) fn end(&self) -> Result<(), Status> {
         match self.format {
             _ if self.input.is_empty() => Ok(()),

@@ -1,25 +1,27 @@
-//! Messages in the JSON of etcd's gateway, and the macro that gives a message both encodings.
+//! The JSON encoding used by etcd's gRPC gateway, and the `messages!` macro, which defines messages
+//! with both a protobuf and a JSON encoding.
 //!
-//! Bytes are base64, 64-bit numbers are strings, and fields with their default are left out. A
-//! request may also have numbers as numbers and names in camel case; unknown fields are ignored.
+//! Bytes are encoded as base64 and 64-bit integers as strings. Fields with default values are
+//! omitted. The decoder also accepts unquoted integers and camelCase field names, and ignores
+//! unknown fields.
 
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use serde_json::Value;
 
-/// The names of an enumeration's values, from 0; empty for other types.
+/// The names of a protobuf enum's values, indexed by value. Empty for types that are not enums.
 pub(crate) type Names = &'static [&'static str];
 
-/// A message, or the type of a field.
+/// A message or field type that has a JSON encoding.
 pub(crate) trait Json: Default + PartialEq {
-    /// The error says what was expected.
+    /// Decodes a JSON value. The error describes the expected input.
     fn read(value: &Value, names: Names) -> Result<Self, String>;
 
     fn write(&self, names: Names, out: &mut Vec<u8>);
 }
 
-/// A field of an object; its default if it is missing or null.
+/// Decodes a field of `object`. A missing or null field yields the default value.
 pub(crate) fn read_field<T: Json>(object: &Value, name: &str, names: Names) -> Result<T, String> {
     let object = object.as_object().ok_or("expected an object")?;
     let in_camel_case = || {
@@ -33,7 +35,7 @@ pub(crate) fn read_field<T: Json>(object: &Value, name: &str, names: Names) -> R
     }
 }
 
-/// Adds a field to the object that `out` ends in.
+/// Appends a field to the unfinished JSON object in `out`, unless the field has its default value.
 pub(crate) fn write_field<T: Json>(value: &T, name: &str, names: Names, out: &mut Vec<u8>) {
     if *value != T::default() {
         out.extend_from_slice(if out.ends_with(b"{") { b"\"" } else { b",\"" });
@@ -43,10 +45,11 @@ pub(crate) fn write_field<T: Json>(value: &T, name: &str, names: Names, out: &mu
     }
 }
 
-/// Up to here a floating-point number holds each whole number.
+/// An `f64` represents every integer up to this value exactly.
 const EXACT_MAX: f64 = (1_u64 << 53) as f64;
 
-/// Also as `30.0` or `3e1`.
+/// Parses an integer from a JSON number or string. Forms such as `30.0` and `3e1` are also
+/// accepted.
 fn number<T: std::str::FromStr>(value: &Value) -> Result<T, String> {
     let whole = |text: &str| {
         let is_whole = |number: &f64| number.fract() == 0.0 && number.abs() < EXACT_MAX;
@@ -77,7 +80,7 @@ macro_rules! numbers {
 
 numbers!(i64 => "\"{}\"", u64 => "\"{}\"", u32 => "{}");
 
-/// An enumeration.
+/// An `i32` field always represents a protobuf enum.
 impl Json for i32 {
     fn read(value: &Value, names: Names) -> Result<i32, String> {
         let named = (0..).zip(names).find(|(_, name)| value.as_str() == Some(name));
@@ -165,8 +168,9 @@ impl<T: Json> Json for Box<T> {
     }
 }
 
-/// `Name { NUMBER field: kind, … }` for each message. `field as "Name"` has another name in JSON.
-/// The fields of a protobuf `oneof` are written like any others; their encoding is the same.
+/// Defines messages with the syntax `Name { NUMBER field: kind, … }`. Use `field as "Name"` to give
+/// a field a different name in JSON. The members of a protobuf `oneof` are declared as ordinary
+/// fields, because the wire encoding is the same.
 macro_rules! messages {
     ($($name:ident { $($fields:tt)* })*) => { $(messages!(@fields $name [] $($fields)*);)* };
     (@fields $name:ident [$(($field:ident $json:expr; $type:ty; $names:expr; $($prost:tt)*))*]) => {

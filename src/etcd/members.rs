@@ -1,16 +1,19 @@
-//! What sidecars that form a list of members, and the inventory that describes them, agree on.
+//! Limits and URL parsing for sidecars that present themselves as members of an etcd cluster. The
+//! sidecar and the inventory validation share these definitions.
 
-/// The users of one sidecar. Each that has made a request keeps a connection to a node.
+/// The maximum number of users per sidecar. The sidecar keeps one node connection for each user who
+/// has made a request.
 pub(crate) const USERS_MAX: usize = 64;
 
-/// The longest name of a user, and the text of its rights: each request is judged against all.
+/// The maximum lengths of a user's name and permission list, in that order. Every request is
+/// checked against the whole list.
 pub(crate) const USER_BYTES_MAX: [usize; 2] = [64, 4096];
 
-/// Members in the list: more than any etcd has.
+/// The maximum length of the member list, which is more than any real etcd cluster needs.
 pub(crate) const MEMBERS_MAX: usize = 64;
 
-/// The URL of a member as etcd lists it: `https://HOST:PORT`, or with `http`. None for any other
-/// text.
+/// Normalizes a member URL to `https://HOST:PORT` or `http://HOST:PORT`. Returns `None` if `text`
+/// has any other form.
 pub(crate) fn member_url(text: &str) -> Option<String> {
     let uri: hyper::Uri = text.trim().parse().ok()?;
     let host = uri.authority().filter(|it| !it.as_str().contains(['@', ',']))?;

@@ -97,7 +97,7 @@ messages! {
     LeaderResponse { 1 header: Header, 2 kv: KeyValue, }
 }
 
-// The server.
+// Membership, maintenance, authentication and health.
 messages! {
     Member { 1 id as "ID": u64, 2 name: string, 4 client_urls as "clientURLs": [string], }
     MemberListResponse { 1 header: Header, 2 members: [Member], }
@@ -119,7 +119,7 @@ messages! {
     HealthResponse { 1 status: one of HEALTH, }
 }
 
-// Users and roles, which only an import reads.
+// Users and roles. Only `paxos import --from-etcd` uses these messages.
 messages! {
     Named { 1 name: string, }
     NameList { 2 names: [string], }

@@ -1,4 +1,4 @@
-//! The methods of etcd's API that are served, with their paths in gRPC and at the JSON gateway.
+//! The supported methods of etcd's API, with their gRPC paths and JSON gateway paths.
 
 macro_rules! methods {
     ($($method:ident $grpc:literal $($json:literal)*,)*) => {
@@ -12,7 +12,7 @@ macro_rules! methods {
                 match self { $(Method::$method => $grpc),* }
             }
 
-            /// What follows `/v3/`.
+            /// Returns the method's JSON gateway paths, relative to `/v3/`.
             pub(crate) fn json_paths(self) -> &'static [&'static str] {
                 match self { $(Method::$method => &[$($json),*]),* }
             }
@@ -53,7 +53,7 @@ methods! {
 }
 
 impl Method {
-    /// Whether its answer is a stream of messages.
+    /// Returns whether the method has a streaming response.
     pub(crate) fn is_stream(self) -> bool {
         matches!(self, Method::Watch | Method::KeepAlive | Method::Observe | Method::HealthWatch)
     }

@@ -1,7 +1,8 @@
-//! etcd's v3 protocol: its messages, its errors, and their encodings as gRPC and as JSON.
+//! etcd's v3 protocol: its messages and errors, and their gRPC and JSON encodings.
 //!
-//! The sidecar serves it, and `paxos import --from-etcd` is a [`client`] of it. Nothing here knows
-//! the rest of this crate, so the tests that compare a sidecar with etcd include this folder.
+//! The sidecar serves this protocol, and `paxos import --from-etcd` uses the [`client`] to read
+//! from etcd. The module is nearly independent of the rest of the crate, so the tests that compare
+//! the sidecar with etcd can include its source directly.
 
 #[macro_use]
 pub(crate) mod json;

@@ -1,16 +1,17 @@
-//! The addresses at which etcd's API is served, and the networks that may use it without TLS.
+//! Parses the addresses on which the sidecar serves etcd's API, and the list of networks that may
+//! connect without TLS.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::RangeInclusive;
 
-/// Ports of one sidecar. Each has its own limit of connections.
+/// The maximum number of ports per sidecar. Each port has its own connection limit.
 const PORTS_MAX: usize = 8;
 
-/// Each new connection is compared with all of them.
+/// The maximum number of trusted networks. The list is scanned for every new connection.
 const NETWORKS_MAX: usize = 256;
 
-/// One port.
+/// A listen address, and whether it uses TLS.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Listen {
     pub(crate) address: SocketAddr,
@@ -18,8 +19,8 @@ pub(crate) struct Listen {
 }
 
 impl Listen {
-    /// Addresses or URLs, with commas. A bare address has TLS if there is a certificate. Fails with
-    /// what to write.
+    /// Parses a comma-separated list of addresses or URLs. An address without a scheme uses TLS if
+    /// `has_certificate` is set. The error tells the user how to correct the input.
     pub(crate) fn list(text: &str, has_certificate: bool) -> Result<Vec<Listen>, String> {
         let one = |text: &str| {
             let text = text.trim().trim_end_matches('/').to_ascii_lowercase();
@@ -41,7 +42,8 @@ impl Listen {
         Ok(all)
     }
 
-    /// A sidecar would wait for ever for a port that it has itself.
+    /// Returns whether the two addresses cannot both be bound. With such a pair, the sidecar would
+    /// wait forever for a port that it already holds.
     pub(crate) fn overlaps(self, other: Listen) -> bool {
         let includes = |one: IpAddr, other: IpAddr| {
             one == other || (one.is_unspecified() && (one.is_ipv6() || other.is_ipv4()))
@@ -52,7 +54,7 @@ impl Listen {
             && (includes(one.ip(), other.ip()) || includes(other.ip(), one.ip()))
     }
 
-    /// Whether other hosts can reach it.
+    /// Returns whether the address is reachable from other hosts, that is, not a loopback address.
     pub(crate) fn is_wide(self) -> bool {
         !self.address.ip().to_canonical().is_loopback()
     }
@@ -68,8 +70,10 @@ impl fmt::Display for Listen {
     }
 }
 
-/// Ranges of addresses that are not all of IPv4, nor all of the IPv6 internet. An IPv4 address
-/// counts as its mapped form, so both ways to write it, or to arrive with it, are one.
+/// A set of IP address ranges. It may not cover all IPv4 addresses or all global IPv6 addresses.
+///
+/// IPv4 addresses are stored in IPv4-mapped form, so `10.0.0.1` and `::ffff:10.0.0.1` are
+/// equivalent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Networks(Vec<RangeInclusive<u128>>);
 
@@ -100,7 +104,8 @@ fn network(text: &str) -> Result<RangeInclusive<u128>, String> {
 }
 
 impl Networks {
-    /// CIDRs or single addresses, with commas. Fails with what to write.
+    /// Parses a comma-separated list of CIDR blocks or single addresses. The error tells the user
+    /// how to correct the input.
     pub(crate) fn parse(text: &str) -> Result<Networks, String> {
         let ranges = text.split(',').map(|it| network(it.trim()));
         let mut ranges = ranges.collect::<Result<Vec<_>, _>>()?;
@@ -126,7 +131,7 @@ impl Networks {
         self.0.iter().any(|range| range.contains(&number(address)))
     }
 
-    /// Whether one of them lies within this host.
+    /// Returns whether any of the ranges is a loopback range.
     pub(crate) fn has_loopback(&self) -> bool {
         self.0.iter().any(|range| Ipv6Addr::from_bits(*range.start()).to_canonical().is_loopback())
     }

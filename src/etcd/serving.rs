@@ -1,12 +1,15 @@
-//! Where an etcd was serving at the end of an import. For a sidecar that is to take its place
-//! there, that import was a rehearsal: clients could go on writing to etcd.
+//! Records the addresses at which the source etcd was still serving when an import finished.
 //!
-//! The store keeps it as words with blanks: `IP:PORT`, an advertised URL, or `IP:PORT@MACHINE` for
-//! an address that every machine has.
+//! If a sidecar later takes over one of these addresses, it treats the import as only a rehearsal.
+//! Clients could still write to etcd at that address after the import, so the imported data may be
+//! stale.
+//!
+//! The addresses are stored as a space-separated list. Each entry is `IP:PORT`, an advertised URL,
+//! or `IP:PORT@HOSTNAME` for a loopback or wildcard address.
 
 use std::net::{SocketAddr, UdpSocket};
 
-/// The word for an address that this machine has reached.
+/// Formats the list entry for an address at which this machine reached etcd.
 pub(crate) fn word(address: SocketAddr) -> String {
     let ip = address.ip().to_canonical();
     if ip.is_loopback() || ip.is_unspecified() {
@@ -16,7 +19,7 @@ pub(crate) fn word(address: SocketAddr) -> String {
     }
 }
 
-/// Whether a listener of this machine gets the clients of the address in a word.
+/// Returns whether a local listener on `listener` takes over the address in the list entry `text`.
 pub(crate) fn is_replaced_by(text: &str, listener: SocketAddr) -> bool {
     let Some(Ok(address)) = text.split('@').next().map(str::parse::<SocketAddr>) else {
         return false;

@@ -1,4 +1,5 @@
-//! How a call fails: a gRPC code and a text. Clients recognise etcd's errors by their whole text.
+//! gRPC status codes and etcd's error messages. The messages must match etcd's exactly, because
+//! clients identify errors by comparing the full text.
 
 use hyper::StatusCode;
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
@@ -19,10 +20,11 @@ pub(crate) const INTERNAL: u8 = 13;
 pub(crate) const UNAVAILABLE: u8 = 14;
 pub(crate) const UNAUTHENTICATED: u8 = 16;
 
-/// What gRPC escapes in a message, beside all that is not ASCII.
+/// The ASCII characters that are percent-encoded in `grpc-message`. Non-ASCII characters are always
+/// encoded.
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
 
-/// The end of a call.
+/// The final status of a gRPC call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Status {
     pub(crate) code: u8,
@@ -71,8 +73,9 @@ impl Status {
 
     pub(crate) const CANCELLED: Status = Status::fixed(1, "context canceled");
 
-    /// Ends a stream so that its client resumes it. etcd's Go client does that after codes 13 and
-    /// 14, but closes all its watches after the text `no leader`.
+    /// The status that closes a stream and makes the client resume it. etcd's Go client resumes
+    /// after `INTERNAL` and `UNAVAILABLE`. `NO_LEADER` is unsuitable, because its text makes that
+    /// client close all its watches.
     pub(crate) const NOT_SERVED: Status =
         Status::fixed(UNAVAILABLE, "paxos: the cluster serves no requests at this moment");
 
@@ -84,7 +87,7 @@ impl Status {
         Status { code, message: message.into() }
     }
 
-    /// What the JSON gateway answers with.
+    /// Returns the corresponding HTTP status for the JSON gateway.
     pub(crate) fn http(&self) -> StatusCode {
         match self.code {
             OK => StatusCode::OK,
@@ -100,7 +103,7 @@ impl Status {
         }
     }
 
-    /// As the trailers of gRPC.
+    /// Encodes the status as gRPC trailers.
     pub(crate) fn to_headers(&self) -> HeaderMap {
         let mut headers = HeaderMap::with_capacity(2);
         let code = match self.code {

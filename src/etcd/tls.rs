@@ -1,8 +1,11 @@
-//! TLS with the files that etcd and etcdctl take, for both ends of a connection.
+//! Client and server TLS that accepts the same certificate files as etcd and etcdctl.
 //!
-//! rustls verifies. Beyond it, as in Go: a certificate that is itself among the CAs is trusted, and
-//! one of those vouches for others only if it may sign, and while it is valid. A client's extended
-//! key usage may be "any".
+//! rustls verifies certificates, with these adjustments to match Go's behaviour:
+//!
+//! * A peer certificate that appears in the CA file is trusted directly.
+//! * A certificate in the CA file acts as an issuer only if it is allowed to sign and is currently
+//!   valid.
+//! * A client certificate may have the extended key usage "any".
 
 use super::x509::{Facts, revoked_serials};
 use std::collections::BTreeSet;
@@ -28,7 +31,7 @@ use tokio_rustls::rustls::{
 use webpki::{EndEntityCert, ExtendedKeyUsageValidator, KeyPurposeId, KeyPurposeIdIter};
 use zeroize::Zeroizing;
 
-/// The largest file: a list with 300,000 revocations.
+/// The maximum file size, which is enough for a revocation list with 300,000 entries.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
 pub(crate) fn provider() -> Arc<CryptoProvider> {
@@ -57,7 +60,7 @@ impl Pem {
         &self.bytes
     }
 
-    /// The end of each of its certificates, in seconds since 1970.
+    /// Returns the expiry time of each certificate, in seconds since the Unix epoch.
     pub(crate) fn ends(&self) -> Vec<u64> {
         let all = self.certificates().unwrap_or_default();
         all.iter().filter_map(|one| Some(*Facts::of(one)?.validity.end())).collect()
@@ -71,7 +74,7 @@ impl Pem {
         format!("{} {what}", self.path.display())
     }
 
-    /// At least one.
+    /// Returns the file's certificates. Fails if there are none, or if any is malformed.
     pub(crate) fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, String> {
         match CertificateDer::pem_slice_iter(self.text()).collect::<Result<Vec<_>, _>>() {
             Ok(all) if all.is_empty() => Err(self.wrong("has no certificate in PEM")),
@@ -80,7 +83,8 @@ impl Pem {
         }
     }
 
-    /// Those of its certificates that vouch for others now. rustls would take any as a CA.
+    /// Returns the certificates that are allowed to sign and are currently valid. rustls checks
+    /// neither condition for a trust anchor.
     pub(crate) fn signers(&self) -> Vec<CertificateDer<'static>> {
         let (mut all, now) = (self.certificates().unwrap_or_default(), UnixTime::now().as_secs());
         all.retain(|one| {
@@ -89,7 +93,7 @@ impl Pem {
         all
     }
 
-    /// The serial numbers of all its revocation lists, in PEM or DER.
+    /// Returns the serial numbers from all revocation lists in the file, which may be PEM or DER.
     pub(crate) fn revocations(&self) -> Result<BTreeSet<Vec<u8>>, String> {
         let lists = CertificateRevocationListDer::pem_slice_iter(self.text());
         let mut lists: Vec<_> = lists.map(|list| revoked_serials(&list.ok()?)).collect();
@@ -102,10 +106,11 @@ impl Pem {
     }
 }
 
-/// What one end shows. rustls's own check that the two files belong together refuses version 1.
+/// Loads the certificate chain and private key that this side presents. Checks here that they
+/// match, because rustls's own check rejects X.509 version 1 certificates.
 pub(crate) fn identity(certificate: &Pem, key: &Pem) -> Result<Arc<SingleCertAndKey>, String> {
     let chain = certificate.certificates()?;
-    // The parser's own error may quote a line of the key.
+    // Discard the parser's error, which may quote part of the private key.
     let private = PrivateKeyDer::from_pem_slice(key.text());
     let private = private.map_err(|_| key.wrong("has no private key in PEM without a password"))?;
     let private = provider().key_provider.load_private_key(private).map_err(|_| {
@@ -119,14 +124,15 @@ pub(crate) fn identity(certificate: &Pem, key: &Pem) -> Result<Arc<SingleCertAnd
     Ok(Arc::new(CertifiedKey::new(chain, private).into()))
 }
 
-/// Judges the certificate of the other end.
+/// Verifies the peer's certificate.
 #[derive(Debug)]
 pub(crate) struct Verifier<V: ?Sized> {
-    /// None if no certificate in the file vouches for others.
+    /// The rustls verifier, or `None` if the CA file contains no usable issuer.
     inner: Option<Arc<V>>,
     algorithms: WebPkiSupportedAlgorithms,
     authorities: Vec<CertificateDer<'static>>,
-    /// As in etcd, only serial numbers count: a list's signature and dates are not checked.
+    /// The revoked serial numbers. As in etcd, a revocation list's signature and dates are not
+    /// checked.
     revoked: BTreeSet<Vec<u8>>,
 }
 
@@ -137,8 +143,9 @@ impl<V: ?Sized> Verifier<V> {
         inner: impl FnOnce(RootCertStore) -> Option<Arc<V>>,
     ) -> Result<Self, String> {
         let (mut authorities, mut roots) = (file.certificates()?, RootCertStore::empty());
-        // A client can leave an intermediate out that is in the file. A root is revoked by
-        // taking it out.
+        // Drop revoked intermediates from the trusted CAs. Otherwise, a client could bypass the
+        // revocation by omitting the intermediate from its chain. A root can only be revoked by
+        // removing it from the file.
         let stands = |one: &CertificateDer<'_>| {
             Facts::of(one).is_some_and(|it| it.is_self_issued() || !revoked.contains(it.serial))
         };
@@ -152,7 +159,8 @@ impl<V: ?Sized> Verifier<V> {
         self.inner.as_deref().ok_or(CertificateError::UnknownIssuer)
     }
 
-    /// Whether it is one of the CAs itself. Fails if it is, and is not valid now.
+    /// Returns whether the certificate appears in the CA file. Fails if it appears there but is not
+    /// valid at `now`.
     fn is_listed(&self, certificate: &CertificateDer<'_>, now: UnixTime) -> Result<bool, Error> {
         let listed = self.authorities.iter().find(|it| it[..] == certificate[..]);
         match listed.and_then(|it| Facts::of(it)).map(|facts| facts.validity) {
@@ -182,7 +190,8 @@ pub(crate) fn of_clients(
     })
 }
 
-/// The methods that both traits have, and that rustls answers.
+/// Implements the signature methods of the client and server verifier traits by delegating to
+/// rustls.
 macro_rules! signatures {
     ($($verify:ident),*) => {
         $(fn $verify(
@@ -219,7 +228,8 @@ impl ServerCertVerifier for Verifier<WebPkiServerVerifier> {
     signatures!(verify_tls12_signature, verify_tls13_signature);
 }
 
-/// An extended key usage that is absent, or has clientAuth or anyExtendedKeyUsage.
+/// Accepts a certificate whose extended key usage is absent, or includes `clientAuth` or
+/// `anyExtendedKeyUsage`.
 struct ForClients;
 
 impl ExtendedKeyUsageValidator for ForClients {
@@ -234,8 +244,8 @@ impl ExtendedKeyUsageValidator for ForClients {
 }
 
 impl Verifier<dyn ClientCertVerifier> {
-    /// Whether a chain that was let in at that time is not revoked, and still has its CA. What has
-    /// expired since then counts on.
+    /// Returns whether a chain that was accepted at time `since` is still trusted: it is not
+    /// revoked, and its CA is still in the file. Expiry after `since` is ignored.
     pub(crate) fn still_trusts(&self, all: &[CertificateDer<'_>], since: UnixTime) -> bool {
         let Some((certificate, chain)) = all.split_first() else { return false };
         let is_revoked = |it: Facts<'_>| self.revoked.contains(it.serial);
@@ -244,7 +254,8 @@ impl Verifier<dyn ClientCertVerifier> {
                 || self.leads_to(|_| true, certificate, chain, since))
     }
 
-    /// Whether a client's chain is valid at that time, and ends at a CA that `counts`.
+    /// Returns whether a client's chain is valid at `time` and leads to a CA accepted by the
+    /// `counts` predicate.
     fn leads_to(
         &self,
         counts: impl Fn(&Facts<'_>) -> bool,
@@ -267,7 +278,8 @@ impl Verifier<dyn ClientCertVerifier> {
 
 impl ClientCertVerifier for Verifier<dyn ClientCertVerifier> {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        // With hints, Go would not show a certificate that is itself among the CAs.
+        // Send no hints. With hints, a Go client would not present a certificate that is trusted
+        // directly through the CA file.
         &[]
     }
 
@@ -297,12 +309,13 @@ impl ClientCertVerifier for Verifier<dyn ClientCertVerifier> {
     signatures!(verify_tls12_signature, verify_tls13_signature);
 }
 
-/// What is wrong with the certificate of the other end, if the handshake failed because of that.
+/// Describes the problem with the peer's certificate, or returns `None` if the handshake failed for
+/// another reason.
 pub(crate) fn fault_in(error: &io::Error) -> Option<String> {
     fault(error.get_ref()?.downcast_ref()?)
 }
 
-/// Goes on after "the certificate".
+/// Describes a certificate error as a phrase that follows "the certificate", such as "has expired".
 pub(crate) fn fault(error: &Error) -> Option<String> {
     use CertificateError::*;
     let error = match error {

@@ -1,5 +1,5 @@
-//! The fields of certificates and revocation lists (RFC 5280 §4.1, §5.1) that rustls does not
-//! show. Nothing here verifies a signature.
+//! Parses the fields of certificates and revocation lists (RFC 5280 §4.1, §5.1) that rustls does
+//! not expose. This module does not verify signatures.
 
 use der::asn1::{AnyRef, GeneralizedTime, UtcTime};
 use der::{Decode, Reader, SliceReader, Tag, Tagged};
@@ -10,18 +10,19 @@ const COMMON_NAME: &[u8] = &[0x55, 4, 3];
 const BASIC_CONSTRAINTS: &[u8] = &[0x55, 29, 19];
 const RSA: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 1];
 
-/// rustls verifies no signature of a shorter RSA key.
+/// The smallest RSA key size that rustls accepts.
 const RSA_BYTES_MIN: usize = 2048 / 8;
 
-/// What a certificate says of itself.
+/// The unverified fields of a certificate.
 #[derive(Debug)]
 pub(crate) struct Facts<'a> {
     pub(crate) serial: &'a [u8],
-    /// In seconds since 1970.
+    /// The validity period, in seconds since the Unix epoch.
     pub(crate) validity: RangeInclusive<u64>,
-    /// The last one of its subject, as in etcd.
+    /// The subject's common name. If there are several, the last is used, as in etcd.
     pub(crate) common_name: Option<&'a str>,
-    /// Whether it has `CA:TRUE`, or is of version 1, which cannot say.
+    /// Whether the certificate may act as a CA. True for `CA:TRUE`, and for version 1 certificates,
+    /// which have no extensions.
     pub(crate) may_sign: bool,
     issuer: AnyRef<'a>,
     subject: AnyRef<'a>,
@@ -36,7 +37,7 @@ fn parts(whole: AnyRef<'_>) -> Option<Vec<AnyRef<'_>>> {
     Some(parts)
 }
 
-/// The fields that the signature of a certificate or a list covers.
+/// Returns the fields of the signed part of a certificate or revocation list.
 fn signed_fields(der: &[u8]) -> Option<Vec<AnyRef<'_>>> {
     parts(*parts(AnyRef::from_der(der).ok()?)?.first()?)
 }
@@ -77,7 +78,8 @@ impl<'a> Facts<'a> {
         Some(Facts { serial, validity, common_name, may_sign, issuer, subject, key })
     }
 
-    /// By their names, and never of itself.
+    /// Returns whether this certificate issued `other`, comparing names only. A certificate does
+    /// not count as its own issuer.
     pub(crate) fn is_issuer_of(&self, other: &Facts<'_>) -> bool {
         other.issuer == self.subject && other.subject != self.subject
     }
@@ -93,13 +95,14 @@ impl<'a> Facts<'a> {
         kind == Some(RSA) && key.value().len() < RSA_BYTES_MIN
     }
 
-    /// Whether it certifies this SubjectPublicKeyInfo.
+    /// Returns whether the certificate's public key is `key`, a DER-encoded `SubjectPublicKeyInfo`.
     pub(crate) fn has_key(&self, key: &[u8]) -> bool {
         AnyRef::from_der(key).is_ok_and(|key| key == self.key)
     }
 }
 
-/// The serial numbers in a revocation list of version 1 or 2; none if this is no such list.
+/// Returns the serial numbers in a version 1 or 2 revocation list, or `None` if the list cannot be
+/// parsed.
 pub(crate) fn revoked_serials(list: &[u8]) -> Option<Vec<Vec<u8>>> {
     let fields = signed_fields(list)?;
     let dated = fields.iter().position(|field| seconds(*field).is_some())?;

@@ -1,5 +1,6 @@
-//! The first step of a contender: its lease, and from cluster version 6 on its place in the queue
-//! by the same command.
+//! The first step in acquiring a lock: the contender (the client that wants the lock) creates a
+//! lease. From cluster version 6, the same command also adds the contender's key to the lock's
+//! queue.
 
 use super::Ask;
 use super::lease::Tenure;
@@ -9,20 +10,22 @@ use crate::wire::words::recipe::LockPlan;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// Far above the ids that the cluster picks, which count up from a revision.
+/// The range for client-chosen lease IDs. It is far above the IDs that the cluster assigns, which
+/// are derived from revisions.
 const LEASE_IDS: RangeInclusive<i64> = 1 << 62..=i64::MAX;
 
-/// A contender that gives up waits so long for its command, and again for the end of its lease: a
-/// write between continents. After that its key may stay for its TTL.
+/// When a contender gives up, it waits this long for its in-flight command, and this long again for
+/// the revocation of its lease. The time allows for an intercontinental write. After a timeout, the
+/// key may remain until the lease expires.
 pub(super) const PARTING_MAX: Duration = Duration::from_millis(500);
 
-/// The attempts of one contender.
+/// The state that a contender keeps across attempts to join the queue.
 pub(super) struct Arrival<'a> {
     plan: &'a LockPlan,
     ttl_seconds: u64,
     note: &'a str,
-    /// The lease of an attempt with an unknown outcome. Under another one the contender could wait
-    /// behind its own key.
+    /// The lease ID of an attempt whose outcome is unknown. Retries reuse the ID, because with a
+    /// new lease the contender could end up queued behind its own earlier key.
     doubtful: Option<LeaseId>,
 }
 
@@ -31,7 +34,8 @@ impl<'a> Arrival<'a> {
         Arrival { plan, ttl_seconds, note, doubtful: None }
     }
 
-    /// A lease, with the result of the join if that is made too. Cancelling is safe.
+    /// Creates the lease. Also returns the result of joining the queue, if the same command did
+    /// both. Cancel safe.
     pub(super) async fn attempt(
         &mut self,
         cluster: &impl Ask,
@@ -44,12 +48,14 @@ impl<'a> Arrival<'a> {
             Err(failure) if failure.code == Code::UnknownOutcome => return Err(failure),
             Err(failure) => {
                 self.doubtful = earlier;
-                // A full store refuses a second key, also if the first is this contender's.
+                // A full store can return `NoSpace` even if the earlier attempt has already created
+                // this contender's key.
                 let may_exist = earlier.is_some() && failure.code == Code::NoSpace;
                 if failure.code != Code::ConditionFailed && !may_exist {
                     return Err(failure);
                 }
-                // The lease exists, or the cluster is too old for the command.
+                // Either the lease already exists, or the cluster version does not support the
+                // combined command.
                 (self.lease_alone(cluster).await?, None)
             }
         };
@@ -67,10 +73,12 @@ impl<'a> Arrival<'a> {
         Tenure::grant(cluster, self.ttl_seconds, self.note).await
     }
 
-    /// Removes what an attempt with an unknown outcome may have left in the queue.
+    /// Revokes the lease of an attempt whose outcome is unknown, which also removes its key from
+    /// the queue.
     pub(super) async fn withdraw(self, cluster: &impl Ask) {
         if let Some(id) = self.doubtful {
-            // The node may hold the grant back, so this must be able to wait there as long.
+            // The grant may still be pending on the node. Give the revocation the same request
+            // timeout, so that the node does not drop it first.
             let revoked = cluster.ask(Request::RevokeLease(id), cluster.timeout());
             let _ends_by_its_ttl = tokio::time::timeout(PARTING_MAX, revoked).await;
         }

@@ -1,9 +1,10 @@
-//! The clock by which a holder counts its lease.
+//! The local clock that a lease holder uses to determine when its lease may have expired.
 
 use rustix::time::{ClockId, clock_gettime};
 use std::time::Duration;
 
-/// Timers stand still while a machine is suspended, so a sleeper looks at the clock this often.
+/// How often a sleeping task rechecks the clock. Polling is needed because timers do not advance
+/// while the machine is suspended.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 #[cfg(target_os = "linux")]
@@ -13,8 +14,9 @@ const CLOCKS: [ClockId; 2] = [ClockId::MonotonicRaw, ClockId::Boottime];
 #[cfg(not(target_os = "linux"))]
 const CLOCKS: [ClockId; 2] = [ClockId::Monotonic; 2];
 
-/// A time on this machine, by two clocks: time daemons do not slow the first, and the second runs
-/// while the machine is suspended. All processes of a machine share them.
+/// A point in time, measured by two clocks. The first clock is not slewed by NTP, and the second
+/// keeps running while the machine is suspended. Values are comparable across all processes on a
+/// machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Moment(pub(crate) [Duration; 2]);
 
@@ -24,7 +26,7 @@ impl Moment {
         Moment(CLOCKS.map(read))
     }
 
-    /// By whichever clock has run further.
+    /// Returns the elapsed time according to the clock that has advanced the most.
     pub(crate) fn elapsed(self) -> Duration {
         let ([raw, boot], [raw_now, boot_now]) = (self.0, Moment::now().0);
         raw_now.saturating_sub(raw).max(boot_now.saturating_sub(boot))
@@ -34,36 +36,37 @@ impl Moment {
         Moment(self.0.map(|time| time.saturating_add(span)))
     }
 
-    /// The last moment up to this one at which the first clock shows a multiple of `step`.
+    /// Rounds this moment down so that the first clock's value is a multiple of `step`.
     pub(crate) fn rounded_down(self, step: Duration) -> Moment {
         let beyond = self.0[0].as_nanos().checked_rem(step.as_nanos()).unwrap_or(0);
         Moment(self.0.map(|time| time.saturating_sub(Duration::from_nanos(beyond as u64))))
     }
 
-    /// Until one of the clocks shows this moment.
+    /// Returns the time until either clock reaches this moment.
     pub(crate) fn left(self) -> Duration {
         let ([raw, boot], [raw_now, boot_now]) = (self.0, Moment::now().0);
         raw.saturating_sub(raw_now).min(boot.saturating_sub(boot_now))
     }
 
-    /// The first of two, by each clock.
+    /// Returns the minimum of two moments, taken separately for each clock.
     pub(crate) fn earlier(self, other: Moment) -> Moment {
         Moment([0, 1].map(|clock| self.0[clock].min(other.0[clock])))
     }
 
-    /// For another process of this machine: both clocks in microseconds.
+    /// Serializes both clock values as microseconds, for sending to another local process.
     pub(crate) fn to_words(self) -> String {
         let [raw, boot] = self.0.map(|time| time.as_micros());
         format!("{raw} {boot}")
     }
 
-    /// Reads [`Moment::to_words`].
+    /// Parses the output of [`Moment::to_words`].
     pub(crate) fn parse(words: &str) -> Option<Moment> {
         let (raw, boot) = words.split_once(' ')?;
         Some(Moment([raw.parse().ok()?, boot.parse().ok()?].map(Duration::from_micros)))
     }
 
-    /// Resolves at the moment that `moment` gives, which may move to a later one meanwhile.
+    /// Sleeps until the time returned by `moment`. The function is called repeatedly, so the
+    /// deadline can be extended during the sleep.
     pub(crate) async fn reach(moment: impl Fn() -> Moment) {
         while let Some(left) = Some(moment().left()).filter(|left| !left.is_zero()) {
             tokio::time::sleep(left.min(LOOK_EVERY)).await;

@@ -1,4 +1,5 @@
-//! Runs a recipe for a command, with the command's standard input and output.
+//! Runs a recipe (an operation that takes several requests, such as a watch, lock or import) as a
+//! command with standard input and output.
 
 use super::lease::Tenure;
 use super::lock::{HeldLock, Observer, QueueEntry};
@@ -18,7 +19,7 @@ use crate::wire::words::verb::Format;
 use bytes::Bytes;
 use std::path::Path;
 
-/// How the lines of a stream are written.
+/// The output format of a streaming command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Style {
     Lines(Format),
@@ -26,36 +27,38 @@ pub(crate) enum Style {
     Events,
 }
 
-/// The streams of a command.
+/// The input, output and interrupt handling of a command.
 pub(crate) trait Console: Sync {
-    /// The most that an import may hold; all of it is in memory while it is checked.
+    /// The maximum size of an import, which is held entirely in memory during validation.
     const IMPORT_BYTES_MAX: usize;
 
-    /// False if the reader is gone. A stream begins with a print, which may be empty.
+    /// Writes output, and returns false if the reader has disconnected. Streaming commands mark
+    /// their start with a call to this method, possibly with no bytes.
     fn print(&self, bytes: Bytes) -> impl Future<Output = bool> + Send;
 
-    /// The next piece of standard input; none at its end.
+    /// Returns the next chunk of standard input, or `None` at the end of the input.
     fn read(&self) -> impl Future<Output = Option<Bytes>> + Send;
 
     /// Resolves when the command is interrupted.
     fn stopped(&self) -> impl Future<Output = ()> + Send;
 
-    /// Waits until the plan of an undo may take so much more memory.
+    /// Reserves additional memory for an undo's plan, waiting until the memory is available.
     fn hold(&self, _bytes: usize) -> impl Future<Output = ()> + Send {
         std::future::ready(())
     }
 
-    /// Writes a file durably. One that exists stays, and must hold the same.
+    /// Writes a file durably. If the file already exists, it is left unchanged, and the call fails
+    /// unless the contents are identical.
     fn save(&self, _to: &Path, _text: Vec<u8>) -> impl Future<Output = Result<(), Failure>> + Send {
         std::future::ready(Err(local_only("writes no files")))
     }
 
-    /// The note for a lock whose client has given none.
+    /// Returns the default note that describes a lock's holder.
     fn note(&self) -> String {
         String::new()
     }
 
-    /// Whether the connection to the client has ended, which the client may not know yet.
+    /// Returns whether the connection to the client is lost. The client may not have noticed yet.
     fn is_cut_off(&self) -> bool {
         false
     }
@@ -66,7 +69,8 @@ impl Style {
         if let Style::Lines(format) = self { format } else { Format::Json }
     }
 
-    /// One line of a stream. After an event with an `id`, a client may resume from the next.
+    /// Appends one event to `out`. If `id` is set, a client can later resume the stream at revision
+    /// `id + 1`.
     pub(crate) fn write(
         self,
         out: &mut Vec<u8>,
@@ -88,7 +92,8 @@ impl Style {
     }
 }
 
-/// Runs it to its end, and answers the exit status. Commands and files are the caller's part.
+/// Runs a recipe to completion and returns the exit status. Recipes that start processes or read
+/// files are rejected, so the caller must handle them itself.
 pub(crate) async fn run(
     cluster: &impl Ask,
     recipe: &Recipe,
@@ -114,7 +119,7 @@ pub(crate) async fn run(
             Recipe::Import { with_leased } => {
                 let input = read_all(console).await?;
                 let with_leased = *with_leased;
-                // The driver of a node may share this thread.
+                // Parse on another thread, because a node's protocol driver may run on this thread.
                 let parsed =
                     tokio::task::spawn_blocking(move || Import::parse(&input, with_leased));
                 parsed.await.expect("the parser does not panic")?.write(cluster).await?
@@ -155,7 +160,7 @@ fn local_only(what: &str) -> Failure {
     Failure::usage(format!("a node {what} for its clients"), hint)
 }
 
-/// Takes a lock under the client's lease. None if `stop` resolves first.
+/// Acquires a lock with a lease supplied by the client. Returns `None` if `stop` completes first.
 pub(crate) async fn take(
     cluster: &impl Ask,
     plan: &LockPlan,
@@ -197,7 +202,8 @@ async fn hold(
         () = console.stopped() => Ok(Code::Interrupted.exit()),
         () = used => Ok(0),
     };
-    // A holder that was cut off may still be at work, so its lock is left to its TTL.
+    // A disconnected client may still rely on the lock, so let the lease expire instead of
+    // releasing the lock.
     if ended.is_ok() && !console.is_cut_off() {
         holder.release(cluster, plan.at_least).await?;
     }

@@ -1,4 +1,5 @@
-//! The deletion of a range, with advice on how to undo it.
+//! Deletes a range of keys, and tells the user whether the deletion can be undone. An undo is
+//! possible only if the deleted values fit in the store's size-limited change history.
 
 use super::history::page;
 use super::{Ask, txn};
@@ -13,10 +14,11 @@ use crate::wire::show::escape::one_line;
 use crate::wire::show::fields::Fields;
 use crate::wire::words::join;
 
-/// Keys from whose size that of all is estimated.
+/// The number of keys sampled to estimate the size of the whole range.
 const SAMPLE_KEYS: u64 = 1024;
 
-/// The command that undoes a revision for a user who may read only these keys.
+/// Returns the command that undoes `revision`. The command includes `--prefix`, so that it also
+/// works for a user who can read only these keys.
 fn undo_command(revision: u64, keys: &KeyRange) -> String {
     match one_line(&String::from_utf8_lossy(&join([&keys.start()[..]]))) {
         _ if keys.start().is_empty() => paxos_hint!("{}", "undo {revision}"),
@@ -24,7 +26,7 @@ fn undo_command(revision: u64, keys: &KeyRange) -> String {
     }
 }
 
-/// Deletes the keys.
+/// Deletes the keys, then prints the undo command or warns that no undo is possible.
 pub(super) async fn delete(cluster: &impl Ask, keys: &KeyRange) -> Result<Answer, Failure> {
     let request = Request::DeleteRange(keys.clone());
     let response = cluster.ask(request.clone(), cluster.timeout()).await?;
@@ -36,7 +38,7 @@ pub(super) async fn delete(cluster: &impl Ask, keys: &KeyRange) -> Result<Answer
                 let command = undo_command(revision, keys);
                 cluster.tell(&format!("to bring them back: {command}")).await;
             }
-            // An older node, or none.
+            // The node is unreachable or too old to support history queries, so print nothing.
             Err(failure) if failure.code != Code::Compacted => {}
             _ => cluster.warn("the deleted keys do not fit into the history; no undo").await,
         }
@@ -44,7 +46,7 @@ pub(super) async fn delete(cluster: &impl Ask, keys: &KeyRange) -> Result<Answer
     Ok(Answer::of(request, response, false))
 }
 
-/// Counts the keys, and estimates whether the history would hold them.
+/// Performs a dry run: counts the keys, and estimates whether they would fit in the history.
 pub(super) async fn rehearse(cluster: &impl Ask, keys: &KeyRange) -> Result<Answer, Failure> {
     let read = RangeRead { limit: Some(SAMPLE_KEYS), ..RangeRead::new(keys.clone()) };
     let result = txn(cluster, Txn::of(vec![Op::Get(read)])).await?;

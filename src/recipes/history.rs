@@ -9,7 +9,7 @@ use crate::wire::show::history::{HistoryTable, change_fields, change_type, end_f
 use crate::wire::words::recipe::HistoryPlan;
 use crate::wire::words::verb::Format;
 
-/// One page.
+/// Fetches one page of the change history.
 pub(crate) async fn page(cluster: &impl Ask, asked: &Lookback) -> Result<Changes, Failure> {
     match cluster.ask(Request::History(Box::new(asked.clone())), cluster.timeout()).await? {
         Response::Changes(page) => Ok(page),
@@ -17,16 +17,17 @@ pub(crate) async fn page(cluster: &impl Ask, asked: &Lookback) -> Result<Changes
     }
 }
 
-/// The pages of one list.
+/// A cursor over the pages of a history query.
 pub(crate) struct Listing {
-    /// None after the last page.
+    /// The request for the next page, or `None` after the last page.
     asked: Option<Lookback>,
-    /// Whether its client has named the first revision, and so must not miss a change.
+    /// Whether the client specified a start revision. If so, missing a change because of compaction
+    /// is an error.
     is_anchored: bool,
     left: u64,
-    /// The first revision from which on no change is missing.
+    /// The revision from which the listing is complete.
     first: Option<u64>,
-    /// Whether the limit has cut it.
+    /// Whether the listing was truncated by the client's limit.
     pub(crate) more: bool,
 }
 
@@ -36,8 +37,10 @@ impl Listing {
         Listing { asked: Some(asked.clone()), is_anchored, left, first: None, more: false }
     }
 
-    /// The next page, and whether it is the last. A list that a compaction overtakes goes on where
-    /// the history begins now, and says so.
+    /// Returns the next page, and whether it is the last page.
+    ///
+    /// If the next changes have been compacted and the client gave no start revision, the listing
+    /// continues at the oldest remaining revision. The page reports that revision in `first`.
     pub(crate) async fn next(&mut self, cluster: &impl Ask) -> Result<(Changes, bool), Failure> {
         let mut asked = self.asked.take().ok_or_else(mismatch)?;
         let mut found = page(cluster, &asked).await;

@@ -1,7 +1,8 @@
-//! A lease as its holder sees it.
+//! The client side of a lease: granting, renewing, and detecting its loss.
 //!
-//! A holder that is cut off cannot be told that its lease has ended. So it counts from the time at
-//! which it *sent* its last successful renewal, and stops by its own clock.
+//! The cluster cannot notify a partitioned holder that its lease has expired. The holder therefore
+//! measures the TTL on its own clock, from the time at which it *sent* the last successful renewal,
+//! and stops its work before the TTL runs out.
 
 use super::clock::Moment;
 use super::{Ask, is_passing, pause};
@@ -15,18 +16,20 @@ use std::path::Path;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// A lease is renewed so many times in its TTL, so that one renewal may fail.
+/// The number of renewals per TTL, chosen so that the lease survives one failed renewal.
 const RENEWALS_PER_TTL: u32 = 3;
 
-/// A renewal is early by up to this part of its interval, and by no more than this time. So the
-/// renewals of one machine fall together, and share an entry of the log and a sync.
+/// Renewal times are rounded down to a multiple of `interval / EARLY_PART` or of `EARLY_MAX`,
+/// whichever is smaller. Renewals from one machine then coincide, and can share a log entry and a
+/// disk sync.
 const EARLY_PART: u32 = 8;
 const EARLY_MAX: Duration = Duration::from_millis(500);
 
-/// A holder gets a fifth of the TTL to stop, but no more than this.
+/// The upper limit on the time that a holder gets to stop its work, which is otherwise a fifth of
+/// the TTL.
 const STOP_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// A lease, and since when it runs.
+/// A held lease and the time of its last renewal.
 #[derive(Debug)]
 pub(crate) struct Tenure {
     pub(crate) id: LeaseId,
@@ -45,7 +48,7 @@ impl Tenure {
         Tenure::begin(cluster, Request::GrantLease { id: None, ttl_seconds, note }).await
     }
 
-    /// Makes the lease of a contender, and joins the queue with it.
+    /// Creates a lease and joins a lock's queue in a single request.
     pub(super) async fn contend(
         cluster: &impl Ask,
         contender: Contender,
@@ -61,7 +64,7 @@ impl Tenure {
         }
     }
 
-    /// Renews a lease that exists.
+    /// Starts holding an existing lease by renewing it.
     pub(crate) async fn adopt(cluster: &impl Ask, id: LeaseId) -> Result<Tenure, Failure> {
         Tenure::begin(cluster, Request::RenewLease(id)).await
     }
@@ -85,23 +88,23 @@ impl Tenure {
         STOP_TIME_MAX.min(self.ttl() / 5)
     }
 
-    /// From when on the lease may have ended.
+    /// Returns the earliest time at which the lease could expire.
     pub(crate) fn ends(&self) -> Moment {
         self.sent.borrow().plus(Duration::from_millis(trusted_millis(self.ttl_seconds)))
     }
 
-    /// When its holder must begin to stop.
+    /// Returns the time at which the holder must start to shut down its work.
     pub(crate) fn stops(&self) -> Moment {
         let trusted = Duration::from_millis(trusted_millis(self.ttl_seconds));
         self.sent.borrow().plus(trusted.saturating_sub(self.stop_time()))
     }
 
-    /// Changes with each renewal.
+    /// Returns a receiver that is notified after each successful renewal.
     pub(crate) fn renewals(&self) -> watch::Receiver<Moment> {
         self.sent.subscribe()
     }
 
-    /// Resolves when the last renewal is recent enough to begin work on it.
+    /// Waits until the last renewal is less than half a TTL old, so that it is safe to start work.
     pub(crate) async fn fresh(&self) {
         let is_fresh = |sent: &Moment| sent.elapsed() < self.ttl() / 2;
         let _the_sender_is_ours = self.renewals().wait_for(is_fresh).await.is_ok();
@@ -112,15 +115,17 @@ impl Tenure {
         self.sent.borrow().plus(every).rounded_down(EARLY_MAX.min(every / EARLY_PART))
     }
 
-    /// Renews the lease until the cluster refuses that, through outages too.
+    /// Keeps renewing the lease, retrying through outages. Returns only when the cluster rejects a
+    /// renewal.
     pub(crate) async fn renew(&self, cluster: &impl Ask) -> Failure {
         let every = self.ttl() / RENEWALS_PER_TTL;
         loop {
             Moment::reach(|| self.next_renewal()).await;
-            // Taken before the probe, so that the lease never outlasts the client's own count.
+            // Read the clock before checking that the client is alive, so that this process never
+            // trusts the lease for longer than the client does.
             let sent = Moment::now();
             cluster.holder_answers().await;
-            // A slow success counts too, as long as the holder has not stopped.
+            // A slow renewal is still useful, so let it run until the holder would have to stop.
             let patience = cluster.timeout().min(every.max(self.stops().left()));
             match cluster.ask(Request::RenewLease(self.id), patience).await {
                 Ok(_) => _ = self.sent.send_replace(sent),
@@ -130,7 +135,8 @@ impl Tenure {
         }
     }
 
-    /// Renews the lease until it must count as lost, and says why.
+    /// Keeps renewing the lease until a renewal is rejected or the local deadline passes. Returns
+    /// the reason for the loss.
     pub(crate) async fn keep(&self, cluster: &impl Ask) -> Failure {
         let why = tokio::select! {
             biased;
@@ -145,7 +151,7 @@ impl Tenure {
         lost(&format!("lease {}: {why}", self.id))
     }
 
-    /// Ends the lease. If that fails, it ends by its TTL.
+    /// Revokes the lease. If the request fails, the lease still expires after its TTL.
     pub(crate) async fn revoke(&self, cluster: &impl Ask) -> Result<(), Failure> {
         match cluster.ask(Request::RevokeLease(self.id), cluster.timeout().min(self.ttl())).await {
             Err(failure) if failure.code != Code::NoLease => Err(failure),
@@ -154,7 +160,8 @@ impl Tenure {
     }
 }
 
-/// The note for a lease of this process, which runs `program`. Arguments may hold secrets.
+/// Returns the note that identifies a lease's holder: the name of `program`, this process's PID and
+/// the host name. The program's arguments are omitted, because they may contain secrets.
 pub(crate) fn own_note(program: &OsStr) -> String {
     let name = Path::new(program).file_name().unwrap_or(program).to_string_lossy();
     let machine = rustix::system::uname();
@@ -164,7 +171,7 @@ pub(crate) fn own_note(program: &OsStr) -> String {
     note
 }
 
-/// The same for a process that holds the lease for itself.
+/// Like `own_note`, but uses the name of the current executable.
 pub(crate) fn note_of_this_program() -> String {
     own_note(&std::env::args_os().next().unwrap_or_default())
 }
@@ -179,7 +186,7 @@ mod tests {
     use super::*;
     use std::sync::Mutex;
 
-    /// Notes until when a renewal may take, and refuses it.
+    /// A fake cluster that records a renewal's deadline and rejects the renewal.
     struct Deadline(Mutex<Option<Moment>>);
 
     impl Ask for Deadline {
@@ -209,7 +216,7 @@ mod tests {
         let (tenure, cluster) =
             (Tenure { id: LeaseId(1), ttl_seconds: 2, sent }, Deadline(Mutex::default()));
         tenure.renew(&cluster).await;
-        // The two clocks of a moment may drift apart a little.
+        // Allow for a small drift between the two clocks in a `Moment`.
         let deadline = cluster.0.into_inner().unwrap().unwrap().plus(Duration::from_millis(50));
         assert!(tenure.stops().left() <= deadline.left());
     }

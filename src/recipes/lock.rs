@@ -1,5 +1,8 @@
-//! Waits for a lock, holds it, and follows the leader of an election. The keys and the rules are
-//! those of [`Contender`].
+//! Acquires and holds locks, and observes the leader of an election.
+//!
+//! A lock is a queue of keys ordered by create revision. Each *contender* adds a key with a lease,
+//! and holds the lock when that key reaches the front. [`Contender`] defines the key layout and the
+//! rules.
 
 use super::arrival::{Arrival, PARTING_MAX};
 use super::clock::Moment;
@@ -23,27 +26,28 @@ use futures::FutureExt;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Shorter than that of other watches: a node that hangs delays a hand-over by this much.
+/// The long-poll duration. It is shorter than for other watches, because a hung node delays a lock
+/// handover by this much.
 const POLL_WAIT: Duration = Duration::from_secs(2);
 
-/// A person waits so long for a failure before wondering why nothing happens.
+/// A contender that may wait longer than this warns the user if an unrelated key blocks the lock.
 const SILENT_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// Attempts to leave a queue for a client that is gone. After an outage that outlasts them, its key
-/// stays until its lease ends.
+/// The number of attempts to remove a disconnected client's key from the queue. If all attempts
+/// fail, the key remains until its lease expires.
 const LEAVE_TRIES: usize = 20;
 
 const NO_LIMIT: &str =
     "waiting for the lock without a limit: --wait sets one, and --timeout does not";
 
-/// A place in the queue of a lock.
+/// A contender's entry in the queue of a lock.
 #[derive(Debug)]
 pub(crate) struct QueueEntry {
     contender: Contender,
     lease: LeaseId,
-    /// The changes of its own key.
+    /// A watch on the contender's own key.
     own: Follower,
-    /// The result of a join that was made ahead.
+    /// The result of the join transaction, if that transaction has already run.
     joined: Option<TxnResult>,
     /// The fencing token, once the lock is held.
     pub(crate) token: u64,
@@ -56,7 +60,8 @@ async fn insist_on(cluster: &impl Ask, txn: Txn) -> Result<TxnResult, Failure> {
     }
 }
 
-/// Resolves when a key that `matters` has changed, or may have.
+/// Waits until a key that satisfies `matters` changes. Also returns after a compaction, which may
+/// have hidden a change.
 pub(super) async fn changed(
     cluster: &impl Ask,
     follower: &mut Follower,
@@ -71,9 +76,11 @@ pub(super) async fn changed(
     }
 }
 
-/// The keys that a look at the queue has shown: the contender's, and those just before it. Its turn
-/// cannot come before one of them changes. A look reads the whole queue, so all waiters must not
-/// look at each change.
+/// Returns the keys found by a queue read: the contender's own key and the keys just ahead of it.
+///
+/// The contender cannot acquire the lock until one of these keys changes, so it ignores other
+/// changes. Each read scans the whole queue, which would be too expensive for every waiter to
+/// repeat on every change.
 fn in_sight(result: &TxnResult) -> &[Item] {
     match result.results.as_deref() {
         Some([.., OpResult::Get(found)]) => &found.items,
@@ -110,13 +117,14 @@ impl QueueEntry {
         self.contender.key()
     }
 
-    /// The token, and what else names the holder.
+    /// Returns the command output for a held lock: the fencing token, key and lease ID.
     pub(crate) fn shown(&self) -> Answer {
         let fields = Fields::default().with("token", self.token).with("key", self.key().clone());
         Answer::Short(fields.with("lease", self.lease.to_string()), self.token.to_string())
     }
 
-    /// Joins the queue, and waits for its turn until `until`. False if its key was removed.
+    /// Joins the queue and waits for the lock, with `until` as the deadline. Returns false if the
+    /// contender's key was deleted.
     async fn wait(
         &mut self,
         cluster: &impl Ask,
@@ -135,7 +143,8 @@ impl QueueEntry {
             (None, None) => insist_on(cluster, self.contender.join()).await?,
         };
         let mut before = Follower::new(KeyRange::Key(self.key().clone()), 0, false);
-        // A short wait names a key that blocks the lock in its failure.
+        // A short wait needs no warning about a blocking key, because the error message will soon
+        // report that key.
         let is_silent = |wait| wait <= SILENT_WAIT_MAX || plan.conflict.is_quiet;
         let mut explains_wait = plan.explains_wait;
         let mut may_warn = !plan.wait.is_some_and(is_silent);
@@ -180,7 +189,8 @@ impl QueueEntry {
         }
     }
 
-    /// Takes the lock under a lease that the client renews, and leaves the queue if it does not.
+    /// Acquires the lock with a lease that the client renews. Leaves the queue if the wait times
+    /// out.
     pub(crate) async fn take(
         &mut self,
         cluster: &impl Ask,
@@ -196,15 +206,16 @@ impl QueueEntry {
         }
     }
 
-    /// Like [`QueueEntry::take`], for a server whose client may leave. If `gone` resolves first, it
-    /// leaves the queue, through a short outage too, and returns none.
+    /// Like [`QueueEntry::take`], but on behalf of a client that may disconnect. If `gone`
+    /// completes first, leaves the queue (retrying through a short outage) and returns `None`.
     pub(crate) async fn take_for(
         &mut self,
         cluster: &impl Ask,
         plan: &LockPlan,
         gone: impl Future<Output = ()>,
     ) -> Option<Result<(), Failure>> {
-        // Not cancelled: a join under way could be applied after the contender has left.
+        // Let the join finish even if the client disconnects. A cancelled join could still be
+        // applied after the contender has left the queue.
         self.joined = txn(cluster, self.contender.join()).await.ok();
         tokio::select! {
             biased;
@@ -220,9 +231,11 @@ impl QueueEntry {
         None
     }
 
-    /// Leaves the queue. True if its turn has come instead: then its key stays with its lease.
+    /// Leaves the queue. If the contender has acquired the lock in the meantime, keeps its key and
+    /// returns true instead.
     pub(crate) async fn leave(&mut self, cluster: &impl Ask) -> Result<bool, Failure> {
-        // Each round but the last follows the end of a contender before it.
+        // The loop terminates, because it repeats only when a contender further ahead has left the
+        // queue.
         loop {
             let looked = txn(cluster, self.contender.look()).await?;
             match self.contender.judge(&looked) {
@@ -241,7 +254,7 @@ impl QueueEntry {
         lost(&format!("its key \"{}\" was removed", printable(self.key())))
     }
 
-    /// Resolves when the key of a holder is gone.
+    /// Waits until the holder's key is deleted.
     async fn until_removed(&mut self, cluster: &impl Ask) -> Failure {
         loop {
             let looked = match changed(cluster, &mut self.own, |_| true).await {
@@ -260,7 +273,7 @@ impl QueueEntry {
     }
 }
 
-/// A lock that is held under a lease of its own.
+/// A held lock with a dedicated lease.
 #[derive(Debug)]
 pub(crate) struct HeldLock {
     pub(crate) tenure: std::sync::Arc<Tenure>,
@@ -268,8 +281,8 @@ pub(crate) struct HeldLock {
     since: Moment,
 }
 
-/// Pauses if a contender should queue again after this failure. A lease or a key that an attempt
-/// has left behind ends by itself.
+/// Sleeps and returns `Ok` if the contender should retry after `failure`. Any lease or key left by
+/// the failed attempt expires on its own.
 async fn retry_after(
     cluster: &impl Ask,
     failure: Failure,
@@ -292,7 +305,7 @@ async fn retry_after(
 }
 
 impl HeldLock {
-    /// Waits for the lock. None if `stop` resolves first. Nothing is left in the queue then.
+    /// Waits for the lock. If `stop` completes first, leaves the queue and returns `None`.
     pub(crate) async fn acquire(
         cluster: &impl Ask,
         plan: &LockPlan,
@@ -325,7 +338,8 @@ impl HeldLock {
             let arrived = tokio::select! {
                 biased;
                 () = &mut stop => {
-                    // A revocation must not overtake the grant.
+                    // Wait for the in-flight grant, so that the revocation is not applied before
+                    // it.
                     if let Ok(Ok((tenure, _))) = tokio::time::timeout(PARTING_MAX, attempt).await {
                         let _ends_by_its_ttl = tenure.revoke(cluster).await;
                     }
@@ -346,7 +360,8 @@ impl HeldLock {
                 tenure.fresh().await;
                 Ok(holds)
             };
-            // A waiter does no harm, so it does not count its lease by its own clock.
+            // A waiter holds no lock yet, so it renews without enforcing the lease deadline on its
+            // local clock.
             let waited = tokio::select! {
                 biased;
                 () = &mut stop => None,
@@ -365,13 +380,13 @@ impl HeldLock {
                 _ if until.is_some_and(|until| until.left().is_zero()) => {
                     return Err(not_acquired(plan));
                 }
-                // Its lease has ended, so it queues again.
+                // The lease has expired, so join the queue again.
                 _ => pause().await,
             }
         }
     }
 
-    /// Keeps the lock, and resolves when it must count as lost. Cancelling is safe.
+    /// Renews the lease, and returns when the lock must be considered lost. Cancel safe.
     pub(crate) async fn keep(&mut self, cluster: &impl Ask) -> Failure {
         tokio::select! {
             biased;
@@ -380,7 +395,8 @@ impl HeldLock {
         }
     }
 
-    /// Lets the next one in, once `at_least` has passed since the lock was acquired.
+    /// Releases the lock. The next contender acquires it no earlier than `at_least` after this
+    /// holder did.
     pub(crate) async fn release(
         self,
         cluster: &impl Ask,
@@ -396,11 +412,11 @@ impl HeldLock {
     }
 }
 
-/// Follows the leader of an election.
+/// Watches an election for leader changes.
 #[derive(Debug)]
 pub(crate) struct Observer {
     name: Bytes,
-    /// None before the first read.
+    /// A watch on the election's keys, or `None` before the first read.
     changes: Option<Follower>,
     last: Option<Item>,
 }
@@ -410,13 +426,15 @@ impl Observer {
         Observer { name, changes: None, last: None }
     }
 
-    /// The leader if it is new, or has another value; its token is its create revision. None if
-    /// something else has changed. The first call does not wait. Cancelling is safe.
+    /// Waits for a change. Returns the leader's key if the leader or its value has changed, and
+    /// `None` otherwise. The key's create revision is the fencing token. The first call returns
+    /// without waiting. Cancel safe.
     pub(crate) async fn next(&mut self, cluster: &impl Ask) -> Result<Option<Item>, Failure> {
         self.next_or_vacancy(cluster).await.map(Option::flatten)
     }
 
-    /// The same, and `Some(None)` if there is no leader, at first or after one.
+    /// Like `next`, but returns `Some(None)` if there is no leader on the first call, or if the
+    /// leader leaves without a successor.
     pub(crate) async fn next_or_vacancy(
         &mut self,
         cluster: &impl Ask,
@@ -427,7 +445,8 @@ impl Observer {
             None => txn(cluster, first).await?,
             Some(changes) => {
                 let mut ahead = changes.clone();
-                // While the leader stays, no other key can come before it.
+                // No key can overtake the current leader, so only changes to the leader's key
+                // matter.
                 let matters = |key: &Bytes| self.last.as_ref().is_none_or(|last| last.key == key);
                 changed(cluster, &mut ahead, matters).await?;
                 insist_on(cluster, first).await?
@@ -454,7 +473,7 @@ mod tests {
     use std::sync::Mutex;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
-    /// A queue that always reads the same, and has some changes to report, one for each poll.
+    /// A fake cluster that returns a fixed queue for every read, and one change for each poll.
     struct Queue {
         keys: Vec<Item>,
         changes: Mutex<Vec<Item>>,
@@ -467,7 +486,8 @@ mod tests {
     }
 
     impl Queue {
-        /// A hundred later contenders change, and then the first.
+        /// Creates a fake that reports changes to 100 contenders at the back of the queue, then a
+        /// change to the first contender.
         fn of(keys: &[u64]) -> Queue {
             let changes = Mutex::new([1].into_iter().chain(100..200).map(contender).collect());
             let keys = keys.iter().copied().map(contender).collect();

@@ -1,4 +1,5 @@
-//! A copy of some keys that is always that of one revision, and follows the store.
+//! Maintains a local copy of a key range by watching the store. The copy always reflects a single
+//! revision.
 
 use super::watch::{Follower, Pages};
 use super::{Ask, is_passing, pause};
@@ -8,25 +9,26 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A node answers at least this often, so silence soon shows that none is reached.
+/// The default long-poll duration. A reachable node responds at least this often, so an outage is
+/// detected quickly.
 pub(crate) const POLL_WAIT: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub(crate) struct Mirror {
     range: KeyRange,
     pub(crate) items: BTreeMap<Bytes, Item>,
-    /// That of `items`; none until they are loaded.
+    /// The revision of `items`, or `None` until the first load completes.
     pub(crate) revision: Option<u64>,
-    /// How long a node may hold the next poll.
+    /// The long-poll duration for the next request.
     pub(crate) wait: Duration,
     source: Source,
 }
 
 #[derive(Debug)]
 enum Source {
-    /// With the keys of the pages so far.
+    /// Reading the range. Holds the keys received so far.
     Loading(Pages, BTreeMap<Bytes, Item>),
-    /// With the events of a revision that is larger than a page.
+    /// Watching for changes. Buffers the events of a revision that spans several responses.
     Following(Follower, Vec<Event>),
 }
 
@@ -36,7 +38,8 @@ impl Source {
     }
 }
 
-/// With copies, or one key would keep the whole answer in memory that it came in.
+/// Builds a map entry. Copies the key and value, because a slice would keep the whole response
+/// buffer alive.
 fn entry(item: Item) -> (Bytes, Item) {
     let [key, value] = [&item.key, &item.value].map(|bytes| Bytes::copy_from_slice(bytes));
     (key.clone(), Item { key, value, ..item })
@@ -53,13 +56,13 @@ impl Mirror {
         }
     }
 
-    /// Whether the keys are being read, at first or because the history was too short.
+    /// Returns whether the range is being loaded, either initially or after a compaction.
     pub(crate) fn is_loading(&self) -> bool {
         matches!(self.source, Source::Loading(..))
     }
 
-    /// Takes in the next answer of a node, however long that takes. True if the keys were loaded,
-    /// or have changed. Cancelling is safe.
+    /// Processes the next response, retrying through outages. Returns true if the first load has
+    /// completed or the keys have changed. Cancel safe.
     pub(crate) async fn next(&mut self, cluster: &impl Ask) -> Result<bool, Failure> {
         loop {
             match self.step(cluster).await {

@@ -1,17 +1,20 @@
-//! What takes several requests: watches, leases that are kept alive, locks, export and import.
+//! Recipes: operations that take several requests, such as watches, lease renewal, locks, export
+//! and import.
 //!
-//! Each is written once, against [`Ask`], and runs wherever requests can be made: in a node for
-//! `ssh node paxos …`, in the local program, in a sidecar and in the Rust client.
+//! Recipes are generic over the [`Ask`] trait. The same code therefore runs in a node (for
+//! `ssh node paxos …`), in the local `paxos` command, in the sidecar and in the Rust client.
 //!
-//! * [`watch`] follows changes, and reads keys page by page at one revision.
-//! * [`mirror`] keeps a whole copy of some keys, and [`register`] keeps one key present.
-//! * [`lease`] renews a lease, and knows by [`clock`] until when its holder may trust it.
-//! * [`lock`] waits for a lock, and says when it is lost. [`queue`] tells who holds it.
-//!   [`arrival`] is a contender's first step.
-//! * [`history`] lists past changes, [`undo`] reverses them, and [`deletion`] says that it can.
-//! * [`prune`] revokes leases without keys, or those of a tenant.
-//! * [`transfer`] has the lines of `export` and `import`, and [`from_etcd`] copies an etcd.
-//! * [`command`] runs them for a command, with its standard input and output.
+//! * [`watch`] streams changes, and reads keys page by page at one revision.
+//! * [`mirror`] maintains a local copy of a key range.
+//! * [`register`] keeps a key present, and recreates it if it is deleted.
+//! * [`lease`] renews a lease, and uses [`clock`] to determine how long the holder can rely on it.
+//! * [`lock`] acquires a lock and detects its loss. [`arrival`] creates the lock's lease, and
+//!   [`queue`] lists the holders and waiters.
+//! * [`history`] lists past changes, and [`undo`] reverts them. [`deletion`] deletes a range and
+//!   shows how to undo the deletion.
+//! * [`prune`] revokes leases that have no keys or that belong to a given user.
+//! * [`transfer`] implements `export` and `import`, and [`from_etcd`] imports from etcd.
+//! * [`command`] connects a recipe to a command's standard input and output.
 
 mod arrival;
 pub(crate) mod clock;
@@ -34,10 +37,11 @@ use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::mismatch;
 use std::time::{Duration, Instant};
 
-/// The pause before a request is made again is at most this, and at least half of it.
+/// The maximum delay before a retry. Each delay is chosen randomly between 50% and 100% of this
+/// value.
 const RETRY_PAUSE_MAX: Duration = Duration::from_millis(200);
 
-/// A way to the cluster.
+/// A client through which a recipe sends requests to the cluster.
 pub(crate) trait Ask: Sync {
     /// Makes one request. A write is applied at most once.
     fn ask(
@@ -46,29 +50,29 @@ pub(crate) trait Ask: Sync {
         timeout: Duration,
     ) -> impl Future<Output = Result<Response, Failure>> + Send;
 
-    /// The time for an ordinary request.
+    /// Returns the default request timeout.
     fn timeout(&self) -> Duration;
 
-    /// Whether it reaches only one node. Then a recipe gives up when that has not served it for
-    /// [`Ask::timeout`], so that its client can go to another.
+    /// Returns whether this client is tied to a single node. If so, recipes stop retrying after
+    /// [`Ask::timeout`], so that the user can fail over to another node.
     fn is_one_node(&self) -> bool {
         false
     }
 
-    /// A watch or a waiter for a lock got no answer, and goes on trying.
+    /// Called when a request has failed and the recipe is about to retry.
     fn tries_again(&self, _failure: &Failure) {}
 
-    /// Says something to a person, beside the output.
+    /// Shows a message to the user, separately from the command's output.
     fn tell(&self, _text: &str) -> impl Future<Output = ()> + Send {
         std::future::ready(())
     }
 
-    /// Tells a person of something that keeps a recipe waiting, or makes its output doubtful.
+    /// Warns the user about a problem that delays the recipe or may affect its result.
     fn warn(&self, text: &str) -> impl Future<Output = ()> + Send {
         async move { self.tell(&format!("warning: {text}")).await }
     }
 
-    /// Resolves once the client for which a lease is renewed has shown that it is still there.
+    /// Waits until the remote client on whose behalf a lease is renewed has proved to be alive.
     fn holder_answers(&self) -> impl Future<Output = ()> + Send {
         std::future::ready(())
     }
@@ -81,7 +85,7 @@ pub(crate) async fn txn(cluster: &impl Ask, txn: Txn) -> Result<TxnResult, Failu
     }
 }
 
-/// Whether the same request may succeed later.
+/// Returns whether the failure is transient, so that a retry may succeed.
 fn is_passing(failure: &Failure) -> bool {
     matches!(
         failure.code,
@@ -89,8 +93,11 @@ fn is_passing(failure: &Failure) -> bool {
     )
 }
 
-/// Makes a request that does no harm twice, until it has an answer. There is no limit for a
-/// cluster that is down: a watch and a waiter last until their client ends them.
+/// Sends an idempotent request, and retries after transient failures. `each` is the timeout per
+/// attempt.
+///
+/// Unless the client is tied to a single node, the retries are unlimited, because watches and lock
+/// waits run until they are cancelled.
 pub(crate) async fn insist(
     cluster: &impl Ask,
     request: Request,

@@ -1,5 +1,5 @@
-//! Revokes leases without keys, such as those that `put --ttl` leaves behind below cluster
-//! version 5, or the leases of one tenant.
+//! Revokes leases in bulk: either leases that have no keys, or the leases of one user. Leases
+//! without keys accumulate, for example, when `put --ttl` is used below cluster version 5.
 
 use super::Ask;
 use crate::wire::client_request::{LeaseFilter, LeaseId, Request, Response};
@@ -10,10 +10,10 @@ use crate::wire::show::escape::visible;
 use crate::wire::show::fields::Fields;
 use futures::{StreamExt, TryStreamExt};
 
-/// Revocations under way at once.
+/// The maximum number of concurrent revocations.
 const AT_ONCE: usize = 128;
 
-/// Counts the leases that pass the filter, and revokes them if that is confirmed.
+/// Counts the leases that match `filter`, and revokes them if `is_confirmed` is set.
 pub(super) async fn prune(
     cluster: &impl Ask,
     filter: &LeaseFilter,
@@ -22,7 +22,7 @@ pub(super) async fn prune(
     let (mut count, mut after) = (0, None);
     loop {
         let request = match *filter {
-            // Older programs know this one.
+            // Use `FindEmptyLeases` where possible, because older nodes support it too.
             LeaseFilter { user: None, ttl_seconds: Some(ttl_seconds), with_keys: false } => {
                 Request::FindEmptyLeases { ttl_seconds, after }
             }
@@ -61,7 +61,7 @@ pub(super) async fn prune(
 
 async fn revoke(cluster: &impl Ask, id: LeaseId) -> Result<(), Failure> {
     match cluster.ask(Request::RevokeLease(id), cluster.timeout()).await {
-        // It has run out meanwhile.
+        // The lease has already expired.
         Err(failure) if failure.code == Code::NoLease => Ok(()),
         revoked => revoked.map(drop),
     }

@@ -1,4 +1,6 @@
-//! Who holds a lock, and who waits for it.
+//! Lists the holders and waiters of a lock, together called its *contenders*.
+//!
+//! The queue of the lock `NAME` consists of all keys under `NAME/`, ordered by create revision.
 
 use super::{Ask, txn};
 use crate::wire::client_request::{
@@ -15,13 +17,15 @@ use crate::wire::words::recipe::LockPlan;
 use bytes::Bytes;
 use std::time::Duration;
 
-/// The first contenders that are shown. Each takes a request for its lease.
+/// The maximum number of contenders shown. Each contender needs an extra request to look up its
+/// lease.
 const SHOWN_MAX: u64 = 100;
 
-/// How long a refusal waits for the name of the holder.
+/// The timeout for looking up the holder to include in a "not acquired" error.
 const NAMING_MAX: Duration = Duration::from_secs(2);
 
-/// Why a key under `NAME/` blocks that lock although it is no contender; none for a contender.
+/// Returns a warning if `item` is an unrelated key that blocks the lock because it is under
+/// `NAME/`. Returns `None` for a real contender.
 pub(super) fn intrusion(name: &[u8], item: &Item) -> Option<String> {
     let what = match lock_of(&item.key).filter(|_| item.lease.is_some()) {
         Some((lock, _)) if lock == name => return None,
@@ -40,13 +44,13 @@ struct Entry {
     holder: Option<LeaseHolder>,
 }
 
-/// The beginning of the queue of a lock.
+/// The first `SHOWN_MAX` entries of a lock's queue.
 pub(crate) struct Queue {
     name: Bytes,
     entries: Vec<Entry>,
-    /// So many of the first hold the lock.
+    /// The number of entries at the front that hold the lock.
     holders: usize,
-    /// All keys, also those behind the entries.
+    /// The total length of the queue, including keys not listed in `entries`.
     count: u64,
 }
 
@@ -109,7 +113,7 @@ impl Entry {
         match cluster.ask(Request::ShowLease { id, keys: false }, cluster.timeout()).await {
             Ok(Response::Lease(lease)) => self.holder = lease.holder,
             Ok(_) => return Err(mismatch()),
-            // It has ended since the queue was read.
+            // The lease has expired since the queue was read.
             Err(failure) if failure.code == Code::NoLease => {}
             Err(failure) => return Err(failure),
         }
@@ -128,7 +132,8 @@ impl Entry {
             .and(holder_fields(self.holder.as_ref()))
     }
 
-    /// Place, token, lease, holder and value, with tabs between them.
+    /// Formats a tab-separated row: "holder" or "waiter", fencing token, lease ID, lease owner and
+    /// value.
     fn row(&self, place: &str, name: &[u8]) -> String {
         let Item { value, create_revision, lease, .. } = &self.item;
         let lease = lease.map_or("-".to_owned(), |id| id.to_string());
@@ -138,8 +143,8 @@ impl Entry {
     }
 }
 
-/// Adds to `not_acquired` who holds the lock, if the cluster tells that soon, and to `no_space`
-/// that the lock was never held.
+/// Adds details to a failure to acquire a lock. A `not_acquired` error gets the current holder, if
+/// the lookup is quick enough. A `no_space` error gets a statement that the lock was not taken.
 pub(super) async fn explained(
     cluster: &impl Ask,
     plan: &LockPlan,

@@ -1,7 +1,8 @@
-//! Keeps a key present under a lease of its own.
+//! Keeps a key present, attached to a dedicated lease.
 //!
-//! What must never happen: it deletes a key, or overwrites one after its first put. Either might be
-//! that of a successor.
+//! The first put overwrites any existing value. After that, the key is only recreated if it is
+//! missing. The key is never deleted directly or overwritten again, because it may by then belong
+//! to a newer instance of the service.
 
 use super::lease::Tenure;
 use super::lock::changed;
@@ -14,7 +15,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The pause after a refusal that an operator has to end, such as that of a full store.
+/// The retry delay after an error that an operator must fix, such as a full store.
 const REFUSED_PAUSE: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
@@ -25,9 +26,10 @@ pub(crate) struct Registrar {
     note: String,
     tenure: Option<Arc<Tenure>>,
     has_put: bool,
-    /// The revision of the value to take over, until a put has been answered.
+    /// The revision of the value that the first put overwrites. It is kept until a put succeeds, so
+    /// that a retry can overwrite only that value.
     replaces: Option<u64>,
-    /// The refusal that was reported since the last put.
+    /// The last error reported since a successful put, used to avoid repeating the warning.
     reported: Option<Code>,
 }
 
@@ -45,7 +47,8 @@ impl Registrar {
         }
     }
 
-    /// Fails if the cluster answers that the key can never be put. It writes nothing.
+    /// Checks, without writing, that the put would be allowed. Ignores transient errors and a full
+    /// store.
     pub(crate) async fn try_rights(&self, cluster: &impl Ask) -> Result<(), Failure> {
         let untaken = Txn { otherwise: vec![Op::put(&self.key, &self.value)], ..Txn::default() };
         match txn(cluster, untaken).await {
@@ -62,7 +65,7 @@ impl Registrar {
         Ok(Arc::clone(self.tenure.insert(granted.into())))
     }
 
-    /// Answers a revision at which the key exists.
+    /// Ensures that the key exists, and returns a revision at which it does.
     pub(crate) async fn put(&mut self, cluster: &impl Ask) -> Result<u64, Failure> {
         let lease = Attach::Lease(self.lease(cluster).await?.id);
         let mut put = Txn::of(vec![Op::put_with(&self.key, &self.value, lease)]);
@@ -91,7 +94,7 @@ impl Registrar {
         }
     }
 
-    /// Keeps the key through all failures. Cancelling is safe.
+    /// Keeps the key present, retrying after every failure. Cancel safe.
     pub(crate) async fn keep(&mut self, cluster: &impl Ask) -> Infallible {
         loop {
             let failure = match self.lease(cluster).await {
@@ -116,8 +119,8 @@ impl Registrar {
         }
     }
 
-    /// Ends the lease, and so the key if that is still its own. After a failure both end by the
-    /// TTL.
+    /// Revokes the lease, which deletes the key if it is still attached to that lease. If the
+    /// request fails, the lease expires after its TTL.
     pub(crate) async fn withdraw(&mut self, cluster: &impl Ask) -> Result<(), Failure> {
         if let Some(tenure) = &self.tenure {
             tenure.revoke(cluster).await?;

@@ -1,4 +1,5 @@
-//! The lines of `export`, and how `import` checks and writes them.
+//! Produces the output of `export`, which is one JSON object per line, and validates and applies
+//! such data for `import`.
 
 use super::{Ask, txn};
 use crate::wire::client_request::{
@@ -15,31 +16,31 @@ use crate::wire::words::txn::{as_text, at};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// A transaction of an import takes no more keys from this size on; with one of the largest it
-/// stands alone.
+/// The size limit of one import transaction. An item that exceeds the limit is written in a
+/// transaction of its own.
 const BATCH_BYTES: usize = 512 << 10;
 
-/// One line for each key.
+/// Formats each key as one line of JSON.
 pub(crate) fn export_lines<'a>(items: impl IntoIterator<Item = &'a Item>) -> Vec<u8> {
     let mut out = Vec::new();
     items.into_iter().for_each(|item| item_fields(item, true).write_line(&mut out));
     out
 }
 
-/// The keys of an export.
+/// The parsed contents of an export.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Import {
     keys: BTreeMap<Bytes, Bytes>,
-    /// Keys that are left out because they had a lease.
+    /// The number of keys skipped because they had a lease.
     skipped: u64,
 }
 
 impl Import {
-    /// Reads all lines. Revisions and versions in them are ignored.
+    /// Parses an export. The revisions and versions in it are ignored.
     pub(crate) fn parse(input: &[u8], with_leased: bool) -> Result<Import, Failure> {
         let mut import = Import::default();
         for (number, line) in (1u64..).zip(as_text(input).split(|byte| *byte == b'\n')) {
-            // Files that were put together have a byte-order mark in their middle, too.
+            // Concatenated files can have a byte-order mark at the start of any line.
             let line = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line).trim_ascii();
             if !line.is_empty() {
                 let place = |failure| at(&format!("nothing was written: line {number}"), failure);
@@ -88,7 +89,7 @@ impl Import {
         })
     }
 
-    /// Tries the rights to all keys, and then writes them.
+    /// Checks the write permission for all keys, then writes them.
     pub(crate) async fn write(&self, cluster: &impl Ask) -> Result<Answer, Failure> {
         let put = |key: &Bytes, value| Op::Put {
             key: key.clone(),
@@ -97,7 +98,8 @@ impl Import {
             previous: false,
         };
         for batch in self.batches() {
-            // Rights are checked in both branches, and no version is below zero.
+            // This transaction only checks permissions. Its condition (version < 0) is never true,
+            // but permissions are checked for both branches.
             let keys = KeyRange::Key(batch[0].0.clone());
             let never = Compare { keys, relation: Relation::Less, target: Target::Version(0) };
             let puts = batch.iter().map(|(key, _)| put(key, Bytes::new())).collect();
@@ -125,7 +127,7 @@ impl Import {
             format!("{} ({written} of {} keys written)", failure.message, self.keys.len());
         let hint = "run the same import again; it does no harm twice".to_owned();
         match failure.code {
-            // These codes promise that nothing was changed.
+            // These codes guarantee that nothing was changed, which is no longer true.
             Code::NoQuorum | Code::Busy if written > 0 => {
                 Failure::new(Code::UnknownOutcome, message, hint)
             }

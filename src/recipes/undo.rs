@@ -1,4 +1,5 @@
-//! Runs an undo: reads its whole plan, tries its rights, and writes it part by part.
+//! Implements `undo`, which reverts past changes. It builds a complete plan from the change
+//! history, checks permissions, and applies the plan in *parts* of one transaction each.
 
 use super::command::Console;
 use super::history::page;
@@ -16,10 +17,10 @@ use crate::wire::words::join;
 use crate::wire::words::recipe::UndoPlan;
 use bytes::Bytes;
 
-/// Keys that a message names.
+/// The maximum number of keys listed in an error message.
 const NAMED_MAX: usize = 10;
 
-/// Keys by what became of them, or would.
+/// The number of keys with each outcome. In a preview, these are the expected outcomes.
 #[derive(Default)]
 struct Tally {
     restored: u64,
@@ -27,7 +28,7 @@ struct Tally {
     done: u64,
     leased: u64,
     changed: u64,
-    /// Transactions, and the revision of the last one.
+    /// The number of transactions. `revision` is the revision of the last transaction.
     parts: u64,
     revision: Option<u64>,
 }
@@ -81,7 +82,8 @@ pub(super) async fn run(
         try_rights(cluster, part).await?;
     }
     if let Some(path) = &plan.save {
-        // The same keys in a repetition, and none that the undo leaves alone.
+        // Include the keys that are already restored, so that a repeated undo saves an identical
+        // file. Exclude the keys that the undo skips.
         let is_kept = |step: &&Step| matches!(step.verdict, Verdict::Restore | Verdict::Done);
         let wanted = undo.steps().values().filter(is_kept).filter_map(|step| step.wanted.clone());
         console.save(path, export_lines(&wanted.collect::<Vec<_>>())).await?;
@@ -123,7 +125,7 @@ async fn read<C: Console>(
     }
 }
 
-/// Why there is no plan, with advice for an undo.
+/// Adds undo-specific advice to an error from reading the history.
 fn unread(failure: Failure, plan: &UndoPlan) -> Failure {
     match (failure.code, failure.revision) {
         (Code::Compacted, Some(first)) => {
@@ -145,7 +147,8 @@ fn unread(failure: Failure, plan: &UndoPlan) -> Failure {
     }
 }
 
-/// Rights are checked in both branches, and no version is below zero.
+/// Checks the write permission for a part without writing. The condition (version < 0) is never
+/// true, but permissions are checked for both branches of a transaction.
 async fn try_rights(cluster: &impl Ask, part: &Part) -> Result<(), Failure> {
     let keys = KeyRange::Key(part.0[0].0.clone());
     let never = Compare { keys, relation: Relation::Less, target: Target::Version(0) };
@@ -153,7 +156,8 @@ async fn try_rights(cluster: &impl Ask, part: &Part) -> Result<(), Failure> {
     txn(cluster, Txn { compares: vec![never], ..Txn::of(writes) }).await.map(drop)
 }
 
-/// Each attempt that does not succeed takes a key out, so this ends.
+/// Writes one part. With `skips_changed`, retries without the keys that were modified concurrently.
+/// The loop terminates because each retry has fewer keys.
 async fn write(
     cluster: &impl Ask,
     mut part: Part,
@@ -205,7 +209,7 @@ fn keys(count: u64) -> String {
     format!("{count} {}", if count == 1 { "key" } else { "keys" })
 }
 
-/// What is written, in the words for a preview or for a result.
+/// Summarizes the changes, as "would restore …" for a preview or "restored …" for a result.
 fn summary(plan: &UndoPlan, undo: &Undo, tally: &Tally) -> String {
     let (restore, delete) =
         if plan.is_confirmed { ("restored", "deleted") } else { ("would restore", "would delete") };

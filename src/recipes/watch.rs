@@ -1,7 +1,7 @@
-//! Follows changes, and reads keys page by page at one revision.
+//! Watches keys for changes, and reads keys page by page at one revision.
 //!
-//! A watch is only a position in the history, which means the same on every node. So it goes on
-//! wherever its next poll is answered.
+//! A watch is a series of long polls. Its only state is a position in the change history, which is
+//! the same on every node, so the watch can continue on any node.
 
 use super::{Ask, insist, is_passing, pause, txn};
 use crate::wire::client_request::{
@@ -14,16 +14,19 @@ use crate::wire::words::recipe::WatchPlan;
 use bytes::Bytes;
 use std::time::Duration;
 
-/// How long a poll waits for an event. A node that hangs is left after about this time.
+/// How long a poll waits for an event. The client fails over from a hung node after about this
+/// time.
 const POLL_WAIT: Duration = Duration::from_secs(10);
 
-/// A client gives each node a third of a request's time.
+/// A poll's timeout, as a multiple of its wait time. The client gives each node only a third of a
+/// request's timeout.
 const POLL_TIMEOUT_IN_WAITS: u32 = 3;
 
-/// Keys in a page: a node reads that many without another thread.
+/// The number of keys per page. A node can read this many without offloading the work to another
+/// thread.
 const PAGE_KEYS: u64 = 1024;
 
-/// A position in the changes of some keys.
+/// A cursor over the changes to a key range.
 #[derive(Debug, Clone)]
 pub(crate) struct Follower(Poll);
 
@@ -33,22 +36,22 @@ impl Follower {
         Follower(Poll { watcher, keys, from, previous, wait_millis: 0 })
     }
 
-    /// Other keys under the same name, so that a node keeps one cursor for both.
+    /// Switches to another key range. The watcher ID stays the same, so the node reuses its cursor.
     pub(crate) fn turn_to(&mut self, keys: KeyRange, from: u64) {
         (self.0.keys, self.0.from) = (keys, Position::at(from));
     }
 
-    /// Leaves out what happened before this revision.
+    /// Skips all events before `revision`.
     pub(crate) fn skip_to(&mut self, revision: u64) {
         self.0.from = Position::at(revision);
     }
 
-    /// All events up to this revision were given.
+    /// Returns the revision up to which all events have been delivered.
     pub(crate) fn reached(&self) -> u64 {
         self.0.from.revision.saturating_sub(1)
     }
 
-    /// The next events; none if `wait` passes without one. Cancelling is safe.
+    /// Returns the next events, or an empty list if none occur within `wait`. Cancel safe.
     pub(crate) async fn next(
         &mut self,
         cluster: &impl Ask,
@@ -64,24 +67,24 @@ impl Follower {
     }
 }
 
-/// The keys of a range at one revision.
+/// A paginated read of a key range at a fixed revision.
 #[derive(Debug)]
 pub(crate) struct Pages {
-    /// None after the last page.
+    /// The request for the next page, or `None` after the last page.
     read: Option<RangeRead>,
-    /// That of the first page.
+    /// The revision at which all pages are read. It is known once the first page has arrived.
     pub(crate) revision: u64,
 }
 
 impl Pages {
-    /// Without a revision, at the newest.
+    /// Starts a read at `revision`, or at the latest revision if `revision` is `None`.
     pub(crate) fn new(keys: KeyRange, revision: Option<u64>) -> Pages {
         let mut read = RangeRead::new(keys);
         (read.revision, read.limit) = (revision, Some(PAGE_KEYS));
         Pages { read: Some(read), revision: revision.unwrap_or_default() }
     }
 
-    /// The next keys; none after the last. Cancelling is safe.
+    /// Returns the next page, or `None` after the last page. Cancel safe.
     pub(crate) async fn next(&mut self, cluster: &impl Ask) -> Result<Option<Vec<Item>>, Failure> {
         let Some(read) = &mut self.read else { return Ok(None) };
         let result = txn(cluster, Txn::of(vec![Op::Get(read.clone())])).await?;
@@ -95,25 +98,27 @@ impl Pages {
     }
 }
 
-/// What a watch got at once.
+/// The events from one response.
 #[derive(Debug)]
 pub(crate) struct Batch {
     pub(crate) events: Vec<Event>,
-    /// With them, all events up to this revision are given; none amid the first keys.
+    /// The revision up to which all events have been delivered, including this batch. `None` until
+    /// the initial listing of keys is complete.
     pub(crate) reached: Option<u64>,
 }
 
-/// A watch as a client asked for it.
+/// A client's watch: an optional initial listing of the keys, followed by their changes.
 #[derive(Debug)]
 pub(crate) struct Watching {
     initial: Option<Pages>,
     follower: Follower,
-    /// The first poll does not wait, so that a refusal comes at once.
+    /// The wait time of the next poll. It is zero for the first poll, so that errors are reported
+    /// immediately.
     wait: Duration,
 }
 
 impl Watching {
-    /// Fixes the revision at which it begins.
+    /// Opens a watch and determines its start revision.
     pub(crate) async fn open(cluster: &impl Ask, plan: &WatchPlan) -> Result<Watching, Failure> {
         let mut follower = Follower::new(plan.keys.clone(), 0, plan.previous);
         ClientRequest::from(Request::Watch(follower.0.clone())).check()?;
@@ -137,7 +142,7 @@ impl Watching {
         Ok(Watching { initial, follower, wait: Duration::ZERO })
     }
 
-    /// The next events, or only how far it has come. Cancelling is safe.
+    /// Returns the next events. A batch without events only reports progress. Cancel safe.
     pub(crate) async fn next(&mut self, cluster: &impl Ask) -> Result<Batch, Failure> {
         while let Some(pages) = &mut self.initial {
             let items = match pages.next(cluster).await {

@@ -1,8 +1,9 @@
-//! `--add`: the import of a further prefix into a store that is in use.
+//! `import --from-etcd --add`: imports an additional prefix from etcd into a store that is already
+//! in use.
 //!
-//! The revision is raised above etcd's first, so that no fencing token falls. The keys are then
-//! written by ordinary transactions. What must never happen: a key or a lease of another client is
-//! replaced or deleted, also while a failed import is cleaned up.
+//! The store's revision is first raised above etcd's revision, so that fencing tokens never
+//! decrease. The keys are then written with ordinary transactions. The import never overwrites or
+//! deletes another client's keys or leases, even when it cleans up after a failure.
 
 use super::parts::{Compared, Part, Parts, compare};
 use super::source::Source;
@@ -18,13 +19,14 @@ use crate::wire::rpc::mismatch;
 use futures::future::try_join_all;
 use std::collections::BTreeSet;
 
-/// Questions about leases at a time: few enough for one user's share of a node.
+/// The maximum number of concurrent lease requests, chosen to stay within a node's per-user limit.
 const AT_ONCE: usize = 32;
 
-/// Keys that one transaction cleans up. Each takes a nested one, which counts too.
+/// The maximum number of keys deleted per transaction. Each key uses two operations: a nested
+/// transaction and the delete.
 const DELETES_MAX: usize = TXN_OPERATIONS_MAX / 2;
 
-/// Makes a request for each of these leases, and returns those that exist.
+/// Sends `request` for each lease in `ids`, and returns the leases that exist.
 async fn living(
     cluster: &impl Ask,
     ids: impl IntoIterator<Item = &LeaseId>,
@@ -43,7 +45,7 @@ async fn living(
     Ok(found)
 }
 
-/// Refuses ids that the cluster has given to leases of its own.
+/// Fails if any of etcd's lease IDs is already in use in the cluster.
 pub(super) async fn check_leases(
     cluster: &impl Ask,
     ids: &BTreeSet<LeaseId>,
@@ -68,9 +70,9 @@ pub(super) async fn check_leases(
 struct Addition<'a, A> {
     cluster: &'a A,
     keys: KeyRange,
-    /// etcd's.
+    /// The etcd revision that is being imported.
     revision: u64,
-    /// The leases and the revisions that this import has made.
+    /// The leases and revisions created by this import, which are tracked for cleanup.
     leases: BTreeSet<LeaseId>,
     revisions: BTreeSet<u64>,
 }
@@ -124,7 +126,8 @@ impl<A: Ask> Addition<'_, A> {
             }
             self.write(part).await?;
         }
-        // The key with the lowest create revision holds a lock, so each gets one of its own.
+        // A lock's queue is ordered by create revision. Write each lock key in its own transaction
+        // to preserve that order.
         contenders.sort_by_key(|part| part.items[0].create_revision);
         for part in contenders {
             self.write(part).await?;
@@ -136,15 +139,16 @@ impl<A: Ask> Addition<'_, A> {
         Ok((compared, self.revisions.last().copied().unwrap_or(raised)))
     }
 
-    /// Deletes the keys that are as it wrote them, and its leases that have no keys then. Returns
-    /// the number of keys that are left under the prefix.
+    /// Deletes the imported keys that have not been modified since, then revokes the imported
+    /// leases that have no keys left. Returns the number of keys that remain under the prefix.
     async fn clean_up(&self) -> Result<u64, Failure> {
         let mut pages = Pages::new(self.keys.clone(), None);
         let delete = |item: &Item| {
             let compares = vec![Compare::revision(&item.key, item.revision)];
             Op::Txn(Txn { compares, ..Txn::of(vec![Op::delete(&item.key)]) })
         };
-        // All pages first: the deletions may compact the revision at which they are read.
+        // Read all pages before deleting, because the deletions may cause the revision being read
+        // to be compacted.
         let mut deletes = Vec::new();
         while let Some(items) = pages.next(self.cluster).await? {
             let own = items.iter().filter(|item| self.revisions.contains(&item.revision));
@@ -164,7 +168,8 @@ impl<A: Ask> Addition<'_, A> {
     }
 }
 
-/// Copies and compares the keys at etcd's `revision`. Also returns the store's revision.
+/// Copies the keys as of etcd's `revision` and verifies the copy. Returns the comparison result and
+/// the store's new revision.
 pub(super) async fn copy(
     cluster: &impl Ask,
     source: &mut Source<'_>,

@@ -1,4 +1,5 @@
-//! The import into an empty store: keys keep their revisions, and the history begins after them.
+//! Imports etcd's data into an empty store. Keys keep their etcd revisions, and the store's change
+//! history starts after the import.
 
 use super::parts::{Compared, Part, Parts, compare};
 use super::source::Source;
@@ -7,12 +8,12 @@ use crate::recipes::Ask;
 use crate::wire::client_request::{Imported, Item, KeyRange, Request};
 use crate::wire::error::{Code, Failure};
 
-/// Leases without keys in one part.
+/// The batch size for importing leases that have no keys.
 const PART_LEASES: usize = 1024;
 
 struct Copy<'a, A> {
     cluster: &'a A,
-    /// etcd's.
+    /// The etcd revision that is being imported.
     revision: u64,
     has_written: bool,
 }
@@ -34,7 +35,8 @@ impl<A: Ask> Copy<'_, A> {
 
     async fn run(&mut self, source: &mut Source<'_>) -> Result<(Compared, u64), Failure> {
         let (mut parts, mut last) = (Parts::new(source, self.revision, usize::MAX), None);
-        // Each part makes a revision, so the last one also takes the leases without keys.
+        // Each batch uses up a revision, so hold back the last batch of keys and add the leases
+        // without keys to it.
         while let Some(next) = parts.next(source).await? {
             if let Some(part) = last.replace(next) {
                 self.write(part).await?;
@@ -57,7 +59,8 @@ impl<A: Ask> Copy<'_, A> {
     }
 }
 
-/// Copies and compares the keys at etcd's `revision`. Also returns the store's revision.
+/// Copies the keys as of etcd's `revision` and verifies the copy. Returns the comparison result and
+/// the store's new revision.
 pub(super) async fn copy(
     cluster: &impl Ask,
     source: &mut Source<'_>,

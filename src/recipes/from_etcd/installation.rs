@@ -1,7 +1,8 @@
-//! What a dry run can see of an installation of etcd.
+//! Detects the configuration of an etcd cluster during a dry run of `import --from-etcd`.
 //!
-//! Flags are those on the command line of the member that answers. etcd shows neither its
-//! environment nor its file, so who gets in is tried out.
+//! The command-line flags of the contacted member are read from `/debug/vars`. etcd does not expose
+//! its environment or configuration file, so the authentication settings are detected with test
+//! requests.
 
 use super::reach;
 use super::source::{Source, files};
@@ -17,7 +18,7 @@ use serde_json::Value;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// etcd answers these questions from memory.
+/// The timeout for each probe. etcd serves these requests from memory.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
 pub(super) struct Installation {
@@ -25,14 +26,16 @@ pub(super) struct Installation {
     pub(super) users: Users,
     pub(super) checks_users: bool,
     pub(super) needs_certificates: bool,
-    /// Whether neither a try nor the flags show what a TLS port asks for.
+    /// True if neither the probes nor the flags reveal whether a TLS port requires client
+    /// certificates.
     pub(super) is_tls_unknown: bool,
-    /// Whether the name in a certificate logs its user in.
+    /// Whether etcd authenticates users by the common name in their client certificate.
     pub(super) trusts_names: bool,
-    /// The import that sidecars are to wait for.
+    /// The value of the sidecars' `await_import` setting: the imported prefix with `--add`, and
+    /// otherwise `true`.
     pub(super) awaited: Value,
     command_line: Vec<String>,
-    /// None if etcd does not tell.
+    /// Whether etcd stores API v2 keys, or `None` if this could not be determined.
     pub(super) has_v2_keys: Option<bool>,
     pub(super) has_alarm: bool,
 }
@@ -49,13 +52,14 @@ async fn checks_users(source: &Source<'_>) -> bool {
     {
         return enabled;
     }
-    // etcd 3.4 lacks that method, and later ones keep it for root.
+    // etcd 3.4 has no `AuthStatus`, and later versions restrict it to root. Fall back to a login
+    // attempt with empty credentials.
     let empty_login = AuthenticateRequest::default();
     source.ask::<Done>(Method::Authenticate.grpc_path(), &empty_login).await.err()
         != Some(Status::NO_AUTHENTICATION)
 }
 
-/// Whether etcd takes this client for a user without its password.
+/// Returns whether etcd recognizes this client as a user without an auth token.
 async fn trusts_name(source: &Source<'_>) -> bool {
     let mut client = source.client().await;
     client.token = None;
@@ -99,7 +103,8 @@ impl Installation {
         found
     }
 
-    /// What follows the last flag of this name.
+    /// Returns the value of one of etcd's command-line flags. If the flag is repeated, the last
+    /// value wins.
     pub(super) fn flag(&self, name: &str) -> Option<&str> {
         self.command_line.iter().enumerate().rev().find_map(|(at, word)| {
             match word.strip_prefix('-')?.trim_start_matches('-').strip_prefix(name)? {

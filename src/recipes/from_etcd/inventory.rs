@@ -1,6 +1,6 @@
-//! The group of an inventory that puts a sidecar in the place of each member of an etcd.
+//! Generates an inventory group that replaces each etcd member with a sidecar serving etcd's API.
 //!
-//! What must never happen: it lets in a client that etcd refuses.
+//! The generated configuration must never admit a client that etcd would refuse.
 
 use super::installation::Installation;
 use crate::etcd::members::member_url;
@@ -10,17 +10,18 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 
-/// A sidecar does not run as root.
+/// The lowest port that a sidecar can bind, because it does not run as root.
 const PORT_MIN: u16 = 1024;
 
-/// The longest name of a sidecar's host.
+/// The maximum length of a sidecar's host name in the inventory.
 const NAME_BYTES_MAX: usize = 56;
 
-/// A URL for clients.
+/// A client URL of an etcd member.
 pub(super) struct Url {
     text: String,
     host: String,
-    /// Of all addresses, if the host is a name.
+    /// The address to listen on. If the URL has a host name other than `localhost`, this is the
+    /// wildcard address.
     port: Listen,
 }
 
@@ -38,14 +39,15 @@ impl Url {
     }
 }
 
-/// Those for other hosts first.
+/// Returns the member's client URLs, with loopback URLs last.
 fn urls(member: &Member) -> Vec<Url> {
     let mut urls: Vec<_> = member.client_urls.iter().filter_map(|url| Url::parse(url)).collect();
     urls.sort_by_key(|url| !url.port.is_wide());
     urls
 }
 
-/// Members on other hosts are taken to have the same loopback ports as the one that answers.
+/// Returns the addresses that a member listens on. Only the contacted member's flags are known, so
+/// members on other hosts are assumed to use the same loopback ports.
 fn ports(etcd: &Installation, member: &Member) -> Vec<Listen> {
     let flag = etcd.flag("listen-client-urls").unwrap_or_default();
     let known: Vec<_> = flag.split(',').filter_map(|url| Some(Url::parse(url)?.port)).collect();

@@ -1,11 +1,15 @@
-//! `import --from-etcd`: copies the keys of an etcd with their revisions and leases.
+//! `import --from-etcd`: copies the keys of an etcd cluster, with their revisions and leases.
 //!
-//! It reads etcd three times, page by page: to check the keys before anything is written, to copy
-//! them, and to compare them. Only keys with a lease may differ in the end, for leases run out.
+//! The import makes three paginated passes over etcd. The first validates the keys before anything
+//! is written, the second copies them, and the third verifies the copy. Only keys with a lease may
+//! differ in the last pass, because leases can expire during the import.
 //!
-//! [`source`] reads etcd, and [`parts`] cuts and compares its keys. [`first`] writes them to an
-//! empty store, and [`add`] to one that is in use. [`users`] tells what becomes of etcd's users.
-//! A dry run also checks the [`installation`] for [`obstacles`], and prints an [`inventory`].
+//! * [`source`] reads from etcd, and [`parts`] splits the keys into batches and verifies the copy.
+//! * [`first`] writes the keys to an empty store, and [`add`] writes them to a store that is in
+//!   use.
+//! * [`users`] converts etcd's users to sidecar users.
+//! * A dry run also inspects the [`installation`], reports [`obstacles`] to the migration, and
+//!   prints an [`inventory`].
 
 mod add;
 mod first;
@@ -38,7 +42,7 @@ const AFTER_ADDING: &str =
 const NOT_RECORDED: &str = "below cluster version 5, sidecars with --etcd-await-import never learn \
                             of an import; start them afterwards, without that flag";
 
-/// What etcd has at one revision.
+/// A summary of etcd's data at one revision.
 #[derive(Default)]
 struct Survey {
     revision: u64,
@@ -46,11 +50,11 @@ struct Survey {
     leases: BTreeSet<LeaseId>,
 }
 
-/// Refuses keys beyond a limit.
+/// Measures etcd's data. Fails if a key or value exceeds the store's limits.
 async fn survey(source: &Source<'_>) -> Result<Survey, Failure> {
     let (mut reader, mut survey) = (source.reader(0), Survey::default());
     if source.plan.prefix.is_empty() {
-        // Listing them takes a right of its own.
+        // Listing leases needs a separate permission, so try it before writing anything.
         source.other_leases().await?;
     }
     while let Some(item) = source.next(&mut reader).await? {
@@ -65,7 +69,7 @@ async fn survey(source: &Source<'_>) -> Result<Survey, Failure> {
     Ok(Survey { revision: reader.revision.cast_unsigned(), ..survey })
 }
 
-/// Returns the store's revision.
+/// Sends a write request and returns the store's new revision.
 async fn write(cluster: &impl Ask, request: Request) -> Result<u64, Failure> {
     match cluster.ask(request, cluster.timeout()).await? {
         Response::Written { revision } => Ok(revision),
@@ -99,7 +103,8 @@ async fn check_empty(cluster: &impl Ask, plan: &EtcdSource) -> Result<(), Failur
     }
 }
 
-/// Checks the right to import, and the room. Returns the cluster's version, if it records imports.
+/// Checks that the user may import and that the store has enough space. Returns the cluster
+/// version, or `None` if the cluster is too old to record completed imports.
 async fn check_cluster(
     cluster: &impl Ask,
     plan: &EtcdSource,
@@ -138,15 +143,16 @@ fn delete_command(plan: &EtcdSource) -> String {
     paxos_hint!("run this at the same cluster: {}", "delete --prefix {prefix}{all}")
 }
 
-/// A failure after keys were written.
+/// Adapts an error that occurred after some keys were written.
 fn incomplete(Failure { code, message, hint, .. }: Failure, advice: String) -> Failure {
-    // These codes promise that nothing was changed.
+    // These codes guarantee that nothing was changed, which is no longer true.
     let is_passing = matches!(code, Code::NoQuorum | Code::Busy);
     let code = if is_passing { Code::UnknownOutcome } else { code };
     Failure::new(code, format!("the import is incomplete: {message} ({hint})"), advice)
 }
 
-/// Tells waiting sidecars that the import is complete.
+/// Records in the store that the import is complete, for sidecars that run with
+/// `--etcd-await-import`.
 async fn record(cluster: &impl Ask, source: &Source<'_>, version: u16) -> Result<(), Failure> {
     let (prefix, (words, is_in_use)) = (source.plan.prefix.clone(), reach::serving(source).await);
     let (step, sidecars) = match version {

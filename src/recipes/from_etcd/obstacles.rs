@@ -1,4 +1,5 @@
-//! What of an installation is in the way of a move.
+//! Reports the properties of an etcd installation that need attention before sidecars can replace
+//! it.
 
 use super::IMPORT_SOURCES_VERSION;
 use super::installation::Installation;
@@ -9,7 +10,7 @@ use crate::wire::show::escape::one_line;
 use crate::wire::show::fields::Fields;
 use std::collections::BTreeSet;
 
-/// Limits that a sidecar has at etcd's defaults.
+/// Limits that are configurable in etcd, but fixed at etcd's defaults in the sidecar.
 const LIMITS: [(&str, usize); 2] =
     [("max-txn-ops", TXN_OPERATIONS_MAX), ("max-request-bytes", 1536 << 10)];
 
@@ -70,7 +71,7 @@ impl Installation {
         all.into_iter().filter(|it| it.0).map(|it| it.1.to_owned()).chain(raised).collect()
     }
 
-    /// Adds itself to the answer of a dry run. The inventory comes last.
+    /// Completes the output of a dry run by appending the obstacles, the users and the inventory.
     pub(super) fn report(self, fields: Fields, line: String, version: Option<u16>) -> Answer {
         let obstacles = self.obstacles(version);
         let inventory =

@@ -1,4 +1,5 @@
-//! Cuts the keys of an etcd into parts that fit a request, and compares the copy with them.
+//! Splits etcd's keys into batches ("parts") that each fit in one request, and verifies the
+//! imported copy against etcd.
 
 use super::source::{Reader, Source};
 use crate::recipes::Ask;
@@ -8,22 +9,22 @@ use crate::wire::error::{Code, Failure};
 use crate::wire::show::escape::printable;
 use std::collections::{BTreeMap, VecDeque};
 
-/// A part takes no more keys from this size on; with one of the largest it stands alone.
+/// The size limit of a part. An item that exceeds the limit is sent in a part of its own.
 const PART_BYTES: usize = 384 << 10;
 
-/// Keys in order, and the seconds of their leases.
+/// A batch of sorted keys, and the TTLs of their leases in seconds.
 #[derive(Default)]
 pub(super) struct Part {
     pub(super) items: Vec<Item>,
     pub(super) leases: BTreeMap<LeaseId, u64>,
 }
 
-/// The parts at one revision, without the keys whose lease has ended since.
+/// Reads etcd's keys at one revision, one part at a time. Skips keys whose lease has since expired.
 pub(super) struct Parts {
     reader: Reader,
     revision: u64,
     keys_max: usize,
-    /// It did not fit into the last part.
+    /// An item that has been read but did not fit in the previous part.
     ahead: Option<Item>,
 }
 
@@ -59,16 +60,16 @@ impl Parts {
     }
 }
 
-/// What a comparison found.
+/// The result of verifying the copy.
 #[derive(Default)]
 pub(super) struct Compared {
     pub(super) equal: u64,
-    /// Keys whose lease has ended in one of the stores.
+    /// The number of keys that are missing from one store because their lease has expired.
     pub(super) ended: u64,
 }
 
-/// Compares both stores as they are now. etcd must have no key newer than `revision`, and the
-/// cluster none among `keys` that is no copy.
+/// Compares the current contents of etcd and the cluster. Fails if they differ, if etcd has a key
+/// newer than `revision`, or if the cluster has a key in `keys` that the import did not write.
 pub(super) async fn compare(
     (source, revision): (&Source<'_>, u64),
     (cluster, keys): (&impl Ask, KeyRange),

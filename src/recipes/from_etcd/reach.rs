@@ -1,4 +1,5 @@
-//! Finds out where etcd still serves its clients: see [`crate::etcd::serving`].
+//! Finds the addresses at which etcd still serves clients after an import. [`crate::etcd::serving`]
+//! explains how they are used.
 
 use super::source::{Source, files};
 use crate::etcd::client::{Client, TlsFiles};
@@ -11,13 +12,15 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// Where a firewall drops the attempt, this adds to the time without writes.
+/// The timeout for probing an address. It is short because a probe that a firewall drops extends
+/// the migration's write downtime.
 const PROBE_MAX: Duration = Duration::from_secs(1);
 
-/// The store takes as much as for a key. It is enough for dozens of members.
+/// The maximum size of the stored address list. It equals the maximum key size, and is enough for
+/// dozens of members.
 const WORDS_BYTES_MAX: usize = 4096;
 
-/// Empty if the server does not tell.
+/// Returns etcd's member list, or an empty list if the request fails.
 pub(super) async fn members(source: &Source<'_>) -> MemberListResponse {
     source.ask(Method::MemberList.grpc_path(), &Empty {}).await.unwrap_or_default()
 }
@@ -26,18 +29,19 @@ fn cluster_id(list: &MemberListResponse) -> Option<u64> {
     list.header.as_ref().map(|header| header.cluster_id)
 }
 
-/// The address of the URL, if the etcd with this id answers there.
+/// Returns the socket address of `url` if the etcd cluster with ID `id` responds there.
 async fn probe(source: &Source<'_>, url: &str, id: Option<u64>) -> Option<SocketAddr> {
     let given = files(source.plan);
     let used = if url.starts_with("http://") { TlsFiles::default() } else { given.clone() };
     let mut client = Client::connect(url, &used).await.ok()?;
-    // A token that came over TLS never travels without.
+    // Never send a token that was obtained over TLS on an unencrypted connection.
     client.token = source.client().await.token.filter(|_| used == given);
     let list = client.call_at(Method::MemberList.grpc_path(), &Empty {}).await.ok()?;
     client.peer.filter(|_| cluster_id(&list) == id)
 }
 
-/// The words for the record of the import, and whether etcd answers at a URL that it advertises.
+/// Returns the space-separated list of addresses to store with the import, and whether etcd still
+/// responds at an advertised URL.
 pub(super) async fn serving(source: &Source<'_>) -> (String, bool) {
     let list = members(source).await;
     let urls = list.members.iter().flat_map(|member| &member.client_urls);
@@ -47,10 +51,12 @@ pub(super) async fn serving(source: &Source<'_>) -> (String, bool) {
     let (own, has_port) = (source.client().await.peer, |url: &str, of: &SocketAddr| {
         url.ends_with(&format!(":{}", of.port()))
     });
-    // Probes also fail for want of a certificate, or from behind a tunnel.
+    // A probe can also fail because of a missing certificate or a tunnel. So count the import's own
+    // connection too, if it uses an advertised port.
     live.extend(own.filter(|own| urls.iter().any(|url| has_port(url, own))));
     let mut words: Vec<_> = own.iter().chain(&live).copied().map(word).collect();
-    // A member that is down or out of reach has not moved either.
+    // Include unreachable members that advertise a port on which etcd still responds, because they
+    // have not been migrated either.
     for url in urls {
         if live.iter().any(|it| has_port(&url, it)) {
             words.extend(url.rsplit('/').next().and_then(|it| it.parse().ok()).map(word));

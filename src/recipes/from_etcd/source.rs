@@ -1,4 +1,5 @@
-//! Reads an etcd page by page, and logs in again when its login ends. It never writes there.
+//! Reads keys and leases from etcd for an import, page by page, and reauthenticates when the auth
+//! token expires. It never writes to etcd.
 
 use crate::etcd::client::{Client, PORT_CLOSED, TlsFiles};
 use crate::etcd::frames::Message;
@@ -22,34 +23,36 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
-/// The time for each page: a large one takes etcd seconds.
+/// The timeout for each call. etcd can take several seconds to return a large page.
 const CALL_MAX: Duration = Duration::from_secs(60);
 const CONNECT_MAX: Duration = Duration::from_secs(10);
 
-/// Twice the time that etcd may take to stop.
+/// How long to wait for etcd to restart. This is twice the time that etcd may take to stop.
 const RESTART_MAX: Duration = Duration::from_secs(30);
 
-/// It adds to the time without writes.
+/// The interval between connection attempts. It is short because any delay extends the migration's
+/// write downtime.
 const CONNECT_EVERY: Duration = Duration::from_millis(100);
 
-/// New logins for one call. A token that ends with a whole second may be over when it arrives.
+/// The maximum number of reauthentications per call. Token expiry has a resolution of one second,
+/// so a new token may already have expired when it is used.
 const LOGINS_MAX: usize = 3;
 
-/// Keys in a page, as Kubernetes lists them.
+/// The number of keys per page, the same as Kubernetes uses.
 const PAGE_KEYS: i64 = 500;
 
-/// The etcd, and which of its keys.
+/// The connection to the source etcd, and the options that select the keys to import.
 pub(super) struct Source<'a> {
     pub(super) plan: &'a EtcdSource,
     client: Mutex<Client>,
     login: Option<AuthenticateRequest>,
-    /// The seconds of the leases so far; none for one that has ended.
+    /// The TTL in seconds of each lease looked up so far, or `None` for an expired lease.
     leases: BTreeMap<i64, Option<u64>>,
 }
 
-/// Its keys at one revision.
+/// A cursor over etcd's keys at one revision.
 pub(super) struct Reader {
-    /// None after the last page.
+    /// The request for the next page, or `None` after the last page.
     next: Option<RangeRequest>,
     page: VecDeque<KeyValue>,
     pub(super) revision: i64,
@@ -70,14 +73,15 @@ pub(super) fn unread(plan: &EtcdSource, status: &Status) -> Failure {
         PERMISSION_DENIED | UNAUTHENTICATED => (Code::Denied, "use one who may read these keys"),
         _ => (Code::NoQuorum, "check that etcd runs there, and takes these --cert and --key"),
     };
-    // What stands before an @ may be a password.
+    // Omit everything before an `@`, which may include a password.
     let endpoint = plan.endpoint.rsplit('@').next().unwrap_or_default();
     let message =
         format!("cannot read etcd at {}: {}", one_line(endpoint), one_line(&status.message));
     Failure::new(code, message, hint)
 }
 
-/// No call was made yet, so an invalid argument is a file or a certificate.
+/// Converts a connection error into a failure. At this stage, `INVALID_ARGUMENT` means a bad TLS
+/// file or certificate.
 fn unconnected(plan: &EtcdSource, status: &Status) -> Failure {
     let failure = unread(plan, status);
     if status.code != INVALID_ARGUMENT {
@@ -91,8 +95,8 @@ pub(super) fn files(plan: &EtcdSource) -> TlsFiles {
     TlsFiles { authorities: plan.authorities.clone(), identity: plan.identity.clone() }
 }
 
-/// Waits for the port of an etcd that restarts. Once that is open, etcd itself holds the calls
-/// until it has a leader.
+/// Connects to etcd, retrying while a restart keeps the port closed. There is no need to wait for a
+/// leader, because etcd delays calls until it has elected one.
 async fn connect(cluster: &impl Ask, plan: &EtcdSource) -> Result<Client, Status> {
     let (files, started, mut has_told) = (files(plan), Instant::now(), false);
     loop {
@@ -142,7 +146,7 @@ impl Source<'_> {
         self.client.lock().await.token = None;
         match self.once(Method::Authenticate.grpc_path(), login).await {
             Ok(AuthenticateResponse { token, .. }) => self.client.lock().await.token = Some(token),
-            // etcdctl goes on without, too.
+            // Authentication is disabled. Continue without a token, as etcdctl does.
             Err(status) if status == Status::NO_AUTHENTICATION => {}
             Err(status) => return Err(status),
         }
@@ -154,7 +158,8 @@ impl Source<'_> {
         timeout(CALL_MAX, client.call_at(path, request)).await.unwrap_or(Err(Status::TIMED_OUT))
     }
 
-    /// Logs in again when the login has ended: with its time, or with a change of etcd's users.
+    /// Makes a call. Reauthenticates and retries if the token has expired, or was invalidated by a
+    /// change to etcd's users.
     pub(super) async fn ask<A: Message>(
         &self,
         path: &str,
@@ -177,7 +182,7 @@ impl Source<'_> {
         self.ask(method.grpc_path(), request).await.map_err(|status| unread(self.plan, &status))
     }
 
-    /// At this revision; 0 is the newest.
+    /// Creates a cursor that reads at `revision`, where 0 means the latest revision.
     pub(super) fn reader(&self, revision: i64) -> Reader {
         let (prefix, zero) = (self.plan.prefix.clone(), Bytes::from_static(&[0]));
         let range_end = KeyRange::Prefix(&prefix).end().map_or(zero.clone(), Bytes::from);
@@ -190,7 +195,8 @@ impl Source<'_> {
         if let Some(request) = reader.next.take_if(|_| reader.page.is_empty()) {
             let request = RangeRequest { revision: reader.revision, ..request };
             let mut page = self.ask(Method::Range.grpc_path(), &request).await;
-            // Without writers the newest revision differs only in keys whose lease has ended.
+            // If the revision was compacted, continue at the latest revision. Writers are stopped
+            // during an import, so only keys with expired leases can differ.
             if page.as_ref().is_err_and(|status| *status == Status::COMPACTED) {
                 reader.revision = 0;
                 let newest = RangeRequest { revision: 0, ..request.clone() };
@@ -208,7 +214,7 @@ impl Source<'_> {
         Ok(reader.page.pop_front().map(item))
     }
 
-    /// The lease's seconds; none if it has ended.
+    /// Returns the lease's granted TTL in seconds, or `None` if the lease has expired.
     pub(super) async fn lease(&mut self, LeaseId(id): LeaseId) -> Result<Option<u64>, Failure> {
         if !self.leases.contains_key(&id) {
             let asked = TimeToLiveRequest { id, keys: false };
@@ -218,12 +224,12 @@ impl Source<'_> {
         Ok(self.leases[&id])
     }
 
-    /// How many of the leases that were asked for had not ended.
+    /// Returns the number of live leases looked up so far.
     pub(super) fn lease_count(&self) -> u64 {
         self.leases.values().flatten().count() as u64
     }
 
-    /// The leases that were not asked for yet.
+    /// Returns the IDs of etcd's leases that have not been looked up yet.
     pub(super) async fn other_leases(&self) -> Result<Vec<LeaseId>, Failure> {
         let all: LeasesResponse = self.call(Method::Leases, &Empty {}).await?;
         let ids = all.leases.into_iter().map(|lease| lease.id);

@@ -1,6 +1,8 @@
-//! etcd's users as the list of a sidecar, and whether their certificates would be accepted.
+//! Converts etcd's users and roles into a sidecar's user list, and checks whether a sidecar would
+//! accept the clients' certificates.
 //!
-//! What rights cannot say exactly becomes a comment. What must never happen: a right is widened.
+//! The conversion never grants more access than etcd does. A permission without an exact equivalent
+//! is omitted, and a comment in the output explains why.
 
 use super::source::{Source, unread};
 use crate::etcd::members::{USER_BYTES_MAX, USERS_MAX};
@@ -17,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tokio_rustls::rustls::pki_types::UnixTime;
 use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 
-/// Values of `Permission`.
+/// The values of `Permission::kind`.
 const READ: i32 = 0;
 const WRITE: i32 = 1;
 const READ_WRITE: i32 = 2;
@@ -25,7 +27,8 @@ const READ_WRITE: i32 = 2;
 const HEAD: &str = "# Users are not imported. These lines are for the file of --etcd-users; add a\n\
                     # password_file for each user that has a password.";
 
-/// The right that allows exactly this, or why there is none.
+/// Converts an etcd permission into sidecar syntax, such as `read:/a/`. The error explains why
+/// there is no exact equivalent.
 fn right(Permission { kind, key, range_end }: &Permission) -> Result<String, String> {
     let left_out = |why: &str| {
         let end = if range_end.is_empty() { "" } else { "\" up to \"" };
@@ -60,21 +63,22 @@ fn includes(outer: &Permission, inner: &Permission) -> bool {
         }
 }
 
-/// Roles add up: a range that one lets a user read, and another write, allows both.
+/// Upgrades the permission `one` to read-write if another permission in `all` grants the missing
+/// access to the same keys. In etcd, a user has the union of their roles' permissions.
 fn added_up(one: &Permission, all: &[Permission]) -> Permission {
     let lacks = if one.kind == READ { WRITE } else { READ };
     let has_both = all.iter().any(|it| [lacks, READ_WRITE].contains(&it.kind) && includes(it, one));
     Permission { kind: if has_both { READ_WRITE } else { one.kind }, ..one.clone() }
 }
 
-/// etcd's users.
+/// The result of converting etcd's users.
 #[derive(Default)]
 pub(super) struct Users {
-    /// The file for a sidecar; none if etcd has no users.
+    /// The contents of the sidecar's users file, or `None` if etcd has no users.
     pub(super) text: Option<String>,
-    /// By name.
+    /// The permissions of each user, by user name.
     pub(super) rights: BTreeMap<String, String>,
-    /// Whether that is not all that etcd allows.
+    /// Whether some users or permissions could not be converted.
     pub(super) is_partial: bool,
 }
 
@@ -130,12 +134,13 @@ pub(super) async fn report(source: &Source<'_>) -> Result<Users, Failure> {
             let text = "# Users are not imported. Only etcd's root may list them.".to_owned();
             Ok(Users { text: Some(text), is_partial: true, ..Users::default() })
         }
-        // Not every server of etcd's API has users.
+        // Ignore other errors, because some etcd-compatible servers do not implement users.
         listed => Ok(listed.unwrap_or_default()),
     }
 }
 
-/// Lines about the certificates of `--client-certs`. Fails if a sidecar would refuse one.
+/// Checks the certificates in `--client-certs`, and returns one report line for each. Fails if a
+/// sidecar would refuse any of them.
 pub(super) fn check_certificates(plan: &EtcdSource) -> Result<String, Failure> {
     let Some((file, authorities)) = plan.clients.as_ref().zip(plan.authorities.as_ref()) else {
         return Ok(String::new());

@@ -1,8 +1,8 @@
-//! The end of a cluster: its processes, its data and its keys.
+//! Destroys a cluster: stops its processes and deletes its data and keys.
 //!
-//! Only files that a node or this program created are removed. In each directory, unknown files are
-//! left and reported. Before anything is deleted, a directory that cannot be shown to belong to
-//! this cluster is refused, and so is an inventory that does not describe it; see `destroy_check`.
+//! Only files that a node or `paxos-ctl` created are deleted. Unknown files are kept and reported.
+//! Before deleting anything, the command checks that the directories belong to this cluster and
+//! that the inventory describes it; see `destroy_check`.
 
 use super::destroy_check::must_be_meant;
 use super::sidecars::remove_from_host;
@@ -22,7 +22,7 @@ use crate::wire::error::{Code, Failure};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-/// The folder for all of the cluster's nodes on this machine, if this node is in it.
+/// Returns the default parent directory of the cluster's local nodes, if `node` is stored there.
 fn default_folder<'a>(node: &'a NodeSpec, cluster: &str) -> Option<&'a Path> {
     let folder = node.data_dir.parent()?;
     let is_default = node.connection == Connection::Local
@@ -33,18 +33,18 @@ fn default_folder<'a>(node: &'a NodeSpec, cluster: &str) -> Option<&'a Path> {
 
 /// What `destroy` did not remove.
 pub(crate) struct Left {
-    /// Files that are not ours.
+    /// Files that neither a node nor `paxos-ctl` created.
     pub(crate) files: Vec<PathBuf>,
-    /// Nodes that the inventory does not lead to, each in words.
+    /// A description of each node that cannot be located through the inventory.
     pub(crate) nodes: Vec<String>,
     /// Why sidecars were not removed.
     pub(crate) sidecars: Vec<Failure>,
 }
 
-/// Ends the cluster: its processes, its data and its keys. Gives what was left because it is not
-/// ours. Can be called again. Fails when the cluster's name was not confirmed, the keys directory
-/// is not the cluster's, the inventory does not describe the cluster of these keys, a process
-/// cannot be ended, or a file cannot be removed.
+/// Destroys the cluster and returns what was not removed. It is safe to call this again.
+///
+/// Fails if `confirm` does not match the cluster name, the keys directory or the inventory belongs
+/// to another cluster, a process cannot be stopped, or a file cannot be deleted.
 pub(crate) fn destroy_and_report(
     cluster: &Cluster,
     confirm: &str,
@@ -69,11 +69,12 @@ pub(crate) fn destroy_and_report(
     let _exclusive = Exclusive::of_all(cluster, "destroy")?;
     say("stop the nodes")?;
     if halt(cluster, &nodes, Halt::Gently).is_err() {
-        // Before anything is removed, for no host may be out of reach. One that is started
-        // again is ended for good where its data is removed.
+        // Kill the nodes now, so that an unreachable host fails the command before anything is
+        // deleted. If a node is restarted in the meantime, removing its data stops it permanently.
         halt(cluster, &nodes, Halt::AtOnce)?;
     }
-    // After the stop, which fails and leaves the sidecars alone if a node is out of reach.
+    // Sidecars are removed after the nodes have stopped, so that they stay untouched if a node is
+    // unreachable.
     let mut left = Vec::new();
     let sidecars = remove_sidecars(cluster, &mut left, say)?;
     for node in &nodes {
@@ -92,14 +93,14 @@ pub(crate) fn destroy_and_report(
     };
     left.extend(remove_known(Confined::open_own(&cluster.keys_dir), &names).map_err(unable)?);
     keys::ignored::forget(&cluster.keys_dir, &mut left).map_err(unable)?;
-    // With their records, another run finds the sidecars that are left.
+    // The records of the remaining sidecars are kept on purpose: the next run needs them.
     left.retain(|path| sidecars.is_empty() || *path != folder(cluster));
     let nodes = strays.iter().map(ToString::to_string).collect();
     Ok(Left { files: left, nodes, sidecars })
 }
 
-/// Fails unless the keys directory has none of our files, or its bundle or state names this
-/// cluster.
+/// Checks that the keys directory belongs to this cluster, according to its trust bundle or state
+/// file. A directory without any `paxos-ctl` files also passes.
 fn must_own_keys(cluster: &Cluster) -> Result<(), Failure> {
     let name = &cluster.topology.cluster;
     if let Err(error) = fs::read_dir(&cluster.keys_dir)
@@ -135,13 +136,15 @@ fn must_own_keys(cluster: &Cluster) -> Result<(), Failure> {
     Err(Failure::new(Code::BadSettings, message, hint))
 }
 
-/// Returns why sidecars were not removed. Fails only if it is interrupted.
+/// Removes all sidecars and returns the errors of failed removals. Returns `Err` only on
+/// interruption.
 fn remove_sidecars(
     cluster: &Cluster,
     left: &mut Vec<PathBuf>,
     say: Say<'_>,
 ) -> Result<Vec<Failure>, Failure> {
-    // Unusable keys prove nothing; the records may.
+    // If the keys are unusable, the sidecar records may still prove that this cluster owns a
+    // sidecar.
     let (keys, mut failures) = (cluster.open_keys().ok().flatten(), Vec::new());
     for sidecar in Sidecar::all(cluster).map_err(|why| failures.push(why)).unwrap_or_default() {
         say(&format!("sidecar {}: stop it and delete its files", sidecar.name()))?;

@@ -1,8 +1,9 @@
-//! Proves, before a cluster is destroyed, that the inventory describes the cluster whose keys are
-//! deleted with it, and that the directories which it names hold no other cluster's data.
+//! Safety checks for `destroy`. The inventory must describe the cluster whose keys will be deleted,
+//! and its data directories must not hold another cluster's data.
 //!
-//! A certain mismatch is refused. If a host cannot be inspected, or has a cluster of the same name
-//! with other keys, the operator must also confirm with the mark of the root key.
+//! A definite mismatch is an error. If a host cannot be inspected, or has a cluster with the same
+//! name but different keys, the operator must confirm with `--confirm NAME:MARK`. The mark is a
+//! short fingerprint of the root key.
 
 use crate::controller::facts::cluster::Cluster;
 use crate::controller::facts::observe::client::ASK_LIMIT;
@@ -20,11 +21,11 @@ use crate::wire::error::{Code, Failure};
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeSet;
 
-/// Four bytes are eight characters: enough not to be typed by chance.
+/// Length of the mark. Eight hex digits are too many to be typed by accident.
 const MARK_BYTES: usize = 4;
 
-/// Refuses unless the inventory describes this cluster. Returns the nodes that a destruction
-/// leaves behind: former members, and those that the mark gives up.
+/// Checks that the inventory describes this cluster. Returns the nodes that `destroy` will leave
+/// behind: former members, and members that the operator abandons by passing the mark.
 pub(crate) fn must_be_meant(cluster: &Cluster, mark: &str) -> Result<Vec<Stray>, Failure> {
     let remembered = remembered_members(cluster);
     let members = reported_members(cluster).unwrap_or_else(|| remembered.clone());
@@ -35,7 +36,7 @@ pub(crate) fn must_be_meant(cluster: &Cluster, mark: &str) -> Result<Vec<Stray>,
     let mut former: Vec<Stray> =
         in_parallel(&others, |name| stray(cluster, name, None)).into_iter().flatten().collect();
     if members.is_empty() {
-        // Nothing says which of them were removed.
+        // The membership is unknown, so treat every recorded node as a current member.
         strays.append(&mut former);
     }
     if strays.iter().any(Stray::is_certain) {
@@ -46,7 +47,7 @@ pub(crate) fn must_be_meant(cluster: &Cluster, mark: &str) -> Result<Vec<Stray>,
     Ok([strays, former].concat())
 }
 
-/// The members as the running nodes report them, without those that never got a certificate.
+/// Returns the members that the running nodes report, except members that never got a certificate.
 fn reported_members(cluster: &Cluster) -> Option<Vec<KnownMember>> {
     let answers = cluster.node_client().ok()?.ask_all(&cluster.contacts(), ASK_LIMIT);
     // A node without a leader may have missed changes.
@@ -56,7 +57,8 @@ fn reported_members(cluster: &Cluster) -> Option<Vec<KnownMember>> {
     Some(members)
 }
 
-/// A copy of the inventory with other ports or ids still leads to the directories of the original.
+/// Checks that the inventory has each member's real ID and address. This catches a copied inventory
+/// that has new ports or IDs but still points to the original cluster's directories.
 fn must_have_same_identities(
     cluster: &Cluster,
     members: &[KnownMember],
@@ -95,13 +97,14 @@ fn not_described(cluster: &Cluster, why: &str) -> Failure {
     Failure::new(Code::BadSettings, message, hint)
 }
 
-/// Refuses the data of a cluster with another name. The data of one with the same name and other
-/// keys, and members that may still run, need the mark.
+/// Fails if a data directory belongs to a cluster with another name. Requires the mark if a
+/// directory belongs to a cluster with the same name but different keys, or if `unseen` members may
+/// still be running.
 fn must_be_confirmed(cluster: &Cluster, mark: &str, unseen: &[Stray]) -> Result<(), Failure> {
     let (name, nodes) = (&cluster.topology.cluster, &cluster.topology.nodes);
     let owners = in_parallel(nodes, |node| owner(cluster, &NodePaths::of(node)));
     let (mut foreign, mut roots, mut runs) = (Vec::new(), BTreeSet::new(), false);
-    // A host that cannot be looked at stops everything later.
+    // Skip hosts that cannot be inspected. They make `destroy` fail at a later step.
     for (node, (found, owner)) in nodes.iter().zip(owners).filter_map(|(n, o)| Some((n, o.ok()?))) {
         match owner {
             Owner::OtherCluster(other) => {

@@ -1,7 +1,8 @@
-//! Asks the nodes of a cluster to change its members, and waits for what a change needs.
+//! Sends membership change requests to the cluster, and waits for their preconditions.
 //!
-//! Any node takes such a request and passes it on to the leader. A request can be repeated: a
-//! change that is in force already is answered as done.
+//! Any node accepts such a request and forwards it to the leader. Requests are idempotent: a change
+//! that is already in effect succeeds. A learner is a node that applies the log to a key-value
+//! store.
 
 use crate::controller::apply::nodes::NodeManager;
 use crate::controller::desired::NodeSpec;
@@ -19,30 +20,30 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// The role with which a node gets the log.
+/// The learner role alone, which is enough for a node to receive the log.
 pub(super) const LEARNER: RoleSet = RoleSet { learner: true, acceptor: false, proposer: false };
 
-/// How long a change may take, over elections and leadership transfers.
+/// Timeout for a membership change, including any elections and leadership transfers.
 const CHANGE_LIMIT: Duration = Duration::from_secs(60);
 
-/// How long a refusal may last that passes by itself: the leader learns with its heartbeats that a
-/// node answers and has caught up.
+/// How long a rejected change is retried. A rejection may be temporary, because the leader needs
+/// heartbeats to learn that a node is up and has caught up.
 const REFUSAL_LIMIT: Duration = Duration::from_secs(15);
 
-/// How long a node may make no progress in catching up. It may be processing a snapshot of several
-/// gigabytes.
+/// How long a node that is catching up may show no progress. It may be processing a snapshot of
+/// several gigabytes.
 const STANDSTILL_LIMIT: Duration = Duration::from_secs(120);
 
-/// How long the learners may get no further before a deletion is refused. Nothing is lost by that,
-/// so it need not outlast the loading of the largest snapshot.
+/// How long the learners may show no progress before we refuse to delete a removed node's data.
+/// Refusing is harmless, so this may be shorter than the time to load the largest snapshot.
 const STORED_LIMIT: Duration = Duration::from_secs(30);
 
 const ASK_EVERY: Duration = Duration::from_millis(100);
 
-/// The answer to a request.
+/// The response to a membership change request.
 #[derive(Deserialize)]
 struct Changed {
-    /// The member that has to be restarted, if one has.
+    /// The member that must be restarted for the change to take effect, if any.
     #[serde(default)]
     restart: Option<String>,
     #[serde(default)]
@@ -62,7 +63,7 @@ fn read_answer(node: &str, said: &CommandOutput) -> Result<Option<String>, Failu
     }
 }
 
-/// Whether the same request may be answered otherwise later.
+/// Returns whether the failure may be temporary, so that the request should be retried.
 fn may_pass(failure: &Failure, waited: Duration) -> bool {
     match failure.code {
         Code::NoQuorum | Code::UnknownOutcome | Code::Busy => true,
@@ -71,19 +72,23 @@ fn may_pass(failure: &Failure, waited: Duration) -> bool {
     }
 }
 
-/// Too few learners hold what the logs have dropped.
+/// Describes a shortage of learners whose stores contain the entries truncated from the logs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Lack {
-    /// The last slot that a log has dropped.
+    /// The highest slot that any node has truncated from its log.
     dropped: u64,
     holding: usize,
     needed: usize,
-    /// How many hold it; and of the others, the sums of their slots and of their bytes received.
+    /// Used to detect progress: the number of learners that have reached `dropped`, the sum of the
+    /// other learners' slots, and the sum of the snapshot bytes they have received.
     progress: (usize, u64, u64),
 }
 
-/// None if min(Q2, learners that stay) have durably applied all that the logs have dropped. While
-/// the logs are whole, one learner with a store is enough.
+/// Returns the shortage of learners that removing `leaving` would cause, or `None` if there is
+/// none.
+///
+/// min(phase-2 quorum size, remaining learners) learners must have durably applied all truncated
+/// entries. If no log has been truncated, one learner with a store is enough.
 fn lacking_copies(
     members: &Membership,
     answers: &BTreeMap<String, NodeAnswer>,
@@ -111,7 +116,7 @@ fn lacking_copies(
 }
 
 impl NodeManager<'_> {
-    /// Makes a change, and answers the member that has to be restarted for it, if one has.
+    /// Makes a membership change, with retries. Returns the member that must be restarted, if any.
     pub(crate) fn change(&self, change: MemberChange) -> Result<Option<String>, Failure> {
         let begun = Instant::now();
         let mut last = None;
@@ -130,7 +135,8 @@ impl NodeManager<'_> {
         })
     }
 
-    /// Like [`NodeManager::change`], but a change that takes long is left to take effect later.
+    /// Like [`NodeManager::change`], but sends the request only once and ignores temporary
+    /// failures. The change may take effect later.
     pub(super) fn change_soon(&self, change: &MemberChange) -> Result<(), Failure> {
         match self.request(change) {
             Err(failure) if !may_pass(&failure, Duration::ZERO) => Err(failure),
@@ -154,7 +160,7 @@ impl NodeManager<'_> {
         read_answer(&node.name, &said)
     }
 
-    /// Gives a node a command, at the address where it listens.
+    /// Sends a command to a node, trying each of its known addresses.
     fn send(&self, node: &NodeSpec, line: &str) -> Result<CommandOutput, String> {
         let mut last = "it has no address".to_owned();
         for contact in self.cluster.contacts().iter().filter(|contact| contact.name == node.name) {
@@ -167,7 +173,8 @@ impl NodeManager<'_> {
         Err(last)
     }
 
-    /// The leader, if the inventory names it, else a node that knows one.
+    /// Picks the node to send a request to: the leader if it is in the inventory, otherwise a node
+    /// that knows the leader.
     fn best_to_ask(&self, answers: &BTreeMap<String, NodeAnswer>) -> Option<&NodeSpec> {
         let rank = |node: &&NodeSpec| {
             let status = answers.get(&node.name)?.as_ref().ok()?;
@@ -178,14 +185,15 @@ impl NodeManager<'_> {
         nodes.filter(|node| rank(node).is_some()).max_by_key(rank)
     }
 
-    /// Asks a leader to transfer leadership. If it does not, it is stopped anyway.
+    /// Asks `node` to transfer leadership if it is the leader. Errors are ignored, because the
+    /// caller stops the node either way.
     pub(super) fn hand_over(&self, node: &NodeSpec) {
         if leader(&self.ask_all()).as_ref() == Some(&node.name) {
             let _leads_on = self.send(node, "paxos leader resign");
         }
     }
 
-    /// Ends a membership, if there is one.
+    /// Removes `node` from the cluster. Succeeds if it is not a member.
     pub(crate) fn remove(&self, node: &str) -> Result<(), Failure> {
         self.let_stores_catch_up(node)?;
         match self.change(MemberChange::Remove { name: node.to_owned() }) {
@@ -204,7 +212,8 @@ impl NodeManager<'_> {
         })
     }
 
-    /// Gives a member these roles and no others. It votes and proposes only once it has caught up.
+    /// Sets a member's roles to exactly `wanted`. The member must catch up before it becomes an
+    /// acceptor or proposer.
     pub(super) fn set_roles(&self, node: &NodeSpec, wanted: RoleSet) -> Result<(), Failure> {
         let name = || node.name.clone();
         let demote = || {
@@ -214,7 +223,7 @@ impl NodeManager<'_> {
             self.change(MemberChange::Demote { name: name(), to: wanted })
         };
         if self.roles_of(&node.name).is_ok_and(|has| has != wanted && has.with(wanted) == has) {
-            // The node itself need not answer.
+            // Removing roles works even if the node is down.
             return demote().map(|_restart| ());
         }
         self.wait_for_answers(&[node])?;
@@ -241,7 +250,8 @@ impl NodeManager<'_> {
         if restart.as_ref() != Some(&node.name) {
             return Ok(());
         }
-        // It keeps a store if its own log says that it is a learner when it starts.
+        // A node opens a store only if its own log lists it as a learner at startup, so wait for
+        // the promotion to reach it before restarting it.
         self.follow(node, "learn its roles", |status| {
             status.roles.iter().any(|role| role == "learner")
         })?;
@@ -258,7 +268,8 @@ impl NodeManager<'_> {
         self.restart(node, false)
     }
 
-    /// Waits until a member knows all that was chosen when this began. A client gets no log.
+    /// Waits until a member has applied every slot chosen before this call. Returns at once for a
+    /// member without roles, which receives no log.
     pub(super) fn wait_for_log(&self, node: &NodeSpec) -> Result<(), Failure> {
         let chosen = newest(&self.ask_all()).map_or(0, |status| status.chosen_slot);
         if self.roles_of(&node.name)? == RoleSet::default() {
@@ -267,7 +278,7 @@ impl NodeManager<'_> {
         self.follow(node, "catch up", |status| status.applied_slot >= chosen)
     }
 
-    /// Waits for something that a node reports, for as long as it gets on.
+    /// Polls a node's status until `is_done` holds. Fails if the node stops making progress.
     fn follow(
         &self,
         node: &NodeSpec,
@@ -302,8 +313,8 @@ impl NodeManager<'_> {
         Err(Failure::new(Code::Busy, message, hint))
     }
 
-    /// What the other learners lack, if too few of them hold the entries that the logs have
-    /// dropped.
+    /// Queries the members and returns the shortage of learners that removing `leaving` would
+    /// cause.
     fn lacking_copies(&self, leaving: &str) -> Option<Lack> {
         match self.ask_members() {
             Ok((Some(members), answers)) => lacking_copies(&members, &answers, leaving),
@@ -311,8 +322,8 @@ impl NodeManager<'_> {
         }
     }
 
-    /// Waits for as long as the learners that stay get on with what they lack. The leader decides
-    /// afterwards whether this one may leave.
+    /// Waits for the remaining learners to catch up, as long as they make progress. A stall is not
+    /// an error, because the leader decides afterwards whether `leaving` may leave.
     fn let_stores_catch_up(&self, leaving: &str) -> Result<(), Failure> {
         if self.roles_of(leaving).is_ok_and(|roles| roles.learner) {
             let lack = || self.lacking_copies(leaving).map(|lack| lack.progress);
@@ -321,8 +332,8 @@ impl NodeManager<'_> {
         Ok(())
     }
 
-    /// Waits until enough learners hold what the logs have dropped, so that the data of this node
-    /// may be deleted.
+    /// Waits until enough other learners have applied the truncated log entries, so that the data
+    /// of `leaving` can be deleted.
     pub(super) fn wait_until_stored(&self, leaving: &str) -> Result<(), Failure> {
         let mut last = Lack::default();
         let lack = || {

@@ -26,11 +26,12 @@ use crate::wire::error::{Code, Failure, REPORT_DEFECT};
 use std::fs;
 use std::time::SystemTime;
 
-/// Beside a node's certificates: the public half of a lost key that could not be revoked.
+/// File next to a node's certificates that holds the public key of a lost key pair that could not
+/// be revoked.
 const LOST_KEY: &str = "lost_key.pub";
 
 impl Deployer<'_> {
-    /// Takes a step that changes the members.
+    /// Executes a step that changes the membership.
     pub(super) fn change_members(&mut self, step: &Step) -> Result<(), Failure> {
         if let (Action::RemoveMember, Some((node, failure))) =
             (&step.action, self.failed.first_key_value())
@@ -63,7 +64,8 @@ impl Deployer<'_> {
                 let manager = self.manager()?;
                 manager.change(MemberChange::Add { name: name.clone(), id, address })?;
                 if node.role_set() != RoleSet::default() {
-                    // Before it starts: only a learner gets the log, and keeps its store.
+                    // Promote the node before it starts, so that it receives the log and opens a
+                    // store.
                     manager.change(MemberChange::Promote { name, to: LEARNER })?;
                 }
             }
@@ -82,7 +84,7 @@ impl Deployer<'_> {
     }
 
     /// Revokes the keys of nodes that lost their disks, because someone else may have those disks.
-    /// It is left to the operator if the root key is not at hand.
+    /// If the root key is unavailable, prints the command for the operator to run later.
     pub(super) fn revoke_lost_keys(
         &mut self,
         nodes: &[&NodeSpec],
@@ -111,20 +113,22 @@ impl Deployer<'_> {
         Ok(())
     }
 
-    /// Starts a node with an empty log, unless it has one.
+    /// Starts a joining node. If it has no log, first sends it a genesis file, from which it
+    /// creates an empty log.
     fn start_new(&self, node: &NodeSpec) -> Result<(), Failure> {
         let (cluster, paths) = (self.cluster, NodePaths::of(node));
         let found = cluster.look_at(node)?;
         if !found.log && !found.genesis {
             if found.running.is_some() {
-                // Its files were deleted, but it still writes to them.
+                // The node's files were deleted, but its process still writes to them.
                 stop_node(cluster, &paths)?;
             }
             let state = self.state.as_ref().ok_or_else(|| {
                 let message = "a node was to join although the cluster is not formed";
                 Failure::new(Code::Internal, message, REPORT_DEFECT)
             })?;
-            // Drawn anew each time, so that no vote of a log before this one counts as one of it.
+            // Use a fresh random generation, so that votes from the node's previous log are never
+            // attributed to the new log.
             let generation = node.acceptor.then(|| VoterGeneration(rand::random()));
             let text = state.genesis_text(generation, None)?;
             cluster.host.receive(&paths, names::GENESIS, 0o600, text.as_bytes())?;
@@ -141,7 +145,7 @@ impl Deployer<'_> {
         }
         let cluster = self.cluster;
         let Some(paths) = noted_paths(cluster, name) else { return Ok(()) };
-        // This deployment may have given its place to another node.
+        // This deployment may have reused the directory for another node.
         let is_there = left_at(cluster, &paths)?.is_some();
         if is_there {
             stop_node(cluster, &paths)?;
@@ -155,7 +159,8 @@ impl Deployer<'_> {
         Ok(())
     }
 
-    /// Notes the members for deployments that find no node running.
+    /// Saves the current membership in the state file, for later deployments that find no node
+    /// running.
     pub(super) fn remember_members(&mut self) -> Result<(), Failure> {
         let answers = self.manager()?.ask_all();
         if let (Some(status), Some(state)) = (newest(&answers), &mut self.state)
@@ -167,7 +172,7 @@ impl Deployer<'_> {
     }
 }
 
-/// Writes down how many nodes vote.
+/// Saves the desired number of voters in the state file.
 pub(crate) fn save_voters(cluster: &Cluster, voters: usize) -> Result<(), Failure> {
     // Keeps another controller from writing the state at the same time.
     let _lock = cluster.open_or_make_keys()?;

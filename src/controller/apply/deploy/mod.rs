@@ -1,17 +1,18 @@
-//! Carries out a plan, one step after the other. Every step can be repeated.
+//! Executes a deployment plan step by step. Every step is idempotent.
 //!
-//! If the controller dies at any point, the next one can continue: the state is on disk before a
-//! genesis is sent, a genesis is recorded as delivered before its node starts, and files appear
-//! atomically. Every wait polls for a condition and has a deadline.
+//! If the controller (`paxos-ctl`) dies at any point, the next run can continue. The state file is
+//! saved before any genesis file (from which a node creates its log) is sent, a genesis file is
+//! recorded as delivered before its node starts, and files are written atomically. Every wait has a
+//! deadline.
 //!
-//! * Steps that change members are in `member_steps`, which sends `member_requests`; `moving`
-//!   changes addresses.
-//! * `upgrade` changes the program and `raise` the cluster version; `replaced` keeps the old
-//!   program. [`restore`] forms a cluster from a backup, and `revisions` says where its revisions
-//!   continue.
-//! * `sidecars` deploys the sidecars, and `reconcile` has what the chart's Job adds to a run.
-//! * [`destroy`] deletes the cluster, after `destroy_check` has confirmed that it is the right one.
-//! * The journal records each run with its `operation`, and `resume` finds what is left of one.
+//! * `member_steps` changes the membership, using `member_requests`. `moving` changes addresses.
+//! * `upgrade` changes the binary, `replaced` saves the old binary, and `raise` raises the cluster
+//!   version.
+//! * [`restore`] creates a cluster from a backup, and `revisions` picks its first revision.
+//! * `sidecars` deploys the sidecars, and `reconcile` supports the Helm chart's Job.
+//! * [`destroy`] deletes the cluster, after the safety checks in `destroy_check`.
+//! * `operation` encodes a run for the journal, and `resume` finds the remaining work of an
+//!   interrupted run.
 
 pub mod destroy;
 pub(crate) mod destroy_check;
@@ -65,22 +66,26 @@ pub struct Deployer<'a> {
     pub(crate) facts: &'a Facts,
     pub(crate) issuer: Issuer,
     pub(crate) state: Option<ClusterState>,
-    /// Asks nodes; made for the first step that does, after the operator's certificate.
+    /// Queries the nodes. Created on first use, because it needs the operator's certificate, which
+    /// an earlier step may issue.
     manager: Option<NodeManager<'a>>,
-    /// Nodes that nothing more is done for, and why.
+    /// Nodes for which a step failed, with the error. Later steps skip these nodes.
     pub(crate) failed: BTreeMap<String, Failure>,
-    /// Failures that stop nothing else.
+    /// Failures that are reported at the end and do not affect other steps.
     faults: Vec<Failure>,
     /// Nodes that were restarted at their new addresses.
     pub(crate) moved: BTreeSet<String>,
-    /// At which revision an operator wants a restored cluster to continue.
+    /// The revision at which a restored cluster should continue, if the operator specified it.
     revision: Option<u64>,
 }
 
-/// Carries out the plan for the command `what`, and returns the path of the ssh_config. Fails
-/// without a change if another controller holds the hosts, or changed them since the facts were
-/// gathered. Fails at once if a step fails that others depend on. Other failures are reported at
-/// the end. A cluster that is formed from a backup continues at `revision`, if there is one.
+/// Executes the plan and returns the path of the generated ssh_config. `what` is the command name
+/// shown in the host locks. `revision` optionally sets the first revision of a cluster restored
+/// from a backup.
+///
+/// Fails without changing anything if another controller has locked the hosts, or has changed them
+/// since the facts were gathered. A failed step aborts the run if later steps depend on it. Other
+/// failures are reported at the end.
 pub(crate) fn apply(
     cluster: &Cluster,
     what: &str,
@@ -97,7 +102,7 @@ pub(crate) fn apply(
         say(&step.to_string())?;
         steps = &steps[1..];
     }
-    // The keys are locked until the end, and made if there are none: all other steps need them.
+    // All other steps need the keys, so create them if necessary and lock them for the whole run.
     let issuer = cluster.open_or_make_keys()?;
     let signs = |step: &Step| {
         matches!(step.action, Action::Certify | Action::IssueOperator)
@@ -123,7 +128,7 @@ pub(crate) fn apply(
     let mut deployer =
         Deployer { cluster, facts, issuer, state, manager, failed, faults, moved, revision };
     let path = deployer.carry_out(steps, exclusive.as_ref(), say);
-    // Whatever ended it, nodes that were given up before are reported as well.
+    // Even if the run was aborted, also report the nodes that failed earlier.
     let ended = path.as_ref().err().cloned();
     let blockers = plan.blockers.iter().map(Blocker::to_failure);
     let failures = ended.into_iter().chain(blockers).chain(deployer.failed.into_values());
@@ -135,7 +140,7 @@ fn changed_since() -> Failure {
     Failure::new(Code::Busy, message, "look at the plan again, and deploy again")
 }
 
-/// Several failures as one, with the first one's code.
+/// Merges several failures into a single failure that has the code of the first.
 pub(crate) fn together(failures: Vec<Failure>) -> Option<Failure> {
     let code = failures.first()?.code;
     let join =
@@ -158,7 +163,7 @@ impl<'a> Deployer<'a> {
             let Some(step) = step.without(&failed) else { continue };
             let is_early = step.action == Action::SendProgram;
             if let Some(exclusive) = exclusive.take_if(|_| !is_early) {
-                // A host that had no program yet has a lock only now.
+                // A host can only be locked once it has the binary, so lock the new hosts now.
                 exclusive.extend()?;
                 self.must_be_as_planned()?;
             }
@@ -188,14 +193,13 @@ impl<'a> Deployer<'a> {
         Ok(ssh_config)
     }
 
-    /// The hosts must be as they were when the plan was made, but for the executables.
+    /// Checks that the hosts have not changed since the plan was made, except for their binaries.
     fn must_be_as_planned(&self) -> Result<(), Failure> {
         let now = of_nodes(self.cluster, self.facts.options.clone())?;
-        // Changes that nodes make themselves, such as consuming a genesis or running, do not
-        // indicate another controller.
+        // Ignore changes that nodes make themselves, such as starting or consuming a genesis file.
         let changed = self.facts.nodes.iter().find(|&(name, was)| {
             let same = |is: &NodeFacts| {
-                // Such settings were installed before the program.
+                // In this case we replaced the settings ourselves, before sending the binary.
                 (has_settings_too_new(was) || was.settings == is.settings)
                     && (was.keys, &was.lists) == (is.keys, &is.lists)
             };
@@ -204,8 +208,9 @@ impl<'a> Deployer<'a> {
         changed.map_or(Ok(()), |_| Err(changed_since()))
     }
 
-    /// Takes a step, and gives the nodes that it failed for, where the others can go on. Any other
-    /// failure ends everything: after a restart that failed, the next node must not be stopped.
+    /// Executes a step and returns the per-node failures that do not affect other nodes. Any other
+    /// failure aborts the run. For example, after a failed restart the next node must not be
+    /// stopped.
     fn take(&mut self, step: &Step, say: Say<'_>) -> Result<Vec<(String, Failure)>, Failure> {
         if step.action.changes_members() {
             return self.change_members(step).map(|()| Vec::new());
@@ -215,7 +220,7 @@ impl<'a> Deployer<'a> {
         let nodes: Vec<&NodeSpec> = nodes.collect::<Result<_, _>>()?;
         let mut outcomes: Vec<Result<(), Failure>> = Vec::new();
         match &step.action {
-            // `apply` takes this one.
+            // Handled by `apply`.
             Action::CreateKeys => {}
             Action::SendProgram => {
                 if changes_any(cluster, self.facts, &step.nodes) {
@@ -260,20 +265,20 @@ impl<'a> Deployer<'a> {
             }
             Action::Raise(version) => {
                 let manager = self.manager()?;
-                // All members are asked, also those that were started before this run.
+                // Raising queries all members, so also wait for nodes that this run did not start.
                 manager.wait(&cluster.named_nodes(&[])?)?;
                 manager.raise_up_to(*version)?;
                 self.note_version(Some(*version))?;
             }
-            // They are taken above.
+            // Handled by `change_members` or `deploy_sidecars`.
             _ => {}
         }
         let outcomes = step.nodes.iter().zip(outcomes);
         Ok(outcomes.filter_map(|(node, done)| Some((node.clone(), done.err()?))).collect())
     }
 
-    /// Makes `rollback` possible after a deployment by another `paxos-ctl`. The cluster still runs
-    /// whichever program deploys it.
+    /// Saves the binary that the nodes run now, so that `rollback` works after a different version
+    /// of `paxos-ctl` has deployed. This does not pin the cluster to a binary, as `upgrade` does.
     fn keep_replaced_program(&mut self, say: Say<'_>) -> Result<(), Failure> {
         let (cluster, nodes) = (self.cluster, to_copy(self.cluster, self.facts));
         let Some(state) = self.state.as_mut().filter(|_| !nodes.is_empty()) else { return Ok(()) };
@@ -289,10 +294,11 @@ impl<'a> Deployer<'a> {
         Ok(())
     }
 
-    /// This step changes nothing, so a signal ends it at once.
+    /// Waits for the nodes to serve. Waiting changes nothing, so a signal interrupts it
+    /// immediately.
     fn wait(&mut self, nodes: &[&NodeSpec]) -> Result<(), Failure> {
         match self.manager()?.wait_with_grace(nodes, Duration::ZERO) {
-            // Nodes that did not run could not be asked for their clocks before.
+            // Clock skew may be the cause: the earlier clock check could not cover stopped nodes.
             Err(failure) if failure.code != Code::Interrupted => {
                 KeyManager::of(self.cluster).must_agree_on_time().and(Err(failure))
             }
@@ -305,8 +311,8 @@ impl<'a> Deployer<'a> {
         Ok(self.manager.insert(manager))
     }
 
-    /// Creates each node's key on its host, and certifies it. This precedes the first file, because
-    /// each node gets the peer certificates of all.
+    /// Creates each node's key on its host, and certifies it. This must happen before any
+    /// credentials are installed, because each node gets the peer certificates of all nodes.
     fn certify(&self, nodes: &[&NodeSpec]) -> Result<Vec<Result<(), Failure>>, Failure> {
         let (host, now) = (&self.cluster.host, SystemTime::now());
         let mut certified = KeyManager::of(self.cluster).certify_nodes(
@@ -339,7 +345,8 @@ impl<'a> Deployer<'a> {
         Ok(())
     }
 
-    /// Notes which version the cluster is at, where its first deployment was to raise it.
+    /// Records in the state file that the first deployment has raised the cluster version, if
+    /// `version` has reached the target.
     fn note_version(&mut self, version: Option<u16>) -> Result<(), Failure> {
         if let Some(state) = &mut self.state
             && state.is_raised_by(version)
@@ -351,14 +358,15 @@ impl<'a> Deployer<'a> {
 
     fn install(&self, node: &NodeSpec, settings: Option<&str>) -> Result<(), Failure> {
         let mut files = self.issuer.keys().credentials(&node.name)?;
-        // Unchanged, but there: controllers of 0.3.0 take a missing list of people for a wrong one.
+        // Write the list of people even though it is unchanged, because `paxos-ctl` 0.3.0 treats a
+        // missing list as incorrect.
         let text = self.facts.nodes[&node.name].lists.people.clone();
         files.push(KeyFile { name: identity::PEOPLE, mode: 0o644, text });
         KeyManager::of(self.cluster).install(node, &files)?;
         settings.map_or(Ok(()), |text| install_settings(self.cluster, node, text))
     }
 
-    /// Nothing else changes a node's lists.
+    /// Installs a node's access lists (people, accounts and user CAs). No other step changes them.
     fn grant(&mut self, node: &NodeSpec, access: &Access) -> Result<(), Failure> {
         let mut lists = access.lists.clone();
         if access.has_names {
@@ -391,8 +399,9 @@ impl<'a> Deployer<'a> {
     }
 }
 
-/// Whether a node may have settings that its next program does not know. They are replaced before
-/// the program is; otherwise a crash in between would keep the node down.
+/// Returns whether a node may have settings that the binary to be installed does not support. Such
+/// settings are replaced before the binary. Otherwise, a node that crashed between the two writes
+/// could not restart.
 fn has_settings_too_new(found: &NodeFacts) -> bool {
     found.settings_wait && found.settings == FileState::Differs
 }

@@ -1,8 +1,9 @@
-//! Takes members to the addresses that the inventory gives them.
+//! Moves members to the addresses listed in the inventory.
 //!
-//! The log has the addresses, and only a quorum changes them. So every host first gets a file with
-//! the new ones, at which its node dials a peer that does not answer at the old one. With that the
-//! cluster comes up wherever its nodes listen, and then each address is changed in the log.
+//! Member addresses are stored in the replicated log, so changing them needs a quorum. Every host
+//! therefore first gets a file with the new addresses, which its node tries when a peer does not
+//! respond at the old address. The nodes can then form a quorum on any mix of old and new
+//! addresses, and each address is updated in the log.
 
 use super::{Deployer, install_settings};
 use crate::controller::apply::nodes::{NodeManager, takes_part};
@@ -17,7 +18,7 @@ use crate::transport::peers::routes::ADDRESSES;
 use crate::wire::error::{Code, Failure};
 use std::time::Duration;
 
-/// How long running nodes may take to find each other and a leader: a few pauses between dials.
+/// How long running nodes may take to connect and elect a leader. Covers a few reconnect intervals.
 const FIND_LIMIT: Duration = Duration::from_secs(10);
 
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -37,8 +38,9 @@ pub(crate) fn send_addresses(cluster: &Cluster, nodes: &[&NodeSpec]) -> Vec<Host
 }
 
 impl NodeManager<'_> {
-    /// Whether a node reports a leader and a quorum, now or soon. It waits for all that answer,
-    /// for a restart is refused while one of them has yet to find the others.
+    /// Waits briefly and returns whether any node reports a leader and a quorum. The wait lasts
+    /// until all responding nodes do, because a restart may be refused while a node is still
+    /// reconnecting.
     pub(crate) fn comes_to_serve(&self) -> bool {
         let mut serves = false;
         comes_true(FIND_LIMIT, LOOK_EVERY, || {
@@ -51,8 +53,9 @@ impl NodeManager<'_> {
 }
 
 impl Deployer<'_> {
-    /// Tells the nodes that dial out where the members are, for new members cannot dial them. Each
-    /// deployment does, because a host may have been out of reach during the last one.
+    /// Sends the member addresses to nodes that make only outbound connections, because new members
+    /// cannot connect to them. Every deployment does this, in case a host was unreachable last
+    /// time.
     pub(super) fn name_members(&mut self, steps: &[Step]) {
         let is_installed = |node: &NodeSpec| {
             let installs = |step: &Step| {
@@ -71,7 +74,8 @@ impl Deployer<'_> {
         }
     }
 
-    /// Lets the nodes find each other at the addresses that these steps give them.
+    /// Distributes the new addresses before the `Move` steps run, so that the nodes can find each
+    /// other.
     pub(super) fn prepare_moves(&mut self, steps: &[Step]) -> Result<(), Failure> {
         let (cluster, facts) = (self.cluster, self.facts);
         let moves = steps.iter().filter(|step| matches!(step.action, Action::Move(_)));
@@ -90,8 +94,8 @@ impl Deployer<'_> {
         if nodes.is_empty() || self.manager()?.comes_to_serve() {
             return Ok(());
         }
-        // There is no service to protect, and there will be none until they listen at their
-        // addresses.
+        // The cluster is down until these nodes listen on their new addresses, so restart them
+        // without a quorum check.
         nodes.into_iter().try_for_each(|node| self.restart_to_move(node))
     }
 
@@ -116,13 +120,14 @@ impl Deployer<'_> {
         }
         if found.restarts_to_move() && !self.moved.contains(&node.name) {
             let manager = self.manager()?;
-            // The others may just have found each other.
+            // Retry for a while, because the other nodes may still be reconnecting.
             if !comes_true(FIND_LIMIT, LOOK_EVERY, || manager.can_spare(node).is_ok()) {
                 manager.can_spare(node)?;
             }
             manager.hand_over(node);
-            // Older programs dial only the address in the log. Newer ones refuse this where the
-            // quorum needs the node, and take it below.
+            // Request the change before the restart, because older versions dial only the address
+            // in the log. Newer versions reject it if the quorum needs this node, and accept the
+            // second request below.
             manager.change_soon(&change)?;
             self.restart_to_move(node)?;
         }

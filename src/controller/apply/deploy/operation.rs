@@ -1,8 +1,8 @@
-//! The operations that `paxos-ctl resume` can continue, and their form in a journal.
+//! The operations that `paxos-ctl resume` can continue, and their encoding in the journal of a run.
 //!
-//! A journal stores an operation as a verb and a list of words. Journals of earlier releases must
-//! stay readable, so the words keep their order and spelling. Operations on keys are in
-//! [`rotation::operation`](crate::controller::apply::rotation::operation).
+//! A journal stores an operation as a verb and a list of arguments. Journals of earlier releases
+//! must stay readable, so the order and spelling of the arguments must not change. Key operations
+//! are in [`rotation::operation`](crate::controller::apply::rotation::operation).
 
 use super::revisions::{from_words, to_word};
 use crate::controller::facts::journal::Run;
@@ -13,7 +13,7 @@ use std::path::PathBuf;
 /// The hint for a run that cannot be resumed.
 pub(super) const REPEAT: &str = "give the same command again";
 
-/// What a deployment is limited to, and which members it removes or replaces.
+/// Selects the hosts to deploy to, and the members to remove or replace.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct DeployOptions {
     /// A pattern of node and group names.
@@ -21,7 +21,7 @@ pub(crate) struct DeployOptions {
     pub(crate) members: MemberOptions,
 }
 
-/// A change to a cluster that has several steps.
+/// A multi-step change to a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Operation {
     Deploy(DeployOptions),
@@ -35,7 +35,7 @@ pub(crate) enum Operation {
         program: String,
         binary: Option<PathBuf>,
     },
-    /// Raises the cluster version to this number, or by one.
+    /// Raises the cluster version to this number, or by one if `None`.
     Raise(Option<u16>),
     /// Sets the number of voters.
     Scale(usize),
@@ -45,7 +45,7 @@ pub(crate) enum Operation {
         file: PathBuf,
         revision: Option<u64>,
     },
-    /// Continues from the log of the survivor `from`.
+    /// Recovers from quorum loss, using the log of the surviving node `from`.
     Recover {
         from: String,
         lost: Vec<String>,
@@ -58,7 +58,7 @@ impl Operation {
     pub(super) const VERBS: [&str; 8] =
         ["deploy", "upgrade", "rollback", "raise", "scale", "restart", "restore", "recover"];
 
-    /// Its name in the journal and in the host locks.
+    /// Returns the operation's name, as shown in the journal and in host locks.
     pub(crate) fn verb(&self) -> &'static str {
         match self {
             Operation::Deploy(_) => "deploy",
@@ -72,7 +72,7 @@ impl Operation {
         }
     }
 
-    /// Its arguments in the journal.
+    /// Returns the arguments to store in the journal.
     pub(crate) fn words(&self) -> Vec<String> {
         let text = |path: &PathBuf| path.to_string_lossy().into_owned();
         match self {
@@ -147,7 +147,7 @@ impl DeployOptions {
         words.into_iter().flatten().collect()
     }
 
-    /// The options with which a deployment continues, from the words of its journal.
+    /// Parses the options of a resumed deployment from the arguments in its journal.
     pub(super) fn resumed(words: &[String]) -> DeployOptions {
         let value =
             |flag: &str| words.iter().find_map(|word| word.strip_prefix(flag)?.strip_prefix(' '));

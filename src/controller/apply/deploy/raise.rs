@@ -1,11 +1,11 @@
-//! The cluster version, and how it is raised.
+//! Reads and raises the cluster version.
 //!
-//! The cluster version is in the log. It is raised by one at a time, once every member reports a
-//! program that supports it; from then on other programs are refused. A new cluster has no program
-//! to roll back to, so its first deployment raises the version, or the next one if that was
-//! interrupted. After an upgrade the operator raises it.
+//! The cluster version is stored in the replicated log. It is raised one step at a time, and only
+//! when every member's binary supports the new version. Afterwards, binaries without that support
+//! are refused.
 //!
-//! What must never happen: a version is raised that a member does not know.
+//! After an upgrade, the operator raises the version. A new cluster has no binary to roll back to,
+//! so its first complete deployment raises the version automatically.
 
 use crate::controller::apply::nodes::NodeManager;
 use crate::controller::apply::nodes::exclusive::Exclusive;
@@ -18,7 +18,7 @@ use crate::wire::error::{Code, Failure};
 use crate::wire::show::report::StatusReport;
 use std::collections::BTreeMap;
 
-/// The version that the cluster is at: the newest that a node reports.
+/// Returns the highest cluster version that any node reports.
 pub(crate) fn cluster_version(answers: &BTreeMap<String, NodeAnswer>) -> Result<u16, Failure> {
     let version = |status: &StatusReport| status.cluster_version;
     answers.values().flatten().filter_map(version).max().ok_or_else(|| {
@@ -31,8 +31,8 @@ pub(crate) fn cluster_version(answers: &BTreeMap<String, NodeAnswer>) -> Result<
     })
 }
 
-/// The same, and from the disks if no store answers. A chosen raise is on a disk of each phase-1
-/// quorum.
+/// Returns the cluster version that the nodes report, or reads it from their disks if no node with
+/// a store responds. Every phase-1 quorum includes a disk that holds the latest chosen version.
 pub(super) fn reported_or_stored_version(cluster: &Cluster) -> Result<u16, Failure> {
     let members = Membership::from(&cluster.formed()?);
     let answers = NodeManager::of(cluster)?.ask_all();
@@ -46,7 +46,8 @@ pub(super) fn reported_or_stored_version(cluster: &Cluster) -> Result<u16, Failu
     let mut stored = BTreeMap::new();
     for (name, found) in nodes.iter().map(|node| node.name.as_str()).zip(found) {
         match found.as_ref().map(|it| (it.running, it.files.first().and_then(Option::as_deref))) {
-            // A plan would restart it in its turn, which takes a quorum.
+            // The node is running but unresponsive. The plan would include it in a rolling restart,
+            // which needs a quorum.
             Ok((Some(_), _)) if !answers.get(name).is_some_and(Result::is_ok) => {
                 let hint =
                     ctl_hint!("if the nodes hang or keep crashing, stop them first: {}", "stop");
@@ -64,8 +65,8 @@ pub(super) fn reported_or_stored_version(cluster: &Cluster) -> Result<u16, Failu
     version.ok_or_else(|| Failure::new(Code::NoQuorum, message, hint))
 }
 
-/// The cluster version, and whether it is the newest that the nodes support: all answer, and no
-/// node's program supports a newer one.
+/// Returns the cluster version, and a flag that is true if all nodes respond and none supports a
+/// newer version.
 pub(crate) fn version(cluster: &Cluster) -> Result<(u16, bool), Failure> {
     let answers = NodeManager::of(cluster)?.ask_all();
     let version = cluster_version(&answers)?;
@@ -74,9 +75,10 @@ pub(crate) fn version(cluster: &Cluster) -> Result<(u16, bool), Failure> {
     Ok((version, is_newest))
 }
 
-/// Raises the cluster version to `next`, if every member's program knows it. Where it is that
-/// already, there is nothing to do. Fails when another run is at work, a member is unknown here or
-/// does not answer, its program does not know the version, or no leader takes it.
+/// Raises the cluster version to `next`. Does nothing if that version has been reached.
+///
+/// Fails if another run holds the host locks, if no leader accepts the request, or if a member is
+/// missing from the inventory, does not respond, or does not support `next`.
 pub(crate) fn raise_version(cluster: &Cluster, next: u16) -> Result<(), Failure> {
     let _exclusive = Exclusive::of_all(cluster, "raise the cluster version")?;
     NodeManager::of(cluster)?.raise(next)?;
@@ -90,7 +92,7 @@ pub(crate) fn raise_version(cluster: &Cluster, next: u16) -> Result<(), Failure>
 }
 
 impl NodeManager<'_> {
-    /// Raises the cluster version until it is `newest`, by one at a time, while the hosts are held.
+    /// Raises the cluster version step by step up to `newest`. The caller must hold the host locks.
     pub(super) fn raise_up_to(&self, newest: u16) -> Result<(), Failure> {
         let version = cluster_version(&self.ask_all())?;
         (version + 1..=newest).try_for_each(|next| self.raise(next))

@@ -1,4 +1,4 @@
-//! What `paxos-ctl k8s reconcile` does beside a deployment, so that it can run unattended.
+//! The steps that `paxos-ctl k8s reconcile` adds to a deployment so that it can run unattended.
 
 use super::operation::DeployOptions;
 use crate::controller::apply::kubernetes::ApplicationSecret;
@@ -19,16 +19,16 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::{Duration, SystemTime};
 
-/// How long pods may take to run: a machine may have to start, and to pull the image.
+/// Timeout for the pods to start. Kubernetes may have to boot a machine and pull the image first.
 const PODS_LIMIT: Duration = Duration::from_secs(600);
 
-/// Between two looks at the pods, each of which starts a `kubectl`.
+/// Interval for polling the pods. Each poll runs `kubectl`.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// How long an application's certificate is valid: as long as those of nodes.
+/// Lifetime of an application's certificate, the same as for node certificates.
 const LIFETIME: Duration = DAY.saturating_mul(90);
 
-/// Waits until a command can be run in every pod. `say` gets the name of each that is awaited.
+/// Waits until a command can be run in every pod, reporting progress through `say`.
 pub(crate) fn wait_for_pods(cluster: &Cluster, say: &mut dyn FnMut(&str)) -> Result<(), Failure> {
     let mut waiting = Workload::of(&cluster.topology)?.nodes;
     let mut last = String::new();
@@ -55,7 +55,7 @@ pub(crate) fn wait_for_pods(cluster: &Cluster, say: &mut dyn FnMut(&str)) -> Res
     })
 }
 
-/// The options of its deployment. With `prune` it removes the members that the inventory lacks.
+/// Returns the deployment options. With `prune`, members missing from the inventory are removed.
 pub(crate) fn options(
     cluster: &Cluster,
     replace: &[String],
@@ -75,11 +75,11 @@ pub(crate) fn options(
 pub(crate) struct Application {
     pub(crate) secret: ApplicationSecret,
     pub(crate) rights: Rights,
-    /// The rights as they were given.
+    /// The permissions as written on the command line.
     words: String,
 }
 
-/// As on a command line: `NAME=[NAMESPACE/]SECRET=RIGHTS`.
+/// Parses `NAME=[NAMESPACE/]SECRET=RIGHTS`.
 impl FromStr for Application {
     type Err = String;
 
@@ -102,7 +102,7 @@ impl Application {
         cluster.keys_dir.join("people").join(format!("{}.rights", self.secret.application))
     }
 
-    /// How [`Application::ensure`] changes its rights.
+    /// Returns the change that [`Application::ensure`] would make to the application's permissions.
     pub(crate) fn change(&self, cluster: &Cluster) -> Option<Change> {
         let (before, after) =
             (fs::read_to_string(self.note(cluster)).ok(), Some(self.words.clone()));
@@ -110,8 +110,8 @@ impl Application {
         (before != after).then_some(Change { who, before, after })
     }
 
-    /// Issues its certificate, unless the last one was issued with the same rights. A revoked one
-    /// is therefore not replaced.
+    /// Issues the application's certificate, unless it already has a certificate with the same
+    /// permissions. A revoked certificate is therefore not replaced.
     pub(crate) fn ensure(&self, cluster: &Cluster) -> Result<(), Failure> {
         let name = &self.secret.application;
         if self.change(cluster).is_none() && cluster.existing_keys()?.has_person(name)? {

@@ -1,8 +1,8 @@
-//! The program that a deployment or an upgrade replaces: names it, and takes a copy from the hosts
-//! for `rollback`.
+//! Identifies the binary that a deployment or upgrade replaces, and downloads it from the hosts for
+//! `rollback`.
 //!
-//! A cluster that was never upgraded has no copy beside its keys, and the `paxos-ctl` that deployed
-//! it is gone once a package manager has installed the next one.
+//! The hosts may have the only copy: the keys directory holds no binary before the first upgrade,
+//! and a package manager overwrites the `paxos-ctl` that deployed the cluster.
 
 use crate::controller::desired::NodeSpec;
 use crate::controller::facts::cluster::Cluster;
@@ -19,28 +19,29 @@ use std::path::PathBuf;
 
 type Node<'a> = (&'a NodeSpec, &'a NodeFacts);
 
-/// The nodes whose program is not set by the inventory or an image.
+/// Returns the nodes whose binary is not set by the inventory or by a container image.
 fn ours<'a>(cluster: &'a Cluster, facts: &'a Facts) -> Vec<Node<'a>> {
     let nodes = cluster.topology.nodes.iter();
     let nodes = nodes.filter(|node| node.binary.is_none() && node.layout != Layout::Image);
     let found = nodes.filter_map(|node| Some((node, facts.nodes.get(&node.name)?)));
-    // A host without a log may have a program from another cluster, or from a check.
+    // On a host without a log, the binary may be left over from another cluster or from
+    // `paxos-ctl check`.
     found.filter(|(_, found)| found.log).collect()
 }
 
-/// Those of them that get another program.
+/// Returns the nodes from `ours` whose binary will be replaced.
 fn changing<'a>(cluster: &'a Cluster, facts: &'a Facts) -> Vec<Node<'a>> {
     let mut nodes = ours(cluster, facts);
     nodes.retain(|(_, found)| found.executable == FileState::Differs);
     nodes
 }
 
-/// Whether one of these nodes has a program that gives way to another.
+/// Returns whether the binary of any node in `names` will be replaced.
 pub(crate) fn changes_any(cluster: &Cluster, facts: &Facts, names: &[String]) -> bool {
     changing(cluster, facts).iter().any(|(node, _)| names.contains(&node.name))
 }
 
-/// For a plan: which program takes the place of which; none if none does.
+/// Describes the change of binary for the plan output. Returns `None` if no binary changes.
 pub(crate) fn change_of_program(cluster: &Cluster, facts: &Facts) -> Option<String> {
     let (state, nodes) = (facts.state.as_ref()?, changing(cluster, facts));
     let new = Program::of(&cluster.executable(Some(state), nodes.first()?.0)).ok()?.name();
@@ -54,9 +55,12 @@ pub(crate) fn change_of_program(cluster: &Cluster, facts: &Facts) -> Option<Stri
     Some(format!("the program changes from {old} to {new}"))
 }
 
-/// The nodes whose program must be taken from the hosts, to be what `rollback` returns to; none if
-/// that is known already. It changes only if at least half of the nodes leave another program: a
-/// repair, or a change that follows an unfinished one, must not cost the last good program.
+/// Returns the nodes from which to download the rollback binary. The list is empty if the right
+/// binary is already saved.
+///
+/// A saved binary is replaced only if at least half of the nodes are moving away from some other
+/// binary. This keeps the last good binary through a repair, or through an upgrade that follows an
+/// unfinished upgrade.
 pub(super) fn to_copy<'a>(cluster: &'a Cluster, facts: &'a Facts) -> Vec<Node<'a>> {
     let Some(state) = facts.state.as_ref().filter(|state| state.program.is_none()) else {
         return Vec::new();
@@ -73,7 +77,7 @@ pub(super) fn to_copy<'a>(cluster: &'a Cluster, facts: &'a Facts) -> Vec<Node<'a
     if 2 * other.len() >= ours(cluster, facts).len() { other } else { Vec::new() }
 }
 
-/// A program from the hosts, in a folder that is removed with this.
+/// A downloaded binary, in a temporary directory that is deleted on drop.
 pub(super) struct Fetched {
     program: Program,
     folder: Folder,
@@ -89,20 +93,21 @@ impl Drop for Folder {
 }
 
 impl Fetched {
-    /// Takes the program from one host of each architecture. The inner error says why no host gave
-    /// one; a deployment must then still be able to repair them.
+    /// Downloads the binary from one host of each architecture. If every download fails, the reason
+    /// is returned as the inner error, so that the deployment can still repair the hosts.
     pub(super) fn from_hosts(
         cluster: &Cluster,
         mut nodes: Vec<Node<'_>>,
     ) -> Result<Result<Fetched, String>, Failure> {
-        // What a killed run leaves here goes with the next change of program.
+        // If this run is killed, the next change of binary cleans up this directory.
         let folder = cluster.keys_dir.join(PROGRAMS).join(format!(".new-{}", std::process::id()));
         DirBuilder::new().recursive(true).mode(0o700).create(&folder).map_err(|error| {
             let message = format!("cannot make {}: {error}; nothing was changed", folder.display());
             Failure::new(Code::Internal, message, "make room where the keys are")
         })?;
         let folder = Folder(folder);
-        // A local node is sent the first program, whatever its architecture.
+        // Try local nodes first, because a rollback sends them the first downloaded binary without
+        // checking its architecture.
         nodes.sort_by_key(|(node, found)| {
             (node.connection.login().is_some(), found.running.is_none())
         });
@@ -129,8 +134,8 @@ impl Fetched {
         Ok(first.map(|program| Fetched { program, folder }))
     }
 
-    /// Stores it beside the keys, unless it is the one that is being installed: a node may run that
-    /// while its file is damaged.
+    /// Saves the downloaded binary in the keys directory, unless it equals `new`. The two can be
+    /// equal if a node already runs `new` but its file on disk is damaged.
     pub(super) fn keep(
         &self,
         cluster: &Cluster,

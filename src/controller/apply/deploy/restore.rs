@@ -1,11 +1,11 @@
-//! Forms a cluster from a backup: its nodes begin with the data of another one.
+//! Creates a new cluster from a backup.
 //!
-//! This is a first deployment with one more step: before a node with a store gets its genesis, it
-//! gets the backup that the genesis names. The state records the backup's path, so any deployment
-//! can continue an interrupted restore.
+//! A restore is a first deployment with one extra step: each node that stores data receives the
+//! backup before its genesis file (the file from which it creates its log). The state file records
+//! the backup's path, so any later deployment can finish an interrupted restore.
 //!
-//! What must never happen: a backup is put into a cluster that exists. Its clients would see the
-//! past, and its nodes would vote for what was decided already.
+//! A backup must never be restored into an existing cluster. Clients would see stale data, and
+//! nodes would vote again on slots that were already decided.
 
 use super::destroy_check::must_be_meant;
 use crate::config::{Environment, Loaded};
@@ -23,11 +23,11 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-/// A part of a backup on its way to a host: well below what a message may hold.
+/// Chunk size for uploading a backup, well below the maximum message size.
 const PART_BYTES: u64 = 4 << 20;
 
-/// Makes the next deployment form the cluster from this backup, or continue to. Fails if the
-/// cluster exists.
+/// Makes the next deployment create the cluster from `backup`. Fails if the cluster exists, unless
+/// a restore of the same backup is unfinished.
 pub(crate) fn form_from(cluster: &mut Cluster, backup: Backup) -> Result<(), Failure> {
     if let Some(state) = cluster.state()? {
         let is_same = state.backup.as_ref().is_some_and(|before| before.holds == backup.holds);
@@ -38,7 +38,8 @@ pub(crate) fn form_from(cluster: &mut Cluster, backup: Backup) -> Result<(), Fai
                 "cluster {name} exists, and a backup is restored into a new one; nothing was \
                  changed"
             );
-            // A copy of the inventory for a drill must not lead to the end of the original.
+            // Suggest `destroy` only if the inventory describes the existing cluster. Someone who
+            // copied the inventory for a restore drill must not be advised to destroy the original.
             let hint = match must_be_meant(cluster, "") {
                 Ok(_) => ctl_hint!(
                     "use an inventory with another paxos_cluster, or end this cluster with all its \
@@ -57,8 +58,8 @@ pub(crate) fn form_from(cluster: &mut Cluster, backup: Backup) -> Result<(), Fai
     Ok(())
 }
 
-/// The smallest `store_bytes_max` of the learners, as far as it is known before they run: where
-/// the inventory sets it, and on this machine.
+/// Returns the smallest `store_bytes_max` among the learners before they start. The value is known
+/// only for local nodes and for nodes where the inventory sets it.
 pub(crate) fn planned_limit(cluster: &Cluster) -> Option<u64> {
     let limit = |node: &NodeSpec| {
         let is_here = node.connection == Connection::Local;
@@ -71,31 +72,30 @@ pub(crate) fn planned_limit(cluster: &Cluster) -> Option<u64> {
     cluster.topology.nodes.iter().filter(|node| node.learner).filter_map(limit).min()
 }
 
-/// The same as the running nodes report it.
+/// Returns the smallest `store_bytes_max` that the running nodes report.
 pub(crate) fn reported_limit(cluster: &Cluster) -> Option<u64> {
     let answers = NodeManager::of(cluster).ok()?.ask_all();
     answers.values().flatten().filter_map(|status| Some(status.store.as_ref()?.bytes_max)).min()
 }
 
-/// Whether the programs of all nodes can begin at another revision than the backup's.
+/// Returns whether every node's binary supports starting at a higher revision than the backup's.
 pub(crate) fn can_jump(cluster: &Cluster) -> bool {
     let programs = cluster.topology.nodes.iter().map(|node| cluster.executable(None, node));
     programs.collect::<BTreeSet<_>>().iter().all(|program| is_current(cluster, program))
 }
 
-/// Whether a program knows cluster version 4.
+/// Returns whether a binary supports cluster version 4.
 pub(crate) fn is_current(cluster: &Cluster, program: &Path) -> bool {
     let build = || Build::of(&bounded::read_program(program).ok()?);
     program == cluster.tool || build().is_some_and(|build| build.runs(COORDINATION_VERSION))
 }
 
-/// Whether the cluster was formed, or began to be, from a backup.
+/// Returns whether the state file records a restore, finished or not.
 pub(crate) fn is_begun(cluster: &Cluster) -> Result<bool, Failure> {
     Ok(cluster.state()?.is_some_and(|state| state.backup.is_some()))
 }
 
-/// Sends the backup that the cluster is formed from to a node that keeps a store; nothing if there
-/// is none.
+/// Uploads the backup to `node`. Does nothing if this is not a restore or the node stores no data.
 pub(super) fn send_backup(
     cluster: &Cluster,
     state: &ClusterState,

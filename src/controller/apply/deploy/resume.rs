@@ -1,8 +1,8 @@
-//! Finds an unfinished run, and what is left of it.
+//! Finds an interrupted `paxos-ctl` run and works out what remains to be done.
 //!
-//! A journal says what a run was to do; the hosts show how far it came. So resuming repeats the
-//! operation, which skips what is done. Only the progress of a restart is read from the journal,
-//! because no host records it.
+//! The run's journal records the operation, and the hosts show how far it got. Resuming therefore
+//! repeats the operation, which skips completed work. Only the progress of a rolling restart is
+//! read from the journal, because no host records it.
 
 use super::operation::{DeployOptions, Operation, REPEAT};
 use super::restore::is_begun;
@@ -18,20 +18,22 @@ use std::path::Path;
 
 /// What is left of an unfinished run.
 pub(crate) enum Remaining {
-    /// A restart names the nodes that are left; there may be none. A deployment may have ended
-    /// while it waited for the cluster to serve, so the caller waits afterwards.
+    /// An operation on nodes. For a restart, it lists the nodes not yet restarted, which may be
+    /// none. After a deployment, the caller waits for the cluster to serve, because the run may
+    /// have been interrupted during that wait.
     Nodes(Operation),
     Keys(KeyOperation),
 }
 
-/// What is left of the named run, or of the last one. Fails if that run is complete or cannot be
-/// resumed.
+/// Returns the remaining work of the named run, or of the last run if `names` is empty. Fails if
+/// the run is complete or cannot be resumed.
 pub(crate) fn remaining(cluster: &Cluster, names: &[String]) -> Result<Remaining, Failure> {
     let run = unfinished(cluster, names)?;
     if run.verb.starts_with(PREFIX) {
         return KeyOperation::completing(&run, epoch(cluster)?).map(Remaining::Keys);
     }
-    // Where the cluster's state records the goal already, a deployment reaches it.
+    // If the state file already records the target binary or backup, a plain deployment finishes
+    // the job.
     let deployment = Operation::Deploy(DeployOptions::resumed(&[]));
     Ok(Remaining::Nodes(match Operation::of(&run)? {
         Operation::Upgrade { program, .. } | Operation::Rollback { program, .. }
@@ -75,8 +77,9 @@ fn unreadable(what: &str, error: &std::io::Error) -> Failure {
     Failure::new(Code::Internal, format!("cannot read {what}: {error}"), hint)
 }
 
-/// The newest of these runs that can be resumed; they are sorted newest first. A successful renewal
-/// completes only earlier renewals, so it does not hide an interrupted deployment.
+/// Returns the newest resumable run. `runs` must be sorted newest first. A successful certificate
+/// renewal and all earlier renewals are skipped, so that they do not hide an interrupted
+/// deployment.
 fn last(runs: impl IntoIterator<Item = Run>) -> Option<Run> {
     let mut is_renewed = false;
     runs.into_iter().find(|run| {
@@ -86,7 +89,7 @@ fn last(runs: impl IntoIterator<Item = Run>) -> Option<Run> {
     })
 }
 
-/// The named run, or the last one. Fails if it is complete.
+/// Returns the named run, or the last run if `names` is empty. Fails if the run is complete.
 fn unfinished(cluster: &Cluster, names: &[String]) -> Result<Run, Failure> {
     let missing = |message: String| {
         Failure::new(Code::NotFound, message, ctl_hint!("{} lists the runs that are kept", "audit"))
@@ -123,7 +126,7 @@ fn left_to_restart(cluster: &Cluster, run: &Run) -> Result<Vec<String>, Failure>
     Ok(left)
 }
 
-/// Whether the cluster's state names this program as the one to run.
+/// Returns whether the state file selects this binary for the nodes.
 fn is_chosen(cluster: &Cluster, name: &str) -> bool {
     let chosen = cluster.state().ok().flatten().and_then(|state| state.program);
     chosen.is_some_and(|program| program.name() == name)

@@ -1,24 +1,26 @@
-//! At which revision a cluster continues after a restore or a recovery.
+//! Picks the revision at which a cluster continues after a restore or a recovery.
 //!
-//! The lost nodes may have given out revisions that no survivor and no backup knows. If these were
-//! given out again, a stale `--if-revision` would succeed. So revisions continue at the
-//! microseconds since 2026, which no cluster catches up with. A fixed jump would repeat when one
-//! backup is restored twice.
+//! The lost nodes may have issued revisions that are in no backup and on no surviving node. If
+//! those revisions were reused, a stale `--if-revision` could succeed. The new revision is
+//! therefore the number of microseconds since the start of 2026, which grows faster than any
+//! cluster can write. Adding a fixed offset instead would reuse revisions when a backup is restored
+//! twice.
 
 use crate::wire::error::{Code, Failure};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// The beginning of 2026, since 1970.
+/// The start of 2026, as Unix time.
 const EPOCH: Duration = Duration::from_secs(1_767_225_600);
 
-/// Readers of JSON keep numbers exact only below this. The clock stays below it for 285 years.
+/// Upper bound for revisions, because JSON parsers lose precision above it. Clock-based revisions
+/// stay below it for 285 years.
 const REVISION_END: u64 = 1 << 53;
 
-/// How the journal of a run keeps `--revision`.
+/// Prefix of the `--revision` argument in a run's journal.
 const FLAG: &str = "--revision=";
 
-/// The revision that an operator gave, or else that of the clock. Fails unless it is above the
-/// stored one.
+/// Returns `given`, or by default a revision derived from the clock. Fails unless the result is
+/// above `stored` and below `REVISION_END`.
 pub(crate) fn next_revision(
     given: Option<u64>,
     stored: u64,
@@ -47,12 +49,12 @@ pub(crate) fn next_revision(
     })
 }
 
-/// The word for a journal.
+/// Formats the revision as a journal argument.
 pub(crate) fn to_word(given: Option<u64>) -> Option<String> {
     given.map(|revision| format!("{FLAG}{revision}"))
 }
 
-/// The revision among the words of a journal, and the other words.
+/// Splits journal arguments into the revision and the remaining arguments.
 pub(crate) fn from_words(words: &[String]) -> (Option<u64>, Vec<String>) {
     let given = words.iter().find_map(|word| word.strip_prefix(FLAG)?.parse().ok());
     (given, words.iter().filter(|word| !word.starts_with(FLAG)).cloned().collect())

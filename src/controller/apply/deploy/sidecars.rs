@@ -1,7 +1,8 @@
-//! Takes the steps for sidecars, one host after the other.
+//! Executes the sidecar steps of a plan, one host at a time.
 //!
-//! A sidecar that fails is reported at the end, and the others are deployed. But after a restart
-//! that failed no other sidecar is restarted or gets another program: the cause may be the same.
+//! If a sidecar fails, the others are still deployed and the failure is reported at the end. After
+//! a failed restart, however, no other running sidecar is restarted or upgraded, because it might
+//! fail for the same reason.
 
 use super::Deployer;
 use crate::controller::apply::rotation::commands::KeyManager;
@@ -19,15 +20,15 @@ use crate::controller::plan::step::{SidecarAction, Step};
 use crate::wire::error::{Code, Failure};
 use std::time::Duration;
 
-/// Between the restarts of two sidecars that serve other hosts. gRPC clients dial again after about
-/// 1 s and 2.6 s, and must be back at the one before they lose the next.
+/// Pause between restarts of sidecars that serve remote clients. gRPC clients retry after about 1 s
+/// and 2.6 s, and must have reconnected to one sidecar before the next goes down.
 const RECONNECT_PAUSE: Duration = Duration::from_secs(4);
 
 impl Deployer<'_> {
     #[expect(clippy::disallowed_methods, reason = "no sidecar knows which clients will come back")]
     pub(super) fn deploy_sidecars(&mut self, steps: &[Step], say: Say<'_>) -> Result<(), Failure> {
         let (mut failed_restart, mut pause) = (None, Duration::ZERO);
-        // A node that was given up, or another sidecar, holds back none of these.
+        // Urgent steps run even if a node or another sidecar has failed.
         let is_urgent =
             |step: &Step| matches!(step.of_sidecar(), Some((_, Remove | Revoke | SetUsers(_))));
         for steps in
@@ -60,13 +61,15 @@ impl Deployer<'_> {
                 }
                 match action {
                     Start { runs: true, .. } => failed_restart = Some(name),
-                    // Its certificates are revoked even if its host fails.
+                    // Continue, so that the sidecar's certificates are revoked even if the removal
+                    // failed.
                     Remove => {}
                     _ => break,
                 }
             }
             if faults == self.faults.len() && matches!(steps[0].of_sidecar(), Some((_, Remove))) {
-                // Without its revoked certificate, the host can get a sidecar again.
+                // Delete the revoked certificate, so that a new sidecar can be deployed to this
+                // host.
                 let here = self.issuer.keys().config_files(&sidecar.key_name());
                 for path in [here.certificate, format!("{}.pub", here.key.display()).into()] {
                     let _never_issued = std::fs::remove_file(path);
@@ -77,7 +80,7 @@ impl Deployer<'_> {
         Ok(())
     }
 
-    /// A record is there before anything is sent to a host.
+    /// Saves a local record of each sidecar. This must happen before anything is sent to its host.
     pub(super) fn record_sidecars(&self) -> Result<(), Failure> {
         for one in self.facts.sidecars.iter().flatten() {
             let SidecarFacts { sidecar, found: Ok(found), .. } = one else { continue };
@@ -139,7 +142,7 @@ impl Deployer<'_> {
     }
 }
 
-/// Stops a sidecar and deletes its files. Returns those that it left.
+/// Stops a sidecar and deletes its files. Returns the paths that were not deleted.
 pub(super) fn remove_from_host(
     cluster: &Cluster,
     sidecar: &Sidecar,

@@ -1,17 +1,15 @@
-//! Upgrades a cluster to another program, and rolls it back.
+//! Upgrades a cluster to another binary, or rolls it back.
 //!
-//! The program is first recorded in the cluster's state. The rest is an ordinary deployment that
-//! finds different executables: it sends the program to all hosts and restarts the nodes one by
-//! one, the leader last. If the controller is killed, any later deployment finishes the work.
+//! The target binary is first recorded in the state file. An ordinary deployment then sends it to
+//! all hosts and restarts the nodes one by one, the leader last. If the controller is killed, any
+//! later deployment finishes the work.
 //!
-//! The cluster version is in the log, and is raised separately (see [`raise`](super::raise)). From
-//! then on the controller and the nodes refuse a program that does not support it. So a rollback
-//! is possible until the version is raised.
+//! The cluster version is stored in the log and raised separately (see [`raise`](super::raise)). A
+//! binary that does not support the cluster version must never be sent to the hosts, so a rollback
+//! is possible only until the version is raised.
 //!
-//! The state also records the direction of the last change, so that a second `rollback` finishes a
-//! failed one instead of undoing it.
-//!
-//! What must never happen: a program that the cluster cannot run is sent to its hosts.
+//! The state file also records the direction of the last change, so that repeating a failed
+//! `rollback` finishes it instead of undoing it.
 
 use super::operation::Operation;
 use super::raise::reported_or_stored_version;
@@ -31,19 +29,19 @@ enum Direction {
     Rollback,
 }
 
-/// An upgrade or a rollback that was checked. Nothing has changed yet.
+/// An upgrade or rollback that has been validated but not yet applied.
 pub(crate) struct ProgramChange {
     direction: Direction,
-    /// The program that the nodes are to run.
+    /// The target binary.
     pub(crate) program: Program,
-    /// Its file on this machine.
+    /// Local path of the target binary.
     pub(crate) binary: PathBuf,
-    /// The program that it replaces, if that had to be taken from the hosts; or why they gave none.
+    /// The result of downloading the old binary from the hosts. `None` if no download was needed.
     replaced: Option<Result<Fetched, String>>,
 }
 
 impl ProgramChange {
-    /// Checks an upgrade to this file. Fails unless it supports the cluster's version.
+    /// Validates an upgrade to `binary`, which must support the current cluster version.
     pub(crate) fn upgrade(cluster: &Cluster, binary: &Path) -> Result<Self, Failure> {
         let binary = std::fs::canonicalize(binary).map_err(|error| {
             let message = format!("cannot find the program {}: {error}", binary.display());
@@ -56,7 +54,7 @@ impl ProgramChange {
         Ok(ProgramChange { direction: Direction::Upgrade, program, binary, replaced: None })
     }
 
-    /// Checks a rollback to the [`previous`] program.
+    /// Validates a rollback to the [`previous`] binary.
     pub(crate) fn rollback(cluster: &Cluster) -> Result<Self, Failure> {
         let program = previous(cluster)?;
         let binary = program.path(&cluster.keys_dir);
@@ -65,7 +63,8 @@ impl ProgramChange {
         Ok(ProgramChange { direction: Direction::Rollback, program, binary, replaced: None })
     }
 
-    /// Takes the replaced program from the hosts. The facts compare them with the new one.
+    /// Downloads the old binary from the hosts. `facts` must have been gathered against the target
+    /// binary.
     pub(crate) fn fetch_replaced(
         &mut self,
         cluster: &Cluster,
@@ -76,17 +75,18 @@ impl ProgramChange {
         Ok(())
     }
 
-    /// Why there will be no copy of the replaced program to roll back to, if there will be none.
+    /// Returns the error if the old binary could not be downloaded, which prevents a rollback to
+    /// it.
     pub(crate) fn why_irreversible(&self) -> Option<&str> {
         self.replaced.as_ref()?.as_ref().err().map(String::as_str)
     }
 
-    /// Keeps a copy of the program, and records it in the cluster's state and in the facts. From
-    /// here on every deployment installs it. If this fails, nothing has changed.
+    /// Saves a copy of the target binary and records it in the state file and in `facts`. From then
+    /// on, every deployment installs it. On failure, the cluster is unchanged.
     pub(crate) fn commit(&self, cluster: &Cluster, facts: &mut Facts) -> Result<(), Failure> {
         let (program, file, keys_dir) = (&self.program, &self.binary, &cluster.keys_dir);
         let replaced = self.replaced.as_ref().and_then(|fetched| fetched.as_ref().ok());
-        // Keeps another controller from doing the same.
+        // Keeps another controller from writing the state at the same time.
         let _lock = cluster.open_or_make_keys()?;
         let now = cluster.formed()?;
         let state =
@@ -95,13 +95,14 @@ impl ProgramChange {
             return program.keep_in(file, keys_dir);
         }
         program.keep_in(file, keys_dir)?;
-        // Without either, a deployment has kept the program to return to.
+        // The rollback target is the binary of the last upgrade, or else the downloaded binary, or
+        // else the binary that an earlier deployment saved.
         let replaced =
             replaced.map(|fetched| fetched.keep(cluster, program)).transpose()?.flatten();
         state.previous = state.program.take().or(replaced).or(state.previous.take());
         state.program = Some(program.clone());
         state.is_back = self.direction == Direction::Rollback;
-        // From now on there is a program to go back to.
+        // Cancel any pending automatic version raise, which could prevent a rollback.
         state.raise_to = None;
         state.save(keys_dir)?;
         let kept: Vec<&Program> = state.program.iter().chain(&state.previous).collect();
@@ -110,7 +111,7 @@ impl ProgramChange {
         Ok(())
     }
 
-    /// What the journal records.
+    /// Returns the operation to record in the journal.
     pub(crate) fn operation(&self) -> Operation {
         let (program, binary) = (self.program.name(), self.binary.clone());
         match self.direction {
@@ -120,8 +121,8 @@ impl ProgramChange {
     }
 }
 
-/// The program that the cluster ran before its last upgrade, also during and after a rollback to
-/// it. Only another upgrade goes forward again.
+/// Returns the binary that the cluster ran before its last upgrade. A rollback does not change the
+/// result, so a second rollback never undoes the first.
 pub(super) fn previous(cluster: &Cluster) -> Result<Program, Failure> {
     let state = cluster.formed()?;
     let previous = if state.is_back { state.program } else { state.previous };
@@ -136,7 +137,7 @@ pub(super) fn previous(cluster: &Cluster) -> Result<Program, Failure> {
     Ok(previous)
 }
 
-/// Refuses a release that has no program for the architecture of some host.
+/// Checks that the release has a binary for every host's architecture.
 fn must_fit_hosts(cluster: &Cluster, binary: &Path) -> Result<(), Failure> {
     let nodes = &cluster.topology.nodes;
     let architectures = in_parallel(nodes, |node| cluster.host.architecture(&NodePaths::of(node)));
@@ -153,7 +154,7 @@ fn must_fit_hosts(cluster: &Cluster, binary: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Refuses a program that does not know the version that the cluster is at.
+/// Checks that the binary supports the current cluster version.
 fn must_run(cluster: &Cluster, program: &Program) -> Result<(), Failure> {
     if let Some(node) = cluster.topology.nodes.iter().find(|node| node.binary.is_some()) {
         let message = format!("the inventory sets the program of {} with paxos_binary", node.name);
@@ -181,7 +182,7 @@ fn must_run(cluster: &Cluster, program: &Program) -> Result<(), Failure> {
     Err(Failure::new(Code::BadSettings, message, hint))
 }
 
-/// Refuses a program that would cut off the nodes that dial out.
+/// Rejects a binary that would disconnect the nodes that make only outbound connections.
 fn must_link(cluster: &Cluster, program: &Program, binary: &Path) -> Result<(), Failure> {
     let Some(why) = lacks_call_backs(cluster, binary) else { return Ok(()) };
     let message = format!("{} {why}; nothing was changed", program.name());

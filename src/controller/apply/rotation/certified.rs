@@ -1,5 +1,7 @@
-//! Certifies nodes and people, and notes what could not be signed: commands deliver what was signed
-//! first, since a revocation must not wait for another certificate, and report the rest at the end.
+//! Issues certificates to nodes and people, and collects signing failures.
+//!
+//! Commands first deliver everything that was signed and report failures at the end, so that an
+//! unrelated certificate cannot delay a revocation.
 
 use super::commands::KeyManager;
 use super::delivery::{Missed, resume, unfinished};
@@ -15,7 +17,7 @@ use crate::transport::pki::bundle::CaRole;
 use crate::wire::error::Failure;
 use std::time::SystemTime;
 
-/// What the current CAs signed, and the reasons for what is missing.
+/// The certificates that were issued, and the errors for the rest.
 #[derive(Default)]
 pub(crate) struct Certified {
     /// Nodes with new certificates.
@@ -26,13 +28,13 @@ pub(crate) struct Certified {
     pub(crate) unread: Vec<HostError>,
     /// The first reason why a certificate could not be signed.
     pub(crate) unsigned: Option<Failure>,
-    /// The nodes without new certificates for this reason.
+    /// Nodes whose certificates could not be signed.
     pub(crate) unsigned_nodes: Vec<String>,
 }
 
 impl KeyManager<'_> {
-    /// Certifies nodes. `key_of` gives the public line of a node's key, none where nothing of the
-    /// node is installed; `sign` returns whether the node got new certificates.
+    /// Issues certificates to `nodes`. `key_of` returns a node's public key in OpenSSH format, or
+    /// `None` if the node is not installed. `sign` returns whether it issued new certificates.
     pub(crate) fn certify_nodes(
         &self,
         nodes: &[&NodeSpec],
@@ -55,8 +57,8 @@ impl KeyManager<'_> {
         Ok(certified)
     }
 
-    /// Renews the certificates that the current CAs did not sign or that expire soon: of nodes,
-    /// people and the operator.
+    /// Reissues certificates that the current CAs did not sign, and node and operator certificates
+    /// that expire soon.
     pub(crate) fn certify_outdated(&self, issuer: &Issuer) -> Result<Certified, Failure> {
         let now = SystemTime::now();
         let key_of = |node: &NodeSpec| self.key_of(node);
@@ -69,7 +71,8 @@ impl KeyManager<'_> {
 }
 
 impl Issuer {
-    /// Certifies a node if that is due. Nodes reject a revoked key whatever certificate it has.
+    /// Renews a node's certificates if they are due. Skips a revoked key, which other nodes would
+    /// reject with any certificate.
     pub(crate) fn renew_if_due(
         &self,
         node: &NodeSpec,
@@ -81,8 +84,8 @@ impl Issuer {
 }
 
 impl Certified {
-    /// Takes the result of a signature. A private key that cannot be used is reported only after
-    /// all other work is done; any other error is returned.
+    /// Handles a signing result. If the CA's private key is unavailable, saves the error for later
+    /// and returns `None`. Other errors are returned immediately.
     pub(crate) fn signed<T>(
         &mut self,
         outcome: Result<T, KeysError>,
@@ -97,7 +100,7 @@ impl Certified {
         }
     }
 
-    /// Takes out the nodes without new certificates, each with the reason.
+    /// Removes and returns the nodes that could not be certified, with their errors.
     pub(crate) fn take_missed(&mut self) -> Vec<Missed> {
         let why = self.unsigned.take();
         let unsigned = self.unsigned_nodes.drain(..);
@@ -107,7 +110,7 @@ impl Certified {
         unsigned.chain(unread).collect()
     }
 
-    /// Names all that got new certificates, and renews the operator's if it is due.
+    /// Reports who got a new certificate, then renews the operator's certificate if it is due.
     pub(crate) fn end_with_operator(
         &mut self,
         issuer: &Issuer,
@@ -122,7 +125,7 @@ impl Certified {
         Ok(())
     }
 
-    /// Checks, before nodes drop the old CA, that no node or person is cut off for want of a new
+    /// Checks that dropping the old CA would not lock out a node or person that has no new
     /// certificate.
     pub(crate) fn may_drop(&self, role: CaRole, phase: Phase) -> Result<(), Failure> {
         match role {
@@ -133,7 +136,7 @@ impl Certified {
         }
     }
 
-    /// Adds the missing signature to another failure, which is reported first.
+    /// Appends the saved signing error, if any, to the message of `failure`.
     pub(crate) fn beside(&self, mut failure: Failure) -> Failure {
         if let Some(why) = &self.unsigned {
             failure.message = format!("{}; besides, {}", failure.message, why.message);
@@ -141,8 +144,9 @@ impl Certified {
         failure
     }
 
-    /// Checks that everything was signed. A node that comes back during the run gets the bundle
-    /// with its old certificates, and the next stage would cut it off.
+    /// Fails unless everything was signed. Successful delivery is not enough: a node that was
+    /// briefly unreachable may have kept its old certificates, and the next rotation stage would
+    /// lock it out.
     pub(crate) fn must_be_all(&self) -> Result<(), Failure> {
         self.must_be("the nodes were brought what there is, but not everything was signed")
     }

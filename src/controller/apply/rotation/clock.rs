@@ -1,11 +1,11 @@
-//! Compares the clock of this machine, which dates certificates, with the clocks of the nodes.
+//! Checks for clock skew between this machine, which issues certificates, and the nodes.
 //!
-//! A certificate that is signed by a wrong clock is not valid yet, or no longer, and takes the
-//! place of one that is. So commands that sign ask the running nodes first, through the sockets on
-//! their hosts, which need no certificate. A node reports how long its certificate has left, and
-//! that gives its time of day.
+//! With a wrong clock, a valid certificate could be replaced by an expired or not yet valid one.
+//! Commands that sign therefore first query the running nodes through their local sockets, which
+//! need no certificate. A node's time is computed from the remaining lifetime that it reports for
+//! its certificate.
 //!
-//! Hosts and nodes check the certificates again when they get them, in case no node was running.
+//! Hosts and nodes also validate certificates on receipt, in case no node was running.
 
 use super::commands::KeyManager;
 use crate::controller::desired::NodeSpec;
@@ -18,16 +18,16 @@ use crate::transport::pki::identity::HOST_CERTIFICATE;
 use crate::wire::error::{Code, Failure};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// The clocks of most nodes differ from that of this machine.
+/// Clock skew between this machine and a majority of the nodes.
 struct Disagreement {
     nodes: Vec<String>,
-    /// The median of how far they are ahead, in seconds.
+    /// Median number of seconds by which `nodes` are ahead of this machine.
     ahead: i64,
 }
 
 impl KeyManager<'_> {
-    /// Refuses if the clocks of most running nodes differ from that of this machine by more than
-    /// certificates are backdated.
+    /// Fails if most running nodes have a clock skew above `BACKDATE`, the margin that certificates
+    /// allow.
     pub(crate) fn must_agree_on_time(&self) -> Result<(), Failure> {
         let Some(Disagreement { nodes, ahead }) = self.disagreement() else { return Ok(()) };
         let (way, nodes) = (if ahead < 0 { "ahead of" } else { "behind" }, nodes.join(", "));
@@ -43,7 +43,8 @@ impl KeyManager<'_> {
         Err(Failure::new(Code::BadSettings, message, hint))
     }
 
-    /// The time of day of most nodes, for a command that must not be refused.
+    /// Returns the current time, corrected to match most nodes. Used by commands that must work
+    /// despite clock skew.
     pub(super) fn time_of_nodes(&self) -> SystemTime {
         let ahead = self.disagreement().map_or(0, |found| found.ahead);
         shifted(SystemTime::now(), ahead)
@@ -58,12 +59,12 @@ impl KeyManager<'_> {
         offsets.retain(|(ahead, _)| ahead.unsigned_abs() > BACKDATE.as_secs());
         let nodes = offsets.iter().map(|(_, name)| name.clone()).collect();
         offsets.sort_unstable();
-        // One node with a wrong clock must not keep the others from new certificates.
+        // Require a majority, so that one node with a wrong clock cannot block all renewals.
         (offsets.len() * 2 > asked)
             .then(|| Disagreement { nodes, ahead: offsets[offsets.len() / 2].0 })
     }
 
-    /// How many seconds the clock of a node is ahead; none if it does not tell.
+    /// Returns how many seconds a node's clock is ahead of ours, or `None` if unknown.
     fn offset(&self, keys: &ClusterKeys, node: &NodeSpec) -> Option<i64> {
         let found = self.look_at(node).ok().filter(|found| found.running.is_some())?;
         let used = self.cluster.host.status(&NodePaths::of(node)).ok()?.certificates?.host;

@@ -1,6 +1,7 @@
-//! The context of commands about keys: the cluster, its keys, and the CAs that will sign.
+//! Shared setup for the `paxos-ctl keys` commands: opens the keys directory, locks the hosts and
+//! loads the CA keys.
 //!
-//! A person may have to give a passphrase. So each command looks for the private keys that it needs
+//! Loading a private key may prompt for a passphrase, so each command loads the keys it needs
 //! before it locks a host or writes anything.
 
 use super::rotate_node::REPLACED;
@@ -14,27 +15,28 @@ use crate::transport::pki::bundle::CaRole::{self, Host, Operator, Peer, Root};
 use crate::wire::error::{Code, Failure};
 use std::time::SystemTime;
 
-/// Signs with the keys of a cluster, and brings its nodes what was signed.
+/// Signs certificates and trust bundles, and delivers them to the nodes.
 #[derive(Clone, Copy)]
 pub(crate) struct KeyManager<'a> {
     pub(crate) cluster: &'a Cluster,
-    /// Nodes that are not waited for if their hosts cannot be reached.
+    /// Nodes to skip if their hosts are unreachable.
     pub(crate) left_out: &'a [String],
 }
 
 impl<'a> KeyManager<'a> {
-    /// Reaches all nodes of the cluster, or reports an error.
+    /// Creates a manager for which any unreachable node is an error.
     pub(crate) fn of(cluster: &'a Cluster) -> KeyManager<'a> {
         KeyManager { cluster, left_out: &[] }
     }
 
-    /// Does not wait for these nodes. An error if one is not in the inventory.
+    /// Allows the `left_out` nodes to be unreachable. Fails if a name is not in the inventory.
     pub(crate) fn leaving_out(self, left_out: &'a [String]) -> Result<KeyManager<'a>, Failure> {
         self.cluster.named_nodes(left_out)?;
         Ok(KeyManager { left_out, ..self })
     }
 
-    /// Like [`KeyManager::bundle_issuer`], for a command that may sign certificates.
+    /// Like [`KeyManager::bundle_issuer`], but also checks for clock skew, as needed to sign
+    /// certificates.
     pub(crate) fn issuer(&self) -> Result<Issuer, Failure> {
         let issuer = self.bundle_issuer()?;
         self.must_agree_on_time()?;
@@ -44,7 +46,7 @@ impl<'a> KeyManager<'a> {
     /// Opens existing keys, and locks them against other controllers. A trust bundle has no dates,
     /// so the clock does not matter.
     pub(crate) fn bundle_issuer(&self) -> Result<Issuer, Failure> {
-        // Missing keys are an error here, and are not made.
+        // Fail if the keys are missing, because the next call would create them.
         self.cluster.existing_keys()?;
         self.cluster.open_or_make_keys()
     }
@@ -66,15 +68,16 @@ impl<'a> KeyManager<'a> {
     }
 }
 
-/// What a command signs.
+/// The kinds of signing that commands do. Each kind needs different CA keys.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Signing {
-    /// `keys revoke`, `keys rollback`, `recover`: a trust bundle. Nothing else is asked for, since
-    /// a revocation is urgent.
+    /// `keys revoke`, `keys rollback` and `recover` sign a trust bundle. Only the root key is
+    /// loaded, because a revocation is urgent.
     Bundle,
-    /// `keys renew`: at most the operator's certificate for certain.
+    /// `keys renew` loads only the operator CA in advance, and only if the operator's certificate
+    /// is due.
     Operator,
-    /// `keys renew NODE`: both certificates of nodes.
+    /// `keys renew NODE` signs host and peer certificates.
     Nodes,
     /// `keys rotate --hosts`, `--peers` and `--operators`: all certificates of this CA.
     All(CaRole),
@@ -82,7 +85,8 @@ pub(crate) enum Signing {
     NodeKey,
     /// `keys rotate --ca`: bundles, and certificates of the new CA.
     NewCa(CaRole),
-    /// The end of that, when nodes drop a CA and root has signed the last bundle.
+    /// The final stage of `keys rotate --ca`, in which nodes drop a CA. The last bundle is already
+    /// signed, so the root key is not needed.
     DroppedCa(CaRole),
 }
 
@@ -96,15 +100,15 @@ impl Signing {
             Signing::DroppedCa(Operator) => vec![Operator],
             Signing::Nodes | Signing::DroppedCa(Host | Peer) => vec![Host, Peer],
             Signing::NodeKey => vec![Host, Peer, Root],
-            // Both certificates of a node are signed anew.
+            // A node's host and peer certificates are reissued together.
             Signing::NewCa(Host | Peer) => vec![Root, Host, Peer],
         }
     }
 }
 
 impl Issuer {
-    /// Finds the private keys that a command needs, so that the operator is asked for all
-    /// passphrases now. An error if one cannot be used.
+    /// Loads the private keys that a command needs, so that all passphrase prompts happen now.
+    /// Fails if a key is unavailable.
     pub(crate) fn prepare(&self, signing: Signing) -> Result<(), KeysError> {
         if let Signing::NewCa(role) = signing {
             // The new CA gets the passphrase of the old one.
@@ -117,8 +121,8 @@ impl Issuer {
         or_later(self.must_be_able(&[Operator]))
     }
 
-    /// Like [`Issuer::prepare`], for all that is unfinished. Everything that is signed already is
-    /// delivered before a missing key is reported.
+    /// Like [`Issuer::prepare`], for all unfinished rotations. A missing key is reported later,
+    /// after the credentials that are already signed have been delivered.
     pub(super) fn prepare_to_resume(&self) -> Result<(), KeysError> {
         if let Some((role, phase)) = self.keys.rotating()? {
             let signing =
@@ -153,7 +157,7 @@ impl Issuer {
             }
         }
         let is_uncertified = |name: &String| {
-            // Certificates that cannot be read here are made anew.
+            // Unreadable certificates will be reissued.
             cluster.topology.node(name).is_some_and(|node| {
                 !self.keys.is_certified(&node.name, node.id, now).unwrap_or(false)
             })
@@ -179,7 +183,7 @@ impl Issuer {
     }
 }
 
-/// Ignores that a private key cannot be used now: the step that needs it reports that.
+/// Ignores errors about an unavailable private key. The step that needs the key reports them later.
 fn or_later(outcome: Result<(), KeysError>) -> Result<(), KeysError> {
     match outcome {
         Err(error) if error.is_unsigned() || matches!(error, KeysError::Load(_)) => Ok(()),

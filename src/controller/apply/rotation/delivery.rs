@@ -1,13 +1,14 @@
-//! Delivers the cluster's keys to every host, and has every node confirm that it uses them.
+//! Delivers credentials to every host, and waits for each node to confirm that it uses them.
 //!
-//! Each host gets the newest bundle and its certificates from the keys directory here. A running
-//! node loads them without a restart. What is to be done follows from what hosts and nodes report,
-//! so anyone can repeat it, as often as they like; a host that has everything is left alone.
+//! Each host gets its certificates and the newest trust bundle (the signed list of CAs and
+//! revocations). A running node loads them without a restart. Delivery is idempotent, and does not
+//! touch hosts that are up to date.
 //!
-//! Then the bundle goes into the cluster's log as well (see [`publish`](super::publish)), for nodes
-//! whose host was not reached. That comes last, because nodes drop a CA one at a time.
+//! The bundle is then written to the replicated log (see [`publish`](super::publish)) for nodes
+//! whose hosts were unreachable. This comes last, because the log updates all nodes at once,
+//! whereas a rotation must remove a CA from one node at a time.
 //!
-//! What must never happen: a node that did not get the keys counts as updated.
+//! A node that did not receive the credentials must never be reported as updated.
 
 use super::commands::KeyManager;
 use crate::controller::desired::NodeSpec;
@@ -18,26 +19,26 @@ use crate::controller::keys::ClusterKeys;
 use crate::controller::plan::step::{CaAction, Step};
 use crate::wire::error::{Code, Failure};
 
-/// The last hint of a command that [`KeyManager::resume`] continues.
+/// Returns the hint to run `keys resume`; see [`KeyManager::resume`].
 pub(crate) fn resume() -> String {
     ctl_hint!("then continue: {}", "keys resume")
 }
 
-/// How far the keys came on a host.
+/// The outcome of delivering credentials to a host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reached {
-    /// The node reports that it uses them.
+    /// The node reports that it uses the new credentials.
     Active,
     /// The keys are installed; the node is stopped, and loads them when it starts.
     AtItsStart,
-    /// Nothing of the cluster's is on the host yet; `deploy` brings everything.
+    /// The node is not installed yet. `deploy` will install the credentials.
     NotInstalled,
-    /// It was not reached, and the operator left it out.
+    /// Delivery failed, but the operator allowed this node to be skipped.
     LeftOut,
 }
 
 impl Reached {
-    /// In a word for programs, and in words for people.
+    /// Returns a machine-readable name and a human-readable description.
     pub(crate) fn describe(self) -> (&'static str, &'static str) {
         match self {
             Reached::Active => ("active", "active"),
@@ -48,7 +49,7 @@ impl Reached {
     }
 }
 
-/// How far the keys came for one node.
+/// The delivery outcome for one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Delivered {
     pub(crate) node: String,
@@ -63,9 +64,9 @@ pub(crate) struct Missed {
 }
 
 impl<'a> KeyManager<'a> {
-    /// Delivers these keys to every host, and waits until each running node reports that it uses
-    /// them. The error names each node that does not have them and was not left out, with the
-    /// reason; all others have them.
+    /// Delivers the credentials to every host, and waits until each running node uses them. A
+    /// failed node does not stop the others. The error lists all failed nodes that are not in
+    /// `left_out`.
     pub(crate) fn deliver(
         &self,
         keys: &ClusterKeys,
@@ -75,7 +76,7 @@ impl<'a> KeyManager<'a> {
         self.bring(keys, say)
     }
 
-    /// Like [`KeyManager::deliver`], for a step that was reported.
+    /// Like [`KeyManager::deliver`], for callers that have already printed the step.
     pub(super) fn bring(
         &self,
         keys: &ClusterKeys,
@@ -89,8 +90,8 @@ impl<'a> KeyManager<'a> {
         Err(not_all(keys.bundle().epoch, missed.collect()))
     }
 
-    /// Delivers these keys to every host that can be reached. Returns the nodes that do not have
-    /// them as well, except those that were left out.
+    /// Delivers the credentials to every reachable host. Returns the outcomes and the failures.
+    /// Nodes in `left_out` do not count as failures.
     pub(super) fn bring_where_possible(
         &self,
         keys: &ClusterKeys,
@@ -114,7 +115,7 @@ impl<'a> KeyManager<'a> {
             };
             delivered.push(Delivered { node: node.name.clone(), reached });
         }
-        // An empty host proves nothing about a member that is on another one.
+        // If a host is empty, the inventory may be wrong and the member may be installed elsewhere.
         let empty = delivered.iter().filter(|one| one.reached == Reached::NotInstalled);
         let mut empty: Vec<String> = empty.map(|one| one.node.clone()).collect();
         empty.retain(|name| !self.left_out.contains(name));
@@ -137,15 +138,15 @@ impl<'a> KeyManager<'a> {
         Ok((delivered, missed))
     }
 
-    /// The nodes that report these keys.
+    /// Returns the nodes that confirmed the new credentials.
     pub(super) fn active(&self, delivered: &[Delivered]) -> Vec<&'a NodeSpec> {
         let active = delivered.iter().filter(|one| one.reached == Reached::Active);
         active.filter_map(|one| self.cluster.topology.node(&one.node)).collect()
     }
 }
 
-/// The failure of a delivery. `missed` has the reason and what to do for each node that was not
-/// reached.
+/// Builds the error for an incomplete delivery. `missed` holds a reason and a hint for each failed
+/// node.
 pub(super) fn not_all(epoch: u64, missed: Vec<(String, String)>) -> Failure {
     let message = format!(
         "trust bundle {epoch} is signed, but not active on every node; the others still accept \
@@ -154,7 +155,7 @@ pub(super) fn not_all(epoch: u64, missed: Vec<(String, String)>) -> Failure {
     unfinished(&message, missed, resume())
 }
 
-/// Like [`not_all`], with another message, and what to do when everything else is done.
+/// Like [`not_all`], with a custom message and a final hint `last`.
 pub(crate) fn unfinished(message: &str, missed: Vec<(String, String)>, last: String) -> Failure {
     let (reasons, mut hints): (Vec<String>, Vec<String>) = missed.into_iter().unzip();
     hints.push(last);
@@ -226,7 +227,8 @@ mod tests {
         std::fs::write(&path, &old).unwrap();
         let failure = scene.resume().unwrap_err();
         assert!(failure.message.contains("n1: ") && failure.message.contains("old copy"));
-        // With a second bundle the old copy would be ahead of the one that it lacks.
+        // Try twice: two signatures would give the outdated copy a higher epoch than the real
+        // bundle.
         for serial in [2, 3] {
             let revoked = scene.manager().revoke(&Target::Serial(serial), "", false, &mut silent);
             let failure = revoked.unwrap_err();

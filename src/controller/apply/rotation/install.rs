@@ -1,8 +1,8 @@
-//! Delivers keys to one node: writes the files that its host lacks, makes the node reload them, and
-//! waits until it reports them.
+//! Delivers credentials to one node: writes the changed files, triggers a reload, and waits for the
+//! node to confirm.
 //!
-//! Everything goes over the login with which the host was installed, and a node is asked through
-//! the socket on its host: that needs no quorum, and no certificate that is still valid.
+//! This uses the host's deployment login and the node's local socket, so it works without a quorum
+//! and with expired certificates.
 
 use super::commands::KeyManager;
 use super::delivery::Reached;
@@ -17,10 +17,10 @@ use crate::wire::error::Failure;
 use crate::wire::show::report::StatusReport;
 use std::time::{Duration, SystemTime};
 
-/// How long a node may take to read a few files and judge its connections, on a busy machine.
+/// Timeout for a node to reload its credentials and revalidate its connections on a busy machine.
 const RELOAD_LIMIT: Duration = Duration::from_secs(10);
 
-/// How often a node is polled. Asking costs a process nothing and a host over ssh a round trip.
+/// Polling interval. A poll is cheap: at most one SSH round trip.
 const POLL_EVERY: Duration = Duration::from_millis(50);
 
 impl KeyManager<'_> {
@@ -29,14 +29,14 @@ impl KeyManager<'_> {
         self.cluster.host.find(&NodePaths::of(node), &Wanted { executable: None, files: &files })
     }
 
-    /// The public line of a node's key; none where nothing of the node is installed.
+    /// Returns a node's public key in OpenSSH format, or `None` if the node is not installed.
     pub(crate) fn key_of(&self, node: &NodeSpec) -> Result<Option<String>, HostError> {
         key_in(&self.look_at(node)?, node)
     }
 
-    /// Brings a node the newest bundle and its certificates. `next_key` is the public line of the
-    /// key on the host that is to replace the node's, if the certificates are for that one. With
-    /// `reload` the node loads its keys even if it seems to use them.
+    /// Delivers the newest trust bundle and the node's certificates. During a node key rotation,
+    /// `next_key` is the new public key. `reload` forces a reload even if the node seems up to
+    /// date.
     pub(crate) fn deliver_to(
         &self,
         keys: &ClusterKeys,
@@ -53,12 +53,14 @@ impl KeyManager<'_> {
         };
         let line = next_key.unwrap_or(&own_key);
         let serials = keys.node_serials(&node.name, line).map_err(unreadable)?;
-        // Certificates that a wrong clock dated stay here until they are renewed.
+        // Do not deliver certificates that are not yet valid. They were signed with a wrong clock
+        // and must be renewed.
         let is_early = keys.node_is_early(&node.name, SystemTime::now()).map_err(unreadable)?;
         let serials = serials.filter(|_| !is_early);
         let files = match serials {
             Some(_) => keys.credentials(&node.name),
-            // `deploy` issues certificates, and a revocation must not wait for that.
+            // Send the bundle without certificates, so that a revocation need not wait for `deploy`
+            // to issue them.
             None => Ok(vec![keys.bundle_file(), keys.root_file()]),
         };
         let files = files.map_err(unreadable)?;
@@ -72,12 +74,13 @@ impl KeyManager<'_> {
         self.await_active(node, Expected { epoch: keys.bundle().epoch, serials }, reload)
     }
 
-    /// Writes key files to the host of a node that loads them later.
+    /// Writes key files to a node's host without triggering a reload.
     pub(crate) fn install(&self, node: &NodeSpec, files: &[KeyFile]) -> Result<(), Failure> {
         Ok(self.write_files(node, files, &self.look_at(node)?).map(drop)?)
     }
 
-    /// Writes the files that were not found on the host. Returns whether there were any.
+    /// Writes the files that are missing or different on the host. Returns whether anything was
+    /// written.
     fn write_files(
         &self,
         node: &NodeSpec,
@@ -92,8 +95,8 @@ impl KeyManager<'_> {
         Ok(!missing.is_empty())
     }
 
-    /// Waits until a node reports the keys on its host, if it runs. With `reload` there are files
-    /// which the node cannot have read.
+    /// Waits until the node, if running, reports the `expected` credentials. `reload` forces a
+    /// reload first.
     fn await_active(
         &self,
         node: &NodeSpec,
@@ -119,7 +122,8 @@ impl KeyManager<'_> {
         if !reload && is_active()? {
             return Ok(Reached::Active);
         }
-        // Also if the node did not run before: it may have started since, and read the old files.
+        // Reload even if the node was stopped earlier. It may have started since and read the old
+        // files.
         if host.reload(&paths)?.is_none() {
             return Ok(Reached::AtItsStart);
         }
@@ -138,12 +142,13 @@ impl KeyManager<'_> {
 #[derive(Clone, Copy)]
 struct Expected {
     epoch: u64,
-    /// Serials of its host and its peer certificate, where these were delivered.
+    /// Serials of the node's host and peer certificates, if they were delivered.
     serials: Option<(u64, u64)>,
 }
 
 impl Expected {
-    /// Whether the node reports that; an error if it never will.
+    /// Returns whether `status` shows the expected credentials. Fails if waiting longer cannot
+    /// help.
     fn is_met(self, status: &StatusReport) -> Result<bool, (String, &'static str)> {
         let Some(bundle) = &status.bundle else {
             let why =
@@ -160,8 +165,8 @@ impl Expected {
     }
 }
 
-/// As [`KeyManager::key_of`]. A node that is installed but whose key is gone is an error: it must
-/// not be skipped like an empty host.
+/// Implements [`KeyManager::key_of`]. An installed node without a key is an error, so that it is
+/// not skipped like an empty host.
 fn key_in(found: &HostState, node: &NodeSpec) -> Result<Option<String>, HostError> {
     if found.node_key.is_some() || (found.running.is_none() && !found.log) {
         return Ok(found.node_key.clone());

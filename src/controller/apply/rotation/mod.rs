@@ -1,12 +1,15 @@
-//! Changes to the keys of a running cluster.
+//! Renews, rotates and revokes the credentials of a running cluster.
 //!
-//! [`commands`] says which CAs each command needs, and `operation` how a journal records it.
-//! [`delivery`] sends keys to all nodes and `install` to one; `publish` also writes the bundle to
-//! their log. [`newest`] detects an old copy of the keys, and `clock` a clock that is off.
+//! The commands are implemented in `revoke`, [`renewal`] (which systemd can run on a [`schedule`]),
+//! [`rotate`] (CAs), [`rotate_node`] (node keys) and `resume`. The other modules support them:
 //!
-//! The commands are `revoke`, [`renewal`] (which systemd runs on a [`schedule`]), [`rotate`] for a
-//! CA, [`rotate_node`] for the key of a node, and `resume`. `proof` checks that no node needs a CA
-//! before it is dropped. `test_cluster` is a simulated cluster for their tests.
+//! * [`commands`] loads the CA keys that a command needs, and `operation` encodes the command for
+//!   the journal.
+//! * [`delivery`] sends credentials to all nodes, using `install` for each node. `publish` also
+//!   writes the trust bundle to the replicated log.
+//! * [`newest`] detects an outdated keys directory, and `clock` detects clock skew.
+//! * `proof` checks that no node still needs a CA that is about to be dropped.
+//! * `test_cluster` simulates a cluster for unit tests.
 
 pub(crate) mod certified;
 mod clock;

@@ -1,12 +1,13 @@
-//! Checks that the keys here are the newest copy, against the bundles on hosts and in nodes.
+//! Checks that the local keys directory is up to date, by comparing trust bundles with the hosts
+//! and nodes.
 //!
-//! A bundle that is signed with an old copy of the keys lacks the revocations that are missing
-//! there. As soon as further signatures make its epoch the highest, nodes accept again what was
-//! revoked. So paxos-ctl asks hosts and nodes before it signs anything, and never overwrites a
-//! newer bundle. An unreachable host reports nothing: this narrows the hole and does not close it.
+//! A bundle signed from an outdated directory lacks recent revocations. Once its epoch (version
+//! number) became the highest, nodes would accept revoked keys again. `paxos-ctl` therefore runs
+//! this check before signing, and never overwrites a newer bundle. Unreachable hosts cannot be
+//! checked, so some risk remains.
 //!
-//! What must never happen: one compromised node prevents the revocation of its keys by reporting
-//! newer ones.
+//! A single compromised node must not be able to block its own revocation by claiming to have newer
+//! keys.
 
 use super::commands::KeyManager;
 use crate::controller::host::NodePaths;
@@ -20,13 +21,12 @@ pub use crate::controller::keys::newer::Newer;
 /// The hint for an old copy of the keys.
 pub(super) const NEWEST_COPY: &str = "use the newest copy of the keys directory (--keys-dir)";
 
-/// What is newer on one host, and whether a bundle signed by a known root key proves it. Anything
-/// else is only a claim, and a compromised node can claim anything.
+/// A host's evidence of newer keys. The flag is true if a bundle signed by a known root key proves
+/// it. Unproven evidence could come from a compromised node.
 type Look = Option<(Newer, bool)>;
 
-/// The finding on the keys, from all hosts that could be looked at: what one of them proves, or
-/// what more than half of them claim. So a single compromised node cannot prevent its revocation,
-/// and an old copy of the keys is recognised because most hosts agree.
+/// Returns evidence of newer keys if any host proves it, or if a majority of the reachable hosts
+/// claim it.
 fn judge<T>(looks: Vec<(T, Look)>) -> Option<(T, Newer)> {
     let is_agreed = looks.iter().filter(|(_, look)| look.is_some()).count() * 2 > looks.len();
     let mut found = looks.into_iter().filter_map(|(of, look)| Some((of, look?)));
@@ -35,8 +35,8 @@ fn judge<T>(looks: Vec<(T, Look)>) -> Option<(T, Newer)> {
 }
 
 impl KeyManager<'_> {
-    /// Refuses to sign with a copy of the keys that is not the newest. Asks the nodes as well as
-    /// their hosts: a bundle may have come to a node through the log alone.
+    /// Fails if the keys directory is outdated. Queries the running nodes as well as the files on
+    /// their hosts, because a node may have received a bundle only through the replicated log.
     pub(crate) fn must_be_newest(&self, keys: &ClusterKeys) -> Result<(), Failure> {
         let nodes = &self.cluster.topology.nodes;
         let here = keys.bundle().epoch;

@@ -1,7 +1,9 @@
-//! The operations on keys that `paxos-ctl resume` can continue, and their form in a journal.
+//! The key operations that `paxos-ctl resume` can continue, and their encoding in the journal of a
+//! run.
 //!
-//! Some journals record the epoch of the trust bundle before the run. A higher epoch now means that
-//! the run began its work, and must be continued instead of started again.
+//! Some operations record the trust bundle's epoch (version number) when they start. If the epoch
+//! has since increased, the run has already made changes, and must be continued instead of
+//! restarted.
 
 use super::rotate::Goal;
 use crate::controller::facts::cluster::Cluster;
@@ -9,20 +11,20 @@ use crate::controller::facts::journal::Run;
 use crate::transport::pki::bundle::CaRole;
 use crate::wire::error::{Code, Failure};
 
-/// How the verbs of these operations begin.
+/// The common prefix of these operations' names in the journal.
 pub(crate) const PREFIX: &str = "keys ";
 
-/// The verb that a schedule runs every day.
+/// The operation that the daily renewal timer runs.
 pub(crate) const RENEW: &str = "keys renew";
 
 const ROTATE: &str = "keys rotate";
 const ROLL_BACK: &str = "keys rollback";
 const REVOKE: &str = "keys revoke";
 
-/// First word of the rotation of a node's key.
+/// The first journal argument of a node key rotation.
 const NODE_WORD: &str = "--node";
 
-/// First word of the renewal of all certificates of one kind.
+/// The first journal argument of a renewal of all certificates from one CA.
 const ALL_WORD: &str = "--all";
 
 /// A change to the keys of a running cluster.
@@ -39,12 +41,12 @@ pub(crate) enum KeyOperation {
         target: String,
         reason: String,
     },
-    /// Renews what is due; the words are the arguments of `keys renew`.
+    /// Renews the certificates that are due. Holds the arguments of `keys renew`.
     Renew(Vec<String>),
 }
 
 impl KeyOperation {
-    /// Its name in the journal.
+    /// Returns the operation's name in the journal.
     pub(crate) fn verb(&self) -> &'static str {
         match self {
             Self::RotateCa(..) | Self::RotateNode(_) | Self::RenewAll(_) => ROTATE,
@@ -55,7 +57,7 @@ impl KeyOperation {
         }
     }
 
-    /// Its arguments in the journal.
+    /// Returns the arguments to store in the journal.
     pub(crate) fn words(&self, cluster: &Cluster) -> Result<Vec<String>, Failure> {
         let epoch = || epoch(cluster).map(|epoch| epoch.to_string());
         Ok(match self {
@@ -69,14 +71,15 @@ impl KeyOperation {
         })
     }
 
-    /// The operation that completes an unfinished run, if the trust bundle has this epoch now.
+    /// Returns the operation that completes an unfinished run. `epoch` is the current trust
+    /// bundle's epoch.
     pub(crate) fn completing(run: &Run, epoch: u64) -> Result<Self, Failure> {
         let word = |at: usize| run.words.get(at).map(String::as_str).unwrap_or_default();
         let began = |at: usize| word(at).parse().is_ok_and(|before: u64| epoch > before);
         let resume = Self::Resume(Goal::Done);
         Ok(match (run.verb.as_str(), word(0)) {
             (ROTATE, ALL_WORD) => CaRole::from_name(word(2)).map_or(resume, Self::RenewAll),
-            // Once it has begun, the keys directory records which node it is about.
+            // Once the rotation has begun, the keys directory records which node is being rotated.
             (ROTATE, NODE_WORD) if began(1) => resume,
             (ROTATE, NODE_WORD) => Self::RotateNode(word(2).to_owned()),
             (ROTATE, role) => {
@@ -112,7 +115,7 @@ impl Goal {
         }
     }
 
-    /// The goal of a forward rotation with this name.
+    /// Parses a goal name. `undone` is not accepted, because only a rollback has that goal.
     pub(crate) fn named(name: &str) -> Option<Goal> {
         [Goal::Learned, Goal::Switched, Goal::Done].into_iter().find(|goal| goal.name() == name)
     }

@@ -1,9 +1,8 @@
-//! Proves that nodes can do without a CA or key before they drop it, and that they recognise each
-//! other after.
+//! Connectivity checks before and after an old CA or node key is dropped.
 //!
-//! Before a CA or the key of a node is dropped, paxos-ctl makes new logins, which count only if the
-//! host CA that signs now vouches for the node, and has nodes log in at each other. After the first
-//! node dropped it, that node and the leader must exchange messages over new connections.
+//! Beforehand, `paxos-ctl` logs in to the nodes while trusting only the current host CA, and has
+//! the nodes log in to each other. After a node has dropped the old CA or key, it must exchange
+//! messages with the leader over new connections.
 
 use super::commands::KeyManager;
 use crate::controller::desired::NodeSpec;
@@ -20,11 +19,9 @@ use crate::wire::show::report::StatusReport;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// How long nodes may take to dial each other again, on a busy machine: a few handshakes, and the
-/// waits between them.
+/// Timeout for nodes to reconnect. Allows for a few handshakes and retry delays on a busy machine.
 const CONNECT_LIMIT: Duration = Duration::from_secs(30);
 
-/// Between two polls of the nodes.
 const POLL_EVERY: Duration = Duration::from_millis(100);
 
 impl KeyManager<'_> {
@@ -34,9 +31,8 @@ impl KeyManager<'_> {
         Ok(node_client.believing_only(keys.signing_key(CaRole::Host)?.clone()))
     }
 
-    /// Logs in at each of these nodes as the operator, and has them log in at each of `others`.
-    /// Returns the leader, if one is known. The error says which node rejected which and why, or
-    /// why a host could not dial.
+    /// Logs in to each of `nodes` as the operator, and has each of them log in to all `others`.
+    /// Returns the leader, if known. The error describes the first failed login.
     pub(super) fn prove_logins(
         &self,
         node_client: &NodeClient,
@@ -66,7 +62,8 @@ impl KeyManager<'_> {
         for (NodeSpec { name, .. }, outcome) in nodes.iter().zip(outcomes) {
             for dialled in outcome.map_err(|error| error.to_string())? {
                 let other = &dialled.node;
-                // The private address of a node that dials out may be a stranger's at this site.
+                // An outbound-only node may have a private address, which can belong to an
+                // unrelated machine on the dialling node's network.
                 let dials_out = self.cluster.topology.node(other).is_some_and(NodeSpec::dials_out);
                 match dialled.outcome {
                     Outcome::Stranger(why) if !dials_out => {
@@ -75,7 +72,7 @@ impl KeyManager<'_> {
                     Outcome::Denied(why) => {
                         return Err(format!("{other} does not let {name} in: {why}"));
                     }
-                    // No answer, or no way from there: that says nothing about keys.
+                    // A timeout or an unreachable address does not indicate a key problem.
                     _ => {}
                 }
             }
@@ -83,8 +80,8 @@ impl KeyManager<'_> {
         Ok(leader(&answers))
     }
 
-    /// Waits until a node and the leader have received messages from each other since a moment; if
-    /// the node leads, until it and every other one that answers have.
+    /// Waits until `node` and the leader have heard from each other after `since`. If `node` is the
+    /// leader, this must hold for every other node that responds.
     pub(super) fn wait_connected(
         &self,
         node_client: &NodeClient,
@@ -111,21 +108,20 @@ impl KeyManager<'_> {
     }
 }
 
-/// A pair of nodes that exchanged no message since a given moment, by their current reports; none
-/// if there is no such pair.
+/// Queries the nodes and describes a link of `node` that has been silent since `since`, if any.
 fn missing_since(
     since: Instant,
     node: &str,
     ask: impl FnOnce() -> BTreeMap<String, NodeAnswer>,
 ) -> Option<String> {
-    // Before the nodes are asked: each report is of a moment after this one.
+    // Measure before the query, so that a slow query cannot make old messages look recent.
     let within = since.elapsed();
     missing_link(&ask(), node, within)
 }
 
-/// A link that carried no message within this time: between `node` and the leader or, if `node`
-/// leads, between it and any node that answers. Links between followers carry few messages and are
-/// not checked.
+/// Describes a link that carried no message during the last `within`, if any. Checks the link
+/// between `node` and the leader or, if `node` is the leader, its links to all responding nodes.
+/// Links between followers are mostly idle and are not checked.
 fn missing_link(
     answers: &BTreeMap<String, NodeAnswer>,
     node: &str,
@@ -134,7 +130,7 @@ fn missing_link(
     let receives = |status: &StatusReport, from: &str| {
         let member = status.members.iter().find(|member| member.name == from);
         let heard = member.and_then(|member| member.last_heard_seconds);
-        // Nodes report only on members, so one that is not a member is not waited for.
+        // Status reports cover only members, so do not wait for a non-member.
         member.is_none() || heard.is_some_and(|seconds| seconds < within.as_secs_f64())
     };
     let own = match answers.get(node) {
@@ -161,7 +157,8 @@ mod tests {
     use super::*;
     use crate::wire::show::report::tests::sample;
 
-    /// Three nodes that received their last messages from each other this long ago; n1 leads.
+    /// Returns the status of three nodes that last heard from each other `seconds` ago. n1 is the
+    /// leader.
     fn answers(seconds: f64) -> BTreeMap<String, NodeAnswer> {
         let names = ["n1", "n2", "n3"];
         let answer = |name: &str| {
@@ -221,7 +218,7 @@ mod tests {
         let slow = |seconds: f64| {
             move || {
                 let answers = answers(seconds);
-                // The reports take longer to come than the messages are old.
+                // Simulate a query that takes twice as long as the reported message age.
                 while since.elapsed().as_secs_f64() < 2.0 * seconds {
                     std::hint::spin_loop();
                 }

@@ -1,14 +1,13 @@
-//! Puts the newest bundle into the cluster's log, for nodes whose hosts no controller reaches.
+//! Writes the newest trust bundle to the replicated log, for nodes whose hosts `paxos-ctl` cannot
+//! reach.
 //!
-//! This is only a second channel: it needs a quorum and a certificate that nodes still accept, and
-//! does not reach a node that is cut off from its peers. So paxos-ctl still reports unreachable
-//! nodes. It also reports when nothing could be published, but does not fail.
+//! This is a best-effort fallback. It needs a quorum and a valid operator certificate, and misses
+//! nodes that are partitioned from their peers. An unreachable node is therefore still reported as
+//! not updated, and a failure to publish is only a warning.
 //!
-//! What must never happen: an unreachable node counts as updated because of this.
-//!
-//! In a rotation nodes drop a CA one at a time, so it publishes after the last of them has the
-//! bundle. A revocation in the middle of that is more urgent: its bundle goes to all nodes at once,
-//! and those that still had the CA drop it together and dial each other again.
+//! A CA rotation removes the old CA from one node at a time, so it publishes only after the last
+//! node has the bundle. A revocation during a rotation cannot wait: its bundle goes to all nodes at
+//! once, so the remaining nodes drop the old CA together and reconnect.
 
 use super::commands::KeyManager;
 use super::delivery::Delivered;
@@ -19,7 +18,7 @@ use crate::controller::keys::ClusterKeys;
 use crate::wire::error::Failure;
 
 impl KeyManager<'_> {
-    /// Makes a node put its active bundle into the log, if it is not there.
+    /// Asks a node to write its active bundle to the log, unless the log already has it.
     pub(crate) fn publish(
         &self,
         keys: &ClusterKeys,
@@ -43,7 +42,7 @@ impl KeyManager<'_> {
         let node_client = NodeClient::new(keys, &self.cluster.topology.cluster);
         let node_client = node_client.map_err(|failure| failure.message)?;
         let leader = leader(&node_client.ask(nodes, ASK_LIMIT)).ok_or("no leader is known")?;
-        // Any other node hands the command to the leader.
+        // Prefer the leader. Any other node forwards the command to it.
         let node = nodes.iter().find(|node| node.name == leader).unwrap_or(&nodes[0]);
         let command = format!("paxos trust publish --timeout {}ms", ASK_LIMIT.as_millis());
         node_client.tell(node, &command, ASK_LIMIT)

@@ -1,12 +1,10 @@
 //! Renews certificates with the current CAs.
 //!
-//! Each is valid for the full lifetime of its kind again. The old ones stay valid until they
-//! expire: nothing is revoked, and no login fails. So an interrupted run can be repeated, which
-//! renews once more.
+//! A renewed certificate gets a full new lifetime. The old certificate stays valid until it
+//! expires, so no login fails and an interrupted run can safely be repeated.
 //!
-//! [`KeyManager::renew`] is made for runs by schedule: it renews what is due, and a node or a
-//! Secret that cannot be reached does not keep it from the others. The next run delivers what this
-//! one could not.
+//! [`KeyManager::renew`] is designed to run on a schedule. It renews the certificates that are due,
+//! and continues past unreachable nodes and Kubernetes Secrets. The next run retries those.
 
 use super::certified::Certified;
 use super::commands::{KeyManager, Signing};
@@ -26,13 +24,12 @@ use std::time::SystemTime;
 /// Whose certificates are to be renewed.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct RenewalRequest {
-    /// Nodes that get new certificates in any case. If none is named, all nodes whose certificates
-    /// are due.
+    /// Nodes to renew unconditionally. If empty, all nodes whose certificates are due are renewed.
     pub(crate) nodes: Vec<String>,
     /// People and applications whose certificates are renewed if they are due.
     pub(crate) people: Vec<String>,
-    /// Secrets of Kubernetes that get the newest certificate of an application, which is renewed if
-    /// it is due.
+    /// Kubernetes Secrets to update. Their applications' certificates are renewed first if they are
+    /// due.
     pub(crate) secrets: Vec<ApplicationSecret>,
 }
 
@@ -44,7 +41,7 @@ pub(crate) struct Renewal {
     /// What could not be renewed or delivered.
     pub(crate) missed: Vec<Missed>,
     pub(crate) delivered: Vec<Delivered>,
-    /// When the next certificate is due: now, if one was missed.
+    /// When the next renewal is due. If anything failed, this is the time of the run.
     pub(crate) next_due: Option<SystemTime>,
 }
 
@@ -57,7 +54,7 @@ pub(crate) struct Renewed {
 }
 
 impl RenewalRequest {
-    /// People and applications, each once.
+    /// Returns the names of the people and applications, without duplicates.
     pub(crate) fn people(&self) -> BTreeSet<&str> {
         let applications = self.secrets.iter().map(|secret| secret.application.as_str());
         self.people.iter().map(String::as_str).chain(applications).collect()
@@ -65,12 +62,12 @@ impl RenewalRequest {
 }
 
 impl Renewal {
-    /// One failure for all that was missed.
+    /// Combines the errors in `missed` into a single failure.
     pub(crate) fn failure(&self) -> Option<Failure> {
         let code = self.missed.first()?.why.code;
         let reason = |one: &Missed| (one.why.message.clone(), one.why.hint.clone());
         let mut reasons: Vec<_> = self.missed.iter().map(reason).collect();
-        // The key of a CA is missing for all nodes at once.
+        // A missing CA key produces the same error for every node.
         reasons.dedup();
         let last = ctl_hint!("then renew again: {}", "keys renew");
         Some(Failure { code, ..unfinished("not everything was renewed", reasons, last) })
@@ -78,7 +75,7 @@ impl Renewal {
 }
 
 impl ClusterKeys {
-    /// When the first certificate of these nodes and people, or the operator's, is due for renewal.
+    /// Returns the earliest renewal time among `nodes`, `people` and the operator.
     fn first_due(
         &self,
         nodes: &[NodeSpec],
@@ -92,8 +89,9 @@ impl ClusterKeys {
 }
 
 impl KeyManager<'_> {
-    /// Renews certificates, and the operator's if it is due. Works with everything expired. Fails
-    /// only if it cannot begin or is interrupted; [`Renewal::missed`] has the rest.
+    /// Renews the requested certificates, and the operator's certificate if it is due. Works even
+    /// if all certificates have expired. Fails only if it cannot start or is interrupted; other
+    /// errors go to [`Renewal::missed`].
     pub(crate) fn renew(&self, wanted: &RenewalRequest, say: Say<'_>) -> Result<Renewal, Failure> {
         let nodes = self.cluster.named_nodes(&wanted.nodes)?;
         let is_scheduled = wanted.nodes.is_empty();
@@ -105,7 +103,7 @@ impl KeyManager<'_> {
             if is_scheduled {
                 issuer.renew_if_due(node, line, now)
             } else {
-                // An error for a revoked key.
+                // Unlike `renew_if_due`, this fails if the key is revoked.
                 issuer.certify_node(None, &node.name, node.id, line, now).map(|()| true)
             }
         };
@@ -128,7 +126,7 @@ impl KeyManager<'_> {
         let sidecars = sidecars::renew(self.cluster, &issuer, say)?;
         missed.extend(sidecars.missed.into_iter().map(|(name, why)| Missed { name, why }));
 
-        // Each once, with the first reason.
+        // Keep only the first error for each name.
         let mut names = BTreeSet::new();
         missed.retain(|one| names.insert(one.name.clone()));
         let mut renewed = [certified.nodes, certified.people, sidecars.renewed].concat();
@@ -142,7 +140,7 @@ impl KeyManager<'_> {
         Ok(Renewal { renewed, missed, delivered, next_due })
     }
 
-    /// Delivers to the sidecars what a command has changed for them, once the nodes have it.
+    /// Delivers changed credentials to the sidecars. Call this after the nodes have been updated.
     pub(crate) fn deliver_to_sidecars(&self, say: Say<'_>) -> Result<(), Failure> {
         if !sidecars::are_deployed(self.cluster) {
             return Ok(());
@@ -233,7 +231,7 @@ mod tests {
         let serials = || scene.each(|host| host.active.1);
         let nothing = scene.renew(&[]).unwrap();
         assert!(nothing.renewed.is_empty() && nothing.failure().is_none(), "{nothing:?}");
-        // The operator's certificate is the first one: it is valid for 30 days.
+        // The operator's certificate is due first, because it is valid for only 30 days.
         let left = nothing.next_due.unwrap().duration_since(SystemTime::now()).unwrap();
         let days = left.as_secs() / (24 * 3600);
         assert!((21..=23).contains(&days), "{days}");

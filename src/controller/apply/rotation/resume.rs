@@ -1,4 +1,4 @@
-//! Completes what another run about keys left unfinished.
+//! Implements `keys resume`, which finishes an interrupted key operation.
 
 use super::commands::KeyManager;
 use super::delivery::Delivered;
@@ -8,8 +8,8 @@ use crate::controller::plan::step::{CaAction, Step};
 use crate::wire::error::Failure;
 
 impl KeyManager<'_> {
-    /// Delivers the newest bundle and certificates to every node, which completes an interrupted
-    /// delivery. Continues a rotation that is under way, and the replacement of nodes' keys.
+    /// Delivers the newest trust bundle and certificates to every node, and continues any
+    /// unfinished rotation of a CA or a node key.
     pub(crate) fn resume(
         &self,
         goal: Goal,
@@ -33,7 +33,7 @@ impl KeyManager<'_> {
                 (None, delivered)
             }
         };
-        // Last, because the other nodes might have to wait for it otherwise.
+        // Node key rotations come last, so that one node cannot delay delivery to the others.
         let replaced = self.go_on_replacing(&mut issuer, say)?;
         Ok((rotated, replaced.into_iter().next_back().map_or(delivered, |last| last.delivered)))
     }

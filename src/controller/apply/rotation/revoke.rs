@@ -10,10 +10,10 @@ use crate::wire::error::Failure;
 use std::time::{Duration, SystemTime};
 
 impl KeyManager<'_> {
-    /// Revokes a certificate or key, and delivers the new bundle to every node. Nodes cut the
-    /// connections that it rejects at once. If a node was not reached, the bundle is signed all the
-    /// same, and [`KeyManager::resume`] delivers it. `take_over` takes the host locks from a hung
-    /// paxos-ctl.
+    /// Revokes a certificate or key, and delivers the new trust bundle to every node. Nodes
+    /// immediately close connections that use the revoked credential. If a node is unreachable,
+    /// [`KeyManager::resume`] can deliver the bundle later. `take_over` steals the host locks from
+    /// a hung `paxos-ctl`.
     pub(crate) fn revoke(
         &self,
         target: &Target,
@@ -24,7 +24,8 @@ impl KeyManager<'_> {
         self.revoke_by(&mut self.bundle_issuer()?, target, reason, Some(take_over), say)
     }
 
-    /// The same with keys that are open. `take_over` is none if the caller has locked the hosts.
+    /// Like `revoke`, with an existing `issuer`. Pass `None` for `take_over` if the hosts are
+    /// already locked.
     pub(crate) fn revoke_by(
         &self,
         issuer: &mut Issuer,
@@ -34,7 +35,7 @@ impl KeyManager<'_> {
         say: Say<'_>,
     ) -> Result<(Revoked, Vec<Delivered>), Failure> {
         let now = self.time_of_nodes();
-        // By a clock that is ahead, certificates would seem to have expired, and stay valid.
+        // Use the earlier clock. With a fast clock, valid certificates could be skipped as expired.
         let earliest = now.min(SystemTime::now());
         // Check the target first: a mistyped name must not interrupt another paxos-ctl.
         if issuer.keys().may_revoke(target, earliest)? {
@@ -46,8 +47,8 @@ impl KeyManager<'_> {
         say("sign a bundle of the next epoch")?;
         let revoked = issuer.revoke(target, reason, earliest)?;
         let delivered = self.deliver(issuer.keys(), say);
-        // The revoked certificate may be the operator's own. It is renewed after the delivery,
-        // which must not wait for that.
+        // The operator's own certificate may have been revoked. Reissue it only now, so that it
+        // does not delay the delivery.
         let renewed = issuer.ensure_operator_for(now, Duration::ZERO).map_err(Failure::from);
         let is_renewed = matches!(renewed, Ok(true));
         let certified = Certified { unsigned: renewed.err(), ..Certified::default() };

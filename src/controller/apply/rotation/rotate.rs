@@ -1,25 +1,20 @@
-//! Replaces a CA while the cluster runs: first all nodes accept the new one, then it signs, and
-//! last they drop the old one.
+//! Replaces a CA without downtime, in three stages:
 //!
-//! ```text
-//! learning      all nodes accept the old and the new CA; the old one signs
-//! switched      the new one signs: every node and person has a certificate of it
-//! dropping old  nodes drop the old one, one at a time, the leader last
-//! ```
+//! 1. Learning: all nodes accept both CAs, and the old CA signs.
+//! 2. Switched: the new CA signs, and all certificates are reissued.
+//! 3. Dropping old: the nodes stop trusting the old CA, one at a time and the leader last.
 //!
-//! The bundle beside the keys holds the stage of a rotation (see
-//! [`ca_stages`](crate::controller::keys::ca_stages)), and the nodes report how far each of them
-//! is. So anyone who has the keys can continue it, by repeating the steps of the current stage. A
-//! stage begins only when every node of the inventory has what the one before delivers, except
-//! nodes that the operator leaves out. A rotation can be undone until the first node drops the old
-//! CA.
+//! The trust bundle in the keys directory records the stage (see
+//! [`ca_stages`](crate::controller::keys::ca_stages)), and each node reports which bundle it uses.
+//! Anyone with the keys can therefore resume a rotation by repeating the current stage. A stage
+//! begins only when the previous stage has reached every node that the operator has not excluded. A
+//! rotation can be undone until the first node drops the old CA.
 //!
-//! [`steps`] is the plan of a rotation. The same function, stage by stage, gives what is carried
-//! out, so the journal and `resume` show the steps of the plan.
+//! [`steps`] builds the plan. Planning and execution share the `stage` function, so the journal and
+//! `resume` show the planned steps.
 //!
-//! What must never happen: a node drops a CA that another one still needs to log in; two nodes are
-//! cut off at once. So logins without that CA are proven before each step (see
-//! [`proof`](super::proof)).
+//! A node must never drop a CA that another node still needs, and two nodes must never be
+//! disconnected at once. The checks in [`proof`](super::proof) ensure this.
 
 use super::certified::Certified;
 use super::commands::{KeyManager, Signing};
@@ -36,11 +31,11 @@ use crate::transport::pki::bundle::CaRole;
 use crate::wire::error::{Code, Failure};
 use std::time::{Duration, Instant, SystemTime};
 
-/// The limit for the read that proves a quorum before a CA is dropped: a few elections, on an
-/// otherwise quiet cluster.
+/// Timeout for the test read that confirms a quorum before a CA is dropped. Allows for a few
+/// elections.
 const QUORUM_LIMIT: Duration = Duration::from_secs(10);
 
-/// How far a rotation goes.
+/// The stage at which a rotation should stop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Goal {
     /// All nodes accept the new CA.
@@ -68,14 +63,14 @@ impl Goal {
 pub(crate) struct Rotated {
     pub(crate) role: CaRole,
     pub(crate) phase: Phase,
-    /// People whose certificates were signed again. Their copies of the old ones are worthless once
-    /// the old CA is dropped.
+    /// People whose certificates were reissued. Their old certificates stop working once the old CA
+    /// is dropped.
     pub(crate) people: Vec<String>,
     pub(crate) delivered: Vec<Delivered>,
 }
 
-/// The steps of one stage of a rotation, and the stage that they lead to; none at the end. `nodes`
-/// drop a CA in this order.
+/// Returns the steps of one stage and the next stage, which is `None` at the end. `nodes` is the
+/// order in which nodes drop a CA.
 fn stage(
     role: CaRole,
     phase: Phase,
@@ -110,8 +105,8 @@ fn stage(
     (steps, next)
 }
 
-/// Whether the unfinished rotation prevents a new one for `role` or, without a role, can no longer
-/// reach this goal.
+/// Returns whether the unfinished rotation conflicts with the request. With a `role`, the request
+/// is to rotate that CA. Without, it is to take the unfinished rotation to `goal`.
 fn is_refused((other, phase): (CaRole, Phase), role: Option<CaRole>, goal: Goal) -> bool {
     match role {
         Some(role) => phase != Phase::DroppingNew && (other != role || phase == Phase::Returning),
@@ -138,8 +133,8 @@ fn steps(
 }
 
 impl KeyManager<'_> {
-    /// The remaining steps of the unfinished rotation, and of a new one for `role`; none if the
-    /// command will be refused.
+    /// Returns the remaining steps of any unfinished rotation, followed by the steps of a new
+    /// rotation for `role`. Returns no steps if the command would be refused.
     pub(crate) fn plan_rotation(
         &self,
         role: Option<CaRole>,
@@ -148,7 +143,8 @@ impl KeyManager<'_> {
         let keys = self.cluster.existing_keys()?;
         let part = |role, phase| {
             let nodes = self.in_turn(&keys, phase);
-            // Without an operator's certificate nodes cannot be asked for the leader yet.
+            // Finding the leader needs an operator certificate. Without it, use the inventory
+            // order.
             let nodes = nodes.unwrap_or_else(|_unasked| self.cluster.node_names());
             steps(role, phase, goal, keys.bundle().epoch, &nodes)
         };
@@ -163,9 +159,8 @@ impl KeyManager<'_> {
         Ok(all)
     }
 
-    /// Replaces the CA of `role` by a new one, as far as `goal`. Continues a rotation that was
-    /// begun. If a node did not get as far as a stage needs, [`KeyManager::resume`] continues from
-    /// there.
+    /// Starts or continues a rotation of the `role` CA, and stops at `goal`. If a stage fails on a
+    /// node, [`KeyManager::resume`] can continue later.
     pub(crate) fn rotate(
         &self,
         role: CaRole,
@@ -185,7 +180,8 @@ impl KeyManager<'_> {
         let _exclusive = Exclusive::of_all(self.cluster, "keys rotate")?;
         self.must_be_newest(issuer.keys())?;
         if let Some((dropped, Phase::DroppingNew)) = under_way {
-            // Some nodes may still accept it, but it signs nothing.
+            // First finish the earlier rollback, because some nodes may still accept its abandoned
+            // CA.
             self.rotate_on(&mut issuer, dropped, Goal::Done, say)?;
         }
         self.rotate_on(&mut issuer, role, goal, say)
@@ -213,7 +209,7 @@ impl KeyManager<'_> {
         self.rotate_on(&mut issuer, role, Goal::Undone, say)
     }
 
-    /// Repeats the current stage of a rotation, and goes on as far as `goal`.
+    /// Repeats the current stage of a rotation, and continues until `goal` is reached.
     pub(super) fn rotate_on(
         &self,
         issuer: &mut Issuer,
@@ -227,8 +223,8 @@ impl KeyManager<'_> {
             let phase = issuer.keys().phase(role)?;
             let mut nodes = Vec::new();
             if phase.cuts(role) {
-                // Nodes are asked with it, and it may have run out. The first step reports why it
-                // cannot be renewed.
+                // Querying the nodes needs the operator's certificate, which may have expired. If
+                // renewal fails, the `Certify` step reports the error.
                 let _unsigned = issuer.ensure_operator(SystemTime::now());
                 nodes = self.in_turn(issuer.keys(), phase)?;
             }
@@ -247,8 +243,9 @@ impl KeyManager<'_> {
                         let brought = self.bring(issuer.keys(), say);
                         delivered = brought.map_err(|failure| certified.beside(failure))?;
                         certified.must_be_all()?;
-                        // Before the next stage needs it. A sidecar must not hold up the nodes:
-                        // the command tries again at its end, and then reports it.
+                        // Update the sidecars before the next stage. A failure must not block the
+                        // nodes, so it is ignored here. The command retries and reports it at the
+                        // end.
                         let _missed = sidecars::deliver(self.cluster, issuer, self.left_out, say)?;
                     }
                     CaAction::Switch(_) => issuer.switch(role)?,
@@ -266,9 +263,9 @@ impl KeyManager<'_> {
         }
     }
 
-    /// Checks that all running nodes can log in with the new certificates, and that one of them
-    /// serves a read. The read needs a quorum: without one, nothing would show whether the CA that
-    /// is dropped next was still needed.
+    /// Checks that all running nodes can log in with the new certificates, and that the cluster
+    /// serves a read. The read confirms a quorum, without which we could not detect that dropping
+    /// the CA broke the cluster.
     fn prove(&self, keys: &ClusterKeys, delivered: &[Delivered]) -> Result<(), Failure> {
         let running = self.active(delivered);
         if running.is_empty() {
@@ -293,8 +290,7 @@ impl KeyManager<'_> {
         })
     }
 
-    /// The nodes in the order in which they drop a CA, the leader last; without those that have
-    /// dropped it.
+    /// Returns the nodes that have yet to drop the CA, with the leader last.
     fn in_turn(&self, keys: &ClusterKeys, phase: Phase) -> Result<Vec<String>, Failure> {
         let mut nodes = self.nodes_not_left_out();
         let answers = self.strict_client(keys)?.ask(&nodes, ASK_LIMIT);
@@ -315,18 +311,18 @@ impl KeyManager<'_> {
         Ok(nodes.into_iter().map(|node| node.name.clone()).collect())
     }
 
-    /// Makes a node drop the CA that the bundle no longer names, and waits until it has
-    /// reconnected.
+    /// Delivers the bundle that removes a CA to each named node, and waits for the node to
+    /// reconnect.
     fn drop_at(&self, keys: &ClusterKeys, names: &[String]) -> Result<(), Failure> {
         for node in self.cluster.named_nodes(names)? {
-            // A node that got the bundle but does not report it may be cut off now. Stop here, so
-            // that it is the only one.
+            // A node that does not confirm the bundle may have lost its connections. Abort, so that
+            // no second node is affected.
             let reached = self.deliver_to(keys, node, None, false).map_err(|error| {
                 not_all(keys.bundle().epoch, vec![(error.to_string(), error.hint)])
             })?;
             if reached == Reached::Active {
-                // By the time it reports the bundle, it has cut the connections that the bundle
-                // rejects. Messages from before that prove nothing.
+                // Once the node confirms the bundle, it has closed the connections that used the
+                // dropped CA. Only later messages prove that it has reconnected.
                 let (since, nodes) = (Instant::now(), self.nodes_not_left_out());
                 self.wait_connected(&self.strict_client(keys)?, node, &nodes, since)?;
             }
@@ -362,7 +358,7 @@ mod tests {
     #[test]
     fn a_rotation_takes_the_steps_of_its_plan() {
         let scene = TestCluster::new();
-        // No node answers an operator here, so no quorum can confirm the new keys.
+        // Simulated nodes accept no SSH logins, so stop them to skip the quorum check.
         scene.cluster.node_names().iter().for_each(|n| scene.at(n, |host| host.running = false));
         for (role, goal) in [
             (Some(CaRole::Peer), Goal::Learned),

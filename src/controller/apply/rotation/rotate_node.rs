@@ -1,24 +1,18 @@
-//! Replaces the private key of one node while the cluster serves.
+//! Replaces one node's private key without downtime.
 //!
-//! ```text
-//! noted       the public half of the old key is recorded beside the keys here
-//! made        the node's host has a new key; the node uses the old one
-//! certified   the current CAs certify the new key; the node gets the certificates and uses it
-//! proven      new logins with the new key succeed, at the node and by the node
-//! revoked     the next bundle revokes the old key; connections made with it are cut
-//! ```
+//! 1. Record the old public key in the keys directory.
+//! 2. Generate a new key on the node's host. The node still uses the old key.
+//! 3. Certify the new key and deliver the certificates, which makes the node switch keys.
+//! 4. Test logins to and from the node, because the next step cannot be undone.
+//! 5. Revoke the old key. Connections that still use it are closed and re-established.
 //!
-//! The node is not restarted. Connections made after the delivery use the new key. Older ones stay
-//! until the last step cuts them, and are then made again. The new key is proven before the old one
-//! is revoked, because a revocation cannot be undone.
+//! The node is not restarted. The new private key must never leave its host, and a key must never
+//! be revoked while the node uses it.
 //!
-//! The keys directory records that a replacement has begun. The node's host shows how far it came:
-//! its certificates are for either the old or the new key (see
-//! [`node_key`](crate::transport::pki::node_key)). Anyone with the cluster's keys can repeat each
-//! step. Another command that certifies the node meanwhile uses the key of the host's current
-//! certificates, and undoes only steps that are repeated.
-//!
-//! What must never happen: the new key leaves its host; a key is revoked that its node still uses.
+//! Anyone with the cluster's keys can resume, because every step is idempotent. The record from
+//! step 1 marks the rotation as unfinished, and the certificates on the host show which key is in
+//! use (see [`node_key`](crate::transport::pki::node_key)). If another command certifies the node
+//! in the meantime, it certifies the key in use, and resuming redoes any step that this undid.
 
 use super::commands::{KeyManager, Signing};
 use super::delivery::{Delivered, Reached};
@@ -36,7 +30,7 @@ use crate::wire::error::{Code, Failure};
 use std::fs;
 use std::time::{Instant, SystemTime};
 
-/// The public key that is to be revoked, beside the node's next certificates.
+/// The file in `nodes/NAME/` that holds the old public key during a rotation.
 pub(super) const REPLACED: &str = "replaced.pub";
 
 /// The recorded reason for revoking the old key.
@@ -44,7 +38,7 @@ const REASON: &str = "replaced by another key of the node";
 
 /// A node whose key was replaced.
 pub(crate) struct Replaced {
-    /// The fingerprint of its new key.
+    /// The fingerprint of the node's new key.
     pub(crate) key: String,
     /// The revocation of the old key.
     pub(crate) revoked: Revoked,
@@ -52,16 +46,15 @@ pub(crate) struct Replaced {
 }
 
 impl ClusterKeys {
-    /// The key of this node that is being replaced, if one is.
+    /// Returns the node's old key if a key rotation is in progress.
     pub(crate) fn replaced(&self, node: &str) -> Result<Option<PublicKey>, KeysError> {
         read_key(&self.node_path(node, REPLACED))
     }
 }
 
 impl KeyManager<'_> {
-    /// Replaces the key of the named node: makes a new one on its host, where it stays, and then
-    /// revokes the old one. Continues a replacement that was begun. If a step fails,
-    /// [`KeyManager::resume`] continues from there.
+    /// Generates a new key on the node's host and revokes the old key, or continues an unfinished
+    /// rotation. If a step fails, [`KeyManager::resume`] continues from there.
     pub(crate) fn rotate_node(&self, name: &str, say: Say<'_>) -> Result<Replaced, Failure> {
         let node = self.cluster.known_node(name)?;
         let mut issuer = self.issuer()?;
@@ -83,7 +76,7 @@ impl KeyManager<'_> {
         self.replace_node_key(&mut issuer, node, say)
     }
 
-    /// Continues every unfinished replacement of a node's key, except those of nodes left out.
+    /// Continues all unfinished node key rotations, except for nodes in `left_out`.
     pub(super) fn go_on_replacing(
         &self,
         issuer: &mut Issuer,
@@ -99,7 +92,7 @@ impl KeyManager<'_> {
         Ok(replaced)
     }
 
-    /// The public line of the key that the node uses.
+    /// Returns the public key that the node uses, in OpenSSH format.
     fn installed_key(&self, node: &NodeSpec) -> Result<String, Failure> {
         self.key_of(node)?.ok_or_else(|| {
             let message = format!("{} is not installed, and has no key to replace", node.name);
@@ -162,8 +155,8 @@ mod tests {
     use super::super::test_cluster::{TestCluster, silent};
     use super::*;
 
-    /// Runs a controller that is killed at the step of this number. Returns whether it got that
-    /// far.
+    /// Runs `work` and simulates killing the controller at step number `step`. Returns false if the
+    /// work finished first.
     fn killed_at(step: usize, work: impl FnOnce(Say<'_>)) -> bool {
         let mut steps = 0;
         let mut say = |_: &str| {
@@ -190,7 +183,7 @@ mod tests {
             }
             scene.resume().unwrap();
             if step == 1 {
-                // Nothing was noted yet.
+                // The rotation was not recorded yet, so there was nothing to resume.
                 assert_eq!(key(), old);
                 scene.manager().rotate_node("n2", &mut silent).unwrap();
             }

@@ -12,35 +12,35 @@ use crate::controller::keys::files::write_text;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Longer than a renewal of the largest cluster takes whose hosts do not answer: each host has time
-/// limits of its own. A run that hangs must not keep the next one from starting.
+/// Timeout for the service, so that a hung run cannot block the next run. It is long enough to
+/// renew the largest cluster even if every host times out.
 const RUN_LIMIT: Duration = Duration::from_secs(3600);
 
-/// How much later than midnight the timer may start the service: other daily jobs start then, and
-/// other clusters renew their certificates.
+/// Maximum random delay after midnight, to avoid running together with other daily jobs and other
+/// clusters' renewals.
 const DELAY_MAX: Duration = Duration::from_secs(6 * 3600);
 
-/// Where systemd looks for the units of an administrator.
+/// The systemd directory for administrator-installed units.
 pub(crate) const UNIT_DIRECTORY: &str = "/etc/systemd/system";
 
 /// A unit file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unit {
-    /// Its name.
+    /// The file name.
     pub name: String,
-    /// Its content.
+    /// The file content.
     pub text: String,
 }
 
-/// What a timer is for.
+/// A scheduled job.
 struct Job<'a> {
-    /// In the units' names.
+    /// The job name. Units are called `paxos-{name}-{cluster}{suffix}`.
     name: &'a str,
-    /// After the cluster's name, for a further schedule of the same job.
+    /// Distinguishes multiple schedules of the same job.
     suffix: &'a str,
-    /// Followed by the cluster.
+    /// The start of the unit description. The cluster name is appended.
     description: &'a str,
-    /// As in systemd.time(7).
+    /// The `OnCalendar` expression; see systemd.time(7).
     calendar: &'a str,
     delay: Duration,
 }
@@ -53,7 +53,8 @@ const RENEW: Job<'static> = Job {
     delay: DELAY_MAX,
 };
 
-/// The service that runs this program with these words as this user, and its timer.
+/// Returns a renewal service that runs `program` with the arguments `words` as `user`, and its
+/// timer.
 pub fn units(cluster: &str, user: &str, program: &Path, words: &[String]) -> [Unit; 2] {
     units_for(&RENEW, cluster, user, program, words)
 }
@@ -68,7 +69,7 @@ fn units_for(
     let Job { name, suffix, description, calendar, delay } = job;
     let name = format!("paxos-{name}-{cluster}{suffix}");
     let program = word(&program.to_string_lossy());
-    // Variables are replaced in all words but the first.
+    // Escape `$`, because systemd expands variables in arguments (but not in the program path).
     let words: String =
         words.iter().map(|text| format!(" {}", word(text).replace('$', "$$"))).collect();
     let (limit, delay) = (RUN_LIMIT.as_secs(), delay.as_secs());
@@ -111,19 +112,19 @@ WantedBy=timers.target
     ]
 }
 
-/// One word of a command line, in quotes if it needs them.
+/// Quotes a command-line argument for systemd if necessary.
 fn word(text: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./=,:@+".contains(c);
     if text.chars().all(is_plain) { text.to_owned() } else { quoted(text) }
 }
 
-/// The units for this cluster. `more` is added to the words of the command.
+/// Returns the cluster's renewal units. `more` holds extra arguments for `keys renew`.
 pub(crate) fn units_of(cluster: &Cluster, more: &[String]) -> [Unit; 2] {
     of_cluster(cluster, &RENEW, &["keys", "renew", "--yes"], more)
 }
 
-/// The units that run `paxos-ctl backup` with these words, at these times. `suffix` ends their
-/// names.
+/// Returns the units that run `paxos-ctl backup` with the extra arguments `more` on the schedule
+/// `calendar`. `suffix` is appended to the unit names.
 pub(crate) fn backup_units(
     cluster: &Cluster,
     calendar: &str,

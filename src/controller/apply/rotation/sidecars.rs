@@ -1,7 +1,8 @@
-//! Renews the certificates of sidecars, and delivers what changed with the cluster's keys.
+//! Renews sidecar certificates and delivers changed credentials to sidecars.
 //!
-//! A host is contacted only if its record shows that it lacks something, or for a renewal of its
-//! copies. So an unreachable one does not fail the revocation of a person.
+//! A host is contacted only if the sidecar's local record shows outdated credentials, or to refresh
+//! its TLS and password files during a renewal. An unreachable sidecar therefore does not fail an
+//! unrelated command, such as revoking a person.
 
 use crate::controller::facts::cluster::{Cluster, Say};
 use crate::controller::facts::sidecar_files::{RENEW_LEFT, checksum, is_due, is_revoked};
@@ -13,7 +14,7 @@ use crate::transport::pki::certify::{self, Certificate, PersonGrant, PublicKey};
 use crate::wire::error::Failure;
 use std::time::SystemTime;
 
-/// Sidecars by the names in their certificates, each with its failure.
+/// Pairs of a sidecar's certificate name and its error.
 type Failures = Vec<(String, Failure)>;
 
 /// The result of [`renew`].
@@ -30,8 +31,8 @@ pub(crate) fn are_deployed(cluster: &Cluster) -> bool {
     record::folder(cluster).is_dir()
 }
 
-/// The installed sidecars with their certificates, except revoked ones. What cannot be read is
-/// added to `missed`.
+/// Returns the installed sidecars that have an unrevoked certificate. Read errors are added to
+/// `missed`.
 fn certified(
     cluster: &Cluster,
     keys: &ClusterKeys,
@@ -52,7 +53,7 @@ fn certified(
     all
 }
 
-/// Renews the certificates that are due, with the rights that they have, and delivers them.
+/// Renews the certificates that are due, keeping their permissions, and delivers them.
 pub(crate) fn renew(
     cluster: &Cluster,
     issuer: &Issuer,
@@ -87,8 +88,8 @@ pub(crate) fn renew(
     Ok(result)
 }
 
-/// Delivers the newest certificate and known_hosts to each sidecar that lacks them, except on the
-/// hosts in `left_out`, and waits until it uses them. Returns those for which that failed.
+/// Delivers the newest certificate and known_hosts to each outdated sidecar that is not in
+/// `left_out`, and waits for it to reload. Returns the failures.
 pub(crate) fn deliver(
     cluster: &Cluster,
     issuer: &Issuer,
@@ -120,7 +121,7 @@ pub(crate) fn deliver(
     Ok(missed)
 }
 
-/// Copies its TLS files and passwords again, from where the last deployment took them.
+/// Refreshes a sidecar's TLS and password files from the source paths of the last deployment.
 fn refresh(
     cluster: &Cluster,
     keys: &ClusterKeys,

@@ -1,4 +1,4 @@
-//! Three simulated hosts with real keys, for the tests of the commands about keys.
+//! A test fixture for the `keys` commands: three simulated hosts with real keys.
 
 #![cfg(test)]
 
@@ -31,18 +31,18 @@ use std::time::SystemTime;
 #[derive(Clone, Default)]
 pub(crate) struct TestHost {
     pub(crate) key: Option<String>,
-    /// Its next key.
+    /// The new public key during a node key rotation.
     pub(crate) next: Option<String>,
     pub(crate) files: BTreeMap<String, Vec<u8>>,
     pub(super) running: bool,
-    /// What the node uses: epoch and serials.
+    /// The loaded trust bundle epoch, host certificate serial and peer certificate serial.
     pub(super) active: (u64, u64, u64),
     /// When its active host certificate expires, in seconds since 1970.
     ends: u64,
     pub(super) reloads: usize,
     /// Whether the host cannot be reached.
     pub(crate) away: bool,
-    /// How many looks at it fail.
+    /// How many upcoming `Find` calls will fail.
     pub(super) misses: usize,
 }
 
@@ -75,7 +75,8 @@ fn serial_in(host: &TestHost, name: &str) -> u64 {
     certificate_in(host, name).map_or(0, |certificate| certificate.serial())
 }
 
-/// As on a host: the next key as soon as the certificate is for it.
+/// Returns the key in use. Like a real host, switches to the new key once the host certificate
+/// matches it.
 fn in_use(host: &TestHost) -> Option<String> {
     let certificate = certificate_in(host, identity::HOST_CERTIFICATE);
     let is_for = |line: &String| {

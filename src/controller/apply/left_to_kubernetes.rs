@@ -1,6 +1,7 @@
-//! For nodes in pods, Kubernetes and not `paxos-ctl` installs the program, starts and stops
-//! containers, and removes volumes. A command for such a task is refused, with the `kubectl`
-//! command to use instead.
+//! Rejects commands that do not apply to nodes in pods, and suggests what to run instead.
+//!
+//! For such nodes, Kubernetes installs the binary, starts and stops containers, and removes
+//! volumes.
 
 use super::deploy::destroy_check::must_be_meant;
 use super::kubernetes::keys_secret::secret_of;
@@ -8,19 +9,19 @@ use crate::controller::facts::cluster::Cluster;
 use crate::controller::host::pod::Pod;
 use crate::wire::error::{Code, Failure};
 
-/// Something that is not done to pods from here.
+/// A task that `paxos-ctl` does not perform on pods.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Task {
     Stop,
     Kill,
-    /// Installing another program, newer or older.
+    /// An upgrade or a rollback.
     Upgrade,
     Recover,
     Destroy,
     FollowLogs,
 }
 
-/// Refuses a task if one of these nodes, or of all, runs in a pod.
+/// Rejects `task` if any of the named nodes runs in a pod. An empty list means all nodes.
 pub(crate) fn must_be_ours(cluster: &Cluster, names: &[String], task: Task) -> Result<(), Failure> {
     let nodes = cluster.named_nodes(names)?;
     let pod = nodes.iter().find_map(|node| Some((node.name.as_str(), node.connection.pod()?)));

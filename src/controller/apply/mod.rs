@@ -1,9 +1,10 @@
-//! All that changes hosts. It knows where nodes and sidecars are, and cannot name the inventory:
-//! rights and settings come only with the steps of a plan.
+//! The part of `paxos-ctl` that modifies hosts. This code knows where nodes and sidecars run, but
+//! has no access to the inventory. It receives permissions and settings only through the steps of a
+//! plan.
 //!
-//! [`deploy`] carries plans out, [`nodes`] locks, stops and restarts, [`rotation`] delivers keys,
-//! and [`recover`] continues without a quorum. [`kubernetes`] writes manifests and Secrets, and
-//! [`left_to_kubernetes`] refuses the commands that do not apply to pods.
+//! [`deploy`] executes plans. [`nodes`] locks hosts, and stops and restarts nodes. [`rotation`]
+//! delivers keys, and [`recover`] recovers from quorum loss. [`kubernetes`] writes manifests and
+//! Secrets, and [`left_to_kubernetes`] rejects the commands that do not apply to pods.
 
 pub mod deploy;
 pub mod kubernetes;

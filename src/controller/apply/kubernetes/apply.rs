@@ -1,7 +1,7 @@
-//! Runs the stock `kubectl`, mainly to read and write Secrets.
+//! Runs `kubectl`, mainly to read and write Secrets.
 //!
-//! They are applied on the server: `kubectl apply` on the client copies an object, with its private
-//! keys, into an annotation.
+//! Secrets are written with server-side apply, because client-side apply copies the object,
+//! including its private keys, into an annotation.
 
 use crate::controller::host::pod::{KUBECTL, PROGRAM, Pod};
 use crate::controller::host::reach::child::{Tethered, deaf};
@@ -13,25 +13,25 @@ use std::io::{self, Write};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// How long kubectl may take. It makes a few requests, each of which takes milliseconds, perhaps
-/// after a program that fetches credentials.
+/// Timeout for kubectl. Its requests take milliseconds, but it may have to run a credential plugin
+/// first.
 const APPLY_LIMIT: Duration = Duration::from_secs(60);
 
-/// A match of this many characters with a private key counts as a leak, not as chance.
+/// Error text is redacted if this many consecutive characters match a private key.
 const PIECE_CHARS: usize = 8;
 
-/// A Secret holds 1 MiB, which base64 and its metadata make larger.
+/// Limit on kubectl's output. It allows for a 1 MiB Secret plus base64 overhead and metadata.
 const OBJECT_BYTES_MAX: usize = 4 << 20;
 
-/// Where earlier versions and `kubectl apply` left a copy of a Secret.
+/// The annotation in which client-side apply, as used by earlier releases, leaves a copy of a
+/// Secret.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
-/// The reason is in the last lines that kubectl prints.
+/// How many trailing lines of kubectl's stderr go into an error message.
 const REASON_LINES: usize = 3;
 
-/// Creates the Secret, or changes it to this, and returns what the server stored. `pod` says which
-/// cluster of Kubernetes is meant, and the namespace if none is given. Fails with the reason that
-/// kubectl gave.
+/// Creates or updates a Secret and returns the stored object. `pod` selects the Kubernetes cluster
+/// and the default namespace. Fails with kubectl's error message.
 pub(crate) fn apply(
     object: &Value,
     pod: Option<&Pod>,
@@ -44,7 +44,7 @@ pub(crate) fn apply(
     parsed(&fed.map_err(|said| reason(&said, object))?)
 }
 
-/// The Secret of this name in the pod's namespace, if there is one.
+/// Reads the named Secret from the pod's namespace. Returns `None` if it does not exist.
 pub(crate) fn get(name: &str, pod: &Pod) -> Result<Option<Value>, String> {
     let mut command = deaf(KUBECTL);
     command.args(["get", "--ignore-not-found", "--output=json"]).args(place(Some(pod), None));
@@ -52,7 +52,7 @@ pub(crate) fn get(name: &str, pod: &Pod) -> Result<Option<Value>, String> {
     if said.trim_ascii().is_empty() { Ok(None) } else { parsed(&said).map(Some) }
 }
 
-/// Why the node's program cannot be run in this pod; none if it can.
+/// Tries to run the node binary in the pod, and returns the error if that fails.
 pub(crate) fn why_not_running(pod: &Pod) -> Option<String> {
     let mut command = deaf(KUBECTL);
     feed(command.args(pod.exec(&[PROGRAM, "--version"])), Vec::new(), APPLY_LIMIT).err()
@@ -62,7 +62,8 @@ fn parsed(said: &[u8]) -> Result<Value, String> {
     serde_json::from_slice(said).map_err(|_| format!("{KUBECTL} printed no JSON"))
 }
 
-/// The server tracks the owners of `data` only, so it removes no file that came as `stringData`.
+/// Converts `stringData` to `data`. The server tracks field ownership only for `data`, so it would
+/// never remove an obsolete file that was sent as `stringData`.
 fn as_stored(object: &Value) -> Value {
     let mut stored = object.clone();
     let files = stored.as_object_mut().and_then(|fields| fields.remove("stringData"));
@@ -89,8 +90,8 @@ fn reason(said: &str, object: &Value) -> String {
     lines[lines.len().saturating_sub(REASON_LINES)..].join("\n")
 }
 
-/// The line without what stands between its outermost brackets. A line whose beginning or end is
-/// missing loses that side as well.
+/// Redacts the text between the outermost brackets of a line. If the opening or closing bracket is
+/// missing, redacts from the start or to the end of the line.
 fn without_objects(line: &str) -> String {
     let (opens, closes) = (line.find(['{', '[']), line.rfind(['}', ']']));
     let first_close = line.find(['}', ']']);
@@ -110,7 +111,8 @@ fn place(pod: Option<&Pod>, namespace: Option<&str>) -> Vec<String> {
     words.chain(namespace.map(|name| format!("--namespace={name}"))).collect()
 }
 
-/// Runs a program with this standard input to its end, which must be a success. Returns its output.
+/// Runs a command with `input` on stdin and returns its stdout. Fails unless it exits successfully
+/// within `limit`.
 fn feed(command: &mut Command, input: Vec<u8>, limit: Duration) -> Result<Vec<u8>, String> {
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().map_err(|error| format!("it cannot be started: {error}"))?;
@@ -120,7 +122,8 @@ fn feed(command: &mut Command, input: Vec<u8>, limit: Duration) -> Result<Vec<u8
         return Err("it has no pipes".to_owned());
     };
     let (mut output, complaints) = (Inlet::new(stdout), Complaints::new(stderr));
-    // A program that reads nothing must not hold this one up. It ends with the program.
+    // Write from a thread, so that a child that does not read cannot block us. The write returns
+    // when the child exits.
     std::thread::spawn(move || {
         let _said_below = stdin.write_all(&input);
     });

@@ -1,12 +1,16 @@
-//! A keys directory that is kept in a Secret, so that a Job and operators share it.
+//! Stores the keys directory in a Kubernetes Secret, so that a Job and human operators can share
+//! it.
 //!
-//! The directory is a working copy. It is updated from the Secret before a command, and written to
-//! the Secret before each change to a pod and at the end. A write names the version that it
-//! replaces, so of two runs at the same time one fails.
+//! The local directory is a working copy. It is updated from the Secret before a command, and
+//! written back before each change to a pod and when the command finishes. Writes are conditional
+//! on the Secret's `resourceVersion`, so one of two concurrent runs fails.
 //!
-//! What must never happen: a pod gets a certificate of a CA that the Secret does not hold; a
-//! directory is overwritten with the keys of another cluster; a CA's private key is deleted from
-//! one of the two because the other lacks it.
+//! Invariants:
+//!
+//! * A pod never gets a certificate from a CA that is not saved in the Secret.
+//! * A directory is never overwritten with another cluster's keys.
+//! * A CA's private key is never deleted from the directory or the Secret just because the other
+//!   side lacks it.
 
 use super::apply::{apply, get, why_not_running};
 use crate::controller::facts::cluster::Cluster;
@@ -46,7 +50,7 @@ const CA_KEYS: [&str; 4] = ["root", "host-authority", "peer-authority", "operato
 
 type Files = BTreeMap<String, String>;
 
-/// Which Secret a working copy was last equal to.
+/// Identifies the Secret that a working copy was last synchronized with.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Origin {
     name: String,
@@ -54,9 +58,9 @@ struct Origin {
     /// Empty until the Secret exists.
     uid: String,
     version: String,
-    /// Of the files at that time.
+    /// Checksum of the files at the last synchronization.
     checksum: String,
-    /// The Secret was made without the root key, so that is never sent there.
+    /// True if the Secret was created without the root key. The root key is then never uploaded.
     is_root_offline: bool,
 }
 
@@ -74,13 +78,14 @@ pub(crate) struct KeysSecret {
     directory: PathBuf,
     pod: Pod,
     origin: Mutex<Origin>,
-    /// Where the nodes run.
+    /// The wrapped `Host`, to which calls are forwarded.
     host: Arc<dyn Host>,
 }
 
 impl KeysSecret {
-    /// Updates the cluster's keys directory from the Secret of this name, or from the one that it
-    /// is a copy of, and has the cluster's changes saved there. None if there is neither.
+    /// Updates the keys directory from the Secret `name`, and wraps `cluster.host` so that changes
+    /// are saved back. `name` defaults to the Secret that the directory was copied from. Returns
+    /// `None` if no Secret is in use.
     pub(crate) fn attach(
         cluster: &mut Cluster,
         name: Option<&str>,
@@ -127,7 +132,8 @@ impl KeysSecret {
                  the Secret again: {}; if the cluster has ended, move the copy away",
                 "status --keys-secret {name}"
             );
-            // Without the pods, this may be another Kubernetes.
+            // Recreate a missing Secret only if the pods are running. Otherwise kubectl may be
+            // pointing at the wrong Kubernetes cluster.
             return if may_create && (noted.is_none() || why_not_running(&self.pod).is_none()) {
                 Ok(())
             } else {
@@ -140,7 +146,7 @@ impl KeysSecret {
         })?;
         let (here, now) = (read(&self.directory)?, origin.of(&stored, &there));
         match noted {
-            // Changes here that were not saved are saved by this run.
+            // The Secret is unchanged. Keep any unsaved local changes, which this run will save.
             Some(noted) if (&noted.uid, &noted.version) == (&now.uid, &now.version) => {
                 let mut lacking = there.clone();
                 lacking.retain(|name, _| CA_KEYS.contains(&&**name) && !here.contains_key(name));
@@ -175,7 +181,8 @@ impl KeysSecret {
             "metadata": {"name": name, "labels": {"app.kubernetes.io/name": "paxos"}},
             "stringData": {FILES: text},
         });
-        // The server ignores the version of an object that it creates, and none ever has this one.
+        // The server ignores `resourceVersion` on creation, and no Secret has version 1. Using 1
+        // thus makes the write fail if the Secret already exists.
         let version = if origin.uid.is_empty() { "1" } else { &origin.version };
         object["metadata"]["resourceVersion"] = json!(version);
         let stored = apply(&object, Some(&self.pod), None);
@@ -242,8 +249,8 @@ fn checksum(files: &Files) -> String {
     BASE64_STANDARD.encode(Sha256::digest(json!(files).to_string()))
 }
 
-/// Whether a path below the directory belongs in the Secret. Journals, locks, temporary files and
-/// ssh_configs are of one machine.
+/// Returns whether a relative path belongs in the Secret. Journals, locks, temporary files and
+/// ssh_configs stay local.
 fn is_shared(path: &str) -> bool {
     let is_plain =
         |part| matches!(part, Component::Normal(name) if name.as_encoded_bytes()[0] != b'.');

@@ -1,9 +1,8 @@
-//! The Kubernetes manifests of a cluster whose hosts are pods.
+//! Generates the Kubernetes manifests for a cluster that runs in pods.
 //!
-//! They are those in `k8s/base`, with the names, numbers and settings of the inventory. `workload`
-//! finds what all pods have in common, or says why one StatefulSet cannot run them. `secret` builds
-//! the Secret for an application, and `apply` sends it to Kubernetes. `keys_secret` keeps the
-//! controller's own keys in a Secret.
+//! The files in `k8s/base` serve as templates and are filled in from the inventory. `workload`
+//! checks that a single StatefulSet can run all the nodes. `secret` builds an application's Secret,
+//! and `apply` sends it to Kubernetes. `keys_secret` stores the controller's own keys in a Secret.
 
 pub(crate) mod apply;
 pub(crate) mod keys_secret;
@@ -18,7 +17,7 @@ use serde_json::{Map, Value, json};
 pub use workload::Misfit;
 use workload::Workload;
 
-/// Each holds one object.
+/// The manifest templates, with one object per file.
 const BASE: [&str; 6] = [
     include_str!("../../../../k8s/base/serviceaccount.yaml"),
     include_str!("../../../../k8s/base/configmap.yaml"),
@@ -28,7 +27,7 @@ const BASE: [&str; 6] = [
     include_str!("../../../../k8s/base/statefulset.yaml"),
 ];
 
-/// The Services of single pods. The first is the pattern for all.
+/// The per-pod Services. The first Service in the file is used as the template.
 const POD_SERVICES: &str = include_str!("../../../../k8s/base/pod-services.yaml");
 
 /// The label with which a StatefulSet names each pod.
@@ -37,10 +36,10 @@ const POD_NAME: &str = "statefulset.kubernetes.io/pod-name";
 /// The key of the settings file in the ConfigMap.
 const SETTINGS: &str = "config.yaml";
 
-/// The objects for an inventory. Its nodes run `image`, or that of the base.
+/// Returns the Kubernetes objects for an inventory. `image` overrides the image in the templates.
 ///
 /// # Errors
-/// When one StatefulSet cannot run the inventory's nodes.
+/// Fails if a single StatefulSet cannot run the inventory's nodes.
 pub fn manifests(topology: &Topology, image: Option<&str>) -> Result<Vec<Value>, Misfit> {
     let workload = Workload::of(topology)?;
     let named = |mut object: Value, name: &str| {
@@ -60,7 +59,7 @@ pub fn manifests(topology: &Topology, image: Option<&str>) -> Result<Vec<Value>,
     Ok(BASE.iter().map(|text| named(parsed(text), workload.name)).chain(services).collect())
 }
 
-/// Sets the memory of each pod and the size of its volume, as quantities of Kubernetes.
+/// Sets each pod's memory and volume size. The values are Kubernetes quantities such as `1Gi`.
 pub(crate) fn resize(objects: &mut [Value], memory: Option<&str>, storage: Option<&str>) {
     let resources = "/spec/template/spec/containers/0/resources";
     let places = [
@@ -77,10 +76,10 @@ pub(crate) fn resize(objects: &mut [Value], memory: Option<&str>, storage: Optio
     }
 }
 
-/// The objects as one YAML text.
+/// Serializes the objects as multi-document YAML.
 ///
 /// # Errors
-/// In the words of the serialiser.
+/// Returns the serializer's error message.
 pub fn yaml(objects: &[Value]) -> Result<String, String> {
     serde_saphyr::to_string_multiple(objects).map_err(|error| error.to_string())
 }
@@ -89,7 +88,7 @@ fn parsed(text: &str) -> Value {
     serde_saphyr::from_str(text).expect("the base is part of the program and was tested")
 }
 
-/// Puts the workload's values in place of the base's, wherever their keys stand.
+/// Recursively replaces the template's values with the workload's values.
 fn fill(value: &mut Value, workload: &Workload<'_>, image: Option<&str>) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(|item| fill(item, workload, image)),
@@ -118,7 +117,8 @@ fn fill(value: &mut Value, workload: &Workload<'_>, image: Option<&str>) {
     }
 }
 
-/// Containers and services name their ports; everything else refers to these names.
+/// Sets the port number if `fields` defines the named port `ssh` or `http`. The rest of the
+/// manifests refer to ports by name.
 fn number_port(fields: &mut Map<String, Value>, workload: &Workload<'_>) {
     let number = match fields.get("name").and_then(Value::as_str) {
         Some("ssh") => workload.first.port,

@@ -1,5 +1,5 @@
-//! The Secret with which a sidecar connects: the key and certificate of an application, and how the
-//! nodes are reached from inside of Kubernetes.
+//! Builds the Secret that an application's sidecar uses to connect. It holds the application's key
+//! and certificate, and an SSH configuration for reaching the nodes from inside Kubernetes.
 
 use super::apply::apply;
 use super::keys_secret::secret_of;
@@ -16,11 +16,11 @@ use std::str::FromStr;
 /// Where containers mount the Secret.
 pub const FOLDER: &str = "/etc/paxos-client";
 
-/// The Secret `name` with the files of an application to which a certificate was issued.
+/// Builds the Secret `name` with the credentials of `application`.
 ///
 /// # Errors
-/// When the application has no certificate, or a name that no file of a Secret can have, or its
-/// private key is not in the keys directory.
+/// Fails if the application's certificate or private key is not in the keys directory, or if its
+/// name is not a valid file name in a Secret.
 pub fn secret_for(
     keys: &ClusterKeys,
     nodes: &[NodeSpec],
@@ -69,7 +69,7 @@ pub fn secret_for(
 pub struct ApplicationSecret {
     /// The name to which the certificate was issued.
     pub application: String,
-    /// The namespace of the Secret; without one, that of the cluster's pods.
+    /// The namespace of the Secret. Defaults to the namespace of the cluster's pods.
     pub namespace: Option<String>,
     /// The name of the Secret.
     pub name: String,
@@ -104,7 +104,7 @@ impl ApplicationSecret {
     }
 }
 
-/// As on a command line: `APPLICATION=[NAMESPACE/]SECRET`.
+/// Parses `APPLICATION=[NAMESPACE/]SECRET`.
 impl FromStr for ApplicationSecret {
     type Err = String;
 
@@ -134,8 +134,8 @@ fn file_name(path: &Path) -> String {
     path.file_name().unwrap_or_default().to_string_lossy().into_owned()
 }
 
-/// A node by its own address. Names of pods are completed with their namespace, for applications in
-/// another one.
+/// Returns the SSH target for a direct connection to a node. A pod's host name is qualified with
+/// its namespace, so that it resolves from other namespaces.
 fn target(node: &NodeSpec) -> SshTarget {
     let namespace = node.connection.pod().and_then(|pod| pod.namespace.as_deref());
     let host = match namespace {

@@ -1,4 +1,5 @@
-//! What the pods of a cluster have in common, as one StatefulSet needs it.
+//! Checks that an inventory's nodes can run as a single StatefulSet, and collects their shared
+//! settings.
 
 use crate::controller::desired::tuning::Tuning;
 use crate::controller::desired::{NodeSpec, Topology};
@@ -7,11 +8,11 @@ use crate::wire::error::{Code, Failure};
 use std::net::SocketAddr;
 use thiserror::Error;
 
-/// Where nodes serve health and metrics if the inventory does not say, as in the base.
+/// Default address for health checks and metrics, as in `k8s/base`.
 const HTTP: &str = "0.0.0.0:7023";
 
-/// The longest name of a StatefulSet: its pods have a label with the name and eleven characters
-/// more, and a label has at most 63.
+/// Maximum length of a StatefulSet name. Kubernetes appends 11 characters to it for a pod label,
+/// which is limited to 63.
 const NAME_CHARS_MAX: usize = 52;
 
 /// Why one StatefulSet cannot run the nodes of an inventory.
@@ -21,14 +22,14 @@ pub enum Misfit {
     /// A host that is not a pod.
     #[error("host {0} is not a pod; set ansible_connection: kubernetes.core.kubectl")]
     NoPod(String),
-    /// Hosts that are not numbered as the pods of a StatefulSet are.
+    /// The host names do not follow StatefulSet pod numbering.
     #[error(
         "host {found} cannot be a pod of StatefulSet {name}: Kubernetes numbers the pods from 0; \
          name the hosts {name}-0 to {name}-{last}"
     )]
     Number {
         found: String,
-        /// The name that the first host begins with.
+        /// The StatefulSet name, derived from the first host's name.
         name: String,
         last: usize,
     },
@@ -38,7 +39,7 @@ pub enum Misfit {
          and use at most {NAME_CHARS_MAX} lower-case letters, digits and \"-\" before their numbers"
     )]
     Name(String),
-    /// A value that the base does not have.
+    /// An inventory variable differs from the value that the StatefulSet requires.
     #[error("{variable} of host {host} is \"{found}\", but must be {wanted}")]
     Value { variable: &'static str, host: String, found: String, wanted: String },
 }
@@ -55,11 +56,11 @@ pub(crate) struct Workload<'i> {
     pub(crate) topology: &'i Topology,
     /// The name of the StatefulSet and of all other objects.
     pub(crate) name: &'i str,
-    /// Without one, the objects go where `kubectl apply` puts them.
+    /// If `None`, the objects go to kubectl's current namespace.
     pub(crate) namespace: Option<&'i str>,
     /// The nodes in the order of their pods.
     pub(crate) nodes: Vec<&'i NodeSpec>,
-    /// The first node of the inventory, whose port and settings all must have.
+    /// The first node of the inventory. All other nodes must have the same port and settings.
     pub(crate) first: &'i NodeSpec,
     /// Where the nodes serve health and metrics.
     pub(crate) http: SocketAddr,
@@ -82,7 +83,7 @@ impl<'i> Workload<'i> {
         Ok(workload)
     }
 
-    /// Compares a node with what all pods have.
+    /// Checks that a node has the settings that all pods must share.
     fn check(&self, node: &NodeSpec) -> Result<(), Misfit> {
         let pod = node.connection.pod().ok_or_else(|| Misfit::NoPod(node.name.clone()))?;
         let namespace = pod.namespace.as_deref().unwrap_or_default();
@@ -94,7 +95,7 @@ impl<'i> Workload<'i> {
         let (own_http, common_http) = (http_text(node), self.http.to_string());
         let (own_tuning, common_tuning) = (in_words(&node.tuning), in_words(&self.first.tuning));
         let own = format!("{}.{}", node.name, self.name);
-        // In other namespaces the name needs more labels.
+        // Allow a DNS suffix, which is needed to resolve the name from other namespaces.
         let is_own = node
             .host
             .strip_prefix(&own)
@@ -128,8 +129,8 @@ fn http_text(node: &NodeSpec) -> &str {
     node.http.as_deref().unwrap_or(HTTP)
 }
 
-/// Where a node serves health and metrics. Probes ask the pod's own address, which is not known
-/// before the pod runs.
+/// Returns the node's address for health checks and metrics. It must be a wildcard address, because
+/// probes use the pod IP, which is not known in advance.
 fn http_address(node: &NodeSpec) -> Result<SocketAddr, Misfit> {
     let address: Option<SocketAddr> = http_text(node).parse().ok();
     let is_served =
@@ -147,7 +148,7 @@ fn in_words(tuning: &Tuning) -> String {
     if settings.is_empty() { "not set".to_owned() } else { settings.join(", ") }
 }
 
-/// The nodes by the numbers of their pods: 0, 1, and so on.
+/// Returns the nodes sorted by pod ordinal. Fails unless they are numbered consecutively from 0.
 fn in_order<'i>(nodes: &'i [NodeSpec], name: &str) -> Result<Vec<&'i NodeSpec>, Misfit> {
     let is_numbered =
         |node: &&NodeSpec| (0..nodes.len()).any(|number| node.name == format!("{name}-{number}"));
@@ -156,7 +157,7 @@ fn in_order<'i>(nodes: &'i [NodeSpec], name: &str) -> Result<Vec<&'i NodeSpec>, 
         return Err(Misfit::Number { found, name, last: nodes.len() - 1 });
     }
     let mut nodes: Vec<&NodeSpec> = nodes.iter().collect();
-    // All begin alike and have no leading zeros, so a longer name has a higher number.
+    // The names share a prefix and have no leading zeros, so a longer name has a higher ordinal.
     nodes.sort_by_key(|node| (node.name.len(), &node.name));
     Ok(nodes)
 }

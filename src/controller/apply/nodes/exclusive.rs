@@ -1,21 +1,22 @@
-//! One controller at a time works on the hosts of a cluster.
+//! Ensures that only one `paxos-ctl` run at a time modifies a cluster's hosts.
 //!
-//! Before it changes anything a run takes the [`lock`](crate::controller::host::lock) of each host
-//! that it can reach, keeps it while it works, and releases it at its end. If another run has one
-//! of them, this one fails, names the other, and releases all that it took: no run waits with half
-//! of the hosts. A host on which nothing of ours is installed has no lock yet;
-//! [`Exclusive::extend`] takes it once there is.
+//! Before changing anything, a run acquires the [`lock`](crate::controller::host::lock) of every
+//! reachable host, and holds it until the run finishes. If a lock is taken, the run releases its
+//! other locks and fails with the holder's name. A host with nothing installed cannot be locked
+//! yet; [`Exclusive::extend`] locks it after installation.
 //!
-//! Every command that changes hosts takes their locks, except `kill`, the last resort; `exec`,
-//! whose effect is unknown; and `check`, which only adds a program. A revocation is urgent, and the
-//! run that holds the locks may hang: then `keys revoke` names it (exit 75) and signs nothing, and
-//! with `--take-over` it takes the locks. It never waits, because a person must judge how long a
-//! deployment may take. A run that lost its locks never gets them back; `resume` continues it as a
-//! new run.
+//! Three commands change hosts without locking: `kill` (the last resort), `exec` (whose effect is
+//! unknown) and `check` (which only uploads a binary).
 //!
-//! What must hold: a run that lost a host's lock changes nothing there. The agent enforces this on
-//! hosts over SSH; see [`lock`](crate::controller::host::lock) for the remaining race. On this
-//! machine nothing enforces it: a controller that was suspended beyond the lock's TTL continues.
+//! A revocation is urgent, and the lock holder may be hung. `keys revoke` therefore never waits: it
+//! reports the holder and exits with code 75 without signing anything. The operator can then decide
+//! to steal the locks with `--take-over`. A run never regains lost locks; `resume` continues its
+//! work as a new run.
+//!
+//! A run that has lost a host's lock must not change that host. On SSH hosts, the remote agent
+//! process enforces this; see [`lock`](crate::controller::host::lock) for the remaining race.
+//! Nothing enforces it for local nodes, so a controller that was suspended for longer than the
+//! lock's TTL carries on.
 
 use crate::controller::facts::cluster::Cluster;
 use crate::controller::facts::journal::whoever_it_is;
@@ -31,19 +32,19 @@ use std::sync::Arc;
 use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
 use std::thread::JoinHandle;
 
-/// The hosts are held while this lives.
+/// A guard that holds the host locks until it is dropped.
 pub struct Exclusive {
     host: Arc<dyn Host>,
     all_paths: Vec<NodePaths>,
     holder: LockOwner,
-    /// Dropped when it is over.
+    /// Dropping this sender stops the renewal thread.
     until: Option<SyncSender<()>>,
     renewer: Option<JoinHandle<()>>,
 }
 
 impl Exclusive {
-    /// Takes every host of the inventory that can be reached, for `what`. Fails when another run
-    /// has one of them, it cannot be taken, or a node is elsewhere.
+    /// Locks every reachable host for the command `what`. Fails if a lock is held or cannot be
+    /// written, or if a node is not where the inventory places it.
     pub(crate) fn of_all(cluster: &Cluster, what: &str) -> Result<Exclusive, Failure> {
         must_not_be_elsewhere(cluster, &cluster.named_nodes(&[])?)?;
         let mut exclusive = Exclusive::claim(cluster, what, |_found| true);
@@ -52,12 +53,12 @@ impl Exclusive {
         Ok(exclusive)
     }
 
-    /// Like [`Exclusive::of_all`], but only for hosts with an installed node. If a lock cannot be
-    /// written, for example on a full disk, the work continues without it: the node may have to be
-    /// stopped for that very reason.
+    /// Like [`Exclusive::of_all`], but only for hosts with an installed node. A lock that cannot be
+    /// written is skipped, because the cause (such as a full disk) may be why the node must be
+    /// stopped.
     ///
-    /// With `take_over` they are taken from the run that has them: it changes nothing there any
-    /// more while this lives.
+    /// With `take_over`, steals the locks from their holder, which can then no longer change the
+    /// hosts.
     pub(crate) fn of_installed(
         cluster: &Cluster,
         what: &str,
@@ -67,7 +68,8 @@ impl Exclusive {
         Exclusive::of_those_here(cluster, what, take_over)
     }
 
-    /// Like [`Exclusive::of_installed`], but accepts that some nodes are elsewhere.
+    /// Like [`Exclusive::of_installed`], but does not check that the nodes are where the inventory
+    /// places them.
     pub(crate) fn of_those_here(
         cluster: &Cluster,
         what: &str,
@@ -96,14 +98,14 @@ impl Exclusive {
         }
     }
 
-    /// Takes those hosts, too, on which something was installed since, and those whose connection
-    /// was made anew.
+    /// Acquires the locks again, to cover hosts that have been installed or reconnected in the
+    /// meantime.
     pub fn extend(&self) -> Result<(), Failure> {
         self.take().into_iter().try_for_each(|taken| taken?)
     }
 
-    /// The result for each host: the outer error if it is unreachable, the inner one if another run
-    /// holds its lock.
+    /// Tries to lock each host. An outer error means that the host is unreachable, and an inner
+    /// error that another run holds its lock.
     fn take(&self) -> Vec<Result<Result<(), Failure>, HostError>> {
         let taken = in_parallel(&self.all_paths, |paths| self.host.acquire(paths, &self.holder));
         let judge = |(paths, taken): (&NodePaths, Result<Option<Busy>, HostError>)| {
@@ -118,14 +120,14 @@ impl Exclusive {
         self.until = Some(until);
         self.renewer = Some(std::thread::spawn(move || {
             while let Err(RecvTimeoutError::Timeout) = over.recv_timeout(RENEW_EVERY) {
-                // A run that lost a host gets an error when it changes something there.
+                // Ignore errors. If a lock is lost, the next change on that host fails.
                 in_parallel(&all_paths, |paths| host.renew(paths).is_ok());
             }
         }));
     }
 }
 
-/// Names the run that has the host, and says when its lock expires.
+/// Builds the error for a host that another run has locked.
 fn at_work(paths: &NodePaths, busy: &Busy) -> Failure {
     if busy.took_it {
         let message = format!("lost the lock on the host of {} to {}", paths.node, busy.who);

@@ -1,5 +1,5 @@
-//! Asks the nodes of a cluster and restarts them, one at a time: nothing more is restarted until
-//! the one before takes part again, and nothing at all while the others cannot do without it.
+//! Queries a cluster's nodes and performs rolling restarts. A node is restarted only after the
+//! previous node has rejoined, and only if the cluster can keep serving without it.
 
 pub(crate) mod exclusive;
 pub(crate) mod restart_check;
@@ -23,36 +23,34 @@ use crate::wire::show::report::StatusReport;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long a node may take from its start to its first answer: a log of some gigabytes is read
-/// first.
+/// Timeout for a node's first response after it starts. It may have to read gigabytes of log first.
 const ANSWER_LIMIT: Duration = Duration::from_secs(60);
 
-/// How long nodes that answer may take to agree on a leader: a few elections at the longest
-/// timeout.
+/// Timeout for electing a leader. Allows a few elections at the longest election timeout.
 const LEADER_LIMIT: Duration = Duration::from_secs(30);
 
-/// How long a node that catches up after its restart may stand still.
+/// How long a restarted node may show no progress while catching up.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(60);
 
-/// Between two looks at a node that does not answer yet.
+/// Interval for polling a node.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// How many lines of a node's log go into the message about its death.
+/// How many log lines to include in the error when a node exits unexpectedly.
 const LAST_WORDS: usize = 10;
 
-/// The step of a run that restarts a node.
+/// Returns the text under which a node's restart is printed and recorded in the journal.
 pub(crate) fn restart_step(node: &str) -> String {
     format!("{node}: restart")
 }
 
-/// The nodes of a cluster and the means to ask them.
+/// A cluster, together with a client for querying its nodes.
 pub(crate) struct NodeManager<'a> {
     pub(crate) cluster: &'a Cluster,
     pub(crate) client: NodeClient,
 }
 
-/// Restarts nodes one at a time, each only when the one before takes part again, the leader last.
-/// The first that fails ends it; those after it are left alone.
+/// Restarts the nodes one at a time, the leader last, and waits for each to rejoin. Stops at the
+/// first failure.
 pub(crate) fn restart_in_turn(
     cluster: &Cluster,
     names: &[String],
@@ -68,7 +66,7 @@ pub(crate) fn restart_in_turn(
     if let Some(first) = nodes.first().filter(|_| !force)
         && let Err(failure) = manager.can_spare(first)
     {
-        // Scripts that read events learn from the step which node was refused.
+        // Emit the step anyway, so that scripts can see which node's restart was refused.
         say(&restart_step(&first.name))?;
         return Err(failure);
     }
@@ -80,8 +78,8 @@ pub(crate) fn restart_in_turn(
     Ok(nodes.into_iter().map(|node| node.name.clone()).collect())
 }
 
-/// Waits until the nodes that run answer and have a leader: a deployment that was killed may have
-/// left no more to do than that.
+/// Waits until the running nodes respond and have a leader. This may be all that remains of an
+/// interrupted deployment.
 pub(crate) fn wait_until_serving(cluster: &Cluster) -> Result<(), Failure> {
     let mut running = cluster.named_nodes(&[])?;
     // Unreachable hosts were reported earlier.
@@ -95,7 +93,7 @@ pub(crate) fn takes_part(status: &StatusReport) -> bool {
 }
 
 impl<'a> NodeManager<'a> {
-    /// Asks as the operator whose key is here.
+    /// Creates a manager that authenticates with the operator key from the keys directory.
     pub(crate) fn of(cluster: &'a Cluster) -> Result<NodeManager<'a>, Failure> {
         Ok(NodeManager { cluster, client: cluster.node_client()? })
     }
@@ -114,8 +112,8 @@ impl<'a> NodeManager<'a> {
         self.cluster.known_node(&leader)
     }
 
-    /// Stops a node, starts it, and waits until it takes part again. Refuses to take a quorum away
-    /// unless it is forced to.
+    /// Restarts a node and waits for it to rejoin. Unless `force` is set, refuses if the cluster
+    /// would lose its quorum.
     pub(crate) fn restart(&self, node: &NodeSpec, force: bool) -> Result<(), Failure> {
         if !force {
             self.can_spare(node)?;
@@ -125,7 +123,8 @@ impl<'a> NodeManager<'a> {
         self.wait_caught_up(node)
     }
 
-    /// The one way to restart a node: it is not stopped unless it can start again.
+    /// Stops and starts a node, after checking that it can start again. All restarts go through
+    /// this function.
     pub(crate) fn stop_and_start(&self, node: &NodeSpec) -> Result<(), Failure> {
         self.must_start_again(node, false)?;
         let paths = NodePaths::of(node);
@@ -143,8 +142,8 @@ impl<'a> NodeManager<'a> {
         })
     }
 
-    /// Waits until a node has applied all that was chosen by now: the next one is not stopped while
-    /// this one could not take its place. One without a store applies nothing.
+    /// Waits until a node has applied every slot chosen so far, so that the next node can be
+    /// stopped safely. Returns at once for a node that stores no data.
     pub(crate) fn wait_caught_up(&self, node: &NodeSpec) -> Result<(), Failure> {
         if !node.learner {
             return Ok(());
@@ -152,14 +151,14 @@ impl<'a> NodeManager<'a> {
         let everybody = self.cluster.named_nodes(&[])?;
         let chosen = |status: &StatusReport| status.chosen_slot;
         let target = self.client.ask(&everybody, ASK_LIMIT).values().flatten().map(chosen).max();
-        // A large store takes minutes.
+        // There is no overall timeout, because transferring a large store takes minutes.
         let caught_up = poll_while_advancing(CATCH_UP_LIMIT, LOOK_EVERY, || {
             let answers = self.client.ask(&[node], ASK_LIMIT);
             let status = answers.values().flatten().next();
             let applied = status.map(|status| status.applied_slot);
             let transfer = status.and_then(|status| status.snapshot_transfer.as_ref());
             let received = transfer.map(|transfer| transfer.received_bytes);
-            // Without a target it could advance for ever.
+            // If the target is unknown, report no progress, so that the wait times out.
             target.map_or(Some((None, None)), |_| (applied < target).then_some((applied, received)))
         })?;
         let Err((applied, _)) = caught_up else { return Ok(()) };
@@ -173,8 +172,8 @@ impl<'a> NodeManager<'a> {
         Err(Failure::new(Code::Busy, message, hint))
     }
 
-    /// The members, and what they answer: also those that the inventory does not name, as far as
-    /// they are reached from here.
+    /// Returns the membership and each member's status. Members missing from the inventory are
+    /// queried too.
     pub(crate) fn ask_members(
         &self,
     ) -> Result<(Option<Membership>, BTreeMap<String, NodeAnswer>), Failure> {
@@ -183,7 +182,8 @@ impl<'a> NodeManager<'a> {
         for member in state.iter().flat_map(|state| state.known().members) {
             let Some(direct) = Contact::at(&member.name, &member.address) else { continue };
             let node = self.cluster.topology.node(&member.name);
-            // A node that has left the inventory may be one that cannot be dialled.
+            // A node that is no longer in the inventory may not accept direct connections, so also
+            // try its host's SSH login.
             if node.is_none()
                 && let Some(paths) = noted_paths(self.cluster, &member.name)
                 && let Some(login) = paths.connection.login()
@@ -203,8 +203,8 @@ impl<'a> NodeManager<'a> {
         Ok((membership, answers))
     }
 
-    /// Whether the cluster can do without this node for a while. The nodes report which members
-    /// there are; the inventory does not count, for it may have been edited since.
+    /// Checks that the cluster can keep serving while `node` is down. Uses the membership that the
+    /// nodes report, because the inventory may have been edited since the last deployment.
     pub(crate) fn can_spare(&self, node: &NodeSpec) -> Result<(), Failure> {
         let (membership, answers) = self.ask_members()?;
         let Some(membership) = membership else {
@@ -215,8 +215,8 @@ impl<'a> NodeManager<'a> {
             let hint = ctl_hint!("see {}, or restart with --force", "status");
             return Err(Failure::new(Code::NoQuorum, message, hint));
         };
-        // A node that answers us may be cut off from the others, and then does not count for their
-        // quorum.
+        // A node that responds to us may be partitioned from its peers, and then does not count
+        // towards the quorum.
         let answering = |name: &str| {
             answers.get(name).is_some_and(|answer| answer.as_ref().is_ok_and(takes_part))
         };
@@ -227,12 +227,12 @@ impl<'a> NodeManager<'a> {
         })
     }
 
-    /// Waits until each of the nodes answers, and one of them has a leader.
+    /// Waits until all of `nodes` respond and at least one knows a leader.
     pub(crate) fn wait(&self, nodes: &[&NodeSpec]) -> Result<(), Failure> {
         self.wait_with_grace(nodes, STOP_GRACE)
     }
 
-    /// The same, for no longer than `grace` after a signal.
+    /// Like `wait`, but gives up `grace` after the controller receives a stop signal.
     pub(crate) fn wait_with_grace(
         &self,
         nodes: &[&NodeSpec],
@@ -242,8 +242,8 @@ impl<'a> NodeManager<'a> {
         if nodes.is_empty() { Ok(()) } else { self.wait_leader(nodes, grace) }
     }
 
-    /// Waits until each of the nodes answers. One that is still reading its log has all the time
-    /// that it needs, as long as it gets on. The failure of one that dies has its last words.
+    /// Waits until all of `nodes` respond. The timeout is extended while a node makes progress
+    /// reading its log. If a node exits, the error includes its last output.
     pub(crate) fn wait_for_answers(&self, nodes: &[&NodeSpec]) -> Result<(), Failure> {
         self.answers_with_grace(nodes, STOP_GRACE)
     }
@@ -251,7 +251,8 @@ impl<'a> NodeManager<'a> {
     fn answers_with_grace(&self, nodes: &[&NodeSpec], grace: Duration) -> Result<(), Failure> {
         let mut waiting = nodes.to_vec();
         let mut last = None;
-        // A process that turns into its program has no words for a moment by which it is known.
+        // A node counts as dead only if it is missing in two consecutive polls. Processes are
+        // identified by their command line, which is briefly empty during `exec`.
         let mut missing: Vec<&NodeSpec> = Vec::new();
         let mut progress = Vec::new();
         loop {
@@ -288,14 +289,14 @@ impl<'a> NodeManager<'a> {
         Err(Failure::new(Code::Internal, message, hint))
     }
 
-    /// The newest line in which a node says how far its start is.
+    /// Returns the node's latest log line about startup progress.
     fn progress_of_start(&self, node: &NodeSpec) -> Option<String> {
         let lines = self.cluster.host.log_tail(&NodePaths::of(node), LAST_WORDS).ok()?;
         lines.into_iter().rfind(|line| is_progress(line))
     }
 
-    /// Why a node ended right after its start: its own failure where it left one, else its last
-    /// words.
+    /// Builds the error for a node that exited during startup, from the error it logged or else
+    /// from its last output.
     fn died(&self, node: &NodeSpec) -> Failure {
         let paths = NodePaths::of(node);
         let words = self.cluster.host.log_tail(&paths, LAST_WORDS).unwrap_or_default();
@@ -321,8 +322,8 @@ impl<'a> NodeManager<'a> {
         Failure::new(Code::Internal, message, hint)
     }
 
-    /// Waits until one of the nodes knows a leader and has a quorum, and for no longer than `grace`
-    /// after a signal.
+    /// Waits until one of `nodes` reports a leader and a quorum. After a stop signal, waits at most
+    /// `grace`.
     pub(crate) fn wait_leader(&self, nodes: &[&NodeSpec], grace: Duration) -> Result<(), Failure> {
         let mut answers = BTreeMap::new();
         let look = || -> Result<Option<()>, Failure> {
@@ -343,7 +344,7 @@ impl<'a> NodeManager<'a> {
     }
 }
 
-/// Where a person finds what a node's process writes.
+/// Returns the path of a node's log, or the command that shows it, for use in hints.
 fn where_its_log_is(node: &NodeSpec) -> String {
     match node.connection {
         Connection::Local => NodePaths::of(node).path(names::OUTPUT).display().to_string(),

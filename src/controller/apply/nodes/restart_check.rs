@@ -1,4 +1,4 @@
-//! Whether a node that runs would start again from the files that it has now.
+//! Checks, before a running node is stopped, that it could start again from its current files.
 
 use super::NodeManager;
 use crate::config::{Environment, Loaded, SettingsError};
@@ -11,13 +11,14 @@ use crate::transport::pki::identity;
 use crate::wire::error::{Code, Failure};
 use serde_json::Value;
 
-/// Besides its private key, a node does not start without these.
+/// The credentials that a node needs at startup, in addition to its private key.
 const CREDENTIALS: [&str; 3] =
     [identity::ROOT, identity::HOST_CERTIFICATE, identity::PEER_CERTIFICATE];
 
 impl NodeManager<'_> {
-    /// Refuses to stop a node that would stay down. A deployment writes the settings itself, and
-    /// perhaps for another program, so it leaves out `with_settings`.
+    /// Fails if the node could not start again after being stopped. `with_settings` also validates
+    /// the settings file. Deployments skip that check, because they write the file themselves,
+    /// possibly for a different version.
     pub(crate) fn must_start_again(
         &self,
         node: &NodeSpec,
@@ -27,7 +28,8 @@ impl NodeManager<'_> {
         files.push(names::SETTINGS.to_owned());
         let paths = NodePaths::of(node);
         let found = self.cluster.host.find(&paths, &Wanted { executable: None, files: &files })?;
-        // Another user's files may be hidden.
+        // Skip the checks if the node is stopped, or runs as another user whose files we may not
+        // see.
         let (Some(pid), None) = (found.running, &found.other_user) else { return Ok(()) };
         let missing = files.iter().zip(&found.files).find(|(_, bytes)| bytes.is_none());
         let deploy = ctl_hint!("correct it, or have it written anew: {}", "deploy");
@@ -51,7 +53,8 @@ impl NodeManager<'_> {
         Err(Failure::new(Code::BadSettings, message, hint))
     }
 
-    /// Writes the pid file, as a start does. Older programs do not start without room for it.
+    /// Tests the disk by rewriting the pid file, and returns the problem, if any. A full disk is a
+    /// problem only for older versions, which cannot start without writing that file.
     fn fault_of_disk(&self, paths: &NodePaths, pid: u32) -> Option<String> {
         let host = (paths.layout != Layout::Image).then_some(&self.cluster.host)?;
         let error = host.receive(paths, names::PID, 0o600, format!("{pid}\n").as_bytes()).err()?;
@@ -61,7 +64,8 @@ impl NodeManager<'_> {
         (!copes).then(|| format!("cannot {}: {}", error.what, error.reason))
     }
 
-    /// The node's own verdict counts, for its program may know other settings than this one.
+    /// Returns the problem with the node's settings file, if any. The node's own validation takes
+    /// precedence, because its version may support different settings than this controller.
     fn fault_of_settings(&self, node: &NodeSpec, found: &HostState) -> Option<String> {
         let endpoint = self.client.endpoint(&Contact::of(node));
         let said = self.client.run(say(&endpoint, "paxos config diff -o json", ASK_LIMIT)).ok();
@@ -71,7 +75,8 @@ impl NodeManager<'_> {
             return said["error"]["message"].as_str().map(str::to_owned);
         }
         if node.layout == Layout::Image {
-            // All pods share one file, which only the node's environment makes its own.
+            // All pods share one settings file, which cannot be validated without the pod's
+            // environment variables.
             return None;
         }
         let path = NodePaths::of(node).path(names::SETTINGS);

@@ -1,4 +1,4 @@
-//! Stops nodes. No signal reaches a process that is not the node's.
+//! Stops nodes. A process is signalled only after it has been identified as the node.
 
 use super::exclusive::Exclusive;
 use crate::controller::desired::NodeSpec;
@@ -12,19 +12,19 @@ use crate::wire::error::{Code, Failure};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Halting {
     pub node: String,
-    /// Its pid, if it ran.
+    /// The node's pid, or `None` if it was not running.
     pub pid: Option<u32>,
 }
 
-/// Stops nodes in good order, all at once, while no other run works on the hosts.
+/// Locks the hosts and stops the nodes gracefully, in parallel.
 pub(crate) fn stop(cluster: &Cluster, nodes: &[&NodeSpec]) -> Result<Vec<Halting>, Failure> {
     must_not_be_elsewhere(cluster, nodes)?;
     let _exclusive = Exclusive::of_those_here(cluster, "stop", false)?;
     halt(cluster, nodes, Halt::Gently)
 }
 
-/// Halts nodes in parallel, ignoring locks. Fails if one could not be signalled, still runs or is
-/// elsewhere; the others are still halted.
+/// Stops nodes in parallel, ignoring host locks. Fails if a node cannot be signalled, keeps
+/// running, or is not where the inventory places it. The other nodes are stopped regardless.
 pub(crate) fn halt(
     cluster: &Cluster,
     nodes: &[&NodeSpec],
@@ -44,12 +44,12 @@ pub(crate) fn halt(
             Err(error) => failure = Some(Failure::from(error)),
         }
     }
-    // Not before: a node on a disk that hangs is halted without a look at its files.
+    // This check reads files, so it comes last: a node must be stoppable even if its disk hangs.
     failure.map_or_else(|| must_not_be_elsewhere(cluster, &missing), Err)?;
     Ok(halted)
 }
 
-/// Stops one node in good order, for a run that holds the hosts.
+/// Stops one node gracefully. The caller must hold the host locks.
 pub(crate) fn stop_node(cluster: &Cluster, paths: &NodePaths) -> Result<(), Failure> {
     match cluster.host.halt(paths, Halt::Gently)? {
         Halted::StillRunning(pid) => Err(still_running(&paths.node, pid)),

@@ -1,6 +1,7 @@
-//! Stops the survivors, reads their logs, and makes the recovery that one of them applies.
+//! Prepares a recovery from quorum loss: stops the surviving nodes, reads their logs, and builds
+//! the recovery file that one survivor applies at startup.
 //!
-//! Whatever can be known to be wrong is refused before a survivor is stopped.
+//! As many checks as possible run before any survivor is stopped.
 
 use super::look::{Survivors, decide};
 use super::roles::{Extent, Grants, with_store};
@@ -35,7 +36,7 @@ pub(super) struct Decided<'a> {
     pub(super) from: &'a NodeSpec,
     pub(super) decision: Decision,
     pub(super) grants: Grants,
-    /// The last slot that is taken over from the logs.
+    /// The last slot recovered from the survivors' logs.
     pub(super) last: u64,
 }
 
@@ -47,8 +48,8 @@ struct Stored {
 }
 
 impl<'a> Recovery<'a> {
-    /// The recovery to write; none if the log has it already, or a recovery file waits for the node
-    /// to start.
+    /// Builds the recovery. Returns `None` if an earlier run already delivered it to `from`,
+    /// whether or not the node has applied it.
     pub(super) fn decision(
         &self,
         begun: Option<&Begun>,
@@ -59,7 +60,7 @@ impl<'a> Recovery<'a> {
         let open = begun.filter(|begun| begun.goes_on).map(|begun| &begun.recovery);
         let waits = self.waiting_recovery(from)?;
         if open.is_some_and(|open| waits == Some(open.configuration)) {
-            // A node that runs beside its recovery file has not applied it.
+            // The recovery file is applied only at startup, so stop the node if it is running.
             halt(self.cluster, &[from], Halt::Gently)?;
             return Ok(None);
         }
@@ -70,7 +71,7 @@ impl<'a> Recovery<'a> {
         let stored = self.stored(seen, say)?;
         let revision = self.revision_to_continue_at(stored, seen)?;
         let held = self.stop_and_read(&seen.nodes, say)?;
-        // Whether the log to go on from holds the unsafe recovery.
+        // Whether the log of `from` already contains the recovery.
         let knows = |open: &RecoveryRecord| {
             held.get(&from.name).is_some_and(|log| log.configuration >= open.configuration)
         };
@@ -81,8 +82,8 @@ impl<'a> Recovery<'a> {
         let extents = held.iter().map(|(name, log)| (name.clone(), Extent::of_log(log))).collect();
         let mut decided = decide(&state, &held, &extents, &from.name, self.lost);
         if decided.is_err() && is_checked && begun.is_none() {
-            // The operator chose by what was known before; the survivors went on until they
-            // stopped.
+            // The logs may have advanced since the operator chose `from`. Use the survivor that is
+            // now furthest ahead.
             from = self.cluster.known_node(&by_progress(&state, &held)[0])?;
             decided = decide(&state, &held, &extents, &from.name, self.lost);
         }
@@ -115,8 +116,9 @@ impl<'a> Recovery<'a> {
         read.map(|(node, remains)| Ok((node.name.clone(), remains?))).collect()
     }
 
-    /// Asks the most advanced store, if a survivor has one. Only a running node knows its store, so
-    /// a stopped one is started for that, unless it would apply a recovery file.
+    /// Returns the cluster version and revision of the most advanced surviving store. Only a
+    /// running node can report them, so a stopped node is started, unless that would make it apply
+    /// a recovery file.
     fn stored(&self, seen: &Survivors<'a>, say: Say<'_>) -> Result<Option<Stored>, Failure> {
         let of = |status: &StatusReport| {
             Some(Stored { version: status.cluster_version?, revision: status.revision? })
@@ -135,8 +137,9 @@ impl<'a> Recovery<'a> {
         Ok(manager.client.ask(&[node], ASK_LIMIT).values().flatten().find_map(of))
     }
 
-    /// None below the cluster version at which revisions can jump. Where no store tells the version
-    /// the jump is written, and has no effect below it.
+    /// Returns the revision to jump to, so that lost revisions are not reused. Returns `None` if
+    /// the cluster version is too old for jumps. If the version is unknown, the jump is written
+    /// anyway, because old cluster versions ignore it.
     fn revision_to_continue_at(
         &self,
         stored: Option<Stored>,
@@ -151,14 +154,14 @@ impl<'a> Recovery<'a> {
         if self.revision.is_none() {
             KeyManager::of(self.cluster).must_agree_on_time()?;
         }
-        // Without a store, each chosen slot may have made a revision.
+        // If no store survives, assume that every chosen slot created a revision.
         let slots = || seen.extents.values().map(|extent| extent.chosen).max().unwrap_or(0);
         next_revision(self.revision, stored.map_or_else(slots, |s| s.revision), SystemTime::now())
             .map(Some)
     }
 
-    /// Older programs do not make their log a voter's for a recovery, so the node gets the one that
-    /// a deployment would bring.
+    /// Installs the binary that a deployment would install, because older binaries cannot turn a
+    /// non-voter into a voter during recovery.
     fn prepare_new_voter(
         &self,
         node: &NodeSpec,

@@ -1,5 +1,5 @@
-//! Which nodes are lost and which survive, and whether a recovery is needed and can help. Looking
-//! changes nothing.
+//! The read-only first phase of recovery from quorum loss. It determines which nodes are lost and
+//! which survive, and whether a recovery is needed and possible.
 
 use super::roles::{Extent, Grants, able_to_serve, is_learner, is_proposer, with_store};
 use super::survivors::{
@@ -28,7 +28,7 @@ use std::collections::BTreeMap;
 pub(crate) struct Survivors<'a> {
     pub(super) nodes: Vec<&'a NodeSpec>,
     pub(super) running: Vec<String>,
-    /// The nodes that run but do not answer.
+    /// The nodes that are running but do not respond.
     pub(super) silent: Vec<String>,
     /// The log of each survivor. For a running node it is derived from its status, assuming the
     /// expected voter generation.
@@ -36,14 +36,15 @@ pub(crate) struct Survivors<'a> {
     pub(super) extents: BTreeMap<String, Extent>,
     /// The status of the running nodes.
     pub(super) answers: BTreeMap<String, NodeAnswer>,
-    /// The cluster with the members that logs or nodes name.
+    /// The cluster state, updated with the membership from the survivors' logs or status reports.
     pub(super) state: ClusterState,
 }
 
-/// Inspects the survivors without changing anything. If no node is named as lost, those count as
-/// lost whose hosts do not answer or have no log. Fails if the cluster was not formed from here, a
-/// name is unknown, a lost node is present, a survivor is absent, or a recovery is not needed or
-/// cannot help.
+/// Inspects the survivors without changing anything. If `lost` is empty, a node counts as lost if
+/// its host is unreachable or has no log.
+///
+/// Fails if the keys directory has no cluster state, a name is unknown, a lost node is present, a
+/// survivor is absent, or a recovery is unnecessary or cannot help.
 pub(crate) fn look_at_survivors(
     cluster: &Cluster,
     lost: &[String],
@@ -64,7 +65,7 @@ pub(crate) fn look_at_survivors(
     if let Some(open) = open.as_ref().filter(|open| names.contains(&open.from)) {
         names.sort_by_key(|name| *name != open.from);
     } else if seen.silent.is_empty() {
-        // The command that is printed must not be refused.
+        // The suggested command uses the first name, so put the valid choices first.
         let decide = |name: &String| decide(state, &seen.held, &seen.extents, name, &lost);
         names.sort_by_cached_key(|name| decide(name).is_err());
         grants = decide(&names[0])?.1;
@@ -92,7 +93,7 @@ pub(crate) fn look_at_survivors(
     })
 }
 
-/// The recovery from the log of `from`, with the roles that survivors need for it.
+/// Computes a recovery from the log of `from`, and the extra roles that the survivors need.
 pub(super) fn decide(
     state: &ClusterState,
     held: &BTreeMap<String, Remains>,
@@ -106,7 +107,7 @@ pub(super) fn decide(
     Ok((decision, grants))
 }
 
-/// The members whose hosts do not answer, or have neither their process nor their log.
+/// Returns the members whose host is unreachable, or has neither the node's process nor its log.
 fn missing(cluster: &Cluster, state: &ClusterState) -> Vec<String> {
     let members = state.known().members;
     let nodes: Vec<&NodeSpec> =
@@ -121,7 +122,7 @@ fn is_there(found: &HostState) -> bool {
 }
 
 impl Survivors<'_> {
-    /// Whether the survivors are all that a cluster needs to serve.
+    /// Returns whether the survivors include a quorum, a proposer, and a learner that can catch up.
     pub(crate) fn are_enough(&self) -> bool {
         let state = &self.state;
         is_quorum(state, &self.held)
@@ -129,7 +130,7 @@ impl Survivors<'_> {
             && able_to_serve(state, &self.extents).iter().any(|name| is_learner(state, name))
     }
 
-    /// Refuses if no survivor can have a current store.
+    /// Fails if no survivor has an up-to-date store or can rebuild it from the logs.
     pub(crate) fn must_have_data(&self) -> Result<(), Failure> {
         if !self.silent.is_empty() || !able_to_serve(&self.state, &self.extents).is_empty() {
             return Ok(());
@@ -149,7 +150,7 @@ impl Survivors<'_> {
         Err(Failure::new(Code::BadSettings, message, self.way_by_backup()))
     }
 
-    /// How to get a cluster with what the best store holds.
+    /// Returns a hint on rebuilding the cluster from a backup of the most advanced store.
     pub(super) fn way_by_backup(&self) -> String {
         let best = with_store(&self.state, &self.extents).max_by_key(|(_, extent)| extent.chosen);
         let stopped = best.map(|(name, _)| name).filter(|name| !self.running.contains(name));
@@ -166,7 +167,8 @@ impl Survivors<'_> {
 }
 
 impl<'a> Recovery<'a> {
-    /// Refuses a recovery that is not needed or cannot help, unless it was begun.
+    /// Rejects a recovery that is unnecessary or cannot help. An unfinished recovery may always
+    /// continue.
     pub(super) fn must_help(&self, seen: &Survivors<'_>) -> Result<(), Failure> {
         if self.state.recoveries.iter().any(|recovery| !recovery.done) {
             return Ok(());
@@ -229,7 +231,8 @@ impl<'a> Recovery<'a> {
         for node in &running {
             let told = answers.get(&node.name).and_then(|answer| answer.as_ref().ok());
             silent.extend(told.is_none().then(|| node.name.clone()));
-            // Nodes that follow a leader differ only by when they were asked.
+            // Treat all nodes that have a leader as equally advanced. Their slots differ only
+            // because they were queried at different times.
             let chosen =
                 told.map_or(0, |told| told.leader.as_ref().map_or(told.chosen_slot, |_| led_to));
             let fenced = !serves && statuses().any(|status| status.voteless.contains(&node.name));
@@ -278,8 +281,8 @@ impl<'a> Recovery<'a> {
         Ok((survivors, found))
     }
 
-    /// A node whose host answers and has its log may vote again, and so is not lost. A node that
-    /// was given up already stays lost.
+    /// Checks that the nodes declared lost are really gone. A node whose host is reachable and
+    /// still has its log could vote again. Nodes already recorded as lost are not checked.
     fn must_be_gone(&self) -> Result<(), Failure> {
         let mut named = Vec::new();
         for name in self.lost.iter().filter(|name| self.state.lost(name).is_none()) {
@@ -311,8 +314,8 @@ impl<'a> Recovery<'a> {
     }
 }
 
-/// The cluster with the members that a node reports; none if no node does. Which voter each log is
-/// does not matter for nodes that run.
+/// Returns `state` with the membership that the nodes report, or `None` if no node responded. Voter
+/// generations are not needed for running nodes.
 fn as_reported(
     state: &ClusterState,
     answers: &BTreeMap<String, NodeAnswer>,
@@ -322,7 +325,7 @@ fn as_reported(
     Some(reported.with_known_members())
 }
 
-/// What is assumed of a node that runs.
+/// Returns an estimated log summary for a running node, whose log cannot be read.
 fn assumed(state: &ClusterState, name: &str, chosen: u64) -> Remains {
     let voter = state.node(name).and_then(|founder| founder.voter().ok().flatten());
     Remains {

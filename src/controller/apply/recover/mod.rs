@@ -1,24 +1,22 @@
-//! Unsafe recovery: a cluster that lost its quorum for good continues with its survivors.
+//! Unsafe recovery: restarts a cluster from its surviving nodes after a permanent loss of quorum.
 //!
-//! ```text
-//! look       find the survivors, what their logs hold and what may be lost; changes nothing
-//! stop       stop all survivors; only now is the content of their logs certain
-//! give up    record the lost nodes in the state and revoke their keys, so survivors refuse them
-//! write      write a recovery file for one survivor, which applies it when it starts
-//! start      start that one, then the others, which catch up from it as usual
-//! ```
+//! 1. Inspect the survivors and report what may be lost. This changes nothing.
+//! 2. Stop all survivors, so that their logs no longer change.
+//! 3. Record the lost nodes in the state file and revoke their keys, so that survivors reject them.
+//! 4. Send a recovery file to one survivor, which applies it at startup.
+//! 5. Start that survivor and then the others, which catch up from it as usual.
 //!
-//! The operator names the lost nodes, and must be right. If they come back and form a quorum among
-//! themselves, they continue to serve clients that still ask them. So a node whose host answers and
-//! has its log cannot be named, and the new `known_hosts` no longer trusts the lost nodes.
+//! Safety depends on the operator listing only nodes that are really lost. If those nodes return
+//! and form their own quorum, they serve any clients that still connect to them. A node therefore
+//! cannot be declared lost while its host is reachable and has its log, and the new `known_hosts`
+//! no longer trusts the lost nodes.
 //!
-//! Progress is recorded in the state and on the chosen survivor's host, so any operator with the
-//! keys can repeat the command to finish it. A recovery that began from one log never continues
-//! from another.
+//! Progress is recorded in the state file and on the chosen survivor's host, so any operator with
+//! the keys can repeat the command to finish it. A recovery never switches to a different
+//! survivor's log midway.
 //!
-//! `look` finds the survivors and their `Remains`. [`survivors`]
-//! chooses the log to continue from, `roles` their new roles, and `decision` builds the recovery
-//! file.
+//! `look` inspects the survivors, [`survivors`] chooses the log to continue from, `roles` assigns
+//! missing roles, and `decision` builds the recovery file.
 
 mod decision;
 mod look;
@@ -56,13 +54,13 @@ use survivors::Decision;
 pub(crate) struct SurvivorReport {
     /// The best candidates to continue from come first.
     pub survivors: Vec<Survivor>,
-    /// Whether every acknowledged write is among what they hold, by the number of the lost alone.
+    /// Whether so few voters were lost that the survivors must hold every acknowledged write.
     pub loses_nothing: bool,
-    /// The nodes to give up.
+    /// The nodes to declare lost.
     pub lost: Vec<String>,
-    /// The roles that survivors would get, in words.
+    /// Descriptions of the roles that survivors would gain.
     pub promoted: Vec<String>,
-    /// Whether the cluster is known to be at a version at which revisions cannot jump.
+    /// Whether the cluster version is known to be too old to skip past possibly lost revisions.
     pub cannot_jump: bool,
 }
 
@@ -70,15 +68,16 @@ pub(crate) struct SurvivorReport {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct Survivor {
     pub name: String,
-    /// Whether it runs; then its log is not read, and it says itself what it knows.
+    /// Whether the node is running. If so, its status report is used instead of its log.
     pub running: bool,
-    /// Whether it has a vote; of one that runs only whether it should have.
+    /// Whether the node is a voter. For a running node, this is based on the membership and not on
+    /// its log.
     pub votes: bool,
-    /// Every slot up to here is chosen; none if it runs and does not answer.
+    /// All slots up to this slot are chosen. `None` if the node is running but unresponsive.
     pub chosen_slot: Option<u64>,
-    /// The last slot of which its log holds anything; none while it runs.
+    /// The highest slot in the node's log. `None` if the node is running.
     pub last_slot: Option<u64>,
-    /// How long ago its log was written to; none while it runs.
+    /// Seconds since the log was last written. `None` if the node is running.
     pub written_seconds: Option<u64>,
 }
 
@@ -87,35 +86,37 @@ pub(crate) struct Recovered {
     pub from: String,
     pub members: Vec<String>,
     pub configuration: u64,
-    /// Whether every acknowledged write was among what they held.
+    /// Whether the survivors are known to have held every acknowledged write.
     pub loses_nothing: bool,
-    /// Nodes that were given up and of which no key is here, so that none was revoked.
+    /// Lost nodes that could not be revoked, because their public keys are not in the keys
+    /// directory.
     pub unrevoked: Vec<String>,
-    /// What this run wrote; none if an earlier, interrupted run had written it.
+    /// The log changes made by this run. `None` if an earlier, interrupted run made them.
     pub carried: Option<Carried>,
-    /// The roles that this run gave to survivors, in words.
+    /// Descriptions of the roles that this run gave to survivors.
     pub promoted: Vec<String>,
-    /// The revision after the jump; none at a cluster version that has no jump.
+    /// The revision after skipping past possibly lost revisions. `None` if the cluster version does
+    /// not support that.
     pub revision: Option<u64>,
 }
 
 /// The changes to the log from which the survivors continue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Carried {
-    /// Up to which slot it was taken over.
+    /// The last recovered slot.
     pub last: u64,
-    /// Slots that were taken over although no survivor knew them to be chosen.
+    /// Number of slots whose value was adopted although no survivor knew it to be chosen.
     pub taken_over: u64,
-    /// Slots that no survivor knew.
+    /// Number of slots for which no survivor had a value.
     pub empty: u64,
 }
 
-/// An unsafe recovery, without the nodes that are lost.
+/// An unsafe recovery in progress.
 pub(crate) struct Recovery<'a> {
     pub(crate) cluster: &'a Cluster,
     pub(crate) lost: &'a [String],
     pub(crate) state: ClusterState,
-    /// At which revision the operator wants it to continue.
+    /// The revision to continue at, if the operator specified it.
     pub(crate) revision: Option<u64>,
 }
 
@@ -136,7 +137,8 @@ pub(crate) fn recover(
     }
     let manager = KeyManager::of(cluster);
     let mut issuer = manager.bundle_issuer()?;
-    // Not when the survivors are stopped.
+    // Unlock the signing key now, so that a prompt or failure does not come while the survivors are
+    // stopped.
     if is_to_revoke(&issuer, lost) {
         issuer.prepare(Signing::Bundle)?;
     }
@@ -146,7 +148,7 @@ pub(crate) fn recover(
     recovery.carry_out(from, &mut issuer, say)
 }
 
-/// Whether a key of the lost is here that is not revoked yet.
+/// Returns whether the keys directory has an unrevoked key of a lost node.
 fn is_to_revoke(issuer: &Issuer, lost: &[String]) -> bool {
     lost.iter().any(|name| {
         let line = fs::read_to_string(issuer.keys().node_path(name, "node_key.pub"));
@@ -220,7 +222,8 @@ impl<'a> Recovery<'a> {
         Ok(recovery.map(|recovery| recovery.configuration.number.0))
     }
 
-    /// No survivor lets the lost in any more. Gives those of which no key is here.
+    /// Revokes the keys of the lost nodes. Returns the nodes whose key is not in the keys
+    /// directory.
     fn revoke_lost(&self, issuer: &mut Issuer, say: Say<'_>) -> Result<Vec<String>, Failure> {
         let mut unrevoked = Vec::new();
         for name in self.state.recoveries.iter().flat_map(|recovery| &recovery.lost) {
@@ -246,8 +249,8 @@ impl<'a> Recovery<'a> {
         Ok(host.receive(&paths, names::UNSAFE_RECOVERY, 0o600, text.as_bytes())?)
     }
 
-    /// Starts a survivor at the address of the inventory. The next deployment changes that address
-    /// in the log, if it is another one.
+    /// Starts a survivor at its inventory address. If the log has a different address, the next
+    /// deployment updates the log.
     fn start(&self, node: &NodeSpec) -> Result<(), Failure> {
         let (cluster, members) = (self.cluster, self.state.known().members);
         let moves = |node: &NodeSpec| {
@@ -263,8 +266,8 @@ impl<'a> Recovery<'a> {
         Ok(())
     }
 
-    /// Starts the one that goes on first, so that the others learn from it. Returns the revision,
-    /// if it jumped.
+    /// Starts `from` and then the other survivors, which catch up from it. Returns the new revision
+    /// if the recovery skipped ahead.
     fn start_survivors(
         &self,
         from: &NodeSpec,
@@ -292,7 +295,7 @@ impl<'a> Recovery<'a> {
         let stores = answers.values().flatten();
         let jumped = stores.filter(|status| status.cluster_version >= Some(COORDINATION_VERSION));
         let revision = jumped.filter_map(|status| status.revision).max();
-        // The newest configuration that the survivors report must hold no other member.
+        // Verify that the new configuration contains only survivors.
         let told = Membership::reported(&answers);
         let mut told = told.into_iter().flat_map(|told| told.members);
         match told.find(|member| survivors.iter().all(|node| node.name != member.name)) {
@@ -306,16 +309,16 @@ impl<'a> Recovery<'a> {
     }
 }
 
-/// A recovery that was begun and is not done.
+/// An unfinished recovery from an earlier run.
 struct Begun {
     recovery: RecoveryRecord,
-    /// Whether this run continues it. If another survivor was lost since, a new recovery replaces
-    /// it.
+    /// True if this run continues the recovery. False if a new recovery replaces it because another
+    /// node has been lost.
     goes_on: bool,
 }
 
-/// The unfinished recovery, if this run may continue or replace it. A cluster never continues from
-/// two logs that both still exist.
+/// Returns the unfinished recovery, if any. Fails if `from` differs from that recovery's source
+/// node and the source still exists, because the two logs could diverge.
 fn begun(state: &mut ClusterState, from: &str, lost: &[String]) -> Result<Option<Begun>, Failure> {
     let Some(open) = state.recoveries.iter_mut().find(|recovery| !recovery.done) else {
         return Ok(None);
@@ -326,7 +329,7 @@ fn begun(state: &mut ClusterState, from: &str, lost: &[String]) -> Result<Option
         return Ok(Some(Begun { recovery, goes_on: true }));
     }
     if more && (open.from == from || lost.contains(&open.from)) {
-        // Noted together with the new one, and not before.
+        // This change is saved later, together with the new recovery's record.
         open.done = true;
         return Ok(Some(Begun { recovery, goes_on: false }));
     }
@@ -342,8 +345,8 @@ fn begun(state: &mut ClusterState, from: &str, lost: &[String]) -> Result<Option
     Err(Failure::new(Code::BadSettings, message, hint))
 }
 
-/// Notes which nodes are given up and how the others go on. An attempt that is in no log is made
-/// anew.
+/// Records the lost nodes and the new configuration in `state`. Replaces the record of an earlier
+/// attempt that never reached a log.
 fn give_up(
     state: &mut ClusterState,
     begun: Option<Begun>,
@@ -391,7 +394,7 @@ mod tests {
         names.iter().map(|name| (*name).to_owned()).collect()
     }
 
-    /// A cluster of which n3 was given up, to go on from n1; that is not done.
+    /// Returns a state with an unfinished recovery from n1, in which n3 is lost.
     pub(super) fn open() -> ClusterState {
         let mut state = state(&three_nodes(), &[]);
         state.recoveries.push(RecoveryRecord {
@@ -417,12 +420,12 @@ mod tests {
             begun.map(|begun| (begun.map(|begun| begun.goes_on), done))
         };
         assert_eq!(goes_on("n1", &["n3"]).ok(), Some((Some(true), false)));
-        // A survivor was lost since.
+        // Another survivor has been lost in the meantime.
         assert_eq!(goes_on("n1", &["n3", "n2"]).ok(), Some((Some(false), true)));
         assert_eq!(goes_on("n1", &["n2"]).ok(), Some((Some(false), true)));
-        // The very one.
+        // The source node n1 has been lost.
         assert_eq!(goes_on("n2", &["n1", "n3"]).ok(), Some((Some(false), true)));
-        // Two that are both there.
+        // Switching to n2 is refused while n1 still exists.
         let refused = goes_on("n2", &["n3"]).unwrap_err();
         assert!(refused.message.contains("from n1 without n3 was begun at then"), "{refused:?}");
         assert!(refused.hint.contains("--from n1 --lost n3 --confirm c"), "{refused:?}");

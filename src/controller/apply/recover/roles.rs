@@ -1,8 +1,8 @@
-//! The roles that survivors get because no survivor has them, and whether any of them can have a
-//! current store: pure functions of what their logs hold.
+//! Pure functions for recovery from quorum loss. They decide which surviving nodes can have an
+//! up-to-date store, and which survivors take over roles that only lost nodes had.
 //!
-//! What must never happen: a node becomes the only learner whose log lacks entries that no store
-//! holds. The cluster would have a leader and never serve.
+//! A node must never become the only learner if it cannot obtain all the entries needed to build
+//! its store. The cluster would elect a leader but never serve.
 
 use super::survivors::votes;
 use crate::controller::facts::state::ClusterState;
@@ -14,14 +14,14 @@ use crate::wire::show::report::StatusReport;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// Which entries a survivor has.
+/// The range of log entries that a survivor has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Extent {
-    /// The first slot that its log holds; 0 if its program does not tell.
+    /// The first slot in the log, or 0 if the node's version does not report it.
     first: u64,
-    /// The last one that it knows to be chosen.
+    /// The last slot that the node knows to be chosen.
     pub(super) chosen: u64,
-    /// Whether it has a store, if it is a learner.
+    /// Whether the node has a store. Only meaningful for learners.
     has_store: bool,
 }
 
@@ -57,8 +57,8 @@ pub(super) fn with_store<'a>(
     extents.iter().filter(|(name, extent)| extent.has_store && is_learner(state, name))
 }
 
-/// The survivors that have a store or can build one from their logs, and can get all entries after
-/// it from the logs of the others.
+/// Returns the survivors that have a store or can build it from their own log, and that can fetch
+/// all later entries from other survivors.
 pub(super) fn able_to_serve(
     state: &ClusterState,
     extents: &BTreeMap<String, Extent>,
@@ -75,27 +75,27 @@ pub(super) fn able_to_serve(
     let is_able = |(name, extent): &(&String, &Extent)| {
         let learns = is_learner(state, name);
         let votes = state.node(name).is_some_and(|node| node.generation.is_some());
-        // A client is sent no proposals, so its log shows nothing.
+        // A member without roles receives no proposals, so its log is never complete.
         let is_whole = extent.first <= 1 && (learns || votes || is_proposer(state, name));
         ((learns && extent.has_store) || is_whole) && catches_up(extent.chosen)
     };
     extents.iter().filter(is_able).map(|(name, _)| name.clone()).collect()
 }
 
-/// Roles that survivors get.
+/// The extra roles that a recovery gives to survivors.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Grants {
-    /// The one to continue from, and as which voter.
+    /// The recovery's source node and its voter generation, if that node must become an acceptor.
     pub(super) acceptor: Option<(String, VoterGeneration)>,
-    /// Whether its log is not that voter yet.
+    /// Whether that generation is new, and not yet recorded in the node's log.
     pub(super) is_new_voter: bool,
     proposer: Option<String>,
     learner: Option<String>,
 }
 
 impl Grants {
-    /// What the survivors lack to continue from the log of `from`. `able` are those that are
-    /// [`able_to_serve`], and `fresh` is a generation that no configuration named.
+    /// Computes the roles needed to continue from the log of `from`. `able` is the result of
+    /// [`able_to_serve`], and `fresh` is an unused voter generation.
     pub(super) fn needed(
         state: &ClusterState,
         held: &BTreeMap<String, Remains>,
@@ -121,20 +121,20 @@ impl Grants {
         grants
     }
 
-    /// The roles of a survivor that had these.
+    /// Returns `roles` plus the roles granted to this survivor.
     pub(super) fn added_to(&self, name: &str, id: NodeId, mut roles: Roles) -> Roles {
         if let Some((_, generation)) = self.acceptor.as_ref().filter(|(node, _)| node == name) {
             roles.acceptor = Some(*generation);
         }
         if self.proposer.as_deref() == Some(name) {
-            // It is the only proposer, so any id is free.
+            // This node is the only proposer, so any ID is free.
             roles.proposer = ProposerId::new(id.0 % PROPOSERS_PER_COUNTER).ok();
         }
         roles.learner |= self.learner.as_deref() == Some(name);
         roles
     }
 
-    /// Each in words.
+    /// Returns a description of each granted role.
     pub(super) fn described(&self) -> Vec<String> {
         let acceptor = self.acceptor.as_ref().map(|(name, _)| name);
         let roles = [

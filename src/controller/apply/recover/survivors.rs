@@ -1,12 +1,13 @@
-//! Chooses the log from which a cluster continues after it lost its quorum: a pure function of the
-//! survivors' logs.
+//! Chooses the log from which a cluster continues after losing its quorum. This is a pure function
+//! of the surviving nodes' logs.
 //!
-//! The chosen survivor must have or get a vote, and know at least as many chosen slots as any
-//! other: a survivor that applied more would contradict it. Any such survivor will do, because the
-//! votes of all are merged: for each slot, the entry that a survivor knows to be chosen, else the
-//! vote with the highest ballot. [`crate::paxos::members::unsafe_recovery`] applies the result.
-//! What must never happen: a survivor's vote or a chosen entry is dropped silently, or no loss is
-//! reported although votes are gone.
+//! The source node must be or become a voter. Its chosen prefix must be the longest, or it could
+//! contradict entries that another survivor has applied. Any such node will do, because the votes
+//! of all survivors are merged: each slot gets the entry known to be chosen, or else the vote with
+//! the highest ballot. [`crate::paxos::members::unsafe_recovery`] applies the result.
+//!
+//! A survivor's votes and chosen entries must never be dropped silently, and possible data loss
+//! must always be reported.
 
 use super::roles::Grants;
 use crate::controller::facts::state::ClusterState;
@@ -22,26 +23,26 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 
-/// An unsafe recovery, with the numbers to report of it.
+/// An unsafe recovery, with statistics for the operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Decision {
     /// The recovery for the chosen survivor.
     pub recovery: UnsafeRecovery<Bytes>,
-    /// Slots above the chosen prefix whose entry is taken over, though no survivor knows it chosen.
+    /// Number of slots whose entry is adopted although no survivor knows it to be chosen.
     pub taken_over: u64,
-    /// Slots below the last one of which no survivor holds anything.
+    /// Number of gaps: slots for which no survivor has an entry.
     pub empty: u64,
-    /// Whether every acknowledged write is among what the survivors hold.
+    /// Whether the survivors are known to hold every acknowledged write.
     pub loses_nothing: bool,
 }
 
-/// The state with the members that the logs name, which know them better than the notes here. Logs
-/// that an older program read name none.
+/// Returns `state` updated with the membership in the logs, which is more reliable than the state
+/// file. Log summaries from older versions include no membership, and leave `state` unchanged.
 pub fn as_logged(state: &ClusterState, held: &BTreeMap<String, Remains>) -> ClusterState {
     newest_logged(held).map_or_else(|| state.clone(), |newest| state.with_members(&newest))
 }
 
-/// The newest configuration that the logs name.
+/// Returns the newest configuration in any of the logs.
 pub(super) fn newest_logged(held: &BTreeMap<String, Remains>) -> Option<Configuration> {
     let votes = held.values().filter_map(|remains| {
         let bytes = remains.members.as_ref()?;
@@ -57,7 +58,7 @@ fn configuration_in(vote: &Vote<Bytes>) -> Option<Configuration> {
     }
 }
 
-/// The survivors' names, those first from whose logs the cluster should go on.
+/// Returns the survivors' names, with the best source for a recovery first.
 pub fn ranking(state: &ClusterState, survivors: &BTreeMap<String, Remains>) -> Vec<String> {
     let mut names: Vec<(&String, &Remains)> = survivors.iter().collect();
     names.sort_by_key(|(name, remains)| {
@@ -66,8 +67,8 @@ pub fn ranking(state: &ClusterState, survivors: &BTreeMap<String, Remains>) -> V
     names.into_iter().map(|(name, _)| name.clone()).collect()
 }
 
-/// Like [`ranking`], where a survivor without a vote can get one: what is known to be chosen counts
-/// first.
+/// Like [`ranking`], but prefers the longest chosen prefix even on a non-voter, which the recovery
+/// can promote.
 pub(super) fn by_progress(
     state: &ClusterState,
     survivors: &BTreeMap<String, Remains>,
@@ -77,7 +78,7 @@ pub(super) fn by_progress(
     names
 }
 
-/// Whether a survivor's vote counts, and its log is the one that cast it.
+/// Returns whether a survivor is an acceptor and still has the log with which it voted.
 pub fn votes(state: &ClusterState, name: &str, remains: &Remains) -> bool {
     let due = state.acceptors().find(|founder| founder.name == name);
     let due = due.and_then(|founder| founder.voter().ok().flatten());
@@ -85,8 +86,8 @@ pub fn votes(state: &ClusterState, name: &str, remains: &Remains) -> bool {
     is_ours && !remains.fenced && due.is_some() && remains.generation == due.map(|life| life.0)
 }
 
-/// The unsafe recovery that continues from the log of `from`, without the nodes of `lost`, and with
-/// the roles that survivors get. An error says why that cannot be.
+/// Builds the recovery that continues from the log of `from`, removes the `lost` nodes and applies
+/// `grants`. The error explains why this is impossible.
 pub(crate) fn decide_with(
     state: &ClusterState,
     survivors: &BTreeMap<String, Remains>,
@@ -97,7 +98,7 @@ pub(crate) fn decide_with(
     let base = must_be_the_base(state, survivors, from, grants)?;
     let best = best_votes(survivors)?;
     let last = survivors.values().map(|remains| remains.last).max().unwrap_or(0);
-    // A log that becomes a new voter drops its votes.
+    // A node discards its own votes when it becomes a new voter, so they must be copied too.
     let own = votes_of(base)?.filter(|_| !grants.is_new_voter);
     let own: BTreeMap<Slot, Ballot> = own.map(|vote| (vote.slot, vote.ballot)).collect();
     let above = || best.values().filter(|vote| vote.slot.0 > base.chosen);
@@ -193,8 +194,8 @@ fn must_be_the_base<'a>(
     Ok(base)
 }
 
-/// A slot of which a survivor knows the chosen entry and did not tell it, and the one to go on from
-/// does not know it.
+/// Finds a slot that this survivor knows to be chosen, but whose entry is neither in its report nor
+/// known to `base`.
 fn untold(remains: &Remains, base: &Remains) -> Result<Option<u64>, String> {
     let told: BTreeSet<u64> =
         votes_of(remains)?.filter(is_known_chosen).map(|vote| vote.slot.0).collect();
@@ -209,7 +210,7 @@ fn votes_of(remains: &Remains) -> Result<impl Iterator<Item = Vote<Bytes>>, Stri
     Ok(decoded?.into_iter())
 }
 
-/// For each slot the vote with the highest ballot; an entry that is known to be chosen beats all.
+/// Returns, for each slot, the entry known to be chosen, or else the vote with the highest ballot.
 fn best_votes(
     survivors: &BTreeMap<String, Remains>,
 ) -> Result<BTreeMap<Slot, Vote<Bytes>>, String> {
@@ -228,7 +229,8 @@ fn best_votes(
     Ok(best)
 }
 
-/// The survivors with the roles that they had; without a vote, where the log cannot have one.
+/// Builds the new configuration. Survivors keep their roles and gain `grants`, except that a node
+/// whose log is not valid for voting stops being an acceptor.
 fn configuration(
     state: &ClusterState,
     survivors: &BTreeMap<String, Remains>,
@@ -250,29 +252,30 @@ fn configuration(
     let acceptors = members.values().filter(|member| member.roles.acceptor.is_some()).count();
     let acceptors = u16::try_from(acceptors)?;
     let quorums = QuorumSystem::majority(acceptors)?;
-    // Also above one that was begun and that no survivor's log knows: its only copy may be lost.
+    // The new number must also exceed those of earlier recovery attempts, which may have reached
+    // only a node that is now lost.
     let known = survivors.values().map(|remains| remains.configuration);
     let known = known.chain(state.recoveries.iter().map(|recovery| recovery.configuration));
-    // A configuration that has votes is carried over, and the new one follows it.
+    // Configurations that were voted for are recovered too, so the new number must exceed theirs.
     let open = best.values().filter_map(configuration_in).map(|open| open.number.0);
     let known = known.chain(open);
     let number = ConfigurationNumber(known.max().unwrap_or(0).saturating_add(1));
     Ok(Configuration::new(number, members, quorums)?)
 }
 
-/// How many of those that may vote are still there and can.
+/// Returns how many survivors can still vote.
 fn voters_left(state: &ClusterState, survivors: &BTreeMap<String, Remains>) -> usize {
     survivors.iter().filter(|(name, remains)| votes(state, name, remains)).count()
 }
 
-/// Whether every write that was ever acknowledged is among what the survivors hold: those whose
-/// votes are gone were too few to choose anything.
+/// Returns whether the survivors must hold every acknowledged write. That is the case if the lost
+/// voters are fewer than a phase-2 quorum.
 pub fn loses_nothing(state: &ClusterState, survivors: &BTreeMap<String, Remains>) -> bool {
     let gone = state.acceptors().count().saturating_sub(voters_left(state, survivors));
     gone < usize::from(state.quorums().1)
 }
 
-/// Whether the survivors could choose something: then there is nothing to recover from.
+/// Returns whether the surviving voters form a quorum for both phases.
 pub fn is_quorum(state: &ClusterState, survivors: &BTreeMap<String, Remains>) -> bool {
     let (phase1, phase2) = state.quorums();
     voters_left(state, survivors) >= usize::from(phase1.max(phase2))
@@ -305,7 +308,7 @@ mod tests {
         Vote { slot: Slot(slot), ballot: Ballot { number, incarnation: Incarnation(1) }, entry }
     }
 
-    /// The log of the node of this generation.
+    /// Returns a log summary for the node with this voter generation.
     fn remains(generation: u64, chosen: u64, votes: &[Vote<Bytes>]) -> Remains {
         let last = votes.iter().map(|vote| vote.slot.0).max().unwrap_or(chosen);
         Remains {
@@ -352,7 +355,7 @@ mod tests {
         assert_eq!(decision.recovery.votes, [known(5, b"chosen"), known(7, b"far")]);
         assert_eq!((decision.taken_over, decision.empty), (1, 0), "of the others it is known");
 
-        // A program that tells the slots and not what is in them.
+        // An older version reports which slots are chosen, but not their entries.
         let silent = |learned| Remains { learned, last: 8, ..remains(2, 3, &[vote(5, 1, b"x")]) };
         let all = survivors(&[("n1", n1.clone()), ("n2", silent(vec![4, 5]))]);
         let why = decide(&state(), &all, "n1", &lost(&["n3"])).unwrap_err();

@@ -1,11 +1,11 @@
-//! The stages of a CA rotation, as far as they concern the keys here.
+//! The changes that each stage of a CA rotation makes to the keys directory.
 //!
-//! Only the bundle says which CAs nodes accept and which of them signs. The new key is stored next
-//! to the old one, as `ROLE-authority.new` (`root.new` for the root key), throughout the rotation:
-//! its public half shows that the rotation is unfinished. So a crash never leaves a bundle whose
-//! signer cannot be found, and no two files have to be renamed together.
+//! The trust bundle alone determines which CAs nodes accept and which CA signs. Throughout a
+//! rotation, the new key is stored next to the old key as `ROLE-authority.new` (or `root.new`), and
+//! its `.pub` file marks the rotation as unfinished. The signing key can thus always be found after
+//! a crash, and no two files need to be renamed atomically.
 //!
-//! What must never happen: a key is removed that a bundle names.
+//! A key must never be deleted while the bundle lists it.
 
 use super::files::{exists, read_public, write_text};
 use super::issuer::{Issuer, ca_file};
@@ -17,20 +17,20 @@ use crate::transport::pki::identity;
 use std::fs::{self, File};
 use std::path::Path;
 
-/// Where the replacement of a CA stands.
+/// The stage of a CA rotation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Phase {
     /// There is one CA, and no rotation.
     Settled,
-    /// Nodes get the new CA; the old one signs.
+    /// Nodes start to accept the new CA. The old CA still signs.
     Learning,
-    /// The new one signs; nodes still accept the old one.
+    /// The new CA signs. Nodes still accept the old CA.
     Switched,
-    /// The old one signs again, after a rollback; nodes still accept the new one.
+    /// During a rollback, the old CA signs again. Nodes still accept the new CA.
     Returning,
-    /// Nodes drop the old one.
+    /// Nodes stop accepting the old CA.
     DroppingOld,
-    /// Nodes drop the new one, which never signed or no longer signs.
+    /// At the end of a rollback, nodes stop accepting the new CA.
     DroppingNew,
 }
 
@@ -40,7 +40,8 @@ impl Phase {
         matches!(self, Phase::DroppingOld | Phase::DroppingNew)
     }
 
-    /// Whether nodes cut connections now. None was made with a root key.
+    /// Returns whether this stage makes nodes close connections. Dropping a root key does not,
+    /// because root keys do not authenticate connections.
     pub(crate) fn cuts(self, role: CaRole) -> bool {
         self.drops_ca() && role != CaRole::Root
     }
@@ -51,7 +52,7 @@ pub(crate) fn new_ca_file(role: CaRole) -> String {
 }
 
 impl ClusterKeys {
-    /// Where the replacement of this CA stands.
+    /// Returns the rotation stage of the `role` CA.
     pub(crate) fn phase(&self, role: CaRole) -> Result<Phase, KeysError> {
         let at = |stage| self.at(role, stage).is_some();
         let new = read_public(&self.directory, &new_ca_file(role))?;
@@ -67,7 +68,7 @@ impl ClusterKeys {
         })
     }
 
-    /// The CA whose replacement is under way, if one is.
+    /// Returns the CA that is being rotated, if any, and its stage.
     pub(crate) fn rotating(&self) -> Result<Option<(CaRole, Phase)>, KeysError> {
         for role in CaRole::ALL {
             let phase = self.phase(role)?;
@@ -78,8 +79,8 @@ impl ClusterKeys {
         Ok(None)
     }
 
-    /// The key that signs now. Old bundles name no root key: then it is the one that the cluster
-    /// began with.
+    /// Returns the current signing key for `role`. Bundles from older releases list no root key, in
+    /// which case the cluster's original root key applies.
     pub fn signing_key(&self, role: CaRole) -> Result<&PublicKey, KeysError> {
         match role {
             CaRole::Root => Ok(self.root()),
@@ -99,7 +100,7 @@ impl ClusterKeys {
     }
 }
 
-/// Gives every CA of `role` another stage, or removes it.
+/// Maps the stage of every CA of `role`. A CA is removed if `stage` returns `None`.
 fn restage(bundle: &mut Bundle, role: CaRole, stage: impl Fn(CaStage) -> Option<CaStage>) {
     bundle.ca_keys.retain_mut(|ca| {
         if ca.role != role {
@@ -112,7 +113,7 @@ fn restage(bundle: &mut Bundle, role: CaRole, stage: impl Fn(CaStage) -> Option<
 }
 
 impl Issuer {
-    /// Makes the new CA, and a bundle by which nodes accept it while it signs nothing yet.
+    /// Creates the new CA, and signs a bundle that trusts it without making it the signer.
     pub fn begin_rotation(&mut self, role: CaRole) -> Result<(), KeysError> {
         let comment = certify::ca_comment(role, &self.keys.bundle.cluster);
         let key = self.signers.successor(role, &comment, self.keys.signing_key(role)?)?;
@@ -120,7 +121,7 @@ impl Issuer {
         write_text(&public, &certify::public_line(&key))?;
         let root = self.keys.root().clone();
         self.advance(|bundle| {
-            // An old bundle, from before root keys were named in it.
+            // Bundles from older releases do not list the root key, so add it.
             if role == CaRole::Root && bundle.ca_keys(role).next().is_none() {
                 let stage = CaStage::Current;
                 bundle.ca_keys.push(Ca { role, stage, key: root });
@@ -143,8 +144,8 @@ impl Issuer {
         })
     }
 
-    /// Refuses a CA whose private key cannot be found. A root key is not checked here: it has to
-    /// sign the very bundle that makes it the signer.
+    /// Fails if the CA's private key is unavailable. Root keys need no check, because signing the
+    /// next bundle fails without them.
     fn must_be_able_to_sign(&self, role: CaRole, stage: CaStage) -> Result<(), KeysError> {
         match (role, self.keys.at(role, stage)) {
             (CaRole::Root, _) => Ok(()),
@@ -153,9 +154,8 @@ impl Issuer {
         }
     }
 
-    /// Takes the CA that does not sign out of the bundle, so that nodes drop it. A root key is
-    /// revoked besides: a node that finds it in its keys directory again, from an old copy of the
-    /// keys, must not take it for a new one.
+    /// Removes the non-signing CA from the bundle. A root key is also revoked, so that a node does
+    /// not mistake it for a new root key if an outdated keys directory reinstalls it.
     pub(crate) fn drop_ca(&mut self, role: CaRole) -> Result<(), KeysError> {
         self.advance(|bundle| {
             if role == CaRole::Root {
@@ -183,8 +183,8 @@ impl Issuer {
         })
     }
 
-    /// Keeps only that key of this CA which signs. To be called when no bundle names the other any
-    /// more.
+    /// Finishes a rotation by keeping only the signing key's files. The other key must already have
+    /// been removed from the bundle.
     pub(crate) fn settle(&self, role: CaRole) -> Result<(), KeysError> {
         let directory = &self.keys.directory;
         let phase = self.keys.phase(role)?;
@@ -193,7 +193,7 @@ impl Issuer {
             // The new key was moved elsewhere, or an earlier run renamed it and was killed then.
             self.put_away_retired(role, &directory.join(&old))?;
         }
-        // The public half last: it shows that the rotation is not finished.
+        // Handle the `.pub` file last, because it marks the rotation as unfinished.
         for end in ["", ".pub"] {
             let [old, new] = [&old, &new].map(|name| directory.join(format!("{name}{end}")));
             let moved = match phase {
@@ -207,8 +207,7 @@ impl Issuer {
         synced.map_err(KeysError::file("flush", directory))
     }
 
-    /// Removes the private key of a dropped CA from the path at which its successor's key is looked
-    /// for.
+    /// Deletes the private key at `path`, unless it is the current signing key.
     fn put_away_retired(&self, role: CaRole, path: &Path) -> Result<(), KeysError> {
         if !exists(path)? {
             return Ok(());
@@ -266,7 +265,7 @@ mod tests {
         assert_eq!(phase(&stages), Phase::DroppingOld);
         let new = signs(&stages);
         assert_ne!(new, old);
-        // A controller that was killed between the two files of the key.
+        // Simulate a crash between renaming the private key and the public key.
         let file = |name: &str| folder.path().join(name);
         fs::rename(file("operator-authority.new"), file("operator-authority")).unwrap();
         drop(stages);
@@ -311,7 +310,7 @@ mod tests {
         assert_eq!(signed_by(&stages, [&old, &new]), [false, true]);
         assert!(stages.keys().bundle().revokes_key(&certify::print(&old)).is_some());
         assert!(stages.keys().had_root(&old), "it is nobody else's");
-        // A controller that was killed between the two files of the key.
+        // Simulate a crash between renaming the private key and the public key.
         fs::rename(file("root.new"), file("root")).unwrap();
         drop(stages);
         let mut stages = issuer(folder.path());
@@ -319,7 +318,7 @@ mod tests {
         stages.settle(role).unwrap();
         assert_eq!(stages.keys().rotating().unwrap(), None);
         assert!(!file("root.new.pub").exists());
-        // Without its private half nothing is signed, and nothing changes.
+        // Without the private root key, no new bundle can be signed.
         fs::rename(file("root"), file("aside")).unwrap();
         assert!(stages.begin_rotation(role).is_err());
         drop(stages);

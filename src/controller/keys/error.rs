@@ -1,6 +1,6 @@
-//! Why keys could not be read or made, in words that say what to do next.
+//! Errors from reading or creating keys, each with a hint on what to do next.
 //!
-//! What must never happen: a message that shows a key or a passphrase.
+//! A message must never include a private key or a passphrase.
 
 use crate::advice::{Advise, decode};
 use crate::transport::client::config_text::Unwritable;
@@ -39,7 +39,7 @@ pub enum KeysError {
     Path(PathBuf),
     #[error(transparent)]
     SshConfig(#[from] Unwritable),
-    /// `agent` describes the result of asking an ssh-agent.
+    /// A CA's private key was not found. `agent` describes the result of the ssh-agent lookup.
     #[error(
         "the {role} key {print} is needed to sign, and is in none of {}, and {agent}; {}",
         .paths.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join(", "),
@@ -54,7 +54,7 @@ pub enum KeysError {
     NotIssued(String),
     #[error("every certificate of {0} has run out already; {hint}", hint = self.hint())]
     RanOut(String),
-    /// It must not be renewed.
+    /// Nodes no longer accept this person's certificate, so it must not be renewed.
     #[error(
         "the certificate of {0} is revoked, or of a CA that was replaced; {hint}",
         hint = self.hint()
@@ -62,7 +62,7 @@ pub enum KeysError {
     Rejected(String),
     #[error("{0} is a node and a person; {hint}", hint = self.hint())]
     Ambiguous(String),
-    /// Every certificate that the CA signed would go with it.
+    /// A CA cannot be revoked, because that would invalidate every certificate it signed.
     #[error(
         "{print} is the {role} CA; to revoke it would cut off everyone with a certificate of it at \
          once; {}",

@@ -9,8 +9,8 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-/// Whether a new key may be written to this path. Not to a dangling link: the key that it leads to
-/// may be on a disk that is not mounted now.
+/// Returns whether `path` is free for a new key. A dangling symlink is an error, because it may
+/// point to a key on an unmounted disk.
 pub(super) fn is_vacant(path: &Path) -> Result<bool, KeysError> {
     if exists(path)? {
         return Ok(false);
@@ -27,7 +27,7 @@ pub(crate) fn exists(path: &Path) -> Result<bool, KeysError> {
 }
 
 pub(super) fn read_optional(path: &Path) -> Result<Option<String>, KeysError> {
-    // People write some of these files, with any editor or shell.
+    // Users write some of these files by hand, so the text encoding may vary.
     unless_missing(encoding::read_to_string(path)).map_err(KeysError::file("read", path))
 }
 
@@ -36,7 +36,7 @@ pub(crate) fn write_text(path: &Path, text: &str) -> Result<(), KeysError> {
     Ok(certify::write_file(path, text.as_bytes(), 0o644)?)
 }
 
-/// Adds to a record that only its owner can read.
+/// Appends to a file and syncs it. A new file is readable only by its owner.
 pub(super) fn append(path: &Path, text: &str) -> Result<(), KeysError> {
     let written = || {
         let mut file = OpenOptions::new().append(true).create(true).mode(0o600).open(path)?;

@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 
 const NAME: &str = ".gitignore";
 
-/// Everything, itself included.
+/// Ignores all files, including the `.gitignore` itself.
 const TEXT: &str = "*\n";
 
-/// Writes it. An existing one is the user's own, and stays.
+/// Creates the `.gitignore`. An existing file is never overwritten.
 pub(crate) fn hide(directory: &Path) -> Result<(), KeysError> {
     let path = directory.join(NAME);
     match File::create_new(&path) {
@@ -21,8 +21,8 @@ pub(crate) fn hide(directory: &Path) -> Result<(), KeysError> {
     }
 }
 
-/// Removes it at the end of a cluster, also from the list of what was left, and with it the
-/// directory if nothing else is there. Leaves a file that the user changed.
+/// Deletes the `.gitignore` of a destroyed cluster, unless the user has edited it. Also removes it
+/// from `left`, the list of leftover files, and deletes the directory if it is now empty.
 pub(crate) fn forget(directory: &Path, left: &mut Vec<PathBuf>) -> io::Result<()> {
     let path = directory.join(NAME);
     if !fs::read(&path).is_ok_and(|text| text == TEXT.as_bytes()) {

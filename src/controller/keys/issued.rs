@@ -1,8 +1,9 @@
-//! Lists what was issued with a cluster's keys, and revokes it, by the records in `keys/CLUSTER/`.
+//! Lists and revokes certificates, using the records in `keys/CLUSTER/`.
 //!
-//! `issued` has a line for each certificate, `revoked` one for each revocation, with its reason.
-//! Neither decides anything: nodes get only the bundle, which has the revocations. A line that a
-//! crash interrupted is skipped; what it records was never handed out.
+//! The file `issued` has one line per certificate, and `revoked` has one line per revocation, with
+//! its reason. Nodes never see these files; they enforce the revocations in the trust bundle. A
+//! line truncated by a crash is safely skipped, because each line is written before its certificate
+//! or revocation is distributed.
 
 use super::files::{append, read_key, read_optional};
 use super::issuer::{ISSUED, Issuer};
@@ -17,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// The file with the reasons for revocations, beside the keys.
+/// The file in the keys directory that records the reasons for revocations.
 pub(crate) const REVOKED: &str = "revoked";
 
 /// A certificate that expired longer ago than this needs no revocation: no clock is so far behind.
@@ -29,13 +30,13 @@ pub(crate) struct Issued {
     pub(crate) key_id: String,
     /// The role of the CA that signed it.
     pub(crate) role: CaRole,
-    /// The person or application it was issued to; none if it was to a node.
+    /// The person or application that owns the certificate. `None` for node certificates.
     pub(crate) person: Option<String>,
     /// Fingerprint of the key.
     pub(crate) key: String,
     pub(crate) valid_after: SystemTime,
     pub(crate) valid_before: SystemTime,
-    /// The line of the bundle that revokes it.
+    /// The trust bundle entry that revokes the certificate, if any.
     pub(crate) revoked_by: Option<String>,
     /// The reason for the revocation, if one was given.
     pub(crate) reason: Option<String>,
@@ -48,23 +49,23 @@ pub(crate) enum Target {
     Serial(u64),
     /// Every certificate of a person, or the key of a node.
     Name(String),
-    /// A key in every certificate, or the one certificate that a file holds.
+    /// A file with a certificate or a public key. Revoking a key invalidates all its certificates.
     File(PathBuf),
 }
 
 /// The result of a revocation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Revoked {
-    /// The lines of the bundle that say so, new or not.
+    /// The trust bundle entries that revoke the target, including entries that already existed.
     pub(crate) revocations: Vec<Revocation>,
-    /// Whether any of them is new.
+    /// Whether any entry was added.
     pub(crate) changed: bool,
     /// The bundle's epoch.
     pub(crate) epoch: u64,
 }
 
 impl Revoked {
-    /// The revocations as the bundle has them.
+    /// Returns the revocations in the trust bundle's text format.
     pub(crate) fn lines(&self) -> Vec<String> {
         self.revocations.iter().map(Revocation::to_string).collect()
     }
@@ -81,7 +82,7 @@ struct Note {
 }
 
 impl ClusterKeys {
-    /// Everything that was issued, in that order.
+    /// Returns all issued certificates, oldest first.
     pub(crate) fn issued(&self) -> Result<Vec<Issued>, KeysError> {
         let text = read_optional(&self.directory.join(ISSUED))?.unwrap_or_default();
         let notes = self.notes()?;
@@ -127,13 +128,13 @@ impl ClusterKeys {
         })
     }
 
-    /// Whether revoking this takes a new bundle. Revokes nothing.
+    /// Returns whether revoking `target` would change the trust bundle.
     pub(crate) fn may_revoke(&self, target: &Target, now: SystemTime) -> Result<bool, KeysError> {
         let wanted = self.revocations(target, now)?;
         Ok(wanted.iter().any(|line| !self.bundle.revocations.contains(line)))
     }
 
-    /// The lines of a bundle that revoke this.
+    /// Returns the trust bundle entries needed to revoke `target`.
     fn revocations(&self, target: &Target, now: SystemTime) -> Result<Vec<Revocation>, KeysError> {
         match target {
             Target::Serial(serial) => {
@@ -153,7 +154,7 @@ impl ClusterKeys {
         let text = read_optional(path)?.ok_or_else(|| malformed("it is missing".to_owned()))?;
         let role_of = |key: &PublicKey| {
             let ca = self.bundle.ca_keys.iter().find(|ca| ca.key.key_data() == key.key_data());
-            // A bundle of before root keys were named in it.
+            // Bundles from older releases do not list the root key.
             let is_root = key.key_data() == self.root().key_data();
             ca.map(|ca| ca.role).or(is_root.then_some(CaRole::Root))
         };
@@ -161,7 +162,7 @@ impl ClusterKeys {
             Presented::Key(key) => key,
             Presented::Certificate(it) => match role_of(&it.signature_key().clone().into()) {
                 Some(role) => return Ok(Revocation::Serial(role, it.serial())),
-                // A bundle has no serials of other CAs.
+                // The bundle cannot list serials from an external CA, so revoke the key instead.
                 None if is_company_user(&it) => it.public_key().clone().into(),
                 None => return Err(KeysError::NotIssued(format!("certificate {:?}", it.key_id()))),
             },
@@ -175,7 +176,7 @@ impl ClusterKeys {
     fn revocations_of(&self, name: &str, now: SystemTime) -> Result<Vec<Revocation>, KeysError> {
         let mut theirs = self.issued()?;
         theirs.retain(|issued| issued.person.as_deref() == Some(name));
-        // A name that no node can have could lead out of the directory.
+        // Validate the name first, to prevent path traversal.
         let node = if identity::is_person_name(name) {
             read_key(&self.node_path(name, NODE_KEY))?
         } else {
@@ -184,8 +185,8 @@ impl ClusterKeys {
         match (node, theirs.is_empty()) {
             (Some(_), false) => Err(KeysError::Ambiguous(name.to_owned())),
             (None, true) => Err(KeysError::NotIssued(name.to_owned())),
-            // All certificates of a node are for its one key; for two, while it is replaced. Those
-            // that it had before are revoked.
+            // Revoking a node's key covers all its certificates. During a key rotation the node has
+            // two keys. Earlier keys are already revoked.
             (Some(key), true) => {
                 let keys = [Some(key), self.replaced(name)?];
                 let line = |key| Revocation::Fingerprint(certify::print(&key));
@@ -202,7 +203,7 @@ impl ClusterKeys {
         }
     }
 
-    /// Whether the key of this line is revoked.
+    /// Returns whether a public key, given in OpenSSH format, is revoked.
     pub fn is_revoked(&self, public_line: &str) -> bool {
         let key = PublicKey::from_openssh(public_line.trim());
         key.is_ok_and(|key| self.revokes(&key))
@@ -210,8 +211,8 @@ impl ClusterKeys {
 }
 
 impl Issuer {
-    /// Revokes something in the bundle of the next epoch, unless it is revoked already. Delivers
-    /// nothing: no node has that bundle yet.
+    /// Signs a new trust bundle that revokes `target`, unless it is already revoked. The caller
+    /// must deliver the bundle to the nodes.
     pub(crate) fn revoke(
         &mut self,
         target: &Target,
@@ -227,7 +228,7 @@ impl Issuer {
             let lines = new.clone();
             let signed = self.sign_next(|bundle| bundle.revocations.extend(lines))?;
             for line in &new {
-                // Before the bundle, so that no revocation is without its reason.
+                // Record the reason before saving the bundle, so that a crash cannot lose it.
                 self.note_revoked(epoch, line, reason, now)?;
             }
             self.adopt(&signed)?;

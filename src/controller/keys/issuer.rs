@@ -1,9 +1,8 @@
-//! Makes what is missing in `keys/CLUSTER/`: the keys of a cluster and its bundle.
+//! Creates a cluster's CA keys and trust bundles in `keys/CLUSTER/`.
 //!
-//! Each step is idempotent and leaves the directory usable: files appear whole, a serial is spent
-//! before it is used, a certificate is noted before it is handed out, and the bundle, which names
-//! the CAs, comes last. One controller at a time: an [`Issuer`] holds the lock while it
-//! lives.
+//! Each step is idempotent and crash-safe. Files are written atomically, a serial is reserved
+//! before use, and a certificate is recorded before it is distributed. The bundle is written after
+//! the CAs that it lists. An [`Issuer`] locks the directory against other controllers.
 
 use super::files::{
     append, exists, is_vacant, make_directory, read_optional, read_public, write_text,
@@ -22,13 +21,13 @@ use crate::transport::pki::certify::{
 use crate::transport::pki::identity;
 use std::path::{Path, PathBuf};
 
-/// The root's private key; its public half is [`identity::ROOT`].
+/// File name of the private root key. The public key is in [`identity::ROOT`].
 const ROOT: &str = "root";
 
 pub(crate) const ISSUED: &str = "issued";
 pub(crate) const LOCK: &str = "lock";
 
-/// The keys of one cluster, for making what is missing. Holds the lock while it lives.
+/// Write access to a cluster's keys directory. Holds the directory lock until dropped.
 #[derive(Debug)]
 pub struct Issuer {
     pub(crate) keys: ClusterKeys,
@@ -37,9 +36,9 @@ pub struct Issuer {
 }
 
 impl Issuer {
-    /// Takes the lock, reads the keys of `cluster`, and makes those that were never made: root, the
-    /// three CAs, the bundle at epoch 1, known_hosts. Fails when another paxos-ctl holds the lock,
-    /// or existing keys are incomplete or unusable.
+    /// Locks and opens the keys directory. For a new cluster, creates the root key, the three CAs,
+    /// the first trust bundle and known_hosts. Fails if another `paxos-ctl` holds the lock, or if
+    /// existing keys are incomplete or unusable.
     pub fn open_or_init(
         directory: &Path,
         cluster: &str,
@@ -79,8 +78,8 @@ impl Issuer {
         }
     }
 
-    /// Signs the bundle of the next epoch and writes it here before any host gets it: the next run
-    /// after a crash continues with it.
+    /// Signs and saves the next trust bundle. It is saved before any host receives it, so that a
+    /// run after a crash continues with the same bundle.
     pub(super) fn advance(&mut self, change: impl FnOnce(&mut Bundle)) -> Result<(), KeysError> {
         let signed = self.sign_next(change)?;
         self.adopt(&signed)
@@ -111,8 +110,8 @@ impl Issuer {
         self.signers.find(role, self.keys.signing_key(role)?)
     }
 
-    /// Takes the next serial. It is written as spent before it is used: after a crash one is
-    /// skipped, and none is used twice.
+    /// Reserves the next serial. The counter is saved first, so a crash may skip a serial but never
+    /// reuses it.
     pub(super) fn spend_serial(&self) -> Result<u64, KeysError> {
         let path = self.keys.directory.join(SERIAL);
         let serial = match read_optional(&path)? {
@@ -127,14 +126,14 @@ impl Issuer {
         Ok(serial)
     }
 
-    /// Notes a certificate before it is handed out, so that it can be found and revoked later.
+    /// Records a certificate before it is distributed, so that it can be found and revoked later.
     pub(super) fn note_issued(&self, certificate: &Certificate) -> Result<(), KeysError> {
         let path = self.keys.directory.join(ISSUED);
         let key = PublicKey::from(certificate.public_key().clone());
         let torn =
             read_optional(&path)?.is_some_and(|text| !text.is_empty() && !text.ends_with('\n'));
-        // A truncated line is about a certificate that was never handed out. This one gets its own
-        // line.
+        // If a crash truncated the last line, start a new line. The truncated line's certificate
+        // was never distributed.
         let line = format!(
             "{}{} {} {} {} {}\n",
             if torn { "\n" } else { "" },
@@ -157,14 +156,14 @@ impl Issuer {
     }
 
     /// Writes a person's ssh_config next to their certificate, and returns its absolute path. `key`
-    /// is the path of their private key, if it is not here.
+    /// is the path of their private key, if it is outside the keys directory.
     pub fn write_ssh_config_of(
         &self,
         name: &str,
         key: Option<&Path>,
         targets: &[SshTarget],
     ) -> Result<PathBuf, KeysError> {
-        // Before the name becomes part of a path.
+        // Validate the name before using it in a path.
         if !identity::is_person_name(name) {
             return Err(IssueError::Name(name.to_owned()).into());
         }
@@ -178,7 +177,7 @@ impl Issuer {
         Ok(path)
     }
 
-    /// Writes the ssh_config beside the keys and gives its absolute path.
+    /// Writes the operator's ssh_config to the keys directory and returns its absolute path.
     pub fn write_ssh_config(&self, targets: &[SshTarget]) -> Result<PathBuf, KeysError> {
         let files = self.keys.config_files(OPERATOR);
         self.ensure_file(CONFIG, &self.keys.ssh_config(targets, OPERATOR, &files)?)?;
@@ -186,14 +185,14 @@ impl Issuer {
     }
 }
 
-/// Makes the four keys, then the bundle. Keys that are here already are used: those of a run that
-/// died before it wrote the bundle, and those that the operator made beforehand, with a passphrase
-/// or in an agent with only the public half here.
+/// Creates the root key, the three CA keys and the first bundle. Existing keys are reused. They may
+/// come from an interrupted run, or from an operator who prepared passphrase-protected or ssh-agent
+/// keys. For an agent key, only the `.pub` file needs to exist.
 fn init(directory: &Path, cluster: &str, signers: &Signers) -> Result<(), KeysError> {
     let mut ca_keys: Vec<Ca> = Vec::new();
     for role in CaRole::ALL {
         let key = ensure_ca(directory, role, cluster)?;
-        // Report a missing private key before a bundle names it.
+        // Check that the private key is available before listing the CA in a bundle.
         signers.find(role, &key)?;
         let is_same = |other: &&Ca| other.key.key_data() == key.key_data();
         if let Some(other) = ca_keys.iter().find(is_same) {
@@ -240,7 +239,7 @@ fn ensure_ca(directory: &Path, role: CaRole, cluster: &str) -> Result<PublicKey,
     Ok(key)
 }
 
-/// The private key of a file, which is made if there is none.
+/// Loads the private key at `path`, or generates it if the file does not exist.
 pub(super) fn ensure_private(path: &Path, comment: &str) -> Result<PrivateKey, KeysError> {
     if exists(path)? {
         return Ok(certify::load_private_key(path)?);

@@ -1,4 +1,4 @@
-//! One controller at a time works with a directory of keys.
+//! Locks a keys directory, so that only one `paxos-ctl` process modifies it at a time.
 
 use super::KeysError;
 use super::files::read_optional;
@@ -24,7 +24,7 @@ pub(super) fn take_lock(directory: &Path) -> Result<FileLock, KeysError> {
         let pid = read_optional(&path)?.and_then(|text| text.trim().parse().ok());
         return Err(KeysError::Busy { directory: directory.to_owned(), pid });
     };
-    // The pid is for the error message of the next paxos-ctl, which can do without it.
+    // The pid is only used in other processes' error messages, so a failed write is ignored.
     let pid = std::process::id().to_string();
     let mut file = lock.file();
     let _untold = file.set_len(0).and_then(|()| file.write_all(pid.as_bytes()));

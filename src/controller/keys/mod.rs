@@ -1,30 +1,33 @@
-//! The directory `keys/CLUSTER/`: the root key, the three CAs, and what they signed.
+//! The directory `keys/CLUSTER/`, which holds the root key, the three CAs and everything they
+//! signed.
 //!
-//! ```text
-//! root            root.pub            signs trust bundles, and nothing else; may be moved away
-//! host-authority  peer-authority  operator-authority  (and .pub of each)
-//! ROLE-authority.new  root.new        during a replacement; the bundle says which of them signs
-//! bundle                              the trust bundle that nodes are given; holds the cluster id
-//! known_hosts                         one @cert-authority line per host CA
-//! people/NAME     NAME.pub  NAME-cert.pub
-//! nodes/NAME/     node_key.pub  host-cert.pub  peer-cert.pub     public halves only
-//! people/NAME.ssh_config              how OpenSSH reaches the nodes as NAME
-//! sidecars/NAME.yaml                  where the sidecar of a host was installed
-//! serial  issued  revoked  lock       next serial; certificates; revocations; the holder's pid
-//! .gitignore                          keeps all of it out of a repository
-//! ```
+//! * `root`, `root.pub`: the root key. It signs only trust bundles and may be kept offline.
+//! * `host-authority`, `peer-authority`, `operator-authority`: the CA keys, each with a `.pub`
+//!   file.
+//! * `ROLE-authority.new`, `root.new`: the new key during a rotation. The bundle determines which
+//!   key signs.
+//! * `bundle`: the trust bundle for the nodes, with the cluster ID, trusted CAs and revocations.
+//! * `known_hosts`: one `@cert-authority` line per host CA.
+//! * `people/NAME`, with `NAME.pub`, `NAME-cert.pub` and `NAME.ssh_config`: a person's key,
+//!   certificate and OpenSSH configuration.
+//! * `nodes/NAME/`: a node's `node_key.pub`, `host-cert.pub` and `peer-cert.pub`.
+//! * `sidecars/NAME.yaml`: where a host's sidecar was installed.
+//! * `serial`, `issued`, `revoked`: the next serial, and the records of certificates and
+//!   revocations.
+//! * `lock`: the lock file, with the holder's pid.
+//! * `.gitignore`: keeps the directory out of git.
 //!
-//! [`ClusterKeys`] only reads, so a plan can be made with it. An [`Issuer`], which holds the lock,
-//! makes what is missing.
+//! [`ClusterKeys`] gives read-only access, which is enough for planning. An [`Issuer`] holds the
+//! lock and can write.
 //!
-//! What must never happen: a private key that other users can read is used; a node's private key is
-//! copied here; a cluster that has a bundle gets a second one with another cluster id.
+//! Three rules always hold: a private key that other users can read is never used, a node's private
+//! key is never copied here, and the cluster ID in the bundle never changes.
 //!
-//! [`issuer`] creates a cluster's keys and signs bundles, `nodes` signs certificates
-//! for nodes, and [`people`] for people, all with the private keys that [`signers`] finds.
-//! [`issued`] lists and revokes certificates, and [`ca_stages`] has the stages of a CA rotation.
-//! `openssh` writes the files for the stock client. `files`, `lock`, `ignored` (the `.gitignore`)
-//! and `error` serve them all, and `newer` describes how this directory is out of date.
+//! [`issuer`] creates the keys and signs bundles. `nodes` and [`people`] sign certificates, and
+//! [`signers`] loads the private keys for signing. [`issued`] lists and revokes certificates, and
+//! [`ca_stages`] implements the stages of a CA rotation. `openssh` writes the OpenSSH client files,
+//! and `newer` detects that the directory is outdated. `files`, `lock`, `ignored` and `error` are
+//! helpers.
 //!
 //! [`rotation`](crate::controller::apply::rotation) changes the keys of a running cluster.
 
@@ -63,16 +66,20 @@ pub use openssh::{ConfigFiles, SshTarget};
 
 pub(super) const DAY: Duration = Duration::from_secs(24 * 3600);
 
-/// The certificate that `deploy` makes, and that the ssh_config names.
+/// The name of the admin certificate that `deploy` issues and the generated ssh_config uses.
 pub const OPERATOR: &str = "operator";
 
 pub(super) const KNOWN_HOSTS: &str = "known_hosts";
 pub(super) const SERIAL: &str = "serial";
 
-/// The default directory of a cluster's keys: in `keys/` beside the folder of the inventory. It is
-/// in `keys/` inside that folder if the folder is the home directory, if nothing can be written
-/// beside it, or if it lies at the root of the file system and there is no `/keys`. Writable keys
-/// of the cluster beside the folder are used in any case.
+/// Returns the default keys directory. For an inventory in `DIR`, this is normally
+/// `DIR/../keys/CLUSTER`, which is always used if it exists and is writable.
+///
+/// Otherwise, `DIR/keys/CLUSTER` is used in these cases:
+///
+/// * `DIR` is the home directory.
+/// * `DIR` is writable, but the normal location is not.
+/// * `DIR` is directly under `/`, and `/keys` does not exist.
 pub fn default_directory(inventory: &Path, cluster: &str) -> PathBuf {
     let folder = inventory.parent().unwrap_or(Path::new(""));
     let home = std::env::var_os("HOME").map(PathBuf::from);
@@ -100,11 +107,11 @@ fn directory_for(folder: &Path, home: Option<&Path>, cluster: &str) -> PathBuf {
 /// A file for a node's keys directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyFile {
-    /// Its name there.
+    /// The file name.
     pub name: &'static str,
-    /// Its permission bits.
+    /// The permission bits.
     pub mode: u32,
-    /// Its content.
+    /// The file content.
     pub text: String,
 }
 
@@ -119,9 +126,9 @@ pub struct ClusterKeys {
 }
 
 impl ClusterKeys {
-    /// Reads the keys of `cluster`; none if they were never made. Changes nothing. Fails when they
+    /// Reads the keys of `cluster`, or returns `None` if they were never created. Fails if they
     /// belong to another cluster, the bundle is missing or does not verify, or other users can read
-    /// the private key of the root or of a CA.
+    /// a root or CA private key.
     pub fn open(directory: &Path, cluster: &str) -> Result<Option<ClusterKeys>, KeysError> {
         let Some(keys) = read_keys(directory)? else { return Ok(None) };
         if keys.bundle.cluster != cluster {
@@ -141,7 +148,8 @@ impl ClusterKeys {
             let path = self.directory.join(name);
             let mode = match fs::metadata(&path) {
                 Ok(metadata) => metadata.permissions().mode() & 0o777,
-                // It was moved away, as the root key may be. The step that needs it reports that.
+                // The key may be kept offline. Any step that needs it will report that it is
+                // missing.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 Err(error) => return Err(KeysError::file("look at", &path)(error)),
             };
@@ -152,7 +160,7 @@ impl ClusterKeys {
         Ok(())
     }
 
-    /// Like [`ClusterKeys::open`], when there must be keys.
+    /// Like [`ClusterKeys::open`], but fails if there are no keys.
     pub fn open_existing(directory: &Path, cluster: &str) -> Result<ClusterKeys, KeysError> {
         ClusterKeys::open(directory, cluster)?.ok_or_else(|| KeysError::Missing {
             cluster: cluster.to_owned(),
@@ -165,7 +173,7 @@ impl ClusterKeys {
         &self.directory
     }
 
-    /// The cluster's identity, for its genesis.
+    /// Returns the cluster ID from the trust bundle.
     pub fn cluster_id(&self) -> ClusterId {
         self.bundle.cluster_id
     }
@@ -175,7 +183,7 @@ impl ClusterKeys {
         &self.root
     }
 
-    /// Whether this is a root key of the cluster, or was one.
+    /// Returns whether `root` is a current or former root key of the cluster.
     pub fn had_root(&self, root: &PublicKey) -> bool {
         let named = self.bundle.roots(&self.root);
         named.iter().any(|ours| ours.key_data() == root.key_data()) || self.revokes(root)
@@ -186,7 +194,7 @@ impl ClusterKeys {
         self.bundle.revokes_key(&certify::print(key)).is_some()
     }
 
-    /// The newest trust bundle here.
+    /// Returns the directory's current trust bundle.
     pub fn bundle(&self) -> &Bundle {
         &self.bundle
     }
@@ -196,7 +204,7 @@ impl ClusterKeys {
         self.bundle.ca_keys(CaRole::Host).cloned().collect()
     }
 
-    /// The public key of the root that signs, as the file that nodes get.
+    /// Returns the current public root key as a file to install on nodes.
     pub fn root_file(&self) -> KeyFile {
         let text = certify::public_line(&self.root);
         KeyFile { name: identity::ROOT, mode: 0o644, text }
@@ -207,13 +215,13 @@ impl ClusterKeys {
         KeyFile { name: identity::BUNDLE, mode: 0o644, text: self.signed_bundle.clone() }
     }
 
-    /// Whether the certificate is by the CA that signs now, and not revoked.
+    /// Returns whether the certificate was signed by the current CA and is not revoked.
     pub(super) fn serves(&self, role: CaRole, certificate: &Certificate) -> bool {
         self.signing_key(role).is_ok_and(|key| key.key_data() == certificate.signature_key())
             && self.revocation(role, certificate).is_none()
     }
 
-    /// The revocation of a certificate of this role or of its key, if there is one.
+    /// Returns the entry that revokes the certificate or its key, if any.
     pub(super) fn revocation(
         &self,
         role: CaRole,
@@ -225,7 +233,7 @@ impl ClusterKeys {
     }
 }
 
-/// Reads the keys of whichever cluster they belong to.
+/// Reads the keys without checking the cluster name.
 fn read_keys(directory: &Path) -> Result<Option<ClusterKeys>, KeysError> {
     let Some(signed_bundle) = read_optional(&directory.join(identity::BUNDLE))? else {
         return if was_used(directory)? {
@@ -251,7 +259,7 @@ pub(super) fn owner(directory: &Path) -> Result<Option<String>, KeysError> {
     Ok(read_keys(directory)?.map(|keys| keys.bundle.cluster))
 }
 
-/// Whether anything was ever signed here; the bundle must then be there.
+/// Returns whether the directory has been used for signing, in which case it must contain a bundle.
 fn was_used(directory: &Path) -> Result<bool, KeysError> {
     Ok(exists(&directory.join(SERIAL))? || exists(&directory.join(KNOWN_HOSTS))?)
 }
@@ -260,7 +268,7 @@ fn incomplete(directory: &Path, missing: &'static str) -> KeysError {
     KeysError::Incomplete { directory: directory.to_owned(), missing }
 }
 
-/// Whether a certificate is valid now, and for this much longer.
+/// Returns whether a certificate is valid at `now` and stays valid for longer than `left`.
 pub(super) fn is_valid_for(certificate: &Certificate, now: SystemTime, left: Duration) -> bool {
     has_begun(certificate, now) && has_left(certificate, now, left)
 }
@@ -274,7 +282,7 @@ fn has_left(certificate: &Certificate, now: SystemTime, left: Duration) -> bool 
     (now + left).as_secs() < certificate.valid_before()
 }
 
-/// When a certificate has no more than this left; none if that time cannot be expressed.
+/// Returns the certificate's expiry time minus `left`, or `None` on overflow.
 pub(super) fn time_with_left(certificate: &Certificate, left: Duration) -> Option<SystemTime> {
     UNIX_EPOCH.checked_add(Duration::from_secs(certificate.valid_before()))?.checked_sub(left)
 }
@@ -284,19 +292,19 @@ pub(super) mod tests {
     use super::*;
     use crate::transport::pki::certify::PersonGrant;
 
-    /// The keys of a cluster of this test.
+    /// Opens or creates test keys in `folder`.
     pub(crate) fn issuer(folder: &Path) -> Issuer {
         Issuer::open_or_init(folder, "c", signers::nobody).unwrap()
     }
 
-    /// New keys in a folder of their own, and the time.
+    /// Creates keys in a temporary directory. Also returns the current time.
     pub(crate) fn new_keys() -> (tempfile::TempDir, Issuer, SystemTime) {
         let folder = tempfile::tempdir().unwrap();
         let issuer = issuer(folder.path());
         (folder, issuer, SystemTime::now())
     }
 
-    /// The public line of a new key.
+    /// Returns a new public key in OpenSSH format.
     pub(crate) fn key_line() -> String {
         certify::public_line(certify::new_key("").unwrap().public_key())
     }

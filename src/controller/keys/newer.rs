@@ -1,4 +1,4 @@
-//! Evidence from a host that the keys directory on this machine is an old copy.
+//! Detects, from the files on a host, that the local keys directory is outdated.
 
 use super::ClusterKeys;
 use crate::controller::host::{HostState, names};
@@ -7,17 +7,18 @@ use crate::transport::pki::certify::PublicKey;
 use crate::transport::pki::identity;
 use std::fmt;
 
-/// How a host's keys are newer than those here.
+/// Evidence that a host has newer keys than the local keys directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Newer {
-    /// A bundle of a higher epoch, or another one of the same.
+    /// The host's trust bundle has a higher epoch (version number), or the same epoch with
+    /// different content.
     Bundle {
-        /// The epoch of that one.
+        /// The epoch of the host's bundle.
         there: u64,
-        /// The epoch of the newest here.
+        /// The epoch of the local bundle.
         here: u64,
     },
-    /// An unknown root key, on a host with a node of the cluster.
+    /// The host's node has a root key that is unknown locally.
     Root,
 }
 
@@ -49,7 +50,7 @@ pub(crate) fn file_in<'a>(found: &'a HostState, name: &str) -> Option<&'a [u8]> 
     found.files.get(at)?.as_deref()
 }
 
-/// What a host has that is newer than these keys.
+/// Compares a host's files with `keys`, and returns any evidence that the host's are newer.
 pub(crate) fn newer(keys: &ClusterKeys, found: &HostState) -> Option<Newer> {
     let text = |name| std::str::from_utf8(file_in(found, name)?).ok();
     // The files on a host with neither a log nor a running node are leftovers.
@@ -60,7 +61,7 @@ pub(crate) fn newer(keys: &ClusterKeys, found: &HostState) -> Option<Newer> {
     }
     let ours = keys.bundle();
     let there = Bundle::verify_by_any(text(identity::BUNDLE)?, &ours.roots(keys.root())).ok()?;
-    // Two bundles of one epoch mean that two copies of the keys were used to sign.
+    // Different bundles with the same epoch were signed from two copies of the keys directory.
     let is_other = there.epoch == ours.epoch && there != *ours;
     let (there, here) = (there.epoch, ours.epoch);
     (there > here || is_other).then_some(Newer::Bundle { there, here })
@@ -76,7 +77,7 @@ pub(crate) fn discount<'a>(nodes: impl Iterator<Item = &'a mut Option<Newer>>) {
 }
 
 impl super::KeyFile {
-    /// Whether a host has it, with this text.
+    /// Returns whether the host has this file with identical content.
     pub(crate) fn is_in(&self, found: &HostState) -> bool {
         let empty = names::LOGIN_FILES.contains(&self.name).then_some(&[][..]);
         file_in(found, self.name).or(empty) == Some(self.text.as_bytes())

@@ -13,22 +13,24 @@ use rand::RngExt;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
-/// The public half of the key that a node was certified for last.
+/// The file that holds the node's most recently certified public key.
 pub(crate) const NODE_KEY: &str = "node_key.pub";
 
 /// A node's certificates, and the CAs that sign them.
 const CERTIFICATES: [(CaRole, &str); 2] =
     [(CaRole::Host, identity::HOST_CERTIFICATE), (CaRole::Peer, identity::PEER_CERTIFICATE)];
 
-/// How long a node's certificates are valid. A tenth of it at random is taken off, so that a
-/// cluster made in one go does not expire in one go.
+/// Lifetime of node certificates. Each is shortened by a random amount of up to 10%, so that the
+/// nodes do not all expire together.
 const LIFETIME: Duration = DAY.saturating_mul(90);
 
-/// A node's certificate with less than this left is replaced: the first warning comes at this time.
+/// A node certificate is renewed when less than this remains. Expiry warnings start at the same
+/// time.
 const RENEW_LEFT: Duration = DAY.saturating_mul(30);
 
 impl ClusterKeys {
-    /// Whether a node's certificates are here, for this key, and have time left.
+    /// Returns whether the node has valid certificates for `public_line` that are not due for
+    /// renewal.
     pub fn node_is_current(
         &self,
         name: &str,
@@ -56,7 +58,7 @@ impl ClusterKeys {
         Ok(true)
     }
 
-    /// Like [`ClusterKeys::node_is_current`], for the key that the node was certified for last.
+    /// Like [`ClusterKeys::node_is_current`], for the node's most recently certified key.
     pub(crate) fn is_certified(
         &self,
         name: &str,
@@ -67,8 +69,8 @@ impl ClusterKeys {
         line.map_or(Ok(false), |line| self.node_is_current(name, id, &line, now))
     }
 
-    /// When a node's certificates are due for renewal; none without certificates that can be
-    /// renewed.
+    /// Returns when a node's certificates are due for renewal, or `None` if they are missing or
+    /// revoked.
     pub(crate) fn node_is_due_at(&self, name: &str) -> Result<Option<SystemTime>, KeysError> {
         let mut first = None;
         for (role, file) in CERTIFICATES {
@@ -80,8 +82,8 @@ impl ClusterKeys {
         Ok(first)
     }
 
-    /// The serials of a node's host and peer certificates; none if they are not here, or for
-    /// another key than `public_line`.
+    /// Returns the serials of a node's host and peer certificates, or `None` if either is missing
+    /// or does not match the key `public_line`.
     pub(crate) fn node_serials(
         &self,
         node: &str,
@@ -97,7 +99,7 @@ impl ClusterKeys {
         Ok(host.zip(serial(identity::PEER_CERTIFICATE)?))
     }
 
-    /// Whether a certificate of the node here begins in the future.
+    /// Returns whether either of the node's certificates is not yet valid.
     pub(crate) fn node_is_early(&self, node: &str, now: SystemTime) -> Result<bool, KeysError> {
         for (_, file) in CERTIFICATES {
             if read_certificate(&self.node_path(node, file))?
@@ -109,9 +111,9 @@ impl ClusterKeys {
         Ok(false)
     }
 
-    /// A node's trust bundle and certificates. The bundle is first: nodes must accept a CA before a
-    /// certificate of it is used. Call [`Issuer::ensure_node`] for every node first: each node gets
-    /// the certificates of all members.
+    /// Returns the trust bundle and certificates to install on a node. The bundle comes first,
+    /// because a CA must be trusted before its certificates are used. Call [`Issuer::ensure_node`]
+    /// for every node beforehand, because the result includes all members' peer certificates.
     pub(crate) fn credentials(&self, name: &str) -> Result<Vec<KeyFile>, KeysError> {
         let file = |name, text| KeyFile { name, mode: 0o644, text };
         let members = file(identity::MEMBERS, self.members_text()?);
@@ -125,7 +127,7 @@ impl ClusterKeys {
         Ok(files)
     }
 
-    /// Every node's peer certificate, by name.
+    /// Concatenates all nodes' peer certificates, sorted by node name.
     fn members_text(&self) -> Result<String, KeysError> {
         let mut text = String::new();
         for node in self.node_directories()? {
@@ -146,8 +148,9 @@ impl ClusterKeys {
 }
 
 impl Issuer {
-    /// Signs a node's host and peer certificates, unless those here are still valid. `public_line`
-    /// is the public key that the node's host reported. Returns whether it signed.
+    /// Signs a node's host and peer certificates, unless the existing certificates are current.
+    /// `public_line` is the public key that the node's host reported. Returns whether anything was
+    /// signed.
     pub fn ensure_node(
         &self,
         name: &str,
@@ -162,8 +165,8 @@ impl Issuer {
         Ok(is_due)
     }
 
-    /// Signs a node's certificates anew, or `only` that of one CA if both are here for this key. An
-    /// error if the key is revoked.
+    /// Signs new host and peer certificates. `only` restricts this to one CA, provided that both
+    /// certificates already exist for this key. Fails if the key is revoked.
     pub(crate) fn certify_node(
         &self,
         only: Option<CaRole>,

@@ -1,5 +1,4 @@
-//! The files of a cluster for OpenSSH's client: which host keys to trust, and how to reach the
-//! nodes.
+//! Generates the known_hosts and ssh_config files with which OpenSSH connects to a cluster.
 
 use super::files::read_key;
 use super::nodes::NODE_KEY;
@@ -20,12 +19,12 @@ pub struct SshTarget {
     pub host: String,
     /// Port of its SSH server.
     pub port: u16,
-    /// The command that makes the connection, if that leads through another host. No ProxyJump: ssh
-    /// would use this file for the jump, and the bastion is not in it.
+    /// The `ProxyCommand`, if the node is reached through another host. `ProxyJump` would not work,
+    /// because ssh would look up the bastion in the generated ssh_config, which does not define it.
     pub proxy_command: Option<Vec<String>>,
 }
 
-/// The files that an ssh_config names, and its own path.
+/// The paths of an ssh_config and of the files that it references.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigFiles {
     /// The file with the trusted host CAs.
@@ -62,7 +61,7 @@ impl ClusterKeys {
         ConfigFiles { known_hosts, config, ..own }
     }
 
-    /// The revoked keys of nodes, as far as they are here.
+    /// Returns the node keys in the keys directory that are revoked.
     pub fn revoked_nodes(&self) -> Result<Vec<PublicKey>, KeysError> {
         let mut revoked = Vec::new();
         for node in self.node_directories()? {
@@ -71,10 +70,12 @@ impl ClusterKeys {
         Ok(revoked)
     }
 
-    /// The known_hosts file: the host CAs of this cluster, and its revoked host keys. OpenSSH never
-    /// trusts a host on first use, and rejects a revoked key whatever certificate it has. Fails
-    /// when a node's key that is here cannot be read; or when the file is not there yet and no
-    /// ssh_config could hold its path: no client would reach the cluster.
+    /// Returns the content of known_hosts: the cluster's host CAs and revoked host keys. With it,
+    /// OpenSSH needs no trust on first use, and rejects a revoked key regardless of its
+    /// certificate.
+    ///
+    /// Fails if a node's public key is unreadable. When the file is first created, also fails if
+    /// its path cannot be written in an ssh_config, because no client could then connect.
     pub fn known_hosts(&self) -> Result<String, KeysError> {
         let path = self.directory.join(KNOWN_HOSTS);
         if !path.exists() {
@@ -93,7 +94,7 @@ impl ClusterKeys {
         Ok(lines.chain(revoked).collect())
     }
 
-    /// An ssh_config with one `Host` per node, a name for any of them, and nothing that concerns
+    /// Returns an ssh_config with one `Host` entry per node and the alias `any`. It does not affect
     /// other hosts.
     pub fn ssh_config(
         &self,
@@ -109,7 +110,8 @@ impl ClusterKeys {
         self.config_text(targets, &format!("as {person}"), &identity, files)
     }
 
-    /// The same for people who bring their own key: `ssh` offers what it offers to any host.
+    /// Like `ssh_config`, but without identity options, so that `ssh` offers the user's default
+    /// keys.
     pub(crate) fn ssh_config_for_own_key(
         &self,
         targets: &[SshTarget],
@@ -159,31 +161,29 @@ const ADDRESS: Subject = Subject { what: "the address", next: "change paxos_addr
 const ARGUMENT: Subject =
     Subject { what: "the argument of ssh", next: "change ansible_ssh_common_args" };
 
-/// How long a node may take from the first packet to the login. Far more than a busy one needs; a
-/// suspended one accepts connections and then sends nothing.
+/// `ConnectTimeout` for direct connections. It is ample for a busy node, and catches a suspended
+/// node that accepts connections but sends nothing.
 const CONNECT_LIMIT_S: u32 = 10;
 
-/// Through another host this includes a login there, for which a person may have to look for a
-/// passphrase or a token.
+/// `ConnectTimeout` through a bastion. It leaves time to enter a passphrase or find a hardware
+/// token.
 const CONNECT_LIMIT_THROUGH_S: u32 = 60;
 
-/// How often a silent node is asked for a sign of life. After three questions without an answer ssh
-/// ends with 255.
+/// `ServerAliveInterval`. After three unanswered keepalives, ssh exits with status 255.
 const ALIVE_INTERVAL_S: u32 = 5;
 
-/// How long a node may take to show its key when any node will do.
+/// Timeout for probing a node when resolving the alias `any`.
 const PROBE_LIMIT_S: u32 = 2;
 
 impl SshTarget {
-    /// Checks, before a cluster is formed, that an ssh_config can hold the path of its keys in
-    /// `directory` and the addresses of its nodes. The error names the path
-    /// or the words, and what to change.
+    /// Checks that the keys `directory` and the node addresses can be written in an ssh_config.
+    /// Runs before a cluster is created. The error shows the offending value and what to change.
     pub fn check_all(directory: &Path, targets: &[SshTarget]) -> Result<(), KeysError> {
         config_path(directory)?;
         targets.iter().try_for_each(|target| target.place("").map(drop))
     }
 
-    /// The options that say where the node is.
+    /// Returns the ssh_config options for connecting to this node.
     fn place(&self, cluster: &str) -> Result<String, KeysError> {
         let SshTarget { name, host, port, proxy_command } = self;
         let (alias, host) = (identity::host_principal(name, cluster), ADDRESS.word(host)?);
@@ -197,12 +197,12 @@ impl SshTarget {
         Ok(place)
     }
 
-    /// A command that succeeds if the node answers; none where its words would need quotes, which
-    /// OpenSSH's versions read differently there.
+    /// Returns a shell command that succeeds if the node responds. Returns `None` if an argument
+    /// would need quoting, because OpenSSH versions parse quotes in `Match exec` differently.
     fn probe(&self, config: &str) -> Option<String> {
         let SshTarget { name, host, port, proxy_command } = self;
         let command = match proxy_command {
-            // Shows the key without a login, for which a person might have to touch a token.
+            // ssh-keyscan does not log in, so the user need not touch a hardware token.
             None if is_plain(host) => format!(
                 "ssh-keyscan -T {PROBE_LIMIT_S} -p {port} -t ed25519 {host} 2>/dev/null \
                  | grep -q ed25519"
@@ -216,11 +216,11 @@ impl SshTarget {
         Some(escape_tokens(&format!("sh -c '{command}'")))
     }
 
-    /// The same in two round trips, for a node that is dialled directly. It fails without bash, and
-    /// if the host does not accept the connection soon.
+    /// Returns a faster probe for direct connections, which takes two round trips. The probe fails
+    /// if bash is missing or the host is slow to accept the connection.
     ///
-    /// The first `@` comes with the node's algorithms. One that is suspended or turns connections
-    /// away sends none.
+    /// The probe waits for an `@`, which first appears in the server's algorithm list. A node that
+    /// is suspended or rejecting connections never sends that list.
     fn quick_probe(&self) -> Option<String> {
         let SshTarget { host, port, proxy_command, .. } = self;
         let command = format!(
@@ -237,15 +237,16 @@ fn is_plain(text: &str) -> bool {
     text.chars().all(|c| c.is_ascii_alphanumeric() || "-._:/%~".contains(c))
 }
 
-/// The part of the file that gives [`ANY_NODE`] the address of the first node that answers.
+/// Returns the ssh_config section that resolves [`ANY_NODE`] to the first node that responds.
 ///
-/// Stock OpenSSH has no list of addresses for one name, and checks each node's certificate under
-/// the node's own name, so the node has to be chosen before the connection begins: `Match … exec`
-/// does that. Once a `HostName` is chosen, `Match host any` holds no longer and no other node is
-/// asked. Nodes that fail the quick probe get a second, patient one, which needs only OpenSSH's
-/// tools and `grep`. If none answers, ssh tries the first and says what is wrong with it.
+/// OpenSSH cannot list several addresses for one name, and verifies each certificate against the
+/// node's own name. The node must therefore be chosen before connecting, which `Match … exec` does.
+/// Once a `HostName` is set, `Match host any` stops matching and probing ends. If all quick probes
+/// fail, slower probes follow that need only OpenSSH's tools and `grep`. If those fail too, ssh
+/// tries the first node and reports its error.
 ///
-/// The keyword is in quotes because programs of older releases refuse a `Match`; these they skip.
+/// `Match` is quoted because the ssh_config parser in our older releases rejects the plain keyword
+/// but skips the quoted form.
 fn any_node(targets: &[SshTarget], places: &[String], common: &str, config: &str) -> String {
     let Some(first) = places.first() else { return String::new() };
     let mut text = format!("\n# Any node: ssh {ANY_NODE} goes to the first one that answers.\n");

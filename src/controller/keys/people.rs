@@ -12,20 +12,21 @@ use crate::transport::pki::rights::Rights;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// How long the operator's certificate of a cluster on this machine is valid.
+/// Lifetime of the operator's certificate, which `paxos-ctl` itself uses.
 const OPERATOR_LIFETIME: Duration = DAY.saturating_mul(30);
 
-/// The operator's certificate is replaced with less than this left.
+/// The operator's certificate is renewed when less than this remains.
 const OPERATOR_RENEW_LEFT: Duration = DAY.saturating_mul(7);
 
-/// The certificates of other people and applications are due with less than this part of their
-/// lives left, as those of nodes: enough for many tries, whatever they were issued for.
+/// Other certificates are renewed in the last third of their lifetime, like node certificates. This
+/// leaves time for many retries.
 const RENEW_LEFT_PART: u32 = 3;
 
-/// The longest lifetime of a person's certificate. For a longer one, list a plain key.
+/// Maximum lifetime of a person's certificate. For longer access, list a plain public key in the
+/// inventory.
 const LIFETIME_MAX: Duration = DAY.saturating_mul(366);
 
-/// The end of the name of a certificate's file.
+/// File name suffix of certificates.
 const CERTIFICATE: &str = "-cert.pub";
 
 /// A certificate that was issued to a person or application.
@@ -35,7 +36,7 @@ pub struct IssuedPerson {
     pub serial: u64,
     /// `NAME@CLUSTER/SERIAL`.
     pub key_id: String,
-    /// The private key, if it is stored here.
+    /// Path of the private key, if it is in the keys directory.
     pub key: Option<PathBuf>,
     /// The certificate.
     pub certificate: PathBuf,
@@ -55,12 +56,12 @@ impl ClusterKeys {
 
     /// Whether a certificate of this person is stored here.
     pub fn has_person(&self, name: &str) -> Result<bool, KeysError> {
-        // Before the name becomes part of a path.
+        // Validate the name before using it in a path.
         Ok(identity::is_person_name(name)
             && read_certificate(&self.person_path(name, CERTIFICATE))?.is_some())
     }
 
-    /// Whether the operator's certificate is there and has time left.
+    /// Returns whether the operator has a valid certificate that is not due for renewal.
     pub fn operator_is_current(&self, now: SystemTime) -> Result<bool, KeysError> {
         self.operator_has_left(now, OPERATOR_RENEW_LEFT)
     }
@@ -78,20 +79,21 @@ impl ClusterKeys {
         }))
     }
 
-    /// When the certificate of a person is due for renewal; none if there is none.
+    /// Returns when a person's certificate is due for renewal, or `None` if they have no
+    /// certificate.
     pub(crate) fn person_is_due_at(&self, name: &str) -> Result<Option<SystemTime>, KeysError> {
         let certificate = read_certificate(&self.person_path(name, CERTIFICATE))?;
         Ok(certificate.and_then(|one| time_with_left(&one, left_when_due(name, &one))))
     }
 
-    /// Whether nodes accept the certificate of a person, apart from its dates.
+    /// Returns whether a certificate is from a trusted CA and not revoked. Ignores expiry.
     fn is_accepted(&self, certificate: &Certificate) -> bool {
         let mut ca_keys = self.bundle.ca_keys(CaRole::Operator);
         ca_keys.any(|key| key.key_data() == certificate.signature_key())
             && self.revocation(CaRole::Operator, certificate).is_none()
     }
 
-    /// The certificates of people here that nodes accept now, by name.
+    /// Returns the name and certificate of each person whose certificate is trusted and unexpired.
     fn valid_people(&self, now: SystemTime) -> Result<Vec<(String, Certificate)>, KeysError> {
         let mut valid = Vec::new();
         for path in list(&self.directory.join("people"))? {
@@ -111,14 +113,14 @@ impl ClusterKeys {
 }
 
 impl Issuer {
-    /// Makes the operator's key and certificate, unless those here are still valid. Returns whether
-    /// it did.
+    /// Issues the operator's certificate, and creates the key if necessary, unless the existing
+    /// certificate is current. Returns whether a certificate was issued.
     pub fn ensure_operator(&self, now: SystemTime) -> Result<bool, KeysError> {
         self.ensure_operator_for(now, OPERATOR_RENEW_LEFT)
     }
 
-    /// Like [`Issuer::ensure_operator`], but keeps a certificate that is valid for this much
-    /// longer. An urgent command such as a revocation keeps any that is valid.
+    /// Like [`Issuer::ensure_operator`], but keeps a certificate with more than `left` remaining.
+    /// Urgent commands such as revocation pass zero.
     pub(crate) fn ensure_operator_for(
         &self,
         now: SystemTime,
@@ -133,9 +135,12 @@ impl Issuer {
         Ok(is_due)
     }
 
-    /// Issues a certificate to a person or application: for the key given as the line of a `.pub`
-    /// file, else for a key here, which is made if there is none. Fails when the name, lifetime or
-    /// key is invalid, the operator CA's key is missing or exposed, or a file cannot be written.
+    /// Issues a certificate to a person or application. `public_line` is their public key in
+    /// OpenSSH format. If it is `None`, their key in the keys directory is used, and generated if
+    /// necessary.
+    ///
+    /// Fails if the name, lifetime or key is invalid, the operator CA's key is missing or readable
+    /// by others, or a file cannot be written.
     pub fn issue(
         &self,
         grant: &PersonGrant,
@@ -147,7 +152,7 @@ impl Issuer {
             return Err(KeysError::Lifetime(lifetime));
         }
         let name = &grant.name;
-        // Before the name becomes part of a path.
+        // Validate the name before using it in a path.
         if !identity::is_person_name(name) {
             return Err(IssueError::Name(name.clone()).into());
         }
@@ -166,7 +171,7 @@ impl Issuer {
         Ok(IssuedPerson { serial, key_id, key, certificate, valid_before: now + lifetime })
     }
 
-    /// Signs a person's certificate, and writes it and the public key beside the others.
+    /// Signs a person's certificate, and saves it with the public key in `people/`.
     fn sign_person(
         &self,
         grant: &PersonGrant,
@@ -184,7 +189,7 @@ impl Issuer {
         Ok(signed)
     }
 
-    /// The private key of a file. Makes one if there is none or it is revoked.
+    /// Loads the private key at `path`. Generates a new key if it is missing or revoked.
     fn unrevoked(&self, path: &Path, comment: &str) -> Result<PrivateKey, KeysError> {
         let key = ensure_private(path, comment)?;
         if !self.keys.revokes(key.public_key()) {
@@ -195,15 +200,15 @@ impl Issuer {
         Ok(key)
     }
 
-    /// Renews the certificate of a person or application if that is due, also when it has expired:
-    /// with the same rights, for as long as it was issued for. Returns whether it did. Fails when
-    /// there is none, or nodes reject it for another reason than its dates.
+    /// Renews a certificate that is due or expired, keeping its permissions and lifetime. Returns
+    /// whether it was renewed. Fails if the certificate is missing, revoked or from an untrusted
+    /// CA.
     pub(crate) fn renew_person_if_due(
         &self,
         name: &str,
         now: SystemTime,
     ) -> Result<bool, KeysError> {
-        // Before the name becomes part of a path.
+        // Validate the name before using it in a path.
         let old = if identity::is_person_name(name) {
             read_certificate(&self.keys.person_path(name, CERTIFICATE))?
         } else {
@@ -221,9 +226,9 @@ impl Issuer {
         if signed.is_empty() { Err(KeysError::NotIssued(name.to_owned())) } else { Ok(true) }
     }
 
-    /// Signs those certificates of people here again that the current CA did not sign: with the
-    /// same rights and the same dates, so that a renewal gives them the lifetime that they were
-    /// issued for. Returns their names. Revoked and expired ones stay as they are.
+    /// Re-signs certificates from another CA with the current CA, and returns their owners' names.
+    /// Permissions and validity dates are preserved, so later renewals keep the original lifetime.
+    /// Revoked and expired certificates are skipped.
     pub(crate) fn recertify_people(&self, now: SystemTime) -> Result<Vec<String>, KeysError> {
         let mut outdated = self.keys.valid_people(now)?;
         outdated.retain(|(_, old)| !self.keys.serves(CaRole::Operator, old));
@@ -236,8 +241,8 @@ impl Issuer {
         self.sign_again(&outdated, same_dates)
     }
 
-    /// Signs all certificates of people here again: with the same rights, for as long as they were
-    /// issued for. Returns their names. Revoked and expired ones stay as they are.
+    /// Renews all people's certificates, keeping their permissions and lifetimes, and returns the
+    /// names. Revoked and expired certificates are skipped.
     pub(crate) fn renew_people(&self, now: SystemTime) -> Result<Vec<String>, KeysError> {
         self.sign_again(&self.keys.valid_people(now)?, |old| renewed(old, now))
     }
@@ -259,12 +264,12 @@ impl Issuer {
     }
 }
 
-/// How long a certificate is valid in all.
+/// Returns a certificate's total lifetime.
 fn life(certificate: &Certificate) -> Duration {
     Duration::from_secs(certificate.valid_before().saturating_sub(certificate.valid_after()))
 }
 
-/// How much a person's certificate has left when its renewal is due.
+/// Returns the remaining lifetime at which a certificate becomes due for renewal.
 fn left_when_due(name: &str, certificate: &Certificate) -> Duration {
     match name {
         OPERATOR => OPERATOR_RENEW_LEFT,
@@ -272,7 +277,7 @@ fn left_when_due(name: &str, certificate: &Certificate) -> Duration {
     }
 }
 
-/// From now on, for as long as the certificate was issued for.
+/// Returns a validity period that starts at `now` and is as long as that of `old`.
 fn renewed(old: &Certificate, now: SystemTime) -> Validity {
     Validity::starting(now, life(old).saturating_sub(BACKDATE).min(LIFETIME_MAX))
 }
@@ -306,7 +311,7 @@ mod tests {
         let grant = PersonGrant::of(&certificate, "c").unwrap();
         assert_eq!(grant.rights, "read,write:/app1/".parse().unwrap());
         assert!(grant.source_addresses.is_some() && grant.force_command.is_some());
-        // No run for half a year.
+        // Renewal still works long after the certificate has expired.
         assert!(renew(240));
         assert_eq!(whole(dates()), whole(first));
     }

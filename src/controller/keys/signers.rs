@@ -1,17 +1,18 @@
-//! Finds the private key of a CA that is to sign: in a file, with a passphrase or without,
-//! or in an ssh-agent.
+//! Loads the private key of a CA for signing. These sources are tried in order:
 //!
-//! A file without a passphrase is read. Otherwise an ssh-agent that holds the key signs
-//! (`SSH_AUTH_SOCK`). Otherwise the operator is asked for the passphrase, once a run for each key,
-//! unless one that was given before opens it. The bundle says which key signs. Where that key is
-//! kept is up to the operator, who may move it from one run to the next (`ssh-keygen -p`,
-//! `ssh-add`).
+//! 1. An unencrypted key file.
+//! 2. An ssh-agent that holds the key (`SSH_AUTH_SOCK`).
+//! 3. An encrypted key file. Passphrases entered earlier in the run are tried before prompting, and
+//!    each key is unlocked only once per run.
 //!
-//! What must never happen: a key that other users can read is used; the successor of a key with a
-//! passphrase is written without one.
+//! The trust bundle determines which key signs. The operator may change how that key is stored
+//! between runs (`ssh-keygen -p`, `ssh-add`).
 //!
-//! The cost: a key with a passphrase, and the passphrase, which its successor gets as well, are in
-//! this process's memory from the first signature to the end of the run. With an agent neither is.
+//! A key that other users can read is never used. When an encrypted key is rotated, its successor
+//! is always encrypted with the same passphrase.
+//!
+//! A decrypted key and its passphrase stay in this process's memory until the run ends. Signing
+//! through an agent avoids that.
 
 use super::KeysError;
 use super::ca_stages::new_ca_file;
@@ -36,16 +37,16 @@ const UNLOCK: &str = "add it to an ssh-agent with ssh-add, or do this again on a
 /// The hint for when the passphrase itself is needed.
 const GIVE_PASSPHRASE: &str = "do this again on a terminal, or with SSH_ASKPASS";
 
-/// Erased from memory when it is dropped.
+/// A passphrase that is erased from memory when dropped.
 pub type Passphrase = Zeroizing<Vec<u8>>;
 
-/// Asks a person for the passphrase of this key file; `true` when the one before was wrong.
+/// Prompts for a key file's passphrase. The flag is `true` if the previous attempt was wrong.
 pub type AskPassphrase = fn(&Path, bool) -> Result<Passphrase, Unasked>;
 
-/// Why there is no passphrase.
+/// Why a prompt returned no passphrase.
 #[derive(Debug)]
 pub enum Unasked {
-    /// The user cannot be asked, for this reason.
+    /// Prompting is impossible. Holds the reason.
     Nobody(String),
     /// The operator interrupted the prompt.
     Interrupted,
@@ -60,7 +61,7 @@ pub fn nobody(_path: &Path, _again: bool) -> Result<Passphrase, Unasked> {
 pub(crate) struct Signers {
     directory: PathBuf,
     ask: AskPassphrase,
-    /// The agent's keys, or why they are unknown; asked once per run.
+    /// The ssh-agent's key list, or the error from fetching it. Fetched once per run.
     agent: OnceLock<Result<Agent, String>>,
     /// The operator's answers in this run.
     answers: Mutex<Answers>,
@@ -72,11 +73,11 @@ struct Answers {
     open: BTreeMap<String, Unlocked>,
     /// Keys that stayed locked, and why. The operator is not asked for them again in this run.
     locked: BTreeMap<String, String>,
-    /// The operator interrupted a prompt, and is not asked for anything else.
+    /// Set once the operator interrupts a prompt. No further prompts are shown.
     is_over: bool,
 }
 
-/// Leaves keys and passphrases out.
+/// Omits keys and passphrases.
 impl fmt::Debug for Signers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Signers").field("directory", &self.directory).finish_non_exhaustive()
@@ -85,7 +86,7 @@ impl fmt::Debug for Signers {
 
 type Unlocked = (PrivateKey, Passphrase);
 
-/// A file of a private key.
+/// A private key, possibly encrypted, and its path.
 pub(crate) struct KeyAt {
     path: PathBuf,
     key: PrivateKey,
@@ -97,8 +98,8 @@ impl Signers {
         Signers { directory, ask, agent: OnceLock::new(), answers: Mutex::default() }
     }
 
-    /// The private half of a CA's key. Fails when it is in no file and no agent, other users can
-    /// read it, or its passphrase is not given.
+    /// Returns the private key for `wanted`. Fails if the key is neither in a file nor in the
+    /// agent, is readable by other users, or cannot be decrypted.
     pub(crate) fn find(&self, role: CaRole, wanted: &PublicKey) -> Result<CaKey, KeysError> {
         let locked = match self.file_of(role, wanted) {
             Ok(Some(file)) if !file.key.is_encrypted() => {
@@ -151,13 +152,14 @@ impl Signers {
         bundle.signed_by(&signatures).map_err(unsigned)
     }
 
-    /// The files of this CA's private keys: the second one is there while the CA is replaced.
+    /// Returns the paths of the CA's private key and of its successor, which exists only during a
+    /// rotation.
     fn paths(&self, role: CaRole) -> [PathBuf; 2] {
         [ca_file(role), new_ca_file(role)].map(|name| self.directory.join(name))
     }
 
-    /// The file of this key; none if it is in no file. A file that cannot be used is an error
-    /// unless the key is found, since it may hold that key.
+    /// Returns the file that holds `wanted`, if any. If the key is not found and a file was
+    /// unreadable, returns that error, because the file may hold the key.
     fn file_of(&self, role: CaRole, wanted: &PublicKey) -> Result<Option<KeyAt>, KeysError> {
         let mut unusable = Ok(None);
         for path in self.paths(role) {
@@ -168,7 +170,7 @@ impl Signers {
                 Ok(key) if key.public_key().key_data() == wanted.key_data() => {
                     return Ok(Some(KeyAt { path, key }));
                 }
-                // The other one of the two.
+                // This file holds the other key of the rotation.
                 Ok(_) => {}
                 Err(error @ TrustError::Exposed { .. }) => return Err(error.into()),
                 Err(error) => unusable = Err(error.into()),
@@ -186,12 +188,12 @@ impl Signers {
     }
 
     fn answers(&self) -> MutexGuard<'_, Answers> {
-        // After a panic it still holds whole entries.
+        // Poisoning is harmless, because a panic cannot leave a partial entry.
         self.answers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Decrypts a key with a passphrase that was given before, or asks for it. `why` says in an
-    /// error what made the passphrase necessary, and `next` what to do.
+    /// Decrypts a key with an earlier passphrase, or prompts for it. For error messages, `why`
+    /// explains the need for the passphrase and `next` is the hint.
     fn unlock(
         &self,
         KeyAt { path, key }: &KeyAt,
@@ -202,7 +204,7 @@ impl Signers {
             return Ok(unlocked);
         }
         let locked = |why| KeysError::Locked { path: path.clone(), why, next };
-        // As ssh-add does: people use one passphrase for several keys.
+        // Like ssh-add, try known passphrases first, because keys often share a passphrase.
         let known: Vec<_> = self.answers().open.values().map(|(_, known)| known.clone()).collect();
         for known in known {
             if let Ok(key) = key.decrypt(&*known) {
@@ -242,7 +244,8 @@ impl Signers {
         Err(locked(why))
     }
 
-    /// The passphrase of a key, and the encrypted key; none if it has no passphrase.
+    /// Returns the encrypted key file and its passphrase, or `None` if the key has no encrypted
+    /// file.
     pub(crate) fn passphrase(
         &self,
         role: CaRole,
@@ -255,8 +258,8 @@ impl Signers {
         Ok(Some((file, passphrase)))
     }
 
-    /// Makes the successor of a key, unless it is there, and returns its public half. Its file is
-    /// `ROLE-authority.new`, or `root.new`.
+    /// Creates the successor key (`ROLE-authority.new` or `root.new`) unless it exists, and returns
+    /// its public key.
     pub(super) fn successor(
         &self,
         role: CaRole,
@@ -272,8 +275,8 @@ impl Signers {
         Ok(certify::load_key_file(&path)?.public_key().clone())
     }
 
-    /// Encrypts the successor of a key with that key's passphrase, if the successor's file has
-    /// none.
+    /// If the successor key is unencrypted, encrypts it with the passphrase of the key that it
+    /// `replaces`, if any.
     pub(super) fn protect_successor(
         &self,
         role: CaRole,

@@ -151,7 +151,7 @@ fn must_be_confirmed(cluster: &Cluster, mark: &str, unseen: &[Stray]) -> Result<
     Err(Failure::new(Code::Denied, message, format!("{first}: --confirm {name}:{wanted}")))
 }
 
-/// A fingerprint of these root keys, short enough to type.
+/// Returns a fingerprint of these root keys, short enough to type.
 fn mark_of(lines: &BTreeSet<Vec<u8>>) -> String {
     let digest = lines.iter().fold(Sha256::new(), Sha256::chain_update).finalize();
     hex(&digest[..MARK_BYTES])

@@ -136,8 +136,8 @@ impl Deployer<'_> {
         start(cluster, node)
     }
 
-    /// Stops a removed node once the others no longer need its log, and deletes its data only once
-    /// they no longer need its store.
+    /// Stops a removed node after the remaining acceptors have all chosen entries. With `purge`,
+    /// also waits for the remaining learners to catch up, and then deletes the node's data.
     fn retire(&mut self, name: &str, purge: bool) -> Result<(), Failure> {
         self.manager()?.wait_until_held()?;
         if purge {

@@ -62,7 +62,7 @@ use std::time::{Duration, SystemTime};
 /// A deployment under way.
 pub struct Deployer<'a> {
     pub(crate) cluster: &'a Cluster,
-    /// The facts from which the plan was computed.
+    /// The observed state of the hosts, from which the plan was computed.
     pub(crate) facts: &'a Facts,
     pub(crate) issuer: Issuer,
     pub(crate) state: Option<ClusterState>,
@@ -116,8 +116,7 @@ pub(crate) fn apply(
     let exclusive = match first.map(Step::of_sidecar) {
         None => None,
         Some(None) => Some(Exclusive::of_all(cluster, what)?),
-        // The locks on the hosts of the nodes keep other controllers away from the sidecars as
-        // well.
+        // The plan has only sidecar steps. The locks on the nodes' hosts protect the sidecars too.
         Some(Some(_)) => Some(Exclusive::of_installed(cluster, what, false)?),
     };
     let state = cluster.state()?;

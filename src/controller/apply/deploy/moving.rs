@@ -115,7 +115,7 @@ impl Deployer<'_> {
         let change = MemberChange::Address { name, address };
         let found = self.facts.nodes.get(&node.name).cloned().unwrap_or_default();
         if self.facts.begins_anew(&node.name, &found) {
-            // The node is started only afterwards.
+            // A later step starts this node with an empty log, so there is nothing to restart.
             return self.manager()?.change(change).map(|_restart| ());
         }
         if found.restarts_to_move() && !self.moved.contains(&node.name) {

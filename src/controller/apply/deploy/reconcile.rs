@@ -70,7 +70,7 @@ pub(crate) fn options(
     })
 }
 
-/// An application that is to have a certificate in a Secret.
+/// An application whose certificate is delivered in a Kubernetes Secret.
 #[derive(Clone)]
 pub(crate) struct Application {
     pub(crate) secret: ApplicationSecret,

@@ -56,12 +56,13 @@ pub(crate) fn remaining(cluster: &Cluster, names: &[String]) -> Result<Remaining
     }))
 }
 
-/// Whether a run of this verb can be resumed. Other runs are only recorded.
+/// Returns whether the command `verb` can be resumed. Other commands are journaled only for
+/// auditing.
 fn is_resumed(verb: &str) -> bool {
     Operation::VERBS.contains(&verb) || verb.starts_with(PREFIX)
 }
 
-/// The hint on how to continue a run of this verb.
+/// Returns a hint on how to continue an interrupted run of the command `verb`.
 pub fn how_to_go_on(verb: &str, run: &str, inventory: &Path) -> String {
     let file = inventory.to_string_lossy();
     if is_resumed(verb) {
@@ -115,7 +116,7 @@ fn unfinished(cluster: &Cluster, names: &[String]) -> Result<Run, Failure> {
     Ok(run)
 }
 
-/// The nodes that an interrupted restart did not finish.
+/// Returns the nodes that an interrupted restart did not finish.
 fn left_to_restart(cluster: &Cluster, run: &Run) -> Result<Vec<String>, Failure> {
     let lines = journal::lines(&cluster.keys_dir, &run.id);
     let lines =

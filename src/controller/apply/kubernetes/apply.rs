@@ -74,8 +74,8 @@ fn as_stored(object: &Value) -> Value {
     stored
 }
 
-/// The error of kubectl, with all content of the object removed. kubectl and admission webhooks
-/// quote whole objects and patches: as JSON, as Go values, and in base64.
+/// Returns the error of kubectl, with all content of the object removed. kubectl and admission
+/// webhooks quote whole objects and patches: as JSON, as Go values, and in base64.
 fn reason(said: &str, object: &Value) -> String {
     let values = object["stringData"].as_object().into_iter().flat_map(|files| files.values());
     let keys = values.filter_map(Value::as_str).filter(|text| text.contains("PRIVATE KEY"));

@@ -68,7 +68,7 @@ fn origin_of(directory: &Path) -> Option<Origin> {
     serde_json::from_slice(&fs::read(directory.join(ORIGIN)).ok()?).ok()
 }
 
-/// The namespace and the name of the Secret that this keys directory is a copy of.
+/// Returns the namespace and the name of the Secret that this keys directory is a copy of.
 pub(crate) fn secret_of(directory: &Path) -> Option<(Option<String>, String)> {
     origin_of(directory).map(|origin| (origin.namespace, origin.name))
 }

@@ -132,7 +132,7 @@ fn number_port(fields: &mut Map<String, Value>, workload: &Workload<'_>) {
     }
 }
 
-/// The settings file for all pods.
+/// Returns the settings file for all pods.
 fn settings(base: &Value, workload: &Workload<'_>) -> String {
     let mut settings = parsed(base.as_str().unwrap_or_default());
     let member =

@@ -87,7 +87,7 @@ pub(crate) fn wait_until_serving(cluster: &Cluster) -> Result<(), Failure> {
     NodeManager::of(cluster)?.wait(&running)
 }
 
-/// Whether a node reports a leader and a quorum.
+/// Returns whether a node reports a leader and a quorum.
 pub(crate) fn takes_part(status: &StatusReport) -> bool {
     status.leader.is_some() && status.health != "no_quorum"
 }
@@ -98,12 +98,12 @@ impl<'a> NodeManager<'a> {
         Ok(NodeManager { cluster, client: cluster.node_client()? })
     }
 
-    /// The status of every node.
+    /// Returns the status of every node.
     pub(crate) fn ask_all(&self) -> BTreeMap<String, NodeAnswer> {
         self.client.ask_all(&self.cluster.contacts(), ASK_LIMIT)
     }
 
-    /// The node that leads now.
+    /// Returns the node that leads now.
     pub(crate) fn find_leader(&self) -> Result<&'a NodeSpec, Failure> {
         let leader = leader(&self.ask_all()).ok_or_else(|| {
             let hint = ctl_hint!("see {}, or name the node", "status");

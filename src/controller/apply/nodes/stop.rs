@@ -57,7 +57,7 @@ pub(crate) fn stop_node(cluster: &Cluster, paths: &NodePaths) -> Result<(), Fail
     }
 }
 
-/// The failure for a node that did not stop.
+/// Returns the failure for a node that did not stop.
 fn still_running(node: &str, pid: u32) -> Failure {
     let message = format!("{node} (pid {pid}) was asked to stop and still runs");
     Failure::new(Code::Internal, message, ctl_hint!("see its log, or end it: {}", "kill {node}"))

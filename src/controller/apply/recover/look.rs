@@ -23,15 +23,16 @@ use crate::wire::build::COORDINATION_VERSION;
 use crate::wire::error::{Code, Failure};
 use std::collections::BTreeMap;
 
-/// The survivors, and what is known of them before anything is touched.
+/// The state of the surviving nodes before the recovery changes anything.
 #[derive(Clone)]
 pub(crate) struct Survivors<'a> {
     pub(super) nodes: Vec<&'a NodeSpec>,
     pub(super) running: Vec<String>,
     /// The nodes that are running but do not respond.
     pub(super) silent: Vec<String>,
-    /// The log of each survivor. For a running node it is derived from its status, assuming the
-    /// expected voter generation.
+    /// A summary of each survivor's log. For a running node, it is estimated from the status
+    /// report, assuming that the node has the expected voter generation (the ID of the log with
+    /// which it votes).
     pub(super) held: BTreeMap<String, Remains>,
     pub(super) extents: BTreeMap<String, Extent>,
     /// The status of the running nodes.

@@ -211,7 +211,8 @@ impl<'a> Recovery<'a> {
         Ok(self.cluster.host.survey(&NodePaths::of(node))?)
     }
 
-    /// The configuration number in a recovery file that the node `from` has not applied yet.
+    /// Returns the configuration number in a recovery file that the node `from` has not applied
+    /// yet.
     fn waiting_recovery(&self, from: &NodeSpec) -> Result<Option<u64>, Failure> {
         let files = [names::UNSAFE_RECOVERY.to_owned()];
         let wanted = Wanted { executable: None, files: &files };

@@ -26,7 +26,7 @@ pub(super) struct Extent {
 }
 
 impl Extent {
-    /// The extent of a log that was read.
+    /// Returns the extent of a log that was read.
     pub(super) fn of_log(remains: &Remains) -> Extent {
         let vote =
             remains.members.as_ref().map(|bytes| decode_vote(&Bytes::copy_from_slice(bytes)));
@@ -34,7 +34,7 @@ impl Extent {
         Extent { first, chosen: remains.chosen, has_store: true }
     }
 
-    /// The extent that a running node reports.
+    /// Returns the extent that a running node reports.
     pub(super) fn of_status(status: &StatusReport) -> Extent {
         let (first, chosen) = (status.log_first_slot, status.chosen_slot);
         Extent { first, chosen, has_store: status.revision.is_some() }
@@ -49,7 +49,7 @@ pub(super) fn is_proposer(state: &ClusterState, name: &str) -> bool {
     state.node(name).is_some_and(|node| node.proposer.is_some())
 }
 
-/// The survivors that have a store, however old.
+/// Returns the survivors that have a store, however old.
 pub(super) fn with_store<'a>(
     state: &ClusterState,
     extents: &'a BTreeMap<String, Extent>,
@@ -154,7 +154,8 @@ mod tests {
     use super::*;
     use crate::controller::plan::planner::tests::{state, three_nodes};
 
-    /// n1 and n2 are learners, n3 is a witness.
+    /// Calls `able_to_serve` for a cluster in which n1 and n2 are learners, and n3 is a witness (a
+    /// voter without a store).
     fn able(logs: &[(&str, u64, u64)]) -> Vec<String> {
         let mut state = state(&three_nodes(), &[]);
         state.nodes[2].learner = false;

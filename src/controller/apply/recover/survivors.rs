@@ -132,7 +132,7 @@ pub(crate) fn decide_with(
     })
 }
 
-/// The log of the chosen survivor. Fails if the cluster cannot continue from it.
+/// Returns the log of the chosen survivor. Fails if the cluster cannot continue from it.
 fn must_be_the_base<'a>(
     state: &ClusterState,
     survivors: &'a BTreeMap<String, Remains>,

@@ -43,8 +43,8 @@ impl<'a> KeyManager<'a> {
         Ok(issuer)
     }
 
-    /// Opens existing keys, and locks them against other controllers. A trust bundle has no dates,
-    /// so the clock does not matter.
+    /// Opens and locks the existing keys for signing a trust bundle. Bundles have no validity
+    /// dates, so clock skew is not checked.
     pub(crate) fn bundle_issuer(&self) -> Result<Issuer, Failure> {
         // Fail if the keys are missing, because the next call would create them.
         self.cluster.existing_keys()?;
@@ -79,11 +79,12 @@ pub(crate) enum Signing {
     Operator,
     /// `keys renew NODE` signs host and peer certificates.
     Nodes,
-    /// `keys rotate --hosts`, `--peers` and `--operators`: all certificates of this CA.
+    /// `keys rotate --hosts`, `--peers` and `--operators` reissue all certificates of one CA.
     All(CaRole),
-    /// `keys rotate --node`: certificates for the new key, and a bundle that revokes the old one.
+    /// `keys rotate --node` signs certificates for the new key, and a bundle that revokes the old
+    /// key.
     NodeKey,
-    /// `keys rotate --ca`: bundles, and certificates of the new CA.
+    /// `keys rotate --ca` signs bundles, and issues certificates from the new CA.
     NewCa(CaRole),
     /// The final stage of `keys rotate --ca`, in which nodes drop a CA. The last bundle is already
     /// signed, so the root key is not needed.
@@ -91,7 +92,7 @@ pub(crate) enum Signing {
 }
 
 impl Signing {
-    /// The CAs that sign, in the order in which their passphrases are asked for.
+    /// Returns the CAs that sign, in the order in which their passphrases are asked for.
     fn cas(self) -> Vec<CaRole> {
         match self {
             Signing::Operator | Signing::DroppedCa(Root) => vec![],

@@ -100,7 +100,7 @@ impl KeyOperation {
     }
 }
 
-/// The epoch of the cluster's newest trust bundle.
+/// Returns the epoch of the cluster's newest trust bundle.
 pub(crate) fn epoch(cluster: &Cluster) -> Result<u64, Failure> {
     Ok(cluster.existing_keys()?.bundle().epoch)
 }

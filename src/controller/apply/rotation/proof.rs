@@ -25,7 +25,7 @@ const CONNECT_LIMIT: Duration = Duration::from_secs(30);
 const POLL_EVERY: Duration = Duration::from_millis(100);
 
 impl KeyManager<'_> {
-    /// A client that trusts only the host CA that signs now.
+    /// Returns a client that trusts only the host CA that signs now.
     pub(super) fn strict_client(&self, keys: &ClusterKeys) -> Result<NodeClient, Failure> {
         let node_client = NodeClient::new(keys, &self.cluster.topology.cluster)?;
         Ok(node_client.believing_only(keys.signing_key(CaRole::Host)?.clone()))

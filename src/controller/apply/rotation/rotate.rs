@@ -114,7 +114,7 @@ fn is_refused((other, phase): (CaRole, Phase), role: Option<CaRole>, goal: Goal)
     }
 }
 
-/// All steps from one stage of a rotation to its goal.
+/// Returns all steps from one stage of a rotation to its goal.
 fn steps(
     role: CaRole,
     phase: Phase,
@@ -296,8 +296,8 @@ impl KeyManager<'_> {
         let answers = self.strict_client(keys)?.ask(&nodes, ASK_LIMIT);
         let leader = leader(&answers);
         if leader.is_none() && phase == Phase::DroppingNew {
-            // Without a quorum there is no service to protect, and dropping a CA that does not sign
-            // cuts off no node.
+            // The cluster is not serving, and no node depends on the abandoned CA, so all nodes can
+            // drop it at once.
             return Ok(Vec::new());
         }
         let epoch = keys.bundle().epoch;

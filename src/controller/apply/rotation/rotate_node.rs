@@ -161,7 +161,7 @@ mod tests {
         let mut steps = 0;
         let mut say = |_: &str| {
             steps += 1;
-            // Like a kill: nothing more is done, and locks are released.
+            // Unwinding acts like a kill: it stops the work and releases the locks.
             if steps == step {
                 std::panic::resume_unwind(Box::new("killed"));
             }

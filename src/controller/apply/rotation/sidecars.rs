@@ -26,7 +26,7 @@ pub(crate) struct RenewedSidecars {
     pub(crate) next_due: Option<SystemTime>,
 }
 
-/// Whether any sidecar was deployed with these keys.
+/// Returns whether any sidecar was deployed with these keys.
 pub(crate) fn are_deployed(cluster: &Cluster) -> bool {
     record::folder(cluster).is_dir()
 }

@@ -35,7 +35,7 @@ pub(crate) enum Phase {
 }
 
 impl Phase {
-    /// Whether nodes drop one of the two CAs.
+    /// Returns whether nodes drop one of the two CAs.
     pub(crate) fn drops_ca(self) -> bool {
         matches!(self, Phase::DroppingOld | Phase::DroppingNew)
     }
@@ -133,7 +133,7 @@ impl Issuer {
     /// Makes the new CA the signer. Fails if its private key cannot be found.
     pub(crate) fn switch(&mut self, role: CaRole) -> Result<(), KeysError> {
         self.must_be_able_to_sign(role, CaStage::Next)?;
-        // The old key may have got a passphrase since the new one was made.
+        // The operator may have added a passphrase to the old key since the new key was created.
         self.signers.protect_successor(role, self.keys.signing_key(role)?)?;
         self.advance(|bundle| {
             restage(bundle, role, |stage| match stage {
@@ -190,7 +190,7 @@ impl Issuer {
         let phase = self.keys.phase(role)?;
         let (old, new) = (ca_file(role), new_ca_file(role));
         if phase == Phase::DroppingOld && !exists(&directory.join(&new))? {
-            // The new key was moved elsewhere, or an earlier run renamed it and was killed then.
+            // The new private key is kept elsewhere, or an interrupted run has already renamed it.
             self.put_away_retired(role, &directory.join(&old))?;
         }
         // Handle the `.pub` file last, because it marks the rotation as unfinished.

@@ -117,7 +117,7 @@ impl Advise for KeysError {
 }
 
 impl KeysError {
-    /// Whether the only problem is that a private key cannot be used now.
+    /// Returns whether the only problem is that a private key cannot be used now.
     pub(crate) fn is_unsigned(&self) -> bool {
         matches!(
             self,
@@ -127,7 +127,7 @@ impl KeysError {
         )
     }
 
-    /// The kind of failure, for the exit status.
+    /// Returns the kind of failure, for the exit status.
     pub(crate) fn failure_code(&self) -> Code {
         match self {
             KeysError::Busy { .. } => Code::Busy,

@@ -46,7 +46,7 @@ pub(super) fn append(path: &Path, text: &str) -> Result<(), KeysError> {
     written().map_err(KeysError::file("write", path))
 }
 
-/// The entries of a directory, sorted by name; empty if it does not exist.
+/// Returns the entries of a directory, sorted by name; empty if it does not exist.
 pub(crate) fn list(directory: &Path) -> Result<Vec<PathBuf>, KeysError> {
     if !exists(directory)? {
         return Ok(Vec::new());

@@ -21,7 +21,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 /// The file in the keys directory that records the reasons for revocations.
 pub(crate) const REVOKED: &str = "revoked";
 
-/// A certificate that expired longer ago than this needs no revocation: no clock is so far behind.
+/// Margin for clock skew. A certificate that expired longer ago than this needs no revocation.
 const RAN_OUT_LONG_AGO: Duration = DAY;
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -60,7 +60,7 @@ impl Issuer {
         Ok(issuer)
     }
 
-    /// The keys, for reading.
+    /// Returns the keys, for reading.
     pub fn keys(&self) -> &ClusterKeys {
         &self.keys
     }
@@ -105,7 +105,7 @@ impl Issuer {
         self.ensure_file(KNOWN_HOSTS, &self.keys.known_hosts()?)
     }
 
-    /// The private key of the CA that signs now.
+    /// Returns the private key of the CA that signs now.
     pub(crate) fn ca(&self, role: CaRole) -> Result<CaKey, KeysError> {
         self.signers.find(role, self.keys.signing_key(role)?)
     }

@@ -140,8 +140,8 @@ impl ClusterKeys {
         Ok(Some(keys))
     }
 
-    /// Refuses private keys of the root and the CAs that other users can read, also when they are
-    /// not needed now: with a copy, an attacker can certify nodes or operators at any time.
+    /// Fails if other users can read a root or CA private key. Keys that this command does not need
+    /// are checked too, because a stolen copy lets an attacker issue certificates at any time.
     fn refuse_exposed(&self) -> Result<(), KeysError> {
         let names = CaRole::ALL.map(|role| [ca_file(role), new_ca_file(role)]);
         for name in names.iter().flatten() {
@@ -168,7 +168,7 @@ impl ClusterKeys {
         })
     }
 
-    /// The absolute path of the keys directory.
+    /// Returns the absolute path of the keys directory.
     pub fn directory(&self) -> &Path {
         &self.directory
     }
@@ -178,7 +178,7 @@ impl ClusterKeys {
         self.bundle.cluster_id
     }
 
-    /// The public key of the root that signs.
+    /// Returns the current public root key.
     pub fn root(&self) -> &PublicKey {
         &self.root
     }
@@ -189,7 +189,7 @@ impl ClusterKeys {
         named.iter().any(|ours| ours.key_data() == root.key_data()) || self.revokes(root)
     }
 
-    /// Whether this key is revoked.
+    /// Returns whether this key is revoked.
     pub(super) fn revokes(&self, key: &PublicKey) -> bool {
         self.bundle.revokes_key(&certify::print(key)).is_some()
     }
@@ -199,7 +199,7 @@ impl ClusterKeys {
         &self.bundle
     }
 
-    /// The host CAs, by which a client verifies nodes.
+    /// Returns the host CAs, by which a client verifies nodes.
     pub fn host_ca_keys(&self) -> Vec<PublicKey> {
         self.bundle.ca_keys(CaRole::Host).cloned().collect()
     }
@@ -210,7 +210,7 @@ impl ClusterKeys {
         KeyFile { name: identity::ROOT, mode: 0o644, text }
     }
 
-    /// The bundle, as the file that nodes get.
+    /// Returns the bundle, as the file that nodes get.
     pub fn bundle_file(&self) -> KeyFile {
         KeyFile { name: identity::BUNDLE, mode: 0o644, text: self.signed_bundle.clone() }
     }
@@ -254,7 +254,7 @@ fn read_keys(directory: &Path) -> Result<Option<ClusterKeys>, KeysError> {
     Ok(Some(ClusterKeys { directory, bundle, signed_bundle, root }))
 }
 
-/// The cluster to which the keys in this directory belong, if there are any.
+/// Returns the cluster to which the keys in this directory belong, if there are any.
 pub(super) fn owner(directory: &Path) -> Result<Option<String>, KeysError> {
     Ok(read_keys(directory)?.map(|keys| keys.bundle.cluster))
 }
@@ -309,7 +309,7 @@ pub(super) mod tests {
         certify::public_line(certify::new_key("").unwrap().public_key())
     }
 
-    /// Issues a certificate, and gives its serial.
+    /// Issues a certificate and returns its serial.
     pub(crate) fn issue(issuer: &Issuer, name: &str, lifetime: Duration, now: SystemTime) -> u64 {
         let grant = PersonGrant {
             name: name.to_owned(),

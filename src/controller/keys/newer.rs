@@ -44,7 +44,7 @@ impl fmt::Display for Newer {
     }
 }
 
-/// The content of one of the key files on a host.
+/// Returns the content of one of the key files on a host.
 pub(crate) fn file_in<'a>(found: &'a HostState, name: &str) -> Option<&'a [u8]> {
     let at = names::delivered().position(|file| file == name)?;
     found.files.get(at)?.as_deref()

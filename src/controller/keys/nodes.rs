@@ -137,7 +137,7 @@ impl ClusterKeys {
         Ok(text)
     }
 
-    /// The directories of the nodes that have keys here, sorted by name.
+    /// Returns the directories of the nodes that have keys here, sorted by name.
     pub(crate) fn node_directories(&self) -> Result<Vec<PathBuf>, KeysError> {
         list(&self.directory.join("nodes"))
     }

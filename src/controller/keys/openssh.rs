@@ -38,7 +38,7 @@ pub struct ConfigFiles {
 }
 
 impl ConfigFiles {
-    /// The files of a person, all in one folder.
+    /// Returns the files of a person, all in one folder.
     pub fn in_folder(folder: &Path, person: &str) -> ConfigFiles {
         ConfigFiles {
             known_hosts: folder.join(KNOWN_HOSTS),
@@ -53,7 +53,7 @@ impl ConfigFiles {
 pub(super) const CONFIG: &str = "ssh_config";
 
 impl ClusterKeys {
-    /// The files of a person in the keys directory.
+    /// Returns the files of a person in the keys directory.
     pub fn config_files(&self, person: &str) -> ConfigFiles {
         let known_hosts = self.directory.join(KNOWN_HOSTS);
         let config = self.directory.join(CONFIG);

@@ -45,8 +45,8 @@ pub struct IssuedPerson {
 }
 
 impl ClusterKeys {
-    /// The private key and certificate with which a client logs in as this person. Fails when they
-    /// are missing, or the key is readable by others.
+    /// Returns the private key and certificate with which a client logs in as this person. Fails
+    /// when they are missing, or the key is readable by others.
     pub fn person(&self, name: &str) -> Result<(PrivateKey, Certificate), KeysError> {
         let key = certify::load_private_key(&self.person_path(name, ""))?;
         let path = self.person_path(name, CERTIFICATE);
@@ -54,7 +54,7 @@ impl ClusterKeys {
         Ok((key, certificate.ok_or_else(|| KeysError::malformed(&path, "it is missing"))?))
     }
 
-    /// Whether a certificate of this person is stored here.
+    /// Returns whether the keys directory has a certificate for this person.
     pub fn has_person(&self, name: &str) -> Result<bool, KeysError> {
         // Validate the name before using it in a path.
         Ok(identity::is_person_name(name)

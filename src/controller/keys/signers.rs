@@ -31,10 +31,10 @@ use zeroize::Zeroizing;
 /// The same number of tries as in OpenSSH.
 const PASSPHRASE_TRIES: u32 = 3;
 
-/// The hint for a key that stays locked.
+/// The hint for a key that could not be decrypted.
 const UNLOCK: &str = "add it to an ssh-agent with ssh-add, or do this again on a terminal";
 
-/// The hint for when the passphrase itself is needed.
+/// The hint for when an ssh-agent cannot help, because the passphrase must encrypt a new key.
 const GIVE_PASSPHRASE: &str = "do this again on a terminal, or with SSH_ASKPASS";
 
 /// A passphrase that is erased from memory when dropped.
@@ -52,7 +52,7 @@ pub enum Unasked {
     Interrupted,
 }
 
-/// An [`AskPassphrase`] for runs without a terminal.
+/// Implements [`AskPassphrase`] for runs without a terminal. Always fails.
 pub fn nobody(_path: &Path, _again: bool) -> Result<Passphrase, Unasked> {
     Err(Unasked::Nobody("there is no terminal to ask for it".to_owned()))
 }

@@ -1,6 +1,7 @@
-//! Plans who may do what at the nodes, and names each change.
+//! Plans changes to the nodes' access lists: people, Unix accounts and external user CAs.
 //!
-//! An entry that is at fault is left out and reported: it never holds back a removal.
+//! An invalid inventory entry is skipped and reported, so that it never delays the removal of
+//! someone else's access.
 
 use crate::controller::desired::Desired;
 use crate::controller::desired::logins::Who;
@@ -13,16 +14,17 @@ use crate::transport::pki::logins::{CaPrincipal, NONE};
 use crate::wire::error::{Code, Failure};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The lists that a node gets.
+/// The access lists to install on a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Access {
     pub lists: Lists,
-    /// Whether the accounts are listed by name: the host needs its program to look them up.
+    /// Whether account names still have to be resolved to numeric IDs. The lookup must wait until
+    /// the host has the binary.
     pub has_names: bool,
     pub changes: Vec<Change>,
 }
 
-/// The rights of one person, account, principal or sidecar before and after a step.
+/// The permissions of a person, account, principal or sidecar before and after a step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Change {
     pub who: String,
@@ -30,7 +32,7 @@ pub(crate) struct Change {
     pub after: Option<String>,
 }
 
-/// Rights, by who has them.
+/// Maps each grantee to their permissions.
 pub(super) type Grants = BTreeMap<String, String>;
 
 pub(super) fn changes(before: &Grants, after: &Grants) -> Vec<Change> {
@@ -41,7 +43,8 @@ pub(super) fn changes(before: &Grants, after: &Grants) -> Vec<Change> {
     all.filter(|change| change.before != change.after).collect()
 }
 
-/// What these lists allow. A key is part of the name, so a new key shows as a change.
+/// Returns the permissions that `lists` grant. Grantee names include the key fingerprint, so a new
+/// key shows up as a change.
 fn grants(lists: &Lists, numbers: Option<&Numbers>) -> Grants {
     let mut grants = Grants::new();
     let mut grant = |who: String, rights: String| {
@@ -66,7 +69,7 @@ fn grants(lists: &Lists, numbers: Option<&Numbers>) -> Grants {
     grants
 }
 
-/// The lists that all nodes share.
+/// Returns the lists that all nodes share.
 pub(super) fn of_cluster(desired: &Desired, facts: &Facts, faults: &mut Vec<Failure>) -> Lists {
     let people = desired.people.iter().flat_map(|person| person.line()).map(|line| line + "\n");
     let mut lists = Lists { people: people.collect(), ..Lists::default() };
@@ -84,7 +87,8 @@ pub(super) fn of_cluster(desired: &Desired, facts: &Facts, faults: &mut Vec<Fail
     lists
 }
 
-/// Adds a node's accounts to the lists of the cluster. None if the node has all of them.
+/// Adds a node's Unix accounts to the cluster-wide `lists`. Returns `None` if the node is up to
+/// date.
 pub(super) fn of_node(
     desired: &Desired,
     (node, found): (&str, &NodeFacts),
@@ -109,9 +113,10 @@ pub(super) fn of_node(
     })
 }
 
-/// The list of accounts with numbers in place of the names. An unknown name may be one of the
-/// `installed` numbers, while a directory service is down. So those with its rights and without a
-/// name stay.
+/// Returns the account list with names resolved to UIDs and GIDs.
+///
+/// A name may fail to resolve only because a directory service is down. To preserve that account's
+/// access, `installed` IDs are kept if they have the same permissions and match no resolved name.
 pub(crate) fn numbered(
     lists: &Lists,
     installed: &Lists,

@@ -1,6 +1,8 @@
-//! The obstacles to a plan, each with a message and a hint.
+//! Blockers: problems that prevent a deployment, each with a message and a hint.
 //!
-//! [`crate::controller::plan`] finds them. Some stop the whole deployment; others skip one node.
+//! [`crate::controller::plan`] detects them. Some stop the whole deployment, and others only
+//! exclude one node. A cluster is "formed" once its first deployment has fixed its identity and
+//! initial members.
 
 use super::drift::changed;
 use crate::controller::desired::NodeSpec;
@@ -38,77 +40,80 @@ impl fmt::Display for Attribute {
     }
 }
 
-/// Something that cannot be done, and why.
+/// A problem that prevents all or part of a deployment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Blocker {
-    /// A host that could not be looked at.
+    /// A host could not be inspected.
     OutOfReach {
         node: String,
         why: String,
         hint: String,
-        /// Whether the cluster was formed; one is not formed without its founders.
+        /// Whether the cluster is already formed. Forming it requires all hosts to be reachable.
         formed: bool,
     },
-    /// Nodes that are not where this program would act on them.
+    /// Nodes are installed somewhere other than where this `paxos-ctl` would manage them.
     Elsewhere(Elsewhere),
     /// No node has a log any more.
     AllLogsLost {
         cluster: String,
         nodes: Vec<String>,
-        /// Whether one still runs, and so holds the data in memory.
+        /// Whether any node is still running and holds the data in memory.
         running: bool,
     },
-    /// Another process has the node's address.
+    /// Another process is listening on the node's port.
     PortHeld(String, PortHolder),
-    /// A node is to listen on an address that its host does not have.
+    /// The node's listen address does not exist on its host.
     NoAddress { node: String, address: String },
-    /// A node's host has something newer than the keys here.
+    /// A host has newer keys than the local keys directory.
     OldKeys(String, Newer),
-    /// The program that a node would get does not know the cluster's version, or call-backs.
+    /// The binary to install does not support the cluster version, or does not support
+    /// outbound-only nodes.
     Unfit(String, String),
-    /// Nodes have logs of a cluster that the controller knows nothing of.
+    /// Nodes already have logs, but the controller has no state file for their cluster.
     FormedElsewhere(Vec<String>),
     /// The cluster was formed and its keys are gone.
     KeysGone,
-    /// A node that the cluster was not formed with.
+    /// The node is not a member, and the cluster version is too old to add members.
     NotAMember(String),
     /// A new node has the id of a former member.
     IdUsed(String, u64),
-    /// The inventory names none of these members: no node could be asked to add the others.
+    /// The inventory lists none of the current members, so no node can be asked to add the new
+    /// nodes.
     OnlyNewNodes(Vec<String>),
-    /// The inventory wants something else of a node than the cluster was formed with.
+    /// The inventory changes a node attribute that cannot be changed.
     Changed(String, Attribute),
-    /// The inventory wants other quorum sizes than the cluster was formed with.
+    /// The inventory's quorum sizes differ from the cluster's, and cannot be changed at this
+    /// cluster version.
     Quorums {
-        /// Phase 1 and 2 as formed.
+        /// The cluster's phase-1 and phase-2 quorum sizes.
         formed: (u16, u16),
-        /// Phase 1 and 2 as the inventory has it.
+        /// The inventory's phase-1 and phase-2 quorum sizes.
         wanted: (u16, u16),
     },
-    /// A node of a formed cluster without its log.
+    /// A member has lost its log.
     LogLost(String),
-    /// An acceptor whose log cannot vote: it is outdated, or began anew.
+    /// An acceptor cannot vote, because its log is outdated or was recreated.
     NoVote(String),
     /// A node's directory belongs to another node.
     Occupied(String, String),
     /// A node whose key is revoked.
     KeyRevoked(String),
-    /// The running cluster is not what the inventory says.
+    /// The running cluster's membership differs from the inventory.
     Drift { node: String, what: String },
     /// A step that the cluster would refuse.
     Refused(Failure),
-    /// An entry of the inventory that is left out, with its host if it is for one.
+    /// An inventory entry was skipped. Holds the affected host, if any, and the error.
     Skipped(Option<String>, Failure),
-    /// A node that was given up when the cluster was recovered.
+    /// The node was declared lost by `paxos-ctl recover`.
     GivenUp {
         node: String,
-        /// When, RFC 3339.
+        /// The time of the recovery, in RFC 3339 format.
         at: String,
     },
 }
 
 impl Blocker {
-    /// Whether nothing at all may be done. Otherwise the other nodes are still handled.
+    /// Returns whether this blocks the whole deployment, and not just one node or entry.
     pub fn stops_everything(&self) -> bool {
         !matches!(
             self,
@@ -125,7 +130,7 @@ impl Blocker {
         )
     }
 
-    /// What kind of failure it is. That a host cannot be reached does not make the inventory wrong.
+    /// Returns the error code. An unreachable host does not count as a configuration error.
     pub(crate) fn failure_code(&self) -> Code {
         match self {
             Blocker::OutOfReach { .. } => Code::Internal,
@@ -138,7 +143,7 @@ impl Blocker {
         Failure::new(self.failure_code(), self.to_string(), self.hint())
     }
 
-    /// The node that it is about, if it is about one.
+    /// Returns the affected node, if the blocker concerns a single node.
     pub fn node(&self) -> Option<&str> {
         match self {
             Blocker::OutOfReach { node, .. }
@@ -166,7 +171,7 @@ impl Blocker {
         }
     }
 
-    /// Whether it is about this node, alone or among others.
+    /// Returns whether `node` is among the affected nodes.
     pub fn concerns(&self, node: &str) -> bool {
         match self {
             Blocker::Elsewhere(elsewhere) => elsewhere.concerns(node),
@@ -179,7 +184,7 @@ impl Blocker {
         self.describe().1
     }
 
-    /// The message and the hint.
+    /// Returns the message and the hint.
     fn describe(&self) -> (String, String) {
         let newest_copy = "use the newest copy of the keys directory";
         match self {
@@ -269,12 +274,13 @@ pub(super) fn tell_lost_logs_together(blockers: &mut Vec<Blocker>, facts: &Facts
     }
 }
 
-/// The hint for a cluster version at which members cannot change.
+/// Returns the hint for a cluster version at which members cannot change.
 fn raise_first() -> String {
     ctl_hint!("upgrade all nodes and raise the cluster version ({})", "upgrade --raise")
 }
 
-/// When a value of [`Blocker::Changed`] can be another one.
+/// Returns the part of the [`Blocker::Changed`] hint that explains when the attribute can be
+/// changed.
 fn when_it_changes(what: Attribute) -> String {
     match what {
         Attribute::Id | Attribute::ProposerId => "; it never changes".to_owned(),
@@ -350,8 +356,9 @@ fn describe_lost_logs(cluster: &str, nodes: &[String], running: bool) -> (String
     (format!("the logs of all nodes are gone ({})", nodes.join(", ")), hint)
 }
 
-/// The commands that form a cluster anew: from what a running node holds, or from an older backup.
-/// They may be pasted as a block, so nothing is destroyed unless the backup succeeded.
+/// Returns instructions for recreating the cluster from a backup. With `can_save`, they first back
+/// up a running node. The commands are chained with `&&`, so that pasting them destroys nothing if
+/// the backup fails.
 pub(crate) fn from_backup(cluster: &str, can_save: bool) -> String {
     let destroy = ctl_hint!("{}", "destroy --confirm {cluster}");
     if can_save {
@@ -405,7 +412,7 @@ fn describe_occupied(node: &str, by: &str) -> (String, String) {
     (message, hint)
 }
 
-/// The message and hint for another process that holds a node's address.
+/// Returns the message and hint for another process that holds a node's address.
 fn describe_held_port(node: &str, holder: &PortHolder) -> (String, String) {
     let PortHolder { address, process, node: other } = holder;
     let by = match (process, other) {
@@ -438,7 +445,7 @@ impl fmt::Display for Blocker {
     }
 }
 
-/// Why a node cannot be what the inventory says.
+/// Returns the problem that prevents deploying `node`, if any.
 pub(crate) fn blocker(node: &NodeSpec, found: &NodeFacts, facts: &Facts) -> Option<Blocker> {
     let (name, state) = (node.name.clone(), facts.state.as_ref());
     if let Some(recovery) = state.and_then(|state| state.lost(&node.name)) {

@@ -1,12 +1,11 @@
-//! Where the inventory differs from what the controller remembers of the cluster, and from the
-//! cluster that runs.
+//! Finds differences between the inventory, the controller's state file and the running cluster.
 //!
-//! The cluster's log decides which nodes take part, and the nodes report it. The controller's own
-//! notes may be older: another controller, with a copy of the keys, may have been at work since.
-//! Differences that those notes explain are reported once.
+//! The membership that the nodes report is authoritative. The state file may be stale, because
+//! another operator may have used a different copy of the keys directory. A difference that shows
+//! up in both is reported only once.
 //!
-//! From cluster version 3 on a deployment changes the members (see `member_plan`); what is here is
-//! for older clusters, and for what never changes.
+//! From cluster version 3 on, a deployment can change the membership (see `member_plan`). This
+//! module handles older clusters and immutable attributes.
 
 use super::blocker::{Attribute, Blocker};
 use crate::controller::desired::{NodeSpec, Topology};
@@ -14,8 +13,8 @@ use crate::controller::facts::found::Facts;
 use crate::controller::facts::observe::membership::Membership;
 use crate::controller::facts::state::ClusterState;
 
-/// A difference between the inventory and the cluster for this node that a deployment cannot
-/// resolve.
+/// Returns an attribute of `node` that differs from the cluster and that a deployment cannot
+/// change.
 pub(crate) fn changed(node: &NodeSpec, facts: &Facts) -> Option<Attribute> {
     let state = facts.state.as_ref()?;
     let known = state.known().members;
@@ -39,8 +38,8 @@ pub(crate) fn changed(node: &NodeSpec, facts: &Facts) -> Option<Attribute> {
     same.into_iter().find(|(_, same)| !same).map(|(what, _)| what)
 }
 
-/// Quorum sizes that were changed. Those that are not written follow from the number of acceptors,
-/// and do not count as changed while an acceptor is left out.
+/// Returns a blocker if the inventory changes the quorum sizes. Default sizes depend on the number
+/// of acceptors, so they are not compared while the inventory omits an acceptor.
 pub(super) fn other_quorums(topology: &Topology, state: &ClusterState) -> Option<Blocker> {
     let formed = state.quorums();
     let all_there = topology.quorums.acceptors() == state.acceptors().count();
@@ -55,11 +54,11 @@ pub(super) fn other_quorums(topology: &Topology, state: &ClusterState) -> Option
     (wanted != formed).then_some(Blocker::Quorums { formed, wanted })
 }
 
-/// The differences between the inventory and the running cluster, which `told` describes.
+/// Returns the differences between the inventory and the running cluster, which `told` describes.
 pub(crate) fn drift(topology: &Topology, state: &ClusterState, told: &Membership) -> Vec<Blocker> {
     let mut wanted = Membership::from(topology);
     for node in &mut wanted.members {
-        // A survivor whose log could not vote lost its vote in the recovery, whatever is wanted.
+        // A recovery may have removed a node's acceptor role. Do not report that as drift.
         let may_vote = state.acceptors().any(|founder| founder.name == node.name);
         node.roles.retain(|role| role != "acceptor" || may_vote);
     }

@@ -6,9 +6,11 @@ use crate::controller::facts::state::{Founder, Handout};
 use crate::controller::host::found::FileState;
 use crate::wire::build::Build;
 
-/// Every cluster is formed at the oldest cluster version. If all nodes of a new one run this very
-/// program, nothing keeps it there, and its first deployment raises it to the newest; or the next
-/// one, if that was interrupted.
+/// Returns the cluster version that this deployment should raise to, if any.
+///
+/// Every cluster starts at the oldest version. If all nodes run the controller's own binary, the
+/// first deployment raises it to the newest version. If that deployment is interrupted, the next
+/// deployment does so.
 pub(crate) fn first_raise(topology: &Topology, facts: &Facts) -> Option<u16> {
     let newest = first_version(topology)?;
     let due = facts.state.as_ref().and_then(|state| state.raise_to);
@@ -17,22 +19,24 @@ pub(crate) fn first_raise(topology: &Topology, facts: &Facts) -> Option<u16> {
     (is_being_formed(facts) && !is_raised).then_some(wanted)
 }
 
-/// The cluster version that a new cluster is raised to; none if it stays at the oldest.
+/// Returns the target version for a new cluster, or `None` if it must stay at the oldest version.
 pub(crate) fn first_version(topology: &Topology) -> Option<u16> {
     let gets_ours = |node: &NodeSpec| node.binary.is_none();
     let (oldest, newest) = Build::own().cluster_versions;
     (newest > oldest && topology.nodes.iter().all(gets_ours)).then_some(newest)
 }
 
-/// Whether the first deployment is still to come, or was interrupted before the cluster version was
-/// raised. Without a record of that, a cluster that runs another program is not new.
+/// Returns whether the first deployment has not run yet, or was interrupted before raising the
+/// version. If nodes run a different binary, the cluster counts as new only when the state file
+/// records a pending raise (`raise_to`).
 fn is_being_formed(facts: &Facts) -> bool {
     let Some(state) = &facts.state else { return true };
     let is_pending = |node: &Founder| node.genesis == Handout::Pending;
     let is_ours = |node: &NodeFacts| node.running.is_none() || node.executable == FileState::Same;
     let is_missing =
         state.members().any(is_pending) || facts.nodes.values().any(|n| n.genesis_waiting);
-    // The program that recorded a version supports it, so a rollback to that one stays possible.
+    // The binary that recorded `raise_to` supports that version, so raising does not prevent a
+    // rollback to it.
     state.program.is_none()
         && (state.raise_to.is_some() || is_missing && facts.nodes.values().all(is_ours))
 }

@@ -1,9 +1,9 @@
-//! Computes the steps that make the members of a running cluster match its inventory: a pure
-//! function.
+//! Computes the steps that make a running cluster's membership match its inventory. This module
+//! does no I/O.
 //!
-//! Nodes join before others leave, one at a time, so that the cluster tolerates as many failures
-//! throughout as before. Each step detects how much of it is done, so an interrupted deployment can
-//! be repeated. A node that the inventory omits stays a member, unless an operator names it.
+//! Nodes join one at a time and before any node leaves, so that fault tolerance does not drop
+//! during the change. Every step is idempotent, so an interrupted deployment can be repeated. A
+//! member missing from the inventory is removed only with `--remove`.
 
 use super::blocker::Blocker;
 use super::step::{Action, Step};
@@ -15,7 +15,7 @@ use crate::paxos::quorum::QuorumSystem;
 use crate::wire::error::{Code, Failure};
 use std::collections::BTreeSet;
 
-/// Refuses what cannot be asked for.
+/// Validates the `--remove` and `--replace` options.
 pub(crate) fn check_options(topology: &Topology, facts: &Facts) -> Result<(), Failure> {
     let MemberOptions { remove, replace, is_resumed, .. } = &facts.options;
     let bad = |message: String, hint: &str| Err(Failure::new(Code::BadSettings, message, hint));
@@ -31,7 +31,8 @@ pub(crate) fn check_options(topology: &Topology, facts: &Facts) -> Result<(), Fa
         let hint = "take it out of the inventory first: the inventory says which nodes are members";
         return bad(format!("{name} is to be removed, and the inventory names it"), hint);
     }
-    // An interrupted run may have removed some of them, and all records of them.
+    // When resuming, accept unknown names: the interrupted run may have already removed those
+    // nodes.
     let is_known =
         |name: &String| *is_resumed || is_member(name) || facts.leaving.contains_key(name);
     let stranger = remove.iter().find(|name| !is_known(name));
@@ -51,8 +52,9 @@ pub(crate) fn check_options(topology: &Topology, facts: &Facts) -> Result<(), Fa
     }
 }
 
-/// A new voter is admitted by a quorum of the others. Without one it would only get an empty log,
-/// and then no longer count as lost.
+/// Checks that the remaining acceptors form a quorum, which is needed to admit a replacement voter.
+/// Otherwise the node would get an empty log but no vote, and would no longer be recognized as
+/// lost.
 fn must_have_quorum_to_replace(facts: &Facts) -> Result<(), Failure> {
     let Some(now) = facts.members().filter(|_| !facts.options.replace.is_empty()) else {
         return Ok(());
@@ -75,14 +77,15 @@ fn must_have_quorum_to_replace(facts: &Facts) -> Result<(), Failure> {
     Err(Failure::new(Code::BadSettings, message, hint))
 }
 
-/// A new node that cannot join now. Until it has, no member is removed: the cluster would have
-/// fewer nodes than the inventory.
+/// Returns a new node that is blocked from joining, if any. Removals wait for it, so that the
+/// cluster does not become smaller than the inventory.
 fn awaited<'a>(topology: &'a Topology, now: &Membership, usable: &[&str]) -> Option<&'a str> {
     let mut names = topology.nodes.iter().map(|node| node.name.as_str());
     names.find(|name| now.member(name).is_none() && !usable.contains(name))
 }
 
-/// The steps for members, in order. The nodes in `usable` have no blocker.
+/// Returns the membership steps in execution order. `usable` lists the nodes that can be deployed
+/// to.
 pub(crate) fn member_steps(topology: &Topology, facts: &Facts, usable: &[&str]) -> Vec<Step> {
     let Some(now) = facts.members().filter(|_| facts.members_change()) else { return Vec::new() };
     let may_go = awaited(topology, &now, usable).is_none();
@@ -91,7 +94,8 @@ pub(crate) fn member_steps(topology: &Topology, facts: &Facts, usable: &[&str]) 
     let nodes = topology.nodes.iter().filter(|node| usable.contains(&node.name.as_str()));
     let nodes: Vec<&NodeSpec> = nodes.collect();
     let is_short = waits_for_voter(topology, &now, usable).is_some();
-    // Other changes count a member only at its address in the log, so these moves come first.
+    // Address changes that need no restart come first, because other membership changes count a
+    // member as available only at the address in the log.
     let is_there =
         |node: &&NodeSpec| !facts.nodes.get(&node.name).is_some_and(NodeFacts::restarts_to_move);
     let (there, to_restart): (Vec<&NodeSpec>, Vec<&NodeSpec>) =
@@ -121,7 +125,8 @@ pub(crate) fn member_steps(topology: &Topology, facts: &Facts, usable: &[&str]) 
         if votes_again {
             step(Action::Replace);
         }
-        // The step also waits until a node with an empty log has caught up.
+        // `SetRoles` also waits for a node with an empty log to catch up, so it can be needed even
+        // if the roles match.
         let is_awaited = has == wanted && begins_anew && !votes_again;
         let keeps_vote = is_short && has.acceptor && !wanted.acceptor;
         if is_awaited || has.with(wanted) != has {
@@ -135,8 +140,8 @@ pub(crate) fn member_steps(topology: &Topology, facts: &Facts, usable: &[&str]) 
     for name in going.iter().filter(|name| now.member(name).is_some()) {
         more.push(Step::of(Action::RemoveMember, name));
     }
-    // After the last has left, because only nodes of the inventory are sure to be reached, and the
-    // first to be stopped waits for a quorum of the members.
+    // Stop nodes only after all removals. Stopping waits for a quorum of the members, and only
+    // members in the inventory are known to be reachable.
     let purge = facts.options.purge;
     for name in &going {
         let found = facts.leaving.get(*name).and_then(|found| found.as_ref().ok());
@@ -146,8 +151,9 @@ pub(crate) fn member_steps(topology: &Topology, facts: &Facts, usable: &[&str]) 
     with_quorums(more, topology, &now)
 }
 
-/// An acceptor of the inventory that does not vote and cannot be given a vote now. Until it votes,
-/// no other node loses its vote: the autopilot, or an operator, had one take its place.
+/// Returns a node that should be an acceptor but cannot be promoted now, if any. No acceptor is
+/// demoted in the meantime, because an operator or the autopilot (automatic voter replacement)
+/// promoted a substitute for it.
 fn waits_for_voter<'a>(
     topology: &'a Topology,
     now: &Membership,
@@ -158,7 +164,7 @@ fn waits_for_voter<'a>(
     names.find(|name| !now.votes(name) && !usable.contains(name))
 }
 
-/// Nodes whose hosts cannot be reached can lose roles: the other nodes decide that.
+/// Returns the demotions of nodes on unreachable hosts. A demotion needs only the other nodes.
 fn demotions_out_of_reach(topology: &Topology, facts: &Facts, now: &Membership) -> Vec<Step> {
     let step = |node: &NodeSpec| {
         let is_lost = facts.nodes.get(&node.name).is_some_and(|n| n.out_of_reach.is_some());
@@ -169,8 +175,8 @@ fn demotions_out_of_reach(topology: &Topology, facts: &Facts, now: &Membership) 
     topology.nodes.iter().filter_map(step).collect()
 }
 
-/// The blockers for members: running acceptors that have no vote and are not about to get one, or
-/// an inventory without any member.
+/// Returns the membership problems: acceptors that cannot vote and are not being replaced, or an
+/// inventory that lists no current member.
 pub(super) fn member_blockers(topology: &Topology, facts: &Facts) -> Vec<Blocker> {
     let members = facts.members().map_or_else(Vec::new, |now| now.members);
     let is_strange = |member: &MemberRoles| topology.node(&member.name).is_none();
@@ -187,7 +193,7 @@ pub(super) fn member_blockers(topology: &Topology, facts: &Facts) -> Vec<Blocker
     facts.voteless.iter().filter(is_left).cloned().map(Blocker::NoVote).collect()
 }
 
-/// Notes on members that the inventory does not name.
+/// Returns plan notes about substitute voters and about members missing from the inventory.
 pub(super) fn notes_on_members(topology: &Topology, facts: &Facts, usable: &[&str]) -> Vec<String> {
     let Some(now) = facts.members() else { return Vec::new() };
     let awaited = awaited(topology, &now, usable);
@@ -217,8 +223,9 @@ pub(super) fn notes_on_members(topology: &Topology, facts: &Facts, usable: &[&st
     substitutes.chain(left_out.filter_map(|member| note(&member.name))).collect()
 }
 
-/// The nodes whose addresses change, the leader last. Those that dial out follow even the leader:
-/// it may be unable to confirm their addresses, and then needs those of the others to be right.
+/// Returns the address change steps: followers, then the leader, then outbound-only nodes. The
+/// leader may be unable to confirm an outbound-only node's address, and then needs all other
+/// addresses to be correct.
 fn moves(nodes: &[&NodeSpec], facts: &Facts, now: &Membership) -> Vec<Step> {
     let moves = |node: &&&NodeSpec| is_moving(node, facts, now);
     let mut moving: Vec<&NodeSpec> = nodes.iter().filter(moves).copied().collect();
@@ -226,19 +233,20 @@ fn moves(nodes: &[&NodeSpec], facts: &Facts, now: &Membership) -> Vec<Step> {
     moving.iter().map(|node| Step::of(Action::Move(node.address()), &node.name)).collect()
 }
 
-/// Whether a node is a member at another address than the inventory says.
+/// Returns whether a member's address differs from the inventory.
 fn is_elsewhere(node: &NodeSpec, now: &Membership) -> bool {
     now.member(&node.name).is_some_and(|member| member.address != node.address())
 }
 
-/// Whether a node with a log is to listen at another address.
+/// Returns whether a node changes its address while keeping its log.
 pub(super) fn is_moving(node: &NodeSpec, facts: &Facts, now: &Membership) -> bool {
     let found = facts.nodes.get(&node.name).cloned().unwrap_or_default();
     is_elsewhere(node, now) && facts.members_change() && !facts.begins_anew(&node.name, &found)
 }
 
-/// The steps, with quorum sizes that fit at each moment. A majority stays one while acceptors come
-/// and go; other sizes may not do for another number of acceptors, so they are set last.
+/// Adds quorum size changes to `steps`. Majority quorums adjust automatically when acceptors
+/// change, but custom sizes may become invalid. The plan therefore switches to majorities first and
+/// sets custom sizes last.
 fn with_quorums(mut steps: Vec<Step>, topology: &Topology, now: &Membership) -> Vec<Step> {
     let acceptors = now.having("acceptor").into_iter().map(str::to_owned);
     let before: BTreeSet<String> = acceptors.collect();
@@ -270,8 +278,9 @@ fn with_quorums(mut steps: Vec<Step>, topology: &Topology, now: &Membership) -> 
     steps
 }
 
-/// The sizes that the inventory asks for. Members that it does not name may vote as well: then it
-/// asks only for the sizes that are written there, if they do.
+/// Returns the desired quorum sizes. If the cluster will have a different number of acceptors than
+/// the inventory, only explicitly configured sizes apply, and only if they are valid. The fallback
+/// is `otherwise`.
 fn wanted_sizes(
     topology: &Topology,
     acceptors: usize,
@@ -306,7 +315,7 @@ mod tests {
         plan.steps.iter().map(ToString::to_string).collect()
     }
 
-    /// Five nodes that run.
+    /// Returns five nodes that run.
     fn five() -> Facts {
         settled(|f| {
             f.state = Some(state(&some_nodes(5, ""), &["n1", "n2", "n3", "n4", "n5"]));
@@ -331,14 +340,15 @@ mod tests {
         assert_eq!(install[..2], installed);
         assert!(install.iter().all(|step| !step.contains("start")), "{install:?}");
 
-        // Killed after n4 had become a learner, and before its log began.
+        // The controller was killed after n4 became a learner, but before n4 created its log.
         let mut told = facts.members().unwrap();
         told.members.push(Membership::from(&some_nodes(4, "")).members.remove(3));
         told.members[3].roles = vec!["learner".to_owned()];
         facts.told = Some(told);
         let found = steps(&some_nodes(4, ""), &facts);
         assert_eq!(found[found.len() - 2..], joins("n4")[1..]);
-        // And after it got its genesis: that of the founders must not take its place.
+        // The controller was killed after n4 got its genesis file, which must not be overwritten
+        // with the file for initial members.
         at(&mut facts, "n4").genesis_waiting = true;
         facts.version = Some(crate::wire::build::CLUSTER_VERSIONS.1);
         assert_eq!(steps(&some_nodes(4, ""), &facts), found);
@@ -412,7 +422,7 @@ mod tests {
         }
     }
 
-    /// As the autopilot leaves it: n4 has taken the place of n3.
+    /// In this scenario, the autopilot has promoted n4 to replace n3.
     #[test]
     fn a_substitute_votes_until_the_acceptor_of_the_inventory_does() {
         let mut topology = some_nodes(4, "");
@@ -467,7 +477,7 @@ mod tests {
         assert_eq!(found[found.len() - 2..], last.map(|step| format!("n2: {step}")));
         assert_eq!(found.iter().filter(|step| step.contains("start")).count(), 1, "{found:?}");
 
-        // On another host: the members must know where it is before it can catch up.
+        // If the node is on a new host, its address must be updated before it can catch up.
         let mut told = facts.members().unwrap();
         told.members[1].address = "127.0.0.1:9".to_owned();
         let found = steps(&three_nodes(), &Facts { told: Some(told), ..facts });
@@ -504,7 +514,7 @@ mod tests {
         assert_eq!(steps(&sized, &wide), [set(4, 2)]);
         wide.state = Some(state(&sized, &["n1", "n2", "n3", "n4", "n5"]));
         assert_eq!(steps(&sized, &wide), [""; 0]);
-        // No other majority is asked for while an acceptor is only left out.
+        // Omitting acceptors from the inventory does not change the quorum sizes.
         assert_eq!(steps(&three_nodes(), &wide), [""; 0]);
         wide.options.remove = vec!["n5".to_owned()];
         let four = some_nodes(4, ", paxos_quorum_phase1: 3, paxos_quorum_phase2: 2");

@@ -1,11 +1,11 @@
-//! Computes the steps that make a cluster match its inventory: a pure function of what is desired
-//! and of the facts. Two rules come first: a cluster is formed only once, and a node that the
-//! inventory omits is removed only if an operator names it.
+//! Computes the steps that make a cluster match its inventory, as a pure function of the desired
+//! and observed state. A plan never initializes a cluster twice, and never removes a member without
+//! `--remove`.
 //!
-//! The `planner` makes a `step` for each action and a `blocker` for each obstacle. `access` changes
-//! who may do what, `member_plan` the members, and `sidecars` those. `drift` finds differences from
-//! the formed cluster, `scale` chooses voters, and `first_raise` the version of a new cluster.
-//! `rehearsal` finds the steps that the running cluster would refuse.
+//! `planner` produces a `step` for each action and a `blocker` for each obstacle. `access` plans
+//! permissions, `member_plan` plans membership changes, and `sidecars` plans sidecars. `drift`
+//! finds differences that a deployment cannot fix. `scale` chooses the voters, and `first_raise`
+//! chooses a new cluster's version. `rehearsal` finds steps that the running cluster would refuse.
 
 pub(crate) mod access;
 pub(crate) mod blocker;

@@ -1,4 +1,5 @@
-//! Makes the plan: the blockers of the cluster and of each node, then the steps in their order.
+//! Builds a deployment plan. First collects the blockers (problems that exclude a node or stop the
+//! deployment), then orders the steps for the remaining nodes.
 
 use super::access::{self, Access};
 use super::blocker::{Blocker, blocker, tell_lost_logs_together};
@@ -31,12 +32,13 @@ pub(crate) fn plan(desired: &Desired, facts: &Facts) -> Plan {
     plan
 }
 
-/// The plan that leaves all rights and sidecars as they are.
+/// Like `plan`, but leaves permissions and sidecars unchanged.
 pub(crate) fn plan_nodes(topology: &Topology, facts: &Facts) -> Plan {
     with_access(topology, facts, &BTreeMap::new())
 }
 
-/// Each node gets the peer certificates of all, so a new one changes the files of the others too.
+/// Marks all nodes' key files as outdated if any node needs a new certificate, because every node
+/// stores all peer certificates.
 pub(crate) fn with_new_certificates(topology: &Topology, mut facts: Facts) -> Facts {
     let mut nodes = topology.nodes.iter().filter_map(|it| Some((it, facts.nodes.get(&it.name)?)));
     // A blocked node is skipped, so it gets no certificates either.
@@ -109,13 +111,13 @@ fn with_access(topology: &Topology, facts: &Facts, access: &BTreeMap<&str, Acces
 struct Usable<'a> {
     name: &'a str,
     found: &'a NodeFacts,
-    /// Whether [`member_steps`] start it.
+    /// Whether the node starts with an empty log, which [`member_steps`] handles.
     begins_anew: bool,
-    /// Whether it runs, and gets its settings when its address changes.
+    /// Whether the node restarts at a new address. The `Move` step then installs its settings.
     moves: bool,
 }
 
-/// The steps for the cluster and these nodes, in order.
+/// Returns the steps for the cluster and these nodes, in order.
 fn steps(usable: &[Usable<'_>], facts: &Facts, access: &BTreeMap<&str, Access>) -> Vec<Step> {
     let names = |is_wanted: &dyn Fn(&Usable<'_>) -> bool| -> Vec<String> {
         usable.iter().filter(|node| is_wanted(node)).map(|node| node.name.to_owned()).collect()
@@ -164,7 +166,7 @@ fn steps(usable: &[Usable<'_>], facts: &Facts, access: &BTreeMap<&str, Access>) 
         established(&|name, found| found.needs_reload(access.contains_key(name))),
     ));
     steps.extend(each(Action::ReloadSettings, established(&|_, found| found.needs_settings())));
-    // No node is stopped before those that were started take part.
+    // Wait for the newly started nodes before restarting any other node.
     steps.extend(together(Action::Wait, stopped));
     let mut restarts = established(&|_, found| found.needs_restart());
     restarts.sort_by_key(|node| facts.leader.as_ref() == Some(node));
@@ -172,7 +174,8 @@ fn steps(usable: &[Usable<'_>], facts: &Facts, access: &BTreeMap<&str, Access>) 
     steps
 }
 
-/// A node's blockers that do not depend on the inventory: old keys, an unfit program, a held port.
+/// Returns a node's additional blockers: outdated local keys, an incompatible binary, or an
+/// unavailable address or port.
 fn beside(node: &NodeSpec, facts: &NodeFacts) -> Vec<Blocker> {
     let name = || node.name.clone();
     let newer = facts.newer_bundle.map(|newer| Blocker::OldKeys(name(), newer));
@@ -198,7 +201,7 @@ pub(crate) mod tests {
         some_nodes(3, "")
     }
 
-    /// Nodes n1, n2, … with these variables as well.
+    /// Returns a topology of nodes n1, n2, … with the extra inventory variables `vars`.
     pub(crate) fn some_nodes(count: usize, vars: &str) -> Topology {
         let hosts = (1..=count).map(|n| format!("    n{n}: {{paxos_id: {n}, paxos_port: {n}}}\n"));
         let text = format!(
@@ -225,7 +228,7 @@ pub(crate) mod tests {
         }
     }
 
-    /// A cluster that runs as it should, with something done to it.
+    /// Returns the facts of a healthy three-node cluster, modified by `change`.
     pub(crate) fn settled(change: impl FnOnce(&mut Facts)) -> Facts {
         let nodes = [("n1", 11), ("n2", 12), ("n3", 13)];
         let mut facts = Facts {
@@ -244,7 +247,7 @@ pub(crate) mod tests {
         facts.nodes.get_mut(node).expect("the node is one of the three")
     }
 
-    /// One node is stopped.
+    /// Returns the expected steps for starting a stopped node.
     fn start(node: &str) -> [Step; 2] {
         [Step::of(Action::Start, node), Step::of(Action::Wait, node)]
     }
@@ -264,7 +267,7 @@ pub(crate) mod tests {
                 Blocker::OutOfReach { node: n2(), why, hint, formed: true },
             ),
             (|n2| (n2.revoked, n2.keys) = (true, FileState::Differs), Blocker::KeyRevoked(n2())),
-            // It never gets a genesis again.
+            // A node that lost its log must not be initialized again.
             (|n2| *n2 = NodeFacts::default(), Blocker::LogLost(n2())),
         ];
         for (change, blocker) in table {
@@ -522,7 +525,7 @@ pub(crate) mod tests {
             (&wide, &majority, Some(((4, 2), (3, 3)))),
             (&wide, &wide, None),
             (&wide, &some_nodes(5, ", paxos_quorum_phase1: 4"), Some(((4, 2), (4, 3)))),
-            // Three of five would make other majorities, which the inventory does not ask for.
+            // Listing only three of five nodes is not a request for smaller quorums.
             (&majority, &some_nodes(3, ""), None),
             (&wide, &some_nodes(3, ", paxos_quorum_phase2: 2"), None),
             (&wide, &some_nodes(3, ", paxos_quorum_phase2: 3"), Some(((4, 2), (4, 3)))),

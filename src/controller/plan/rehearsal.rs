@@ -1,8 +1,7 @@
-//! Goes through a plan's steps on paper, and finds the first that the cluster would refuse. So a
-//! deployment is refused before it has stopped a node or installed a file.
+//! Simulates a plan to find the first step that the cluster would refuse, so that the deployment
+//! fails before it stops a node or installs a file.
 //!
-//! A node counts as down only if that is certain; what is left to chance is still checked when the
-//! step is taken.
+//! A node counts as down only if that is certain. Each step is checked again when it is executed.
 
 use super::blocker::Blocker;
 use super::step::{Action, Plan, Step};
@@ -13,7 +12,7 @@ use crate::paxos::members::change::{ChangeError, MemberChange};
 use crate::wire::error::{Code, Failure};
 use std::collections::BTreeSet;
 
-/// Stops the plan if one of its steps would be refused. Adds a note if clients need new files.
+/// Blocks the plan if any step would be refused. Adds a note if clients will need a new ssh_config.
 pub(crate) fn rehearse(topology: &Topology, facts: &Facts, plan: &mut Plan) {
     let may_be_refused =
         |step: &Step| step.action == Action::Restart || step.action.changes_members();
@@ -39,7 +38,7 @@ pub(crate) fn rehearse(topology: &Topology, facts: &Facts, plan: &mut Plan) {
     }
 }
 
-/// The members that will be down for certain once the plan has started its nodes.
+/// Returns the members that will be down for certain once the plan has started its nodes.
 fn down(facts: &Facts, plan: &Plan) -> BTreeSet<String> {
     let is_started = |name: &String| {
         let starts = |step: &&Step| matches!(step.action, Action::Start | Action::Wait);
@@ -54,7 +53,7 @@ fn down(facts: &Facts, plan: &Plan) -> BTreeSet<String> {
     members.map(|member| member.name).filter(is_down).collect()
 }
 
-/// A new address that has no IP address here, although the controller has to dial it.
+/// Returns an error if the controller cannot resolve the host name of a new or moving member.
 fn unresolved(topology: &Topology, facts: &Facts, plan: &Plan) -> Option<Failure> {
     let is_new = |step: &&Step| matches!(step.action, Action::AddMember | Action::Move(_));
     let names = plan.steps.iter().filter(is_new).flat_map(|step| &step.nodes);
@@ -65,7 +64,7 @@ fn unresolved(topology: &Topology, facts: &Facts, plan: &Plan) -> Option<Failure
     })
 }
 
-/// The cluster between two steps.
+/// The simulated cluster state between two steps.
 struct Stage {
     members: Membership,
     down: BTreeSet<String>,
@@ -79,7 +78,7 @@ impl Stage {
         match &step.action {
             Action::Restart => return self.spare(&name, step),
             Action::StartNew => {
-                // A lost acceptor votes again only after it was replaced.
+                // An acceptor that lost its log counts as down until the `Replace` step.
                 if !self.members.votes(&name) {
                     self.down.remove(&name);
                 }
@@ -105,7 +104,8 @@ impl Stage {
             }
             _ => return Ok(()),
         }
-        // The plan sets a majority before the acceptors change.
+        // The plan switches to majority quorums before changing acceptors, so the sizes follow the
+        // acceptor count.
         let now = self.members.having("acceptor").len();
         if now != voters {
             (self.members.phase1, self.members.phase2) = (now / 2 + 1, now / 2 + 1);
@@ -130,7 +130,7 @@ impl Stage {
         spared.map_err(|why| self.refusal(step, &why))
     }
 
-    /// The members after a change must be able to elect a leader and to serve.
+    /// Checks that the running members can still elect a leader and serve after `step`.
     fn must_serve(&self, step: &Step) -> Result<(), Failure> {
         let quorum = self.members.phase1.max(self.members.phase2);
         for (role, needed) in [("acceptor", quorum), ("proposer", 1), ("learner", 1)] {

@@ -1,9 +1,9 @@
-//! How many nodes vote, where the inventory does not say which: what `paxos-ctl scale` sets.
+//! Chooses which nodes vote when `paxos-ctl scale` has limited the number of voters.
 //!
-//! Without groups for roles, an inventory gives all roles to all its nodes. An operator can limit
-//! the number of voters; the others are learners, which keep the data and can replace a voter. The
-//! number is in the controller's state, so later deployments keep it. The choice of nodes is not:
-//! current voters stay, whether a deployment, an operator or the autopilot chose them.
+//! An inventory without role groups gives every node all roles. With a limit, the extra nodes
+//! become learners, which store the data and can replace a voter. The state file records the limit
+//! for later deployments, but not which nodes vote. Current voters are kept where possible, no
+//! matter how they were promoted.
 
 use crate::controller::desired::{NodeSpec, Topology};
 use crate::controller::facts::found::Facts;
@@ -13,7 +13,7 @@ use crate::paxos::quorum::QuorumSystem;
 use crate::wire::error::{Code, Failure};
 use std::borrow::Cow;
 
-/// Refuses a number of voters that cannot be.
+/// Checks that the cluster can be scaled to this number of voters.
 pub(crate) fn check_voters(
     topology: &Topology,
     facts: &Facts,
@@ -41,15 +41,15 @@ pub(crate) fn check_voters(
     Ok(())
 }
 
-/// Sets the number of voters in this state. The number of all nodes clears the limit, so that nodes
-/// added later vote as well.
+/// Sets the voter limit in `state`. If `voters` covers all nodes, the limit is cleared, so that
+/// nodes added later also vote.
 pub(crate) fn set_voters(state: &mut ClusterState, topology: &Topology, voters: usize) {
     let number = u16::try_from(voters).ok();
     state.voters = number.filter(|_| voters < topology.nodes.len());
 }
 
-/// The inventory with as many voters as were set; as it is if none were, or if it says itself which
-/// nodes vote.
+/// Applies the voter limit to the topology. Returns it unchanged if there is no limit or the
+/// inventory has role groups.
 pub(crate) fn scaled<'i>(topology: &'i Topology, facts: &Facts) -> Cow<'i, Topology> {
     let voters = facts.state.as_ref().and_then(|state| state.voters);
     let members = facts.members().filter(|_| !topology.has_role_groups());
@@ -68,7 +68,8 @@ pub(crate) fn scaled<'i>(topology: &'i Topology, facts: &Facts) -> Cow<'i, Topol
     Cow::Owned(scaled)
 }
 
-/// The sizes that the inventory gives, if they do for so many voters; else a majority.
+/// Returns the inventory's quorum sizes if they are valid for this many voters, and majorities
+/// otherwise.
 fn quorums(voters: usize, topology: &Topology) -> QuorumSystem {
     let voters = u16::try_from(voters).unwrap_or(u16::MAX);
     let Ok(majority) = QuorumSystem::majority(voters) else { return topology.quorums };
@@ -80,9 +81,9 @@ fn quorums(voters: usize, topology: &Topology) -> QuorumSystem {
     QuorumSystem::flexible(voters, phase1, phase2).unwrap_or(majority)
 }
 
-/// Which nodes vote. Where there are enough, some of those that vote now; where there are too few,
-/// all of these and others. Nodes that run come first, then those that are alone in their zone, and
-/// the leader before others. Members that the inventory does not name vote until they are removed.
+/// Selects the voters. Scaling down picks among the current voters, and scaling up keeps them all.
+/// The order of preference is running nodes, then zones with the fewest voters, then the leader.
+/// Voters missing from the inventory count towards the limit until they are removed.
 fn choose(topology: &Topology, facts: &Facts, now: &Membership, voters: usize) -> Vec<String> {
     let acceptors = now.having("acceptor");
     let votes = |node: &&NodeSpec| acceptors.contains(&node.name.as_str());
@@ -118,7 +119,8 @@ mod tests {
 
     const NAMES: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
 
-    /// Five running nodes, of which `voting` vote and n1 leads; `voters` is the desired number.
+    /// Returns five running nodes, of which `voting` vote and n1 leads; `voters` is the desired
+    /// number.
     fn five(voting: &[&str], voters: usize) -> Facts {
         let topology = some_nodes(5, "");
         let mut told = Membership::from(&topology);
@@ -135,7 +137,7 @@ mod tests {
         })
     }
 
-    /// The nodes whose roles change, and whether each is to vote.
+    /// Returns the nodes whose roles change, and whether each is to vote.
     fn changes(topology: &Topology, facts: &Facts) -> Vec<String> {
         let steps = plan_nodes(topology, facts).steps;
         let step = |step: String| {
@@ -152,7 +154,7 @@ mod tests {
         assert_eq!(changes(&topology, &five(&NAMES[..3], 3)), [""; 0]);
         let notes = plan_nodes(&topology, &five(&NAMES[..3], 3)).notes;
         assert!(notes[0].contains("3 of 5 nodes vote") && notes.len() == 1, "{notes:?}");
-        // The autopilot had n5 take the place of n2.
+        // The autopilot (automatic voter replacement) has promoted n5 to replace n2.
         assert_eq!(changes(&topology, &five(&["n1", "n3", "n5"], 3)), [""; 0]);
         assert_eq!(changes(&topology, &five(&["n1", "n3", "n5"], 4)), ["n2 votes"]);
         let all = five(&NAMES[..3], 5);
@@ -208,7 +210,7 @@ mod tests {
             let failure = check_voters(topology, facts, voters).unwrap_err();
             assert!(failure.hint.contains(hint), "{failure:?}");
         }
-        // Groups that come later decide.
+        // Role groups that are added to the inventory later override the voter limit.
         let fewer = five(&NAMES, 3);
         assert_eq!(*scaled(&grouped, &fewer), grouped);
     }

@@ -1,4 +1,5 @@
-//! The steps for sidecars. They follow those for nodes, which no fault of a sidecar stops.
+//! Plans the sidecar steps. They run after the node steps, and a sidecar problem never blocks a
+//! node.
 
 use super::access::{Change, Grants, changes};
 use super::blocker::Blocker;
@@ -19,7 +20,7 @@ pub(super) fn add_sidecars(specs: &[SidecarSpec], facts: &Facts, plan: &mut Plan
     plan.blockers.extend(unknown.map(|failure| Blocker::Skipped(None, failure)));
     let specs = BTreeMap::from_iter(specs.iter().map(|spec| (&*spec.host.name, spec)));
     let all = facts.sidecars.iter().flatten().map(|one| (one, specs.get(one.sidecar.name())));
-    // First, because a new sidecar may need the port or the directory of one that leaves.
+    // Plan removals first, because a new sidecar may reuse a removed sidecar's port or directory.
     all.clone().filter(|(_, spec)| spec.is_none()).for_each(|(one, _)| remove(one, plan));
     for (one, spec) in all {
         if let Some(Err(failure)) = spec.map(|spec| deploy(one, spec, plan)) {
@@ -32,7 +33,7 @@ fn step(one: &SidecarFacts, action: SidecarAction, changes: Vec<Change>) -> Step
     Step::of(Action::Sidecar(one.sidecar.clone().into(), action, changes), one.sidecar.name())
 }
 
-/// The change of the rights in its certificate, if there is one.
+/// Returns the change, if any, to the permissions in the sidecar's certificate.
 fn new_rights(one: &SidecarFacts, rights: Option<&Rights>) -> Vec<Change> {
     let [before, after] = [one.rights.as_ref(), rights].map(|it| it.map(Rights::to_string));
     let who = format!("sidecar {}", one.sidecar.name());
@@ -57,11 +58,13 @@ fn deploy(one: &SidecarFacts, spec: &SidecarSpec, plan: &mut Plan) -> Result<(),
         return refused("its certificate is revoked");
     }
     let (setup, rights) = (setup(paths, spec), &spec.rights);
-    // A wrong file stops no sidecar, and holds back no removal of a user.
+    // After an error such as an invalid TLS file, the sidecar is not restarted, but users are still
+    // removed.
     let fault = found.fault(name).or_else(|| too_old(one, &setup.settings));
     let sends = fault.is_none() && needs_program(one, found.program.as_ref(), plan)?;
     let starts = fault.is_none() && (found.pid.is_none() || sends || !found.is_current);
-    // Wider rights wait for the restart, which may narrow who gets them.
+    // If the restart is blocked, permissions may only shrink. The new settings might restrict which
+    // clients get the wider permissions.
     let may_change = fault.is_none() || one.rights.iter().all(|old| old.covers(&spec.rights));
     let certifies = may_change && (!one.is_certified || one.rights.as_ref() != Some(&spec.rights));
     let refuses_keys = found.report.as_ref().is_some_and(|report| report.refuses_keys);
@@ -103,7 +106,8 @@ fn parse(users: &Option<String>) -> BTreeMap<String, Map<String, Value>> {
     users.as_ref().and_then(|text| serde_saphyr::from_str(text).ok()).unwrap_or_default()
 }
 
-/// The installed users that are still wanted, with their new rights and their old passwords.
+/// Returns the installed users that are still in the inventory, with their new permissions and old
+/// passwords.
 fn remaining(installed: &Option<String>, wanted: &Option<String>) -> Option<String> {
     let (mut users, wanted) = (parse(installed), parse(&wanted.clone().or(installed.clone())));
     users.retain(|name, _| wanted.contains_key(name));
@@ -113,7 +117,7 @@ fn remaining(installed: &Option<String>, wanted: &Option<String>) -> Option<Stri
     installed.as_ref().map(|_| format!("{:#}\n", json!(users)))
 }
 
-/// Who may use a sidecar with these settings, this Unix group and these users.
+/// Returns the access that a sidecar grants with these settings, Unix group and users.
 fn grants(settings: &str, group: Option<&str>, users: &Option<String>) -> Grants {
     let settings = PortSettings::parse(settings);
     let plain_ports = settings.plain_ports();
@@ -157,7 +161,7 @@ fn needs_program(
     if program.cluster_versions.1 >= COORDINATION_VERSION {
         return Ok(sum != Some(&program.sum));
     }
-    // Older programs have neither the agent nor etcd's API.
+    // Older binaries support neither remote management of sidecars nor the etcd API.
     let why = format!("sidecar {}: program {} is too old", one.sidecar.name(), program.name());
     if sum.is_some() {
         plan.notes.push(format!("{why}, so it keeps the one that it has"));
@@ -166,8 +170,8 @@ fn needs_program(
     Err(Failure::new(Code::BadSettings, why, NEWER))
 }
 
-/// The key of an unreachable sidecar is revoked at once. Its files are deleted by the first
-/// deployment that reaches it.
+/// Plans a sidecar's removal. If its host is unreachable, its certificates are still revoked now,
+/// and a later deployment deletes its files.
 fn remove(one: &SidecarFacts, plan: &mut Plan) {
     match &one.found {
         Ok(found) => {

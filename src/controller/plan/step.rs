@@ -1,5 +1,5 @@
-//! Steps: what each does, for which nodes, and how it is shown to people. A deployment and the
-//! rotation of a CA are lists of them; a plan, the journal and the progress view show these lists.
+//! The steps that make up a deployment or a CA rotation, and their descriptions in the plan output,
+//! the journal and the progress view.
 
 use super::access::{Access, Change};
 use super::blocker::Blocker;
@@ -14,24 +14,24 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::path::PathBuf;
 
-/// What to do, in order, and what cannot be done.
+/// The steps of a deployment, and any problems that block it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Plan {
-    /// In the order in which they are done.
+    /// The steps, in execution order.
     pub steps: Vec<Step>,
-    /// The obstacles.
+    /// Problems that exclude a node or stop the whole deployment.
     pub blockers: Vec<Blocker>,
     /// Remarks for the operator.
     pub notes: Vec<String>,
 }
 
 impl Plan {
-    /// Whether nothing is to be done.
+    /// Returns whether the plan has no steps.
     pub fn is_empty(&self) -> bool {
         self.steps.is_empty()
     }
 
-    /// Only what concerns these nodes, and what is done for no node in particular.
+    /// Restricts the plan to the nodes in `only`, plus the cluster-wide steps.
     pub fn limited(mut self, only: Option<&BTreeSet<String>>) -> Plan {
         if let Some(only) = only {
             let nodes = self.steps.iter().flat_map(|step| &step.nodes);
@@ -44,8 +44,9 @@ impl Plan {
         self
     }
 
-    /// Over ssh, only a node's program reports its keys, rights and process. If that is missing or
-    /// damaged, this plan rests on guesses, and the step that sends the program must come first.
+    /// Returns a step that reinstalls missing or damaged binaries, if needed. Remote hosts are
+    /// inspected through the binary, so the rest of this plan is unreliable until that step has
+    /// run.
     pub fn repair(&self, facts: &Facts) -> Option<Step> {
         let sending = self.steps.iter().filter(|step| step.action == Action::SendProgram);
         let mut nodes = Vec::from_iter(sending.flat_map(|step| step.nodes.clone()));
@@ -56,7 +57,7 @@ impl Plan {
         (!nodes.is_empty()).then_some(Step { action: Action::SendProgram, nodes })
     }
 
-    /// The first blocker that keeps everything from being done.
+    /// Returns the first blocker that stops the whole deployment.
     pub fn stopper(&self) -> Option<&Blocker> {
         self.blockers.iter().find(|blocker| blocker.stops_everything())
     }
@@ -67,19 +68,19 @@ impl Plan {
 pub(crate) enum Action {
     /// Makes the root key, the CAs and the bundle.
     CreateKeys,
-    /// Sends the program to hosts. On a host over ssh it does all the other work.
+    /// Uploads the binary. On remote hosts, all later steps are executed through it.
     SendProgram,
     /// Creates each node's key on its host, and certifies these keys.
     Certify,
     /// Makes or renews the operator's key and certificate.
     IssueOperator,
-    /// Records the cluster's id and first members, once and for good.
+    /// Permanently records the cluster's ID and initial members.
     Form,
-    /// Writes a node's certificates and trust bundle, and this text of its settings.
+    /// Writes a node's certificates and trust bundle, and its settings file if `settings` is set.
     Install { keys: bool, settings: Option<String> },
-    /// Writes the lists of who may do what.
+    /// Writes the access control lists.
     SetAccess(Box<Access>),
-    /// Installs the cluster's genesis on a node: its id and first members.
+    /// Installs a node's genesis file, which holds the cluster's ID and initial members.
     GiveGenesis,
     /// Starts a node that does not run.
     Start,
@@ -87,15 +88,15 @@ pub(crate) enum Action {
     Reload,
     /// Makes a running node reload its settings.
     ReloadSettings,
-    /// Waits until nodes answer and have a leader.
+    /// Waits until the nodes respond and have a leader.
     Wait,
-    /// Stops a node and starts it, for what was installed.
+    /// Restarts a node so that it uses the newly installed files.
     Restart,
     /// Raises the cluster version of a new cluster, once all its nodes run.
     Raise(u16),
     /// Registers a node as a member of a running cluster.
     AddMember,
-    /// Starts a node whose log begins after the cluster was formed.
+    /// Starts a node with an empty log in an existing cluster.
     StartNew,
     /// Gives a member these roles, once it has caught up.
     SetRoles(RoleSet),
@@ -105,14 +106,14 @@ pub(crate) enum Action {
     Move(String),
     /// Sets how many acceptors make a quorum in phase 1 and 2.
     SetQuorums(u16, u16),
-    /// Ends a membership.
+    /// Removes a member from the cluster.
     RemoveMember,
     /// Stops a node that is no longer a member.
     Retire {
         /// Whether its data is deleted.
         purge: bool,
     },
-    /// Works on a sidecar, with these changes of who may do what.
+    /// Acts on a sidecar. Includes the resulting permission changes.
     Sidecar(Box<Sidecar>, SidecarAction, Vec<Change>),
 }
 
@@ -128,14 +129,14 @@ pub(crate) enum SidecarAction {
 }
 
 impl Action {
-    /// Whether it starts nodes, or needs them to reach each other.
+    /// Returns whether the action starts nodes or needs them to be connected.
     pub(crate) fn needs_links(&self) -> bool {
         let uses_nodes =
             matches!(self, Action::Start | Action::ReloadSettings | Action::Wait | Action::Restart);
         uses_nodes || self.changes_members()
     }
 
-    /// Whether it changes the members of a running cluster.
+    /// Returns whether the action is part of a membership change.
     pub(crate) fn changes_members(&self) -> bool {
         use Action::{
             AddMember, Move, RemoveMember, Replace, Retire, SetQuorums, SetRoles, StartNew,
@@ -145,24 +146,25 @@ impl Action {
     }
 }
 
-/// What a step of a rotation does, which replaces the CA of a role.
+/// The action of a step in a CA rotation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum CaAction {
     /// Makes the new CA, which signs nothing yet.
     Create(CaRole),
     /// Renews the certificates that the current CAs did not sign, or that expire soon.
     Certify,
-    /// Brings all nodes the trust bundle of this epoch, and their certificates.
+    /// Delivers the trust bundle with this epoch (version number), and the certificates, to all
+    /// nodes.
     Deliver(u64),
     /// Makes the new CA the signer.
     Switch(CaRole),
     /// Makes the old CA the signer again.
     Return(CaRole),
-    /// Shows that no node needs the CA that does not sign.
+    /// Verifies that no node still needs the outgoing CA.
     Prove,
-    /// Takes that CA out of the trust bundle.
+    /// Removes the outgoing CA from the trust bundle.
     Retire(CaRole),
-    /// Drops that CA, on one node at a time.
+    /// Makes one node stop trusting the outgoing CA.
     Drop(CaRole),
     /// Removes the private key that is not used any more.
     Settle(CaRole),
@@ -173,7 +175,7 @@ pub(crate) enum CaAction {
 pub(crate) struct Step<A = Action> {
     /// The action.
     pub action: A,
-    /// The nodes that it is done for; none if it is done for the cluster.
+    /// The target nodes. Empty for a cluster-wide step.
     pub nodes: Vec<String>,
 }
 
@@ -184,7 +186,7 @@ impl<A> From<A> for Step<A> {
 }
 
 impl<A> Step<A> {
-    /// A step for one node.
+    /// Returns a step for one node.
     pub(crate) fn of(action: A, node: &str) -> Step<A> {
         Step { action, nodes: vec![node.to_owned()] }
     }
@@ -196,7 +198,7 @@ impl Step {
         Some((sidecar, action))
     }
 
-    /// How it changes who may do what.
+    /// Returns the permission changes that the step makes.
     pub(crate) fn changes(&self) -> &[Change] {
         match &self.action {
             Action::SetAccess(access) => &access.changes,
@@ -205,8 +207,8 @@ impl Step {
         }
     }
 
-    /// The step for its other nodes; none if there is none. The version and the quorum sizes are
-    /// for all nodes.
+    /// Returns the step without the `left_out` nodes, or `None` if no target remains. Changes to
+    /// the cluster version or quorum sizes are dropped if any node is left out.
     pub(crate) fn without(&self, left_out: &[&String]) -> Option<Step> {
         let mut step = self.clone();
         step.nodes.retain(|node| !left_out.contains(&node));

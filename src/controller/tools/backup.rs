@@ -1,7 +1,7 @@
-//! Brings a copy of a cluster's store to a file of this machine.
+//! Downloads a snapshot of the cluster's store to a local file.
 //!
-//! A node with a store makes the copy; the leader only if no other node does, because it has most
-//! to do. Where the cluster has no quorum a copy of what one node has can be had on request.
+//! Followers are preferred as the source, to keep load off the leader. Without a quorum, `--local`
+//! saves a single node's possibly stale data.
 
 use crate::client::endpoint::{AskError, ChannelEvent, NodeEndpoint};
 use crate::controller::apply::rotation::commands::KeyManager;
@@ -18,25 +18,25 @@ use std::io::{self, Seek, Write};
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-/// A node that sends nothing for this long in the middle of a copy is given up.
+/// A download is abandoned if the node sends nothing for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
-/// The backup is complete by then, so a node that is down is not waited for long.
+/// Timeout for notifying a node of a finished backup. It is short because the backup is already
+/// safe.
 const CONFIRM_LIMIT: Duration = ASK_LIMIT;
 
-/// A node's error message is a line or two.
+/// Limit on the captured stderr. A node's error message is normally a line or two.
 const COMPLAINT_BYTES_MAX: usize = 64 << 10;
 
-/// Writes a copy to `path`, which only its owner may read, and gives the node that it is from. The
-/// copy is durable and was not checked.
-/// The file is open, and has this name in messages.
+/// Writes a snapshot to the open `file` and returns the source node. The path is used only in error
+/// messages. The snapshot is synced to disk but not validated.
 pub(crate) fn save_to<'a>(
     cluster: &'a Cluster,
     consistency: Consistency,
     file: (&mut File, &Path),
 ) -> Result<&'a NodeSpec, Failure> {
     let renewed = renew_operator(cluster);
-    // A certificate that was not renewed may serve still.
+    // Ignore a failed renewal if the existing certificate is still usable.
     let client = cluster.node_client().map_err(|failure| renewed.err().unwrap_or(failure))?;
     let (nodes, none) = sources(cluster, &client, consistency);
     if nodes.is_empty() {
@@ -47,7 +47,7 @@ pub(crate) fn save_to<'a>(
     Ok(nodes[source])
 }
 
-/// Copies the store of the first node that sends all of it, and returns its index.
+/// Tries the nodes in order until one sends a complete snapshot, and returns that node's index.
 pub(crate) async fn copy_from_any(
     nodes: &[NodeEndpoint],
     consistency: Consistency,
@@ -58,7 +58,7 @@ pub(crate) async fn copy_from_any(
         file.set_len(0).and_then(|()| file.rewind()).map_err(|error| unwritten(path, &error))?;
         match copy(node, consistency, file, path).await {
             Ok(()) => return Ok(index),
-            // Another node would not help.
+            // This is a local write error, so trying another node would not help.
             Err(Stopped::Here(failure)) => return Err(failure),
             Err(Stopped::There(failure)) => {
                 let message = format!("{}: {}", node.name(), failure.message);
@@ -66,20 +66,20 @@ pub(crate) async fn copy_from_any(
             }
         }
     }
-    // That a node has no store says least.
+    // Prefer any other error to `NotFound`, which only means that a node stores no data.
     let last = failures.into_iter().max_by_key(|failure| failure.code != Code::NotFound);
     Err(last.unwrap_or_else(|| Failure::usage("no node was named", "name one")))
 }
 
-/// Tells the nodes that a backup was checked and stored, for their metric. Nodes that are down or
-/// older miss it; the alert takes the newest time of all.
+/// Notifies the nodes of a successful backup, so that they update their last-backup metric. Nodes
+/// that are down or too old may miss this, because the alert uses the newest time across all nodes.
 pub(crate) async fn confirm(nodes: &[NodeEndpoint]) {
     let nodes = nodes.iter().filter(|node| !node.forces_command());
     let telling = nodes.map(|node| say(node, "paxos snapshot confirm", CONFIRM_LIMIT));
     futures::future::join_all(telling).await;
 }
 
-/// [`confirm`] at the learners of the inventory.
+/// Calls [`confirm`] for all nodes that store data.
 pub(crate) fn confirm_at(cluster: &Cluster) {
     let Ok(client) = cluster.node_client() else { return };
     let learners = cluster.topology.nodes.iter().filter(|node| node.learner);
@@ -87,7 +87,7 @@ pub(crate) fn confirm_at(cluster: &Cluster) {
     client.run(confirm(&endpoints.collect::<Vec<_>>()));
 }
 
-/// A backup by a timer must not end with the operator's certificate.
+/// Renews the operator's certificate if it is due, so that scheduled backups keep working.
 fn renew_operator(cluster: &Cluster) -> Result<(), Failure> {
     let now = SystemTime::now();
     if !cluster.existing_keys()?.operator_is_current(now)? {
@@ -96,7 +96,8 @@ fn renew_operator(cluster: &Cluster) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The nodes with a store, the best first, and the failure if none of them serves.
+/// Returns the nodes that can supply a snapshot, best first, and the error to report if the list is
+/// empty.
 fn sources<'a>(
     cluster: &'a Cluster,
     client: &NodeClient,
@@ -104,7 +105,7 @@ fn sources<'a>(
 ) -> (Vec<&'a NodeSpec>, Failure) {
     let all: Vec<&NodeSpec> = cluster.topology.nodes.iter().collect();
     let answers = client.ask(&all, ASK_LIMIT);
-    // The leader is spared, unless a copy is only as new as the store that it comes from.
+    // Prefer followers. With local consistency, prefer the most up-to-date node instead.
     let rank = |status: &StatusReport| {
         let (leads, behind) = (u64::from(status.state == "leader"), u64::MAX - status.applied_slot);
         if consistency == Consistency::Local { (behind, leads) } else { (leads, behind) }
@@ -128,7 +129,7 @@ fn sources<'a>(
 enum Stopped {
     /// The file cannot be written.
     Here(Failure),
-    /// The node did not send all of it.
+    /// The node did not send a complete snapshot.
     There(Failure),
 }
 
@@ -154,7 +155,7 @@ async fn copy(
         other => broken(other.to_string()),
     })?;
     let (mut input, mut output) = (stream.input, stream.output);
-    // A node that is gone already says so when its output is read.
+    // If the connection is already closed, the read below reports it.
     let _gone = input.end().await;
     let mut complaint = Vec::new();
     loop {

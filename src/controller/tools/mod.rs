@@ -1,5 +1,6 @@
-//! Commands that look at a cluster or use it: [`check`] tests hosts, [`verify`] the roles and
-//! [`bench`](mod@bench) the speed. [`status`] says what to do next, and [`backup`] saves the store.
+//! Commands that inspect or use a cluster. [`check`] tests the hosts, [`verify`] tests the Paxos
+//! roles, and [`bench`](mod@bench) measures performance. [`status`] reports health and suggests
+//! fixes, and [`backup`] saves a snapshot of the store.
 
 pub mod backup;
 pub mod bench;

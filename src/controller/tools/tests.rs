@@ -1,5 +1,6 @@
-//! What the controller does to a machine, short of running anything there: that is in
-//! `tests/programs/controller.rs`, and whole clusters are in `tests/clusters/`.
+//! Controller tests that use files and fake hosts, without starting any process. Tests with
+//! processes are in `tests/programs/controller.rs`, and tests with whole clusters are in
+//! `tests/clusters/`.
 
 use crate::controller::apply::deploy::destroy::destroy_and_report;
 use crate::controller::apply::nodes::{NodeManager, restart_in_turn};
@@ -29,7 +30,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-/// A cluster of one node that was never deployed, with everything in `folder`.
+/// Returns a cluster of one node that was never deployed, with everything in `folder`.
 fn cluster(folder: &Path, name: &str) -> Cluster {
     let text = format!(
         "all:\n  vars: {{paxos_cluster: {name}, ansible_connection: local}}\n  hosts:\n    \
@@ -48,7 +49,7 @@ fn cluster(folder: &Path, name: &str) -> Cluster {
     }
 }
 
-/// A host on which every node runs, or ended with these last words.
+/// A fake host that reports a fixed pid (`running`) and log tail (`last_words`) for every node.
 struct Stage {
     running: Option<u32>,
     last_words: &'static str,
@@ -80,7 +81,7 @@ impl Host for Stage {
     }
 }
 
-/// As [`cluster`], with an operator's key and a host out of a play.
+/// Like [`cluster`], with an operator key and a fake host.
 fn staged(folder: &Path, stage: Stage) -> Cluster {
     let cluster = Cluster { host: Arc::new(stage), ..cluster(folder, "c") };
     let issuer = Issuer::open_or_init(&cluster.keys_dir, "c", nobody).unwrap();
@@ -88,7 +89,7 @@ fn staged(folder: &Path, stage: Stage) -> Cluster {
     cluster
 }
 
-/// Returns the files that were left.
+/// Destroys the cluster and returns the files that were not deleted.
 fn destroy(cluster: &Cluster, confirm: &str) -> Result<Vec<PathBuf>, Failure> {
     Ok(destroy_and_report(cluster, confirm, &mut |_| Ok(()))?.files)
 }
@@ -134,7 +135,7 @@ fn destroy_refuses_the_keys_of_another_cluster() {
     let folder = tempfile::tempdir().unwrap();
     let cluster = cluster(folder.path(), "one");
     drop(Issuer::open_or_init(&cluster.keys_dir, "two", nobody).unwrap());
-    // Even with a state of its own beside them.
+    // The keys must be refused even if the state file next to them belongs to this cluster.
     let state = ClusterState::founded(&cluster.topology, ClusterId(1), || 1);
     state.save(&cluster.keys_dir).unwrap();
     let before = everything_in(&cluster.keys_dir);
@@ -233,7 +234,8 @@ fn a_restart_is_refused_while_no_node_reports_the_members() {
     let failure = restart_in_turn(&cluster, &[], false, &mut |_| Ok(())).unwrap_err();
     assert_eq!(failure.code, Code::NoQuorum);
     assert!(failure.message.contains("was not restarted"), "{}", failure.message);
-    // What the controller remembers counts, and the inventory does not: n1 is one of two.
+    // The state file, which lists two members, takes precedence over the inventory, which lists
+    // only n1.
     let mut state = ClusterState::founded(&cluster.topology, ClusterId(1), || 1);
     let mut second = state.nodes[0].clone();
     (second.name, second.id, second.proposer) = ("n2".to_owned(), 2, Some(2));

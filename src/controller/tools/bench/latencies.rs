@@ -1,34 +1,33 @@
-//! How long requests took, counted in buckets: an hour of requests needs no more memory than a
-//! second of them.
+//! A latency histogram whose memory use does not depend on the number of requests.
 
 use std::time::Duration;
 
-/// Each doubling of time has 128 buckets, so a latency is known to within 1 %.
+/// There are 128 buckets per power of two, which gives a precision of 1%.
 const BUCKET_BITS: u32 = 7;
 
-/// Anything longer counts as this long. No request has so much time.
+/// Latencies are capped at one hour, which is longer than any request timeout.
 const LONGEST_MICROS: u64 = 3_600_000_000;
 
-/// Upper bounds of the rows of a histogram, from 1 µs on and again for each power of ten: six rows
-/// show the shape of a distribution, and each bound is a round number.
+/// Upper bounds of the displayed histogram rows, repeated for each power of ten from 1 µs. Six
+/// round bounds per decade are enough to show the distribution.
 const BOUNDS: [f64; 6] = [1.0, 1.5, 2.0, 3.0, 5.0, 7.0];
 
 /// The latencies of many requests.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Latencies {
-    /// Requests in each bucket, up to the last one that has any.
+    /// Request counts, up to the last non-empty bucket.
     buckets: Vec<u64>,
     longest: Duration,
 }
 
-/// The bucket of a latency: one for each microsecond at first, then wider ones.
+/// Returns the bucket index for a latency. Buckets start at 1 µs wide and grow with the latency.
 fn bucket(micros: u64) -> usize {
     let bits = u64::BITS - micros.leading_zeros();
     let shift = bits.saturating_sub(BUCKET_BITS + 1);
     ((shift as usize) << BUCKET_BITS) + (micros >> shift) as usize
 }
 
-/// The shortest latency in a bucket, in microseconds.
+/// Returns the shortest latency in a bucket, in microseconds.
 fn shortest(bucket: usize) -> u64 {
     let shift = (bucket >> BUCKET_BITS).saturating_sub(1);
     ((bucket - (shift << BUCKET_BITS)) as u64) << shift
@@ -46,7 +45,7 @@ impl Latencies {
         self.longest = self.longest.max(Duration::from_micros(micros));
     }
 
-    /// Counts all requests of another one.
+    /// Adds the counts from `other`.
     pub fn merge(&mut self, other: &Latencies) {
         if self.buckets.len() < other.buckets.len() {
             self.buckets.resize(other.buckets.len(), 0);
@@ -55,17 +54,17 @@ impl Latencies {
         self.longest = self.longest.max(other.longest);
     }
 
-    /// How many requests were counted.
+    /// Returns how many requests were counted.
     pub fn count(&self) -> u64 {
         self.buckets.iter().sum()
     }
 
-    /// The longest latency; zero without a request.
+    /// Returns the maximum latency, or zero if the histogram is empty.
     pub fn longest(&self) -> Duration {
         self.longest
     }
 
-    /// The latency within which this percentage of requests was answered; zero without requests.
+    /// Returns the latency at the given percentile, or zero if the histogram is empty.
     pub fn percentile(&self, percent: f64) -> Duration {
         let rank = (self.count() as f64 * percent / 100.0).ceil().max(1.0) as u64;
         let mut seen = 0;
@@ -78,8 +77,7 @@ impl Latencies {
         self.longest
     }
 
-    /// Requests by latency: the upper bound of each row, and how many requests are in it. Rows
-    /// without any are left out.
+    /// Returns the non-empty display rows, as pairs of upper bound and request count.
     pub fn histogram(&self) -> Vec<(Duration, u64)> {
         let mut rows: Vec<(Duration, u64)> = Vec::new();
         let scales = (0..).map(|power| 10_f64.powi(power));
@@ -117,7 +115,7 @@ mod tests {
     #[test]
     fn percentiles_are_those_of_the_sorted_latencies_to_within_a_percent() {
         let mut random = StdRng::seed_from_u64(26);
-        // From microseconds to seconds, as latencies are.
+        // Like real latencies, the samples range from microseconds to seconds.
         let draw = |_| 10_f64.powf(random.random_range(0.5..6.5)) as u64;
         let mut micros: Vec<u64> = (0..10_000).map(draw).collect();
         let (mut odd, mut all) = (Latencies::default(), Latencies::default());

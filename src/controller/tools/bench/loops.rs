@@ -1,13 +1,12 @@
-//! Sends requests over many connections and takes the time of each.
+//! Load generators that send requests over many connections and measure their latency.
 //!
-//! * [`closed_loop`]: each client sends its next request when the last is answered. This shows how
-//!   much a cluster can do. While it stalls, nothing more is sent, so a stall counts once for each
-//!   client.
-//! * [`open_loop`]: requests are due at fixed times, whether others are answered or not, and a
-//!   latency counts from when its request was due. So a stall counts for each request that was due
-//!   meanwhile, as it does for users.
+//! * [`closed_loop`]: each client waits for a response before sending its next request. This
+//!   measures maximum throughput, but a stall shows up in only one request per client.
+//! * [`open_loop`]: requests are scheduled at a fixed rate, and latency is measured from the
+//!   scheduled time. A stall affects every request scheduled during it, as it would for real users.
 //!
-//! A [`Client`] may speak any protocol: `benches/peers` uses this for other systems too.
+//! A [`Client`] can use any protocol, so `benches/peers` also uses this module to benchmark other
+//! systems.
 
 use super::latencies::Latencies;
 use crate::wire::error::Failure;
@@ -19,14 +18,13 @@ use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-/// Requests of one client that are not answered yet, in an open loop: as many as a node works on
-/// for one connection.
+/// Maximum in-flight requests per client in an open loop. Matches the node's per-connection limit.
 const UNDER_WAY_MAX: usize = 1024;
 
-/// Requests of one client that are due and not sent yet, in an open loop.
+/// Maximum requests per client that may be queued for sending in an open loop.
 const DUE_MAX: usize = 1024;
 
-/// How soon an open loop notices that it is stopped.
+/// How often an open loop checks whether it should stop.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 /// What a request does.
@@ -40,7 +38,7 @@ pub enum Kind {
 
 /// One connection to a cluster.
 pub trait Client: Send + 'static {
-    /// Sends a request for the key with this number, and waits for the answer.
+    /// Sends a request for key number `key`, and waits for the response.
     fn request(&mut self, kind: Kind, key: u64)
     -> impl Future<Output = Result<(), Failure>> + Send;
 }
@@ -50,13 +48,13 @@ pub trait Client: Send + 'static {
 pub struct Load {
     /// The percentage of requests that are puts.
     pub puts_percent: u8,
-    /// Keys have numbers below this one.
+    /// The number of distinct keys.
     pub keys: u64,
-    /// Requests that are due earlier are not counted.
+    /// The start of the measurement. Earlier requests are warm-up and are not counted.
     pub from: Instant,
-    /// How long requests are counted.
+    /// The duration of the measurement.
     pub length: Duration,
-    /// Whether to stop early; looked at before each request.
+    /// Returns whether to stop early. Checked before each request.
     pub is_stopped: fn() -> bool,
 }
 
@@ -69,7 +67,7 @@ impl Load {
 /// The results of the requests of one kind.
 #[derive(Debug, Clone, Default)]
 pub struct Counted {
-    /// The latencies of answered requests.
+    /// The latencies of successful requests.
     pub latencies: Latencies,
     /// Failed requests by error code: their count, and the first failure.
     pub failures: BTreeMap<&'static str, (u64, Failure)>,
@@ -91,14 +89,13 @@ pub struct Measured {
     pub puts: Counted,
     /// The results of gets.
     pub gets: Counted,
-    /// Requests of an open loop that were due and not sent, because too many of the same client had
-    /// no answer.
+    /// Open-loop requests that were dropped because the client's queue was full.
     pub unsent: u64,
-    /// How long requests were counted: less than was wanted if the load was stopped.
+    /// The actual duration of the measurement, which is shorter than requested after an early stop.
     pub took: Duration,
 }
 
-/// A request that is over.
+/// A completed request.
 struct Ended {
     kind: Kind,
     due: Instant,
@@ -129,7 +126,7 @@ impl Measured {
     }
 }
 
-/// Draws the requests of one client: the same ones in each run.
+/// Generates a client's requests. The sequence is pseudo-random and the same in every run.
 struct Requests {
     random: StdRng,
     load: Load,
@@ -152,7 +149,7 @@ async fn send(mut client: impl Client, (kind, key): (Kind, u64), due: Instant) -
     Ended { kind, due, latency: due.elapsed(), answer }
 }
 
-/// Each client sends its next request when the previous one is answered.
+/// Runs a load in which each client sends its next request as soon as it gets a response.
 pub async fn closed_loop<C: Client>(clients: Vec<C>, load: Load) -> Measured {
     let run = |(mut client, number): (C, u64)| async move {
         let (mut measured, mut requests) = (Measured::default(), Requests::new(number, load));
@@ -167,8 +164,7 @@ pub async fn closed_loop<C: Client>(clients: Vec<C>, load: Load) -> Measured {
     together(clients.into_iter().zip(0..).map(run).collect(), load).await
 }
 
-/// Sends so many requests a second, which the clients take in turn, whether others are answered or
-/// not.
+/// Sends `rate` requests per second, round-robin across the clients, without waiting for responses.
 pub async fn open_loop<C: Client + Clone>(clients: Vec<C>, rate: u32, load: Load) -> Measured {
     let (queues, due): (Vec<_>, Vec<_>) = clients.iter().map(|_| mpsc::channel(DUE_MAX)).unzip();
     let clock = tokio::task::spawn_blocking(move || keep_time(&queues, rate, load));
@@ -179,7 +175,7 @@ pub async fn open_loop<C: Client + Clone>(clients: Vec<C>, rate: u32, load: Load
     measured
 }
 
-/// Waits for all clients, each of which is a task.
+/// Waits for all client tasks and merges their results.
 async fn together(clients: JoinSet<Measured>, load: Load) -> Measured {
     let mut all = Measured::default();
     for of_one in clients.join_all().await {
@@ -189,7 +185,8 @@ async fn together(clients: JoinSet<Measured>, load: Load) -> Measured {
     all
 }
 
-/// Tells clients when their requests are due. Answers how many requests found no room.
+/// Queues each request for a client at its scheduled time. Returns how many were dropped because
+/// the queue was full.
 #[expect(
     clippy::disallowed_methods,
     reason = "timers of the runtime are up to a millisecond late, longer than a request takes"
@@ -219,7 +216,7 @@ fn keep_time(clients: &[mpsc::Sender<Instant>], rate: u32, load: Load) -> u64 {
     unsent
 }
 
-/// The part of one client in an open loop.
+/// Runs one client of an open loop.
 async fn send_when_due<C: Client + Clone>(
     client: C,
     mut due: mpsc::Receiver<Instant>,
@@ -250,7 +247,7 @@ mod tests {
     use crate::wire::error::Code;
     use std::sync::atomic::{AtomicBool, Ordering};
 
-    /// Answers at once, but nothing between two moments.
+    /// A fake client that responds immediately, except during a stall from `from` until `to`.
     #[derive(Clone)]
     struct Stalling {
         from: Instant,
@@ -277,7 +274,7 @@ mod tests {
         Load { puts_percent: 100, keys: 10, from: Instant::now(), length, is_stopped: || false }
     }
 
-    /// Two clients that get no answer for 600 ms.
+    /// Returns two clients that stall for 600 ms.
     fn stalling() -> Vec<Stalling> {
         let from = Instant::now() + Duration::from_millis(50);
         vec![Stalling { from, to: from + Duration::from_millis(600) }; 2]
@@ -292,11 +289,11 @@ mod tests {
     #[tokio::test]
     async fn a_stall_counts_for_each_request_that_was_due_meanwhile() {
         let open = open_loop(stalling(), 1000, load(800)).await;
-        // 600 were due in the stall, fewer where this test has to wait for a processor.
+        // 600 requests are scheduled during the stall, or fewer if the test is starved of CPU.
         assert!(longer_than(&open.puts.latencies, 100) >= 60, "{open:?}");
         assert!((200..=800).contains(&open.puts.latencies.count()), "{open:?}");
         assert_eq!((open.unsent, open.gets.latencies.count()), (0, 0));
-        // One for each client, and a few more where this test has to wait for a processor.
+        // Expect one slow request per client, or a few more if the test is starved of CPU.
         let closed = closed_loop(stalling(), load(800)).await;
         assert!((2..20).contains(&longer_than(&closed.puts.latencies, 100)), "{closed:?}");
         assert_eq!([open.took, closed.took], [Duration::from_millis(800); 2], "none was stopped");

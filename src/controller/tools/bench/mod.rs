@@ -1,12 +1,12 @@
-//! `paxos-ctl bench`: loads a cluster with requests and takes the time of each.
+//! `paxos-ctl bench`: measures a cluster's throughput and latency.
 //!
-//! Requests go through the client library, as those of other programs do: each client has a
-//! connection of its own, and goes on at another node when its node goes away. [`loops`] sends
-//! them, [`latencies`] counts them, [`report`] shows the result.
+//! Requests use the ordinary client library. Each client has its own connection and fails over if
+//! its node goes down. [`loops`] generates the load, [`latencies`] records the latencies, and
+//! [`report`] formats the result.
 //!
-//! All keys lie under a prefix of the run, and are deleted at the end, also when the user stops it.
-//! What a killed run leaves is deleted by `clean_up`, and by nothing else: another bench may be
-//! running.
+//! Each run writes under its own key prefix and deletes its keys at the end, even if interrupted.
+//! Keys left by a killed run are deleted only by `clean_up`, because they cannot be told apart from
+//! those of a concurrent run.
 
 pub mod latencies;
 pub mod loops;
@@ -31,23 +31,23 @@ use tokio::runtime::{Builder, Runtime};
 /// The prefix of all keys of all runs.
 pub const PREFIX: &str = "_bench/";
 
-/// Concurrent logins: the sshd of a bastion rejects some when ten arrive at once.
+/// Maximum concurrent logins. A bastion's sshd starts rejecting connections at ten.
 const LOGINS_AT_ONCE: usize = 8;
 
-/// Requests are not counted before connections and batches have found their pace.
+/// Unmeasured time at the start, in which connections and batching reach a steady state.
 const WARM_UP: Duration = Duration::from_millis(500);
 
-/// Keys that are written before the load, or deleted after it, at once.
+/// Maximum concurrent writes during setup and cleanup.
 const WRITES_AT_ONCE: usize = 256;
 
-/// Bytes of values that are written before the load at once: a quarter of what a node lets wait.
+/// Maximum value bytes in flight during setup: a quarter of a node's queue limit.
 const BYTES_AT_ONCE: usize = 16 << 20;
 
-/// Keys that are listed at once.
+/// Page size for listing keys.
 const LISTED_AT_ONCE: u64 = 10_000;
 
-/// How often all keys are looked for and deleted. The outcome of a delete may be unknown, say after
-/// a change of leader, and then the next look shows it.
+/// Maximum cleanup passes. A pass is repeated if a delete has an unknown outcome, for example after
+/// a leader change.
 const CLEANINGS_MAX: usize = 3;
 
 /// What to measure.
@@ -57,18 +57,18 @@ pub struct BenchOptions {
     pub clients: usize,
     /// The percentage of requests that are puts; the others are gets.
     pub puts_percent: u8,
-    /// Requests due per second; without it, each client sends its next request when the last is
-    /// answered.
+    /// Target requests per second. If `None`, each client sends its next request as soon as it gets
+    /// a response.
     pub rate: Option<u32>,
-    /// How long requests are counted.
+    /// The duration of the measurement.
     pub length: Duration,
     /// Bytes of each value.
     pub value_bytes: usize,
-    /// Different keys; at least one.
+    /// The number of distinct keys; at least one.
     pub keys: u64,
 }
 
-/// A client of the load: a connection to the first of its nodes that can be reached.
+/// A benchmark client, connected to the first reachable node in its list.
 #[derive(Clone)]
 struct BenchClient {
     cluster: Arc<ClusterClient<Node>>,
@@ -81,7 +81,7 @@ impl BenchClient {
         self.cluster.ask(&request.into(), TIMEOUT_DEFAULT).await
     }
 
-    /// Deletes a key, which another look may have deleted before.
+    /// Deletes a key. Succeeds if the key is already gone.
     async fn delete(&self, key: Bytes) -> Result<(), Failure> {
         match self.call(Request::Delete { key, condition: Condition::Always }).await {
             Err(failure) if failure.code != Code::NotFound => Err(failure),
@@ -89,7 +89,7 @@ impl BenchClient {
         }
     }
 
-    /// Keys behind `after`, in order.
+    /// Lists the next page of keys, starting after `after`.
     async fn list(&self, after: Option<Bytes>) -> Result<Page, Failure> {
         let call = Request::List(Scan {
             prefix: Bytes::copy_from_slice(self.prefix.as_bytes()),
@@ -127,11 +127,11 @@ impl Client for BenchClient {
     }
 }
 
-/// Loads a cluster by way of these nodes, or of all, and reports how it answered. `is_stopped` ends
-/// the load early, and the report has what was measured until then.
+/// Benchmarks the cluster through the named nodes, or all nodes if `names` is empty. If
+/// `is_stopped` returns true, stops early and reports the partial results.
 ///
 /// # Errors
-/// When no client can connect, keys cannot be written, or no request is answered.
+/// Fails if a client cannot connect, the keys cannot be written, or no request succeeds.
 pub(crate) fn run(
     cluster: &Cluster,
     names: &[String],
@@ -151,7 +151,7 @@ pub(crate) fn run(
         let measured = runtime.block_on(measure(clients.clone(), options, is_stopped));
         must_have_answers(measured, options)
     });
-    // A run that was stopped begins no step any more, and deletes its keys all the same.
+    // `say` fails after an interrupt, but the keys must still be deleted.
     let _asked_to_stop = say("delete the keys");
     let left =
         runtime.block_on(delete_keys(&clients)).err().map(|why| LeftKeys::new(&prefix, &why));
@@ -168,10 +168,11 @@ pub(crate) fn run(
     }
 }
 
-/// Deletes the keys of all runs, including those still running. Returns their number.
+/// Deletes the keys of all benchmark runs, including runs in progress. Returns the number of
+/// deleted keys.
 ///
 /// # Errors
-/// When the cluster cannot be reached or does not delete them.
+/// Fails if the cluster is unreachable or a delete fails.
 pub(crate) fn clean_up(cluster: &Cluster, names: &[String], say: Say<'_>) -> Result<u64, Failure> {
     let (runtime, nodes) = (runtime()?, nodes(cluster, names)?);
     say(&format!("delete all keys under {PREFIX}"))?;
@@ -179,7 +180,7 @@ pub(crate) fn clean_up(cluster: &Cluster, names: &[String], say: Say<'_>) -> Res
     runtime.block_on(delete_keys(&clients))
 }
 
-/// With a thread for each processor: a single one would limit what is measured.
+/// Builds a runtime with one thread per CPU, because a single thread would be the bottleneck.
 fn runtime() -> Result<Runtime, Failure> {
     Builder::new_multi_thread().enable_all().build().map_err(|error| {
         let message = format!("cannot start threads for the clients: {error}");
@@ -187,14 +188,15 @@ fn runtime() -> Result<Runtime, Failure> {
     })
 }
 
-/// The named nodes, or all, with the operator's key.
+/// Returns the operator's connection settings for the named nodes, or for all nodes if `names` is
+/// empty.
 fn nodes(cluster: &Cluster, names: &[String]) -> Result<Vec<Node>, Failure> {
     let named = cluster.named_nodes(names)?;
     let operator = cluster.node_client()?;
     Ok(named.into_iter().map(|node| operator.node(&Contact::of(node))).collect())
 }
 
-/// Connects so many clients, each to the next node in turn.
+/// Connects the clients, distributing them round-robin across the nodes.
 async fn connect(
     nodes: &[Node],
     prefix: &str,
@@ -208,7 +210,7 @@ async fn connect(
         let cluster = Arc::new(ClusterClient::new(in_turn));
         let mut client = BenchClient { cluster, prefix: Arc::clone(&prefix), value: value.clone() };
         async move {
-            // The key is not there yet. Any answer shows that the cluster serves this client.
+            // The key does not exist yet, so `NotFound` also shows that the connection works.
             match client.request(Kind::Get, 0).await {
                 Err(failure) if failure.code != Code::NotFound => Err(failure),
                 _ => Ok(client),
@@ -246,7 +248,7 @@ async fn measure(
     }
 }
 
-/// Fails without any answer: with the failure that most requests ended with.
+/// Fails with the most frequent error if no request succeeded.
 fn must_have_answers(measured: Measured, options: &BenchOptions) -> Result<Measured, Failure> {
     let kinds = [&measured.puts, &measured.gets];
     if kinds.iter().any(|counted| counted.latencies.count() > 0) {
@@ -269,7 +271,7 @@ fn must_have_answers(measured: Measured, options: &BenchOptions) -> Result<Measu
     })
 }
 
-/// Deletes all keys under the clients' prefix; answers how many there were.
+/// Deletes all keys under the clients' prefix and returns their number.
 async fn delete_keys(clients: &[BenchClient]) -> Result<u64, Failure> {
     let mut deleted = 0;
     for _cleaning in 1..CLEANINGS_MAX {

@@ -1,5 +1,4 @@
-//! What `paxos-ctl bench` shows: for programs as JSON, for people as text that needs 80 columns and
-//! no colour.
+//! The output of `paxos-ctl bench`, as JSON or as plain text that fits in 80 columns.
 
 use super::BenchOptions;
 use super::latencies::Latencies;
@@ -9,89 +8,91 @@ use serde::Serialize;
 use std::fmt::Write as _;
 use std::time::Duration;
 
-/// The longest bar of a histogram; with the three columns before it, a line has 77 characters.
+/// Width of the longest histogram bar, which makes the whole line 77 characters wide.
 const BAR_MAX: u64 = 40;
 
-/// How a cluster answered a load.
+/// The results of a benchmark run.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct BenchReport {
     /// The cluster's name.
     pub cluster: String,
-    /// Nodes that the clients began at.
+    /// The nodes to which the clients initially connected.
     pub nodes: Vec<String>,
-    /// Clients, each with a connection of its own.
+    /// The number of clients. Each client has its own connection.
     pub clients: u64,
-    /// Requests due per second; null if each client sent its next request after the last answer.
+    /// The target number of requests per second, or null if each client waited for a response
+    /// before sending its next request.
     pub rate: Option<u32>,
     /// The number of distinct keys.
     pub keys: u64,
     /// Size of each value.
     pub value_bytes: u64,
-    /// How long requests were counted.
+    /// The duration of the measurement, excluding warm-up.
     pub measured_seconds: f64,
-    /// Whether you stopped it early.
+    /// Whether the benchmark was stopped early.
     pub interrupted: bool,
-    /// Requests that were due and not sent, because a client had 1,024 without an answer.
+    /// The number of scheduled requests that were dropped because a client already had 1,024
+    /// requests in flight.
     pub unsent: u64,
-    /// Each kind of requests; one that had none is left out.
+    /// The results for each request type that was sent.
     pub requests: Vec<RequestReport>,
-    /// Keys that could not be deleted afterwards; null if all were.
+    /// Benchmark keys that could not be deleted afterwards, or null if cleanup succeeded.
     pub left: Option<LeftKeys>,
 }
 
-/// Requests of one kind.
+/// The results for one request type.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct RequestReport {
-    /// put, or get, which is linearizable.
+    /// The request type: `put` or `get`. Gets are linearizable.
     pub kind: String,
-    /// Answered requests.
+    /// The number of successful requests.
     pub answered: u64,
-    /// Answered requests per second.
+    /// Successful requests per second.
     pub per_second: f64,
-    /// Failed requests by code.
+    /// Failed requests, grouped by error code.
     pub failed: Vec<FailedRequests>,
-    /// Half of the answered requests took no longer.
+    /// The median latency of successful requests.
     pub p50_seconds: f64,
-    /// 90 % took no longer.
+    /// The 90th percentile latency.
     pub p90_seconds: f64,
-    /// 99 % took no longer.
+    /// The 99th percentile latency.
     pub p99_seconds: f64,
-    /// 99.9 % took no longer.
+    /// The 99.9th percentile latency.
     pub p999_seconds: f64,
     /// The longest latency.
     pub longest_seconds: f64,
-    /// Answered requests by latency; rows without any are left out.
+    /// The latency histogram of successful requests. Empty buckets are omitted.
     pub histogram: Vec<HistogramRow>,
 }
 
-/// Requests that failed with one code.
+/// Requests that failed with the same error code.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct FailedRequests {
-    /// As in the table of exit codes.
+    /// The error code, as listed in the table of exit codes.
     pub code: String,
-    /// The count.
+    /// The number of requests that failed with this code.
     pub count: u64,
     /// The message of the first failure.
     pub message: String,
 }
 
-/// Requests that took longer than those of the row before, and no longer than this.
+/// One bucket of the latency histogram.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct HistogramRow {
-    /// The longest latency of this row.
+    /// The bucket's upper bound.
     pub up_to_seconds: f64,
-    /// The count.
+    /// The number of requests in the bucket.
     pub count: u64,
 }
 
 /// Keys that are still in the cluster.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct LeftKeys {
-    /// The prefix of these keys.
+    /// The prefix of the remaining keys.
     pub prefix: String,
-    /// Why they were not deleted.
+    /// Why the keys were not deleted.
     pub reason: String,
-    /// How to delete them.
+    /// How to delete the keys.
     pub hint: String,
 }
 
@@ -132,7 +133,7 @@ impl BenchReport {
         }
     }
 
-    /// The report as text.
+    /// Returns the report as text.
     pub fn to_text(&self) -> String {
         let pace = match self.rate {
             None => "each client sends its next request when the last is answered".to_owned(),
@@ -218,7 +219,7 @@ impl RequestReport {
         for HistogramRow { up_to_seconds, count } in &self.histogram {
             so_far += count;
             let share = so_far as f64 * 100.0 / self.answered as f64;
-            // A row with a single request has a bar too.
+            // Round up, so that even a single request gets a bar.
             let bar = "#".repeat((count * BAR_MAX).div_ceil(most) as usize);
             let up_to = readable(*up_to_seconds);
             let _infallible = writeln!(text, "{up_to:>11} {count:>11} {share:>9.2} %  {bar}");
@@ -234,12 +235,12 @@ fn rows(latencies: &Latencies) -> Vec<HistogramRow> {
     latencies.histogram().into_iter().map(row).collect()
 }
 
-/// With one digit behind the point.
+/// Rounds to one decimal place.
 fn rounded(number: f64) -> f64 {
     (number * 10.0).round() / 10.0
 }
 
-/// A latency with three digits.
+/// Formats a latency with three digits and a unit.
 fn readable(seconds: f64) -> String {
     let (number, unit) = if seconds < 1.0 { (seconds * 1e3, "ms") } else { (seconds, "s") };
     match number {
@@ -256,7 +257,7 @@ mod tests {
 
     fn report(rate: Option<u32>, took: u64) -> BenchReport {
         let mut measured = Measured { took: Duration::from_secs(took), ..Measured::default() };
-        // 900 of 1 to 900 µs, 99 of 1.5 to 10 ms, and one of 2 s.
+        // 900 requests take 1 to 900 µs, 99 take 1.5 to 10 ms, and one takes 2 s.
         let micros = (1..=900).chain((15..=113).map(|n| n * 90 + 150)).chain([2_000_000]);
         micros.for_each(|micros| measured.puts.latencies.add(Duration::from_micros(micros)));
         let busy = Failure::new(Code::Busy, "too much to do", "try again");

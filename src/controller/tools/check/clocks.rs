@@ -1,33 +1,31 @@
-//! Whether the clocks of hosts agree: the rows of `clock`.
+//! The `clock` check of `paxos-ctl check`, which measures clock skew between hosts.
 
 use super::report::{Grade, Row, span};
 use crate::controller::host::examine::Examined;
 use crate::transport::pki::certify::BACKDATE;
 use std::time::Duration;
 
-/// Logs of several hosts are read side by side. With more between their clocks, effects appear
-/// before their causes.
+/// Skew that triggers a warning. Beyond it, merged logs can show effects before their causes.
 pub const CLOCK_WARN: Duration = Duration::from_millis(500);
 
-/// Certificates are valid from this long before they are made. A host whose clock is further behind
-/// rejects new ones.
+/// Skew that fails the check. Certificates are backdated by this much, so a host that is further
+/// behind rejects new certificates.
 pub const CLOCK_FAIL: Duration = BACKDATE;
 
-/// The name in the row of the controller's own clock.
+/// The name under which the report lists the controller's own clock.
 pub const CONTROLLER: &str = "paxos-ctl";
 
-/// How far a clock is ahead of the controller's, in microseconds, and by how much that may be
-/// wrong.
+/// A host's clock offset from the controller, with its error bound, in microseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Offset {
-    /// Ahead if positive.
+    /// Positive if the host's clock is ahead.
     pub micros: i64,
-    /// Half of what the question and the answer took on their way.
+    /// The error bound: half the network round-trip time.
     pub uncertain: i64,
 }
 
 impl Offset {
-    /// A host's offset, assuming that request and answer took equally long.
+    /// Estimates a host's offset, assuming equal network delay in both directions.
     pub fn of(examined: &Examined) -> Offset {
         let Examined { probed, asked, answered } = examined;
         let ahead =
@@ -38,8 +36,8 @@ impl Offset {
     }
 }
 
-/// The median of all clocks, ahead of the controller's. Among one or two hosts there is no
-/// majority, so there the controller's clock counts as well.
+/// Returns the reference offset, which is the median of the hosts' offsets. With two hosts, the
+/// controller's clock is the tie-breaker. With one host, the controller's clock is the reference.
 fn consensus(offsets: &[i64]) -> i64 {
     let mut all = offsets.to_vec();
     match all.len() {
@@ -52,13 +50,13 @@ fn consensus(offsets: &[i64]) -> i64 {
     low / 2 + high / 2
 }
 
-/// Each host's clock, and the controller's, against the median.
+/// Compares each host's clock, and the controller's clock, with the median.
 pub fn judge_clocks(offsets: &[(&str, Offset)]) -> Vec<Row> {
     let all: Vec<i64> = offsets.iter().map(|(_, offset)| offset.micros).collect();
     let common = consensus(&all);
     let whom = if all.len() == 1 { "this machine's" } else { "the median" };
     let judge = |node: &str, micros: i64, uncertain: i64, remedy: String| {
-        // Only the certain part counts: a slow network must not make a clock look wrong.
+        // Subtract the error bound, so that a slow network does not look like clock skew.
         let off = micros.unsigned_abs().saturating_sub(uncertain.unsigned_abs());
         let verdict = Grade::at_most(Duration::from_micros(off), CLOCK_WARN, CLOCK_FAIL);
         let way = if micros < 0 { "behind" } else { "ahead of" };
@@ -73,7 +71,7 @@ pub fn judge_clocks(offsets: &[(&str, Offset)]) -> Vec<Row> {
         rows.push(judge(node, offset.micros.saturating_sub(common), offset.uncertain, remedy));
     }
     if offsets.len() > 1 {
-        // As uncertain as the best measurement of a host.
+        // Use the smallest error bound of any host.
         let uncertain = offsets.iter().map(|(_, offset)| offset.uncertain).min().unwrap_or(0);
         let remedy = "set the clock of this machine: it dates the certificates";
         rows.push(judge(CONTROLLER, common.saturating_neg(), uncertain, remedy.to_owned()));
@@ -95,7 +93,7 @@ mod tests {
 
     #[test]
     fn a_clock_is_read_at_the_midpoint_of_the_round_trip() {
-        // Asked at 100, answered at 300, and it worked for 100 in between: 50 on each way.
+        // The round trip takes 200, of which the host spends 100, so each direction takes 50.
         let quick = Probed { came: 5_150, left: 5_250, ..probed() };
         let examined = Examined { probed: quick, asked: 100, answered: 300 };
         assert_eq!(Offset::of(&examined), Offset { micros: 5_000, uncertain: 50 });

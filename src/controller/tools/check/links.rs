@@ -1,25 +1,25 @@
-//! Whether each host can log in at each other one, as nodes do: the rows of `link`.
+//! The `link` check of `paxos-ctl check`: whether every host can log in to every other node's port.
 //!
-//! A row is about the host that was dialled, for that is where a firewall is opened. Successful
-//! logins share a row; each failed one has its own, with the address from which it came.
+//! Results are listed under the destination host, because that is where a firewall must be opened.
+//! Successful logins share one report row. Each failure gets its own row, with the source address.
 
 use super::report::{Grade, Row, span};
 use crate::controller::desired::NodeSpec;
 use crate::controller::host::error::HostError;
 use crate::controller::host::probed::{DIAL_LIMIT, Dialled, Outcome};
 
-/// The results of a host's dials.
+/// The results of one host's connection attempts.
 #[derive(Debug)]
 pub enum Tried {
-    /// Each of them.
+    /// One result per destination.
     Dialled(Vec<Dialled>),
-    /// It could not dial at all.
+    /// The host could not attempt any connection.
     Failed(HostError),
-    /// There was no time left to dial before the test listeners end.
+    /// Skipped, because the temporary test listeners were about to time out.
     TooLate,
 }
 
-/// The rows about the logins of these hosts at one another.
+/// Builds the report rows from each host's connection attempts.
 pub fn judge_links(nodes: &[&NodeSpec], tried: &[(&str, Tried)]) -> Vec<Row> {
     let mut rows = Vec::new();
     for node in nodes {
@@ -63,7 +63,7 @@ pub fn judge_links(nodes: &[&NodeSpec], tried: &[(&str, Tried)]) -> Vec<Row> {
     rows
 }
 
-/// The hosts that dialled a node, with the results.
+/// Returns the hosts that dialled a node, with the results.
 fn of<'a>(
     node: &'a NodeSpec,
     tried: &'a [(&'a str, Tried)],
@@ -76,13 +76,14 @@ fn of<'a>(
     })
 }
 
-/// Whether a dial did not come to the node at all.
+/// Returns whether the attempt failed to reach the intended node at all.
 fn has_no_way(outcome: &Outcome) -> bool {
     use Outcome::{Refused, Silent, Stranger, Unreachable, Unresolved};
     matches!(outcome, Refused | Silent | Unresolved(_) | Unreachable(_) | Stranger(_))
 }
 
-/// `peer` cannot dial `node`, which dials out. Nothing is relayed, so the other direction decides.
+/// Grades a failed connection from `peer` to the outbound-only `node`. This is acceptable only if
+/// `node` can connect to `peer`, because other nodes do not relay traffic.
 fn judge_call_back(
     node: &NodeSpec,
     peer: &NodeSpec,
@@ -99,7 +100,7 @@ fn judge_call_back(
             let detail = format!("neither {from} nor {name} can dial the other: {}", row.detail);
             Row { detail, ..row }
         }
-        // Any other fault of that direction has a row of its own.
+        // Other failures in the reverse direction are reported in their own row.
         Some(_) => Row::pass(name, "link", format!("{from} cannot dial it, so it calls back")),
         None => {
             let detail = format!("{from} cannot dial it, and the other direction was not tried");

@@ -1,5 +1,5 @@
-//! Judges a host: the rows `reach`, `program`, `look`, `directory`, `mount`, `space`, `sync`,
-//! `files` and `memory`.
+//! The per-host checks of `paxos-ctl check`. Each check produces a report row: `reach`, `program`,
+//! `look`, `directory`, `mount`, `space`, `sync`, `files` and `memory`.
 
 use super::report::{Grade, Row, size, span};
 use crate::controller::desired::{Connection, NodeSpec};
@@ -8,34 +8,38 @@ use crate::controller::host::mount::{Mount, MountKind, OVERLAY};
 use crate::controller::host::probed::{DirectoryState, Disk, Probed};
 use std::time::Duration;
 
-/// Every write waits for such a sync on a quorum. What etcd asks of a disk.
+/// Warning threshold for p99 fsync latency, as recommended for etcd. Every write waits for an fsync
+/// on a quorum.
 pub const SYNC_WARN: Duration = Duration::from_millis(10);
 
-/// A leader whose disk takes so long loses its leadership again and again.
+/// Failure threshold for p99 fsync latency. A leader with such a slow disk keeps losing leadership.
 pub const SYNC_FAIL: Duration = Duration::from_millis(500);
 
-/// Four segments of the log, of which the next is always made before the last one is full.
+/// Minimum free space: four log segments. The next segment is always allocated before the current
+/// segment is full.
 pub const SPACE_FAIL_BYTES: u64 = 256 << 20;
 
-/// The log until it is first cut back, and snapshots of a small store beside it.
+/// Recommended free space: enough for the log until its first truncation, plus snapshots of a small
+/// store.
 pub const SPACE_WARN_BYTES: u64 = 2 << 30;
 
-/// A node makes about so many files: segments, snapshots, keys, settings.
+/// Minimum free inodes: roughly what a node needs for segments, snapshots, keys and settings.
 pub const FILES_FAIL: u64 = 64;
 
-/// A file system with fewer is about to be full of others' files.
+/// Recommended free inodes. With fewer, other software may soon use them up.
 pub const FILES_WARN: u64 = 1024;
 
-/// Peers, the log and a few clients.
+/// Minimum open file limit: enough for the peers, the log and a few clients.
 pub const OPEN_FILES_FAIL: u64 = 256;
 
-/// A node's limit on connections, and as many again for the files that they use.
+/// Recommended open file limit: twice a node's connection limit, to allow for the files that
+/// connections use.
 pub const OPEN_FILES_WARN: u64 = 4096;
 
-/// A million small keys take about this much.
+/// Recommended available memory: roughly enough for a million small keys.
 pub const MEMORY_WARN_BYTES: u64 = 512 << 20;
 
-/// The rows of a host that could not be examined.
+/// Returns the rows of a host that could not be examined.
 pub fn judge_unexamined(node: &NodeSpec, unexamined: &Unexamined) -> Vec<Row> {
     let (name, error) = (node.name.as_str(), &unexamined.error);
     let reached = || Row::pass(name, "reach", reached(node));
@@ -57,7 +61,7 @@ fn reached(node: &NodeSpec) -> String {
     }
 }
 
-/// The rows of a host that was examined, except for its clock and its links.
+/// Returns the rows of a host that was examined, except for its clock and its links.
 pub fn judge_host(node: &NodeSpec, probed: &Probed) -> Vec<Row> {
     let name = node.name.as_str();
     let libc = probed.libc.as_ref().map_or(String::new(), |libc| format!(", {libc}"));
@@ -93,7 +97,7 @@ fn judge_directory(node: &NodeSpec, directory: &DirectoryState) -> Row {
     }
 }
 
-/// The row of a file system that does not suit a node.
+/// Returns a warning if the file system is unsuitable for a node's data.
 fn judge_mount(node: &NodeSpec, mount: &Mount) -> Option<Row> {
     let (name, path) = (&mount.name, node.data_dir.display());
     let (detail, remedy) = match mount.kind {
@@ -146,7 +150,8 @@ fn judge_space(name: &str, disk: &Disk) -> Row {
 
 fn judge_syncs(name: &str, disk: &Disk) -> Option<Row> {
     let remedy = "give the node a paxos_data_dir on a faster disk, or one of its own";
-    // Not measured if the directory cannot be used, which has a row of its own.
+    // Sync latency is not measured if the directory is unusable. The `directory` check reports
+    // that.
     match disk.syncs.as_ref()? {
         Ok(syncs) => {
             let verdict =
@@ -204,7 +209,7 @@ pub(super) mod tests {
         }
     }
 
-    /// The one row that did not pass, for a host that is otherwise as it should be.
+    /// Applies `change` to a healthy host and returns the only row that does not pass.
     fn fault(change: impl FnOnce(&mut Probed)) -> Row {
         let mut probed = probed();
         change(&mut probed);

@@ -1,28 +1,29 @@
-//! `paxos-ctl check`: whether hosts can run the nodes of a cluster, before and after a deployment.
+//! `paxos-ctl check`: tests whether hosts can run a cluster's nodes, before or after a deployment.
 //!
-//! A [`report`] has a row for each host and question, with what to do:
+//! The [`report`] has one row per host and check, and suggests a fix for each problem:
 //!
-//! | check | fails | warns |
+//! | check | fails if | warns if |
 //! |---|---|---|
-//! | `reach` | the host is not reached, or does not let us work on it | |
-//! | `program` | the program cannot be put there, or does not run there | |
-//! | `look` | the host cannot be examined | |
-//! | `clock` | off by more than `CLOCK_FAIL` | `CLOCK_WARN` |
-//! | `directory` | a node cannot keep its data there | |
-//! | `mount` | | the data would be in memory, or on another host |
-//! | `space` | below `SPACE_FAIL_BYTES`, `FILES_FAIL` | `SPACE_WARN_BYTES`, `FILES_WARN` |
-//! | `sync` | the disk takes longer than `SYNC_FAIL` | `SYNC_WARN` |
-//! | `files` | fewer than `OPEN_FILES_FAIL` may be open | `OPEN_FILES_WARN` |
-//! | `memory` | | below `MEMORY_WARN_BYTES` |
-//! | `port` | another process has it, or it cannot be bound | |
-//! | `cluster` | another cluster's, or not what this one was formed with | |
-//! | `link` | another host cannot log in there | the server's key cannot be verified |
+//! | `reach` | the host is unreachable or denies access | |
+//! | `program` | the binary cannot be installed or run | |
+//! | `look` | the host cannot be inspected | |
+//! | `clock` | skew > `CLOCK_FAIL` | skew > `CLOCK_WARN` |
+//! | `directory` | the data directory is unusable | |
+//! | `mount` | | the file system is unsuitable, such as tmpfs or NFS |
+//! | `space` | free bytes < `SPACE_FAIL_BYTES` | free bytes < `SPACE_WARN_BYTES` |
+//! | `space` | free inodes < `FILES_FAIL` | free inodes < `FILES_WARN` |
+//! | `sync` | fsync latency > `SYNC_FAIL` | fsync latency > `SYNC_WARN` |
+//! | `files` | open file limit < `OPEN_FILES_FAIL` | open file limit < `OPEN_FILES_WARN` |
+//! | `memory` | | available memory < `MEMORY_WARN_BYTES` |
+//! | `port` | the port is in use or cannot be bound | |
+//! | `cluster` | existing data is another cluster's, or conflicts with the state file | |
+//! | `link` | another host cannot log in to this host | the server's key cannot be verified |
 //!
-//! [`preflight`] runs the check: the [agent](crate::controller::host::agent) of each host measures
-//! it, and logs in at the other hosts. Pure functions judge the results: [`machine`] the host,
-//! [`clocks`] its clock, [`occupied`] what is already installed, and [`links`] the logins. Each
-//! threshold is a constant there, with its reason. An unknown fact gets no verdict: its row is
-//! missing, or says so.
+//! [`preflight`] drives the check. On each host, the [agent](crate::controller::host::agent) takes
+//! measurements and logs in to the other hosts. Pure functions then grade the results: [`machine`]
+//! for resources, [`clocks`] for clock skew, [`occupied`] for existing installations, and [`links`]
+//! for logins. These modules define and explain the thresholds. If a value could not be measured,
+//! its row is omitted or reports it as unknown.
 
 pub(crate) mod clocks;
 pub(crate) mod links;

@@ -1,4 +1,5 @@
-//! Judges what is already on a host: the rows `port` and `cluster`.
+//! The `port` and `cluster` checks of `paxos-ctl check`, which detect conflicts with existing
+//! processes and data on a host.
 
 use super::report::{Grade, Row};
 use crate::controller::desired::NodeSpec;
@@ -11,7 +12,8 @@ use crate::controller::keys::ClusterKeys;
 use crate::controller::plan::blocker::{Blocker, blocker};
 use crate::transport::pki::certify::PublicKey;
 
-/// Whether the node can listen. `refused` is why a test listener in its place could not.
+/// Checks that the node can listen on its port. `refused` is the error, if any, from starting a
+/// test listener on that port.
 pub fn judge_port(node: &NodeSpec, found: &HostState, refused: Option<&HostError>) -> Row {
     let (name, listen) = (node.name.as_str(), node.listen.join(", "));
     if let Some(holder) = found.held.first() {
@@ -25,7 +27,7 @@ pub fn judge_port(node: &NodeSpec, found: &HostState, refused: Option<&HostError
     }
 }
 
-/// The row for an address that a node is to move to, and that its host does not have.
+/// Returns the failure for a new listen address that does not exist on the node's host.
 pub(super) fn no_address(node: &NodeSpec, address: String) -> Row {
     let blocker = Blocker::NoAddress { node: node.name.clone(), address };
     Row::new(Grade::Fail, &node.name, "port", blocker.to_string(), blocker.hint())
@@ -35,12 +37,13 @@ pub(super) fn no_address(node: &NodeSpec, address: String) -> Row {
 #[derive(Debug, Clone, Copy)]
 pub struct KnownCluster<'a> {
     pub cluster: &'a str,
-    /// The cluster's state, if it was formed from here.
+    /// The cluster's state file, if the local keys directory has it.
     pub state: Option<&'a ClusterState>,
     pub keys: Option<&'a ClusterKeys>,
 }
 
-/// Whether the files on the host belong to this node of this cluster, and match how it was formed.
+/// Checks that any files on the host belong to this node and are consistent with the cluster's
+/// state file.
 pub fn judge_cluster(node: &NodeSpec, found: &HostState, known: KnownCluster<'_>) -> Row {
     let name = node.name.as_str();
     let fail = |detail, remedy| Row::new(Grade::Fail, name, "cluster", detail, remedy);
@@ -74,8 +77,7 @@ fn somebody_elses(node: &NodeSpec, found: &HostState, known: KnownCluster<'_>) -
         let bytes = found.files.get(at)?.as_deref()?;
         std::str::from_utf8(bytes).ok()
     };
-    // A file that is not in the form of our settings belongs to no node; a deployment overwrites
-    // it.
+    // Ignore a settings file that cannot be parsed, because a deployment overwrites it.
     let named = text(0).and_then(|text| serde_saphyr::from_str::<SettingsOwner>(text).ok());
     if let Some(SettingsOwner { cluster, node: other, id }) = named
         && (cluster != known.cluster || other != node.name || id != node.id.0)

@@ -1,11 +1,11 @@
-//! `paxos-ctl check`: examines all hosts, has each log in at each other one, and judges.
+//! Runs `paxos-ctl check`: inspects all hosts, tests logins between them, and builds the report.
 //!
-//! Hosts are examined at the same time. One that is not reached gets a row, and the others are
-//! examined all the same. All that is left behind is the program on each host, at the place where a
-//! deployment puts it. Running nodes are looked at and dialled, and keep running.
+//! Hosts are inspected in parallel, and an unreachable host does not stop the others. The only
+//! lasting change is that the binary is installed on each host, at its deployment path. Running
+//! nodes are not disturbed.
 //!
-//! The cost: an ssh login for each host, as with every command, and a handshake for each pair of
-//! them and direction.
+//! The check costs one SSH login per host, plus one handshake in each direction for every pair of
+//! hosts.
 
 use super::clocks::{Offset, judge_clocks};
 use super::links::{Tried, judge_links};
@@ -26,8 +26,8 @@ use crate::transport::pki::identity::host_principal;
 use crate::wire::error::Failure;
 use std::time::{Duration, Instant};
 
-/// No dial begins later than this after the test listeners were started: the last one must be
-/// through before [`LISTEN_LIMIT`].
+/// Deadline for starting connection attempts, so that they finish before the test listeners exit at
+/// [`LISTEN_LIMIT`].
 const DIAL_WITHIN: Duration = LISTEN_LIMIT.saturating_sub(Duration::from_secs(15));
 
 struct ExaminedHost<'a> {
@@ -39,8 +39,8 @@ struct ExaminedHost<'a> {
 /// The results of each node's logins.
 type TriedFrom<'a> = Vec<(&'a str, Tried)>;
 
-/// Checks every host, and reports what is as it should be and what is not. Fails when the
-/// controller's own files cannot be read. What is wrong with a host is in the report.
+/// Checks every host and returns the report. Host problems appear in the report; this fails if the
+/// controller's own files cannot be read.
 pub(crate) fn check(cluster: &Cluster, say: Say<'_>) -> Result<Report, Failure> {
     let keys = cluster.open_keys()?;
     let state = cluster.state()?;
@@ -64,8 +64,8 @@ pub(crate) fn check(cluster: &Cluster, say: Say<'_>) -> Result<Report, Failure> 
     Ok(judge(cluster, &examined, &refused, &tried, known))
 }
 
-/// Tries a login from each host to each other one, then stops the test listeners; an unreachable
-/// listener ends with its agent. Also returns the errors of listeners that could not start.
+/// Tests logins between all pairs of hosts, using temporary listeners for nodes that are not
+/// running. Returns the errors of listeners that could not start, and the login results.
 fn try_logins<'a>(
     cluster: &Cluster,
     subjects: &[&ExaminedHost<'a>],
@@ -94,7 +94,8 @@ fn try_logins<'a>(
     });
     in_parallel(subjects, |subject| {
         if dials.iter().any(|dial| dial.test_listener && dial.node == subject.node.name) {
-            // A host that is gone by now took its test listener with it.
+            // Errors are harmless, because the listener exits together with our agent process on
+            // that host.
             let _gone = cluster.host.dismiss(&subject.paths);
         }
     });
@@ -103,8 +104,8 @@ fn try_logins<'a>(
     Ok((listening.into_iter().filter_map(Result::err).collect(), tried))
 }
 
-/// How the node can be dialled if it runs, else a test listener in its place; none where
-/// another process has its port.
+/// Returns the connection target for a node, and starts a test listener if the node is not running.
+/// Returns `None` if another process has the port.
 fn listening(
     cluster: &Cluster,
     subject: &ExaminedHost<'_>,

@@ -1,19 +1,19 @@
-//! What a check found: a table for people, and the same for programs.
+//! The output of `paxos-ctl check`, as a table or as JSON.
 
 use crate::controller::host::error::HostError;
 use crate::wire::show::report::table;
 use serde::Serialize;
 use std::cmp::Reverse;
 
-/// The verdict of a check.
+/// The outcome of a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Grade {
     /// The requirement is met.
     Pass,
-    /// A cluster works there, but an operator should fix it.
+    /// A node can run, but the problem should be fixed.
     Warn,
-    /// A cluster does not work there.
+    /// A node cannot run properly.
     Fail,
 }
 
@@ -34,7 +34,7 @@ impl Grade {
         Grade::at_most(Reverse(value), Reverse(warn), Reverse(fail))
     }
 
-    /// The word for it.
+    /// Returns the name shown in the report.
     pub fn name(self) -> &'static str {
         match self {
             Grade::Pass => "pass",
@@ -47,15 +47,15 @@ impl Grade {
 /// The result of one check on one host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Row {
-    /// The node whose host it is.
+    /// The node whose host was checked.
     pub node: String,
     /// The name of the check.
     pub check: &'static str,
-    /// The verdict.
+    /// The outcome.
     pub verdict: Grade,
     /// What was seen.
     pub detail: String,
-    /// What to do; none where it passed.
+    /// The suggested fix, or `None` if the check passed.
     pub remedy: Option<String>,
 }
 
@@ -83,32 +83,32 @@ impl Row {
     }
 }
 
-/// What is known of a host, in numbers for programs.
+/// A host's measurements, for the JSON output.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct HostReport {
     /// The node's name.
     pub node: String,
     /// The address at which other nodes will reach it.
     pub address: String,
-    /// Whether the host could be examined; if not, all else is unknown.
+    /// Whether the host could be examined. If not, the following fields are `None`.
     pub examined: bool,
-    /// Such as `x86_64`.
+    /// The CPU architecture, such as `x86_64`.
     pub architecture: Option<String>,
-    /// Such as `glibc 2.36`.
+    /// The C library, such as `glibc 2.36`.
     pub libc: Option<String>,
-    /// How far its clock is ahead of the controller's.
+    /// How far the host's clock is ahead of the controller's clock.
     pub clock_offset_seconds: Option<f64>,
-    /// By how much that may be wrong.
+    /// The error bound of the clock offset.
     pub clock_uncertainty_seconds: Option<f64>,
-    /// The 99th percentile of making a block durable.
+    /// The 99th percentile of fsync latency.
     pub sync_p99_seconds: Option<f64>,
     /// Bytes free for the node's data.
     pub free_bytes: Option<u64>,
-    /// Bytes of memory that can be had.
+    /// Available memory in bytes.
     pub memory_bytes: Option<u64>,
-    /// How many files a node there may have open.
+    /// The open file limit.
     pub open_files: Option<u64>,
-    /// The node's process, if it runs.
+    /// The node's process ID, if it is running.
     pub pid: Option<u32>,
 }
 
@@ -121,18 +121,18 @@ pub struct Report {
     pub cluster: String,
     /// Every host, in the inventory's order.
     pub hosts: Vec<HostReport>,
-    /// Every question, host by host.
+    /// The results of all checks, grouped by host.
     pub rows: Vec<Row>,
 }
 
 impl Report {
-    /// Puts it together.
+    /// Builds a report, which is `ok` if no row failed.
     pub fn new(cluster: &str, hosts: Vec<HostReport>, rows: Vec<Row>) -> Report {
         let ok = rows.iter().all(|row| row.verdict != Grade::Fail);
         Report { ok, cluster: cluster.to_owned(), hosts, rows }
     }
 
-    /// A table for people, and below it what to do.
+    /// Formats the report as a table, followed by the suggested fixes.
     pub fn to_text(&self) -> String {
         let cells = |row: &Row| {
             [
@@ -155,7 +155,7 @@ impl Report {
         text
     }
 
-    /// Each remedy once, with its check and the nodes that need it.
+    /// Returns each distinct fix, with its check and the affected nodes.
     fn to_do(&self) -> Vec<(&'static str, Vec<&str>, String)> {
         let mut all: Vec<(&'static str, Vec<&str>, String)> = Vec::new();
         for row in &self.rows {
@@ -172,12 +172,12 @@ impl Report {
     }
 }
 
-/// Joins a text to one line, as each row is.
+/// Collapses whitespace so that the text fits on one table row.
 fn flat(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// A span of time for people.
+/// Formats a duration with a suitable unit.
 pub(super) fn span(micros: u64) -> String {
     let seconds = micros as f64 / 1e6;
     match micros {
@@ -188,7 +188,7 @@ pub(super) fn span(micros: u64) -> String {
     }
 }
 
-/// A number of bytes for people.
+/// Formats a byte count in MiB or GiB.
 pub(super) fn size(bytes: u64) -> String {
     let mebibytes = bytes as f64 / f64::from(1 << 20);
     match mebibytes {

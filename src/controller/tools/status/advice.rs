@@ -1,5 +1,5 @@
-//! What `paxos-ctl status` advises when lost nodes keep the cluster from serving. Nothing else
-//! helps then: a deployment waits in vain for a leader, and a replacement needs a quorum.
+//! Makes `paxos-ctl status` suggest a recovery when too many nodes are lost. The usual advice would
+//! not work then, because deploying and replacing nodes both need a quorum.
 
 use super::overview::{Observed, Overview};
 use crate::controller::apply::recover::Recovery;
@@ -8,7 +8,7 @@ use crate::controller::facts::observe::membership::Membership;
 use crate::controller::facts::placement::whereabouts::remembered_members;
 use crate::controller::host::HostState;
 
-/// Corrects what an overview advises, if a recovery or a backup is needed.
+/// Overrides the advice in `overview` if the cluster must be recovered or restored from a backup.
 pub(crate) fn advise(cluster: &Cluster, seen: &Observed, overview: &mut Overview) {
     let Ok(Some(state)) = cluster.state() else { return };
     if seen.failure.is_some() || seen.blockers.iter().any(|blocker| blocker.stops_everything()) {
@@ -32,11 +32,13 @@ pub(crate) fn advise(cluster: &Cluster, seen: &Observed, overview: &mut Overview
     }
     let members = Membership::reported(&seen.answers).unwrap_or_else(|| Membership::from(&state));
     if members.having("learner").iter().any(|learner| !names.iter().any(|name| name == *learner)) {
-        // It was added by hand or by an interrupted run, and may hold all data.
+        // A learner that we have no record of was added manually or by an interrupted run. It may
+        // hold all the data, so do not suggest a recovery.
         return;
     }
     let mut is_needed = !can_do_without(&members, &wiped);
-    // The logs of stopped nodes take too long to read here.
+    // Inspect the survivors only if all are running, because reading a stopped node's log is too
+    // slow for `status`.
     if all_run && unreached.is_empty() && (!wiped.is_empty() || overview.health == "no_quorum") {
         let recovery = Recovery { cluster, lost: &wiped, state, revision: None };
         let Ok(survivors) = recovery.see() else { return };
@@ -60,7 +62,7 @@ pub(crate) fn advise(cluster: &Cluster, seen: &Observed, overview: &mut Overview
     }
 }
 
-/// Whether the other members are a quorum, and have a proposer and a learner.
+/// Returns whether the members other than `lost` include a quorum, a proposer and a learner.
 fn can_do_without(members: &Membership, lost: &[String]) -> bool {
     let left =
         |role| members.having(role).iter().filter(|name| !lost.iter().any(|l| l == **name)).count();

@@ -1,9 +1,9 @@
-//! What nodes wrote and recorded, merged in order of time: `paxos-ctl logs -f` and `--protocol`.
+//! Merges the nodes' log lines or protocol events by time, for `paxos-ctl logs -f` and
+//! `--protocol`.
 //!
-//! Each node is asked over SSH, as an operator would, for one JSON object a line; they go through
-//! one bounded queue to the code that shows them. What is followed is held back for a moment,
-//! because nodes report at different times what happened at one, and a node that goes away is asked
-//! again until it is back. Wall clocks put lines in order and decide nothing.
+//! Each node streams JSON lines over SSH into a shared bounded queue. In follow mode, lines are
+//! buffered briefly so that late arrivals can be sorted in, and lost connections are retried
+//! indefinitely. The order is based on the nodes' wall clocks, and is used only for display.
 
 use crate::client::endpoint::{ChannelEvent, NodeEndpoint};
 use crate::controller::desired::NodeSpec;
@@ -18,20 +18,20 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 
-/// How long a line is held back for others that happened before it: longer than nodes wait before
-/// they look for news.
+/// How long a line is buffered for reordering. This exceeds the interval at which nodes poll for
+/// new lines.
 const HOLD: Duration = Duration::from_millis(300);
 
-/// How often held lines are looked at.
+/// How often the reorder buffer is checked for lines to print.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// Lines held back at most; beyond that the oldest go out at once.
+/// Capacity of the reorder buffer. Beyond it, the oldest lines are printed early.
 const HELD_MAX: usize = 65_536;
 
-/// Lines on their way from the nodes. A full queue holds the nodes back.
+/// Capacity of the shared queue. A full queue applies backpressure to the nodes.
 const QUEUE_LINES: usize = 1024;
 
-/// The pause before a node that went away is asked again.
+/// Delay before reconnecting to a node.
 const RETRY_EVERY: Duration = Duration::from_secs(1);
 
 /// The longest line that is accepted from a node.
@@ -42,9 +42,9 @@ const LINE_BYTES_MAX: usize = 1 << 20;
 pub struct LogRequest {
     /// How many of each node's last lines to show.
     pub lines: usize,
-    /// The protocol's events instead of log files.
+    /// Whether to show protocol events instead of log lines.
     pub protocol: bool,
-    /// And what comes.
+    /// Whether to keep streaming new lines.
     pub follow: bool,
 }
 
@@ -58,7 +58,7 @@ pub enum Body {
 /// A line of one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeLine {
-    /// When, by the node's wall clock.
+    /// The timestamp, from the node's wall clock.
     pub at: Moment,
     pub node: String,
     pub body: Body,
@@ -68,7 +68,7 @@ pub struct NodeLine {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Shown {
     Line(NodeLine),
-    /// Something about the showing itself: a node that cannot be asked.
+    /// A message that a node's log could not be read.
     ConnectError(String),
 }
 
@@ -77,11 +77,11 @@ pub enum LogsEnd {
     Done,
     /// The caller wanted no more lines.
     Unread,
-    /// The user stopped it.
+    /// The user pressed Ctrl-C.
     Interrupted,
 }
 
-/// The last lines that nodes wrote. Fails when a log cannot be read, or none of them holds a line.
+/// Returns the last lines of each node's log. Fails if a log is unreadable or all logs are empty.
 pub(crate) fn last_lines(
     cluster: &Cluster,
     names: &[String],
@@ -102,8 +102,8 @@ pub(crate) fn last_lines(
     Err(Failure::new(Code::NotFound, message, hint))
 }
 
-/// Shows lines of the named nodes, or of all, merged in order of time. `show` answers whether to go
-/// on. Fails when no node can be asked at all.
+/// Passes the nodes' lines to `show` in time order, until `show` returns false. Empty `names` means
+/// all nodes. Fails if no node's log can be read.
 pub(crate) fn merged_logs(
     cluster: &Cluster,
     names: &[String],
@@ -155,13 +155,13 @@ fn nobody(failures: &[String]) -> Failure {
     Failure::new(Code::NoQuorum, message, hint)
 }
 
-/// The end of what was shown of a node.
+/// How much of a node's log has been shown.
 #[derive(Debug, Clone, Default)]
 struct LastShown {
     newest: Option<Moment>,
-    /// The last line that had a time of its own.
+    /// The last line that had a timestamp.
     last: Option<Body>,
-    /// How many came since that had none: a panic's, for example.
+    /// The number of later lines without a timestamp, such as panic output.
     untimed: usize,
 }
 
@@ -174,7 +174,8 @@ impl LastShown {
         self.newest = self.newest.max(own);
     }
 
-    /// Whether what a node tells is newer by its own account: its time, or an event's number.
+    /// Returns whether a line is newer than everything shown, by its timestamp `own` or its event
+    /// number.
     fn is_older_than(&self, own: Option<Moment>, body: &Body) -> bool {
         let by_number = match (&self.last, body) {
             (Some(Body::Event(last)), Body::Event(event)) => event.seq > last.seq,
@@ -184,13 +185,13 @@ impl LastShown {
     }
 }
 
-/// What to skip when a node sends its lines again: exactly those already shown, because a node's
-/// last lines before a crash matter most.
+/// The lines to skip after a reconnect. Only lines already shown may be skipped, so that a node's
+/// last output before a crash is never lost.
 #[derive(Debug)]
 enum Skip {
-    /// Up to this.
+    /// Skip up to and including this position.
     Until(LastShown),
-    /// This many lines without a timestamp.
+    /// Skip this many lines without a timestamp.
     Untimed(usize),
     Nothing,
 }
@@ -217,21 +218,21 @@ impl Skip {
     }
 }
 
-/// One node that is read.
+/// Reads one node's log.
 struct Source {
     endpoint: NodeEndpoint,
     node: String,
     request: LogRequest,
     queue: mpsc::Sender<Shown>,
-    /// The end of what was passed on; a node that is asked again tells some of it twice.
+    /// The position reached so far, used to drop duplicates after a reconnect.
     seen: LastShown,
     skip: Skip,
-    /// Said once for each time that it goes away.
+    /// Whether the current outage has already been reported.
     is_away: bool,
 }
 
 impl Source {
-    /// Reads to the end, or follows; returns the reason if the node could not be asked.
+    /// Reads or follows the log. Returns the error message if that failed.
     async fn run(mut self) -> Option<String> {
         loop {
             let trouble = match self.read().await {
@@ -269,7 +270,7 @@ impl Source {
         let stream = self.endpoint.ask(self.command().as_bytes(), limit).await;
         let stream = stream.map_err(|error| error.to_string())?;
         let (mut input, mut output) = (stream.input, stream.output);
-        // A node that is gone already says so when its output is read.
+        // If the connection is already closed, the read below reports it.
         let _gone = input.end().await;
         let (mut rest, mut complaint) = (Vec::new(), Vec::new());
         self.skip = match self.seen.last {
@@ -296,7 +297,7 @@ impl Source {
         }
     }
 
-    /// Passes whole lines on, but for those that were shown before.
+    /// Moves the complete lines in `rest` to the queue, skipping duplicates.
     async fn pass_on(&mut self, rest: &mut Vec<u8>) -> Result<(), String> {
         let Some(end) = rest.iter().rposition(|&byte| byte == b'\n') else {
             return if rest.len() > LINE_BYTES_MAX {
@@ -312,7 +313,7 @@ impl Source {
             if self.skip.leaves_out(own, &body) {
                 continue;
             }
-            // A line without a time of its own belongs to the one before it.
+            // A line without a timestamp inherits the previous timestamp.
             let at = own.or(self.seen.newest).unwrap_or_default();
             self.seen.note(own, &body);
             let line = NodeLine { at, node: self.node.clone(), body };
@@ -324,7 +325,7 @@ impl Source {
     }
 }
 
-/// Parses a line of a node's answer into an event or a log line, with its time if it has one.
+/// Parses a JSON line from a node into an event or a log line, with its timestamp if present.
 fn understood(line: &[u8]) -> Result<(Option<Moment>, Body), String> {
     if let Ok(event) = serde_json::from_slice::<ProtocolEvent>(line) {
         return Ok((Some(event.at), Body::Event(Box::new(event))));
@@ -341,7 +342,7 @@ fn understood(line: &[u8]) -> Result<(Option<Moment>, Body), String> {
     Ok((time_of(text), Body::Line(text.to_owned())))
 }
 
-/// When a line of a log was written: it begins with that, as text or in JSON.
+/// Parses the leading timestamp of a text or JSON log line.
 fn time_of(line: &str) -> Option<Moment> {
     let line = line.strip_prefix("{\"timestamp\":\"").unwrap_or(line);
     let end = line.find([' ', '"']).unwrap_or(line.len());
@@ -349,7 +350,7 @@ fn time_of(line: &str) -> Option<Moment> {
     time.duration_since(std::time::UNIX_EPOCH).ok().map(Moment::since_epoch)
 }
 
-/// Lines that wait for those before them.
+/// Holds lines briefly so that they can be printed in time order.
 #[derive(Default)]
 struct ReorderBuffer {
     lines: BTreeMap<(Moment, u64), (NodeLine, Instant)>,
@@ -455,7 +456,7 @@ mod tests {
         assert!(understood(b"hello").is_err());
     }
 
-    /// Which of these lines from a node are shown; each has a time or none.
+    /// Simulates a connection that delivers the lines `told`, and returns the lines that are shown.
     fn shown(seen: &mut LastShown, told: &[(Option<u64>, &str)]) -> Vec<String> {
         let mut skip = if seen.last.is_some() { Skip::Until(seen.clone()) } else { Skip::Nothing };
         let mut shown = Vec::new();
@@ -480,7 +481,7 @@ mod tests {
         let again = [&dead[..], &[(None, "more"), (Some(3), "three")]].concat();
         assert_eq!(shown(&mut seen, &again), ["more", "three"]);
         assert_eq!(shown(&mut seen, &again), [""; 0]);
-        // The file that held them was put aside.
+        // The log was rotated, so the earlier lines are gone.
         assert_eq!(shown(&mut seen, &[(None, "lost"), (Some(4), "four")]), ["four"]);
     }
 }

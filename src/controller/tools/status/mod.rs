@@ -1,7 +1,7 @@
 //! `paxos-ctl status`: the state of a cluster's hosts and nodes.
 //!
-//! `overview` shows what the nodes answer, and `advice` decides when to suggest a recovery. `logs`
-//! merges the logs of all nodes.
+//! `overview` summarizes the nodes' status reports, and `advice` decides when to suggest a
+//! recovery. `logs` merges the logs of all nodes.
 
 pub(crate) mod advice;
 pub(crate) mod logs;
@@ -28,14 +28,14 @@ use crate::wire::error::{Code, Failure};
 use overview::{Observed, Overview, overview};
 use std::collections::BTreeMap;
 
-/// What was found on each host, or why nothing is known of it.
+/// Each host's state, or the error from inspecting it, by node name.
 type HostStates = BTreeMap<String, Result<HostState, String>>;
 
 fn runs(found: &Result<HostState, String>) -> bool {
     found.as_ref().is_ok_and(|found| found.running.is_some())
 }
 
-/// All that `paxos-ctl status` shows of the nodes.
+/// The node-related output of `paxos-ctl status`.
 pub(crate) struct Status {
     pub(crate) overview: Overview,
     /// Where the cluster's members differ from the inventory.
@@ -43,9 +43,9 @@ pub(crate) struct Status {
     pub(crate) notes: ClusterNotes,
 }
 
-/// How the hosts and nodes are, in five seconds at most. Works with everything down. Fails when the
-/// inventory's hosts cannot be looked at from here, or nodes run and cannot be asked for want of
-/// keys: then nothing is known of their health.
+/// Collects the status of all hosts and nodes, with a five-second timeout for nodes. Works even if
+/// everything is down. Fails if the operator's credentials are unusable while nodes are running or
+/// installed elsewhere, because their health is then unknown.
 pub(crate) fn gather(cluster: &Cluster) -> Result<Status, Failure> {
     let nodes = cluster.named_nodes(&[])?;
     let mut seen = Observed { found: look(cluster), ..Observed::default() };
@@ -60,7 +60,7 @@ pub(crate) fn gather(cluster: &Cluster) -> Result<Status, Failure> {
     });
     seen.elsewhere = elsewhere(cluster, &found.collect::<Vec<_>>());
     if let Err(failure) = client {
-        // Nothing is known of the health of nodes that run.
+        // Without credentials, we cannot query the health of running nodes.
         if let Some(elsewhere) = seen.elsewhere.first() {
             return Err(elsewhere.failure());
         }
@@ -103,7 +103,7 @@ pub(crate) fn gather(cluster: &Cluster) -> Result<Status, Failure> {
     Ok(Status { overview, differences, notes })
 }
 
-/// Says so if every node's program supports a newer cluster version than the cluster is at.
+/// Suggests raising the cluster version if all nodes support a newer version.
 fn raise_advice(seen: &Observed) -> Option<String> {
     let all = || seen.answers.values().flatten();
     let version = all().filter_map(|status| status.cluster_version).max()?;
@@ -117,7 +117,7 @@ fn raise_advice(seen: &Observed) -> Option<String> {
     })
 }
 
-/// Whether a member has another address in the inventory, and nothing keeps it from moving there.
+/// Returns whether the inventory gives a member a new address, and a deployment could apply it.
 fn has_moved(cluster: &Cluster, seen: &Observed) -> bool {
     let moves = |member: &KnownMember| {
         cluster.topology.node(&member.name).is_some_and(|node| node.address() != member.address)
@@ -134,12 +134,13 @@ fn look(cluster: &Cluster) -> HostStates {
     cluster.node_names().into_iter().zip(found).collect()
 }
 
-/// Whether there is anything of the cluster, here or on its hosts.
+/// Returns whether any trace of the cluster exists, locally or on its hosts.
 pub(crate) fn is_known(cluster: &Cluster) -> bool {
     exists(cluster, &look(cluster))
 }
 
-/// A host that cannot be inspected may have a node.
+/// Returns whether the cluster may exist. A host that cannot be inspected is assumed to have a
+/// node.
 fn exists(cluster: &Cluster, found: &HostStates) -> bool {
     let is_on = |found: &HostState| {
         let others = found.held.iter().filter_map(|holder| holder.node.as_ref());
@@ -153,7 +154,7 @@ fn exists(cluster: &Cluster, found: &HostStates) -> bool {
         || !matches!(cluster.open_keys(), Ok(None))
 }
 
-/// Why nodes that run cannot be asked how they are.
+/// Builds the error for running nodes that cannot be queried because the credentials are unusable.
 fn unable_to_ask(cluster: &Cluster, failure: Failure) -> Failure {
     if !matches!(cluster.open_keys(), Ok(None)) {
         return Failure { code: Code::BadSettings, ..failure };
@@ -164,7 +165,7 @@ fn unable_to_ask(cluster: &Cluster, failure: Failure) -> Failure {
     Failure::new(Code::BadSettings, message, "name the directory of its keys with --keys-dir")
 }
 
-/// What a deployment would find on these hosts.
+/// Converts the observations into input for the deployment planner.
 fn facts(cluster: &Cluster, seen: &Observed) -> Result<Facts, Failure> {
     let (state, keys) = (cluster.state()?, cluster.open_keys()?.is_some());
     let nodes = seen.found.iter().map(|(name, found)| {

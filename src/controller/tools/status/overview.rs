@@ -1,6 +1,6 @@
-//! `paxos-ctl status`: what the hosts show and what the nodes say, as one table or JSON object.
+//! Combines host state and node status reports into the table or JSON output of `paxos-ctl status`.
 //!
-//! The field names are a contract; fields may be added, none changes its meaning.
+//! The JSON fields are a stable interface. Fields may be added, but must not change meaning.
 
 use crate::controller::desired::{NodeSpec, Topology};
 use crate::controller::facts::observe::client::{NodeAnswer, leader};
@@ -15,89 +15,90 @@ use std::collections::BTreeMap;
 /// One node in the output of `status`.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct NodeOverview {
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// Its host, as in the inventory.
+    /// The node's host, as given in the inventory.
     pub host: String,
-    /// Its id.
+    /// The node's ID.
     pub id: JsonId,
-    /// Its process id.
+    /// The node's process ID, or null if no process was found.
     pub pid: Option<u32>,
-    /// Whether its process runs.
+    /// Whether the node's process is running.
     pub running: bool,
-    /// Whether its host is reachable; if not, `pid` and `running` are unknown.
+    /// Whether the host is reachable. If it is not, `pid` and `running` are not meaningful.
     pub host_reached: bool,
-    /// leader, follower, …; null if it does not answer.
+    /// The node's state, such as `leader` or `follower`, or null if it does not respond.
     pub state: Option<String>,
-    /// Its roles, from the node, or from the inventory if it does not answer.
+    /// The roles that the node reports, or its roles in the inventory if it does not respond.
     pub roles: Vec<String>,
-    /// `host:port`.
+    /// The node's address, as `host:port`.
     pub address: String,
-    /// Its data directory.
+    /// The node's data directory.
     pub directory: String,
-    /// Last slot of the chosen prefix that it knows.
+    /// The slot up to which the node knows that all log entries are chosen (committed).
     pub chosen_slot: Option<u64>,
-    /// Last slot that it has applied.
+    /// The last slot that the node has applied.
     pub applied_slot: Option<u64>,
-    /// Why it did not answer, or what is wrong with it.
+    /// Why the node is unresponsive or unhealthy, or null if it is healthy.
     pub error: Option<String>,
-    /// Whether it starts, and answers when it has read its log.
+    /// Whether the node is still reading its log at startup, and so does not respond yet.
     pub starting: bool,
-    /// Whether its process waits for the keys that `deploy` brings.
+    /// Whether the node is waiting for `deploy` to install its credentials.
     pub waiting: bool,
-    /// Whether it belongs to another user or home directory, so that this program does not act on
-    /// it.
+    /// Whether the node is installed under another user or home directory, where this `paxos-ctl`
+    /// does not manage it.
     pub elsewhere: bool,
 }
 
 /// The output of `status`.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Overview {
-    /// Its name.
+    /// The cluster's name.
     pub cluster: String,
     /// The leader's name.
     pub leader: Option<String>,
-    /// healthy, degraded or no_quorum.
+    /// The cluster's health: `healthy`, `degraded` or `no_quorum`.
     pub health: String,
-    /// Why it is not healthy.
+    /// Why the cluster is not healthy. Empty if it is healthy.
     pub why: String,
     /// The suggested next command.
     pub next: String,
-    /// Whether anything is known of the cluster, here or on its hosts.
+    /// Whether the cluster may exist. False if neither the keys directory nor any host has a trace
+    /// of it.
     pub exists: bool,
     /// Every node of the inventory.
     pub nodes: Vec<NodeOverview>,
 }
 
-/// The state of the hosts and the nodes' answers, by name.
+/// The raw observations from hosts and nodes. Maps are keyed by node name.
 #[derive(Debug, Default)]
 pub struct Observed {
     /// The state of each host, or why it is unknown.
     pub found: BTreeMap<String, Result<HostState, String>>,
-    /// What each node said.
+    /// Each node's status report, or the error from querying it.
     pub answers: BTreeMap<String, NodeAnswer>,
-    /// How far those have come that start and do not answer yet.
+    /// The startup progress of nodes that do not respond yet.
     pub starting: BTreeMap<String, String>,
-    /// Nodes that are not where this program would act on them.
+    /// Nodes installed under another user or home directory.
     pub elsewhere: Vec<Elsewhere>,
-    /// Whether anything is known of the cluster, here or on its hosts.
+    /// Whether any trace of the cluster may exist, locally or on its hosts.
     pub exists: bool,
-    /// The blockers of a deployment.
+    /// Problems that would block a deployment.
     pub blockers: Vec<Blocker>,
-    /// Why a deployment would fail before it has a plan.
+    /// An error that would prevent a deployment from even being planned.
     pub failure: Option<Failure>,
 }
 
-/// The condition of a node, the unhealthy ones first.
+/// The condition of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Condition {
-    /// Not where this program would act on it.
+    /// The node is installed under another user or home directory.
     Elsewhere,
-    /// It runs, but its log was deleted.
+    /// The node is running, but its log was deleted.
     WithoutLog,
     Starting,
     Silent,
-    /// By its own account.
+    /// The node reports itself as unhealthy.
     Ill,
     Well,
 }
@@ -111,12 +112,12 @@ impl Observed {
         self.answers.get(node)?.as_ref().ok()
     }
 
-    /// The blocker that keeps a deployment from starting this node.
+    /// Returns the blocker that keeps a deployment from starting this node.
     fn blocker(&self, node: &str) -> Option<&Blocker> {
         self.blockers.iter().find(|blocker| blocker.concerns(node))
     }
 
-    /// Where this node is, if not where it was looked for.
+    /// Returns the node's actual location if it differs from the expected location.
     fn elsewhere(&self, node: &str) -> Option<Elsewhere> {
         let elsewhere = self.elsewhere.iter().find(|elsewhere| elsewhere.concerns(node))?;
         Some(Elsewhere { nodes: vec![node.to_owned()], ..elsewhere.clone() })
@@ -141,7 +142,7 @@ impl Observed {
     }
 }
 
-/// Puts together what was seen and what a deployment would say.
+/// Builds the overview, including the overall health and the suggested next command.
 pub(crate) fn overview(topology: &Topology, seen: &Observed) -> Overview {
     let nodes = topology.nodes.iter().map(|spec| node_overview(spec, seen));
     let nodes: Vec<NodeOverview> = nodes.collect();
@@ -205,7 +206,7 @@ fn node_overview(spec: &NodeSpec, seen: &Observed) -> NodeOverview {
     let on_host = seen.found.get(name);
     let found = seen.on_host(name);
     let elsewhere = seen.elsewhere(name);
-    // The process that has the node's address, where that is the node in another home.
+    // A node under another home directory is found through the process that holds its port.
     let other = found.and_then(|found| found.held.iter().find(|holder| holder.node.is_some()));
     let other = other.filter(|_| elsewhere.is_some());
     let pid = found.and_then(|found| found.running);
@@ -266,7 +267,7 @@ fn is_are(names: &[&str]) -> String {
     }
 }
 
-/// The advice for nodes that do not answer: never something that `deploy` would refuse.
+/// Returns advice for unresponsive nodes. Never suggests an action that `deploy` would refuse.
 fn advice(nodes: &[NodeOverview], seen: &Observed) -> String {
     if let Some(elsewhere) = seen.elsewhere.first() {
         return elsewhere.hint();
@@ -299,7 +300,7 @@ fn advice(nodes: &[NodeOverview], seen: &Observed) -> String {
 }
 
 impl Overview {
-    /// 0 healthy, 2 degraded, 69 without a quorum.
+    /// Returns the exit code: 0 if healthy, 2 if degraded, and 69 without a quorum.
     pub fn exit(&self) -> u8 {
         status_exit(&self.health)
     }
@@ -355,7 +356,7 @@ mod tests {
     use crate::controller::plan::planner::tests::three_nodes;
     use crate::wire::show::report::tests::sample;
 
-    /// Three nodes with a log each, of which these run.
+    /// Returns observations of three deployed nodes. Only the nodes in `running` have a process.
     fn seen(running: &[&str], answers: impl IntoIterator<Item = (String, NodeAnswer)>) -> Observed {
         let found = |name: &str| HostState {
             running: running.contains(&name).then_some(77),
@@ -449,7 +450,7 @@ mod tests {
         assert!(told.why.contains("n2 is running although the log was deleted"), "{}", told.why);
         assert!(told.nodes[1].error.as_deref().is_some_and(|error| error.contains("deleted")));
         assert_eq!(told.nodes[0].error, None);
-        // It was started just now, and has its genesis still.
+        // A new node that has a genesis file but has not created its log yet is healthy.
         let begins = HostState { genesis: true, ..deleted };
         seen.found.insert("n2".to_owned(), Ok(begins));
         assert_eq!(overview(&three_nodes(), &seen).health, "healthy");

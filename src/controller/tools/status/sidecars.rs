@@ -20,23 +20,23 @@ const SECONDS_MAX: u64 = 253_402_300_799;
 pub(crate) struct SidecarStatus {
     name: String,
     health: &'static str,
-    /// Why it is not ready.
+    /// Why the sidecar is not ready.
     why: Option<String>,
     pid: Option<u32>,
     version: Option<String>,
-    /// The end of its SSH certificate.
+    /// When the sidecar's SSH certificate expires.
     certificate_expires: Option<String>,
-    /// The earlier end of its TLS certificate and its client CA.
+    /// When the TLS certificate or the client CA expires, whichever is first.
     tls_expires: Option<String>,
-    /// Copies that differ from their sources, and sources that cannot be used.
+    /// Warnings about TLS and password files whose source has changed or is unusable.
     warnings: Vec<String>,
-    /// Its ports without TLS for named networks, and who gets in there.
+    /// Describes the ports that serve trusted networks without TLS, and who can use them.
     unencrypted: Option<String>,
-    /// False if the next deployment removes it.
+    /// False if the next deployment will remove the sidecar.
     in_inventory: bool,
 }
 
-/// Asks the hosts of all sidecars.
+/// Returns the status of every sidecar.
 pub(crate) fn status(cluster: &Cluster) -> Result<Vec<SidecarStatus>, Failure> {
     let all = Sidecar::all(cluster)?;
     let keys = cluster.open_keys().ok().flatten();
@@ -45,7 +45,8 @@ pub(crate) fn status(cluster: &Cluster) -> Result<Vec<SidecarStatus>, Failure> {
     }))
 }
 
-/// Asks the sidecars again that a deployment has reached.
+/// Returns whether any sidecar is waiting for an etcd import. Queries only the sidecars that were
+/// reachable according to `facts`.
 pub(crate) fn any_awaits_import(cluster: &Cluster, facts: &Facts) -> bool {
     let reached = Vec::from_iter(facts.sidecars.iter().flatten().filter(|it| it.found.is_ok()));
     let keys = cluster.open_keys().ok().flatten();
@@ -108,7 +109,7 @@ fn describe(
     }
 }
 
-/// A table for people, with the reasons below it.
+/// Formats the statuses as a table, followed by errors and warnings.
 pub(crate) fn to_table(all: &[SidecarStatus]) -> String {
     let cell = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
     let rows = all.iter().map(|one| {

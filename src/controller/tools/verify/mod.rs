@@ -1,12 +1,11 @@
-//! `paxos-ctl verify`: queries the nodes, sends them requests, has the leader resign, and gives the
-//! verdicts of eight checks.
+//! `paxos-ctl verify`: runs eight checks of the Paxos roles against a live cluster.
 //!
-//! All requests go through [`Nodes`], so that tests can supply nodes that misbehave. Nothing is
-//! killed. Keys are written under [`PREFIX`] and deleted at the end. Every wait has a deadline, and
-//! nodes are asked in parallel.
+//! It makes the leader resign, but kills nothing. Test keys are written under [`PREFIX`] and
+//! deleted at the end. Nodes are queried in parallel, with deadlines, through the [`Nodes`] trait,
+//! so that tests can supply faulty nodes.
 //!
-//! `streams` sends the requests. [`verdict`], [`transfer`] and `traces` judge the results, the last
-//! from the protocol events that nodes `recorded`.
+//! `streams` sends the requests. [`verdict`], [`transfer`] and `traces` evaluate the results.
+//! `recorded` parses the output of a node's recorder, its buffer of recent protocol events.
 
 mod recorded;
 pub(crate) mod streams;
@@ -32,29 +31,29 @@ use verdict::{
 /// The prefix of all keys that `verify` writes.
 pub const PREFIX: &str = "_verify/";
 
-/// How often leadership is transferred at most, until a request was in flight during a transfer.
+/// Maximum attempts to get a leadership transfer that overlaps with a request.
 const TRANSFERS_MAX: usize = 8;
 
-/// The deadline of a request: longer than a few elections, so that a waiting request is answered.
+/// Request timeout, long enough for a request to wait through a few elections.
 const REQUEST_LIMIT: Duration = Duration::from_secs(10);
 
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// How long things may take.
+/// The time limits of the checks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Pace {
-    /// A cluster without a leader has so long to find one.
+    /// How long to wait for a leader to be elected.
     pub leader: Duration,
-    /// Nodes have so long to agree on a winner, to record and to learn, after the answer that we
-    /// got: slow disks and links, not slow people.
+    /// How long to wait for all nodes to reflect an election or a write. Allows for slow disks and
+    /// networks.
     pub settle: Duration,
     /// How long the leader is watched.
     pub watch: Duration,
 }
 
 impl Default for Pace {
-    /// The watch is ten times the shortest election timeout, a quarter of a second: a leader that
-    /// does not know that it leads, or a rival that gets no messages from it, shows within one.
+    /// `watch` is ten times the shortest election timeout (250 ms). A leader that fails to act as
+    /// leader, or a proposer that does not hear from it, shows up within one timeout.
     fn default() -> Pace {
         Pace {
             leader: Duration::from_secs(10),
@@ -64,29 +63,29 @@ impl Default for Pace {
     }
 }
 
-/// Events of each recorder that are read at first; where these do not reach back far enough, more.
+/// How many events to request from a recorder initially.
 const EVENTS_FIRST: usize = 1024;
 
-/// The factor by which the number of requested events grows, up to all that a node keeps.
+/// Growth factor for the number of requested events, if they do not go back far enough.
 const EVENTS_MORE: usize = 8;
 
-/// Shows a node's recorder.
+/// The command that prints a node's recorded events.
 const RECORDER: &str = "paxos logs --protocol -o json";
 
-/// The words of events about phase 1 and about leaders in a recorder. Nodes search for these words,
-/// so that all of what they keep is looked through and little is sent.
+/// Search terms for phase-1 and leadership events. Filtering on the node covers the whole recorder
+/// without transferring it.
 const HISTORY: [&str; 3] = ["prepare", "promise", "leads"];
 
-/// Keys of earlier runs that are deleted at most: those that were interrupted left a few each.
+/// Maximum number of leftover keys to delete. Each interrupted run leaves a few.
 const EARLIER_MAX: usize = 1000;
 
-/// Keys that are deleted at once.
+/// Maximum concurrent deletes.
 const DELETES_AT_ONCE: usize = 16;
 
-/// Nodes that get requests while leadership moves; more show nothing more.
+/// Maximum number of nodes to send requests to during a leadership transfer.
 const STREAMS_MAX: usize = 16;
 
-/// The count of campaigns in the page of metrics.
+/// The metric that counts the elections a node has started.
 const ELECTIONS: &str = "paxos_elections_started_total";
 
 /// A command for a node.
@@ -104,12 +103,12 @@ impl Ask {
     }
 }
 
-/// Requests that keep coming at a node.
+/// A continuous stream of requests to one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stream {
     /// The node's name.
     pub node: String,
-    /// The key that they write and read.
+    /// The key that the requests write and read.
     pub key: String,
 }
 
@@ -118,7 +117,7 @@ pub struct Stream {
 pub struct Meanwhile {
     /// The result of the command.
     pub asked: NodeCommand,
-    /// When it was sent and answered, counted from the same moment as the requests.
+    /// The command's start and end times, on the same time base as the requests.
     pub span: (Duration, Duration),
     /// The results of the requests, by node.
     pub requests: BTreeMap<String, Vec<Timed>>,
@@ -126,27 +125,26 @@ pub struct Meanwhile {
     pub unreached: BTreeMap<String, String>,
 }
 
-/// The user stopped it: there are no verdicts, and keys under this prefix may remain.
+/// The user interrupted the checks. Holds the prefix under which keys may remain.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Interrupted(pub String);
 
-/// The nodes of a cluster, as the checks ask them.
+/// The interface through which the checks send commands to nodes.
 pub trait Nodes {
-    /// Asks all at once; the answers come in the order of the questions, each within the limit.
+    /// Runs the commands concurrently, each with timeout `limit`. Returns the results in order.
     fn ask(&self, asks: &[Ask], limit: Duration) -> Vec<NodeCommand>;
 
-    /// Asks while requests keep coming from before the question until after its answer.
+    /// Runs one command while `streams` send requests before, during and after it.
     fn ask_meanwhile(&self, ask: &Ask, streams: &[Stream], limit: Duration) -> Meanwhile;
 
-    /// Whether the user wants no more.
+    /// Returns whether the user has interrupted the run.
     fn interrupted(&self) -> bool {
         false
     }
 }
 
-/// Runs the eight checks. `run` tells the keys of this run from those of others; with `passive` the
-/// leader is not made to resign. Fails when the user stopped it; what was written is deleted all
-/// the same, if that can be done.
+/// Runs the eight checks. `run` is a unique ID for this run's keys. `passive` skips the checks that
+/// make the leader resign. Fails if interrupted, after trying to delete the keys.
 pub fn verify(
     nodes: &dyn Nodes,
     roster: &Membership,
@@ -169,7 +167,7 @@ struct Checks<'a> {
     keys: RefCell<BTreeSet<String>>,
 }
 
-/// A leadership transfer, judged, and whether doing it again would show no more.
+/// The check results for one leadership transfer. `is_telling` means that they are conclusive.
 struct JudgedTransfer {
     waited: Verdict,
     elected: Verdict,
@@ -216,7 +214,7 @@ impl Checks<'_> {
         }
     }
 
-    /// Looks again until it is as it should be, the time is up, or the user wants no more.
+    /// Polls `look` until it returns true, `limit` passes, or the user interrupts.
     fn settle(&self, limit: Duration, mut look: impl FnMut() -> bool) {
         comes_true(limit, LOOK_EVERY, || look() || self.nodes.interrupted());
     }
@@ -229,7 +227,7 @@ impl Checks<'_> {
         self.roster.having("proposer")
     }
 
-    /// The same question to several.
+    /// Runs the same command on each named node.
     fn each(&self, names: &[&str], command: &str) -> BTreeMap<String, NodeCommand> {
         let asks: Vec<Ask> = names.iter().map(|name| Ask::of(name, command)).collect();
         let asked = self.nodes.ask(&asks, ASK_LIMIT);
@@ -247,7 +245,7 @@ impl Checks<'_> {
         asked.into_iter().map(|(name, asked)| (name, status(&asked))).collect()
     }
 
-    /// The newest events of recorders, each back to its mark; without one, all that is kept.
+    /// Fetches each node's events back to its position in `marks`, or all events if it has none.
     fn recordings(
         &self,
         names: &[&str],
@@ -274,7 +272,7 @@ impl Checks<'_> {
         }
     }
 
-    /// The recorded events of phase 1 and of leader changes.
+    /// Returns the recorded events of phase 1 and of leader changes.
     fn histories(&self, names: &[&str]) -> BTreeMap<String, Recording> {
         let mut histories: BTreeMap<String, Recording> = BTreeMap::new();
         for word in HISTORY {
@@ -294,14 +292,14 @@ impl Checks<'_> {
         histories
     }
 
-    /// The current end of each recorder that can be read.
+    /// Returns the position of each node's newest event, or `None` if the query fails.
     fn marks(&self, names: &[&str]) -> BTreeMap<String, Option<Mark>> {
         let asked = self.each(names, &format!("{RECORDER} --lines 1"));
         let mark = |asked: &NodeCommand| recording(asked).and_then(|events| mark(&events)).ok();
         asked.into_iter().map(|(name, asked)| (name, mark(&asked))).collect()
     }
 
-    /// A key of its own for what is done at a node.
+    /// Returns a unique key for a check and node, and registers it for cleanup.
     fn key(&self, what: &str, node: &str) -> String {
         let key = format!("{PREFIX}{}/{what}/{node}", self.run);
         self.keys.borrow_mut().insert(key.clone());
@@ -350,19 +348,19 @@ impl Checks<'_> {
         names.iter().zip(puts).zip(gets).map(exchange).collect()
     }
 
-    /// The leader, as soon as a node names one.
+    /// Waits until a node reports a leader, and returns the leader's name.
     fn leader(&self) -> Option<String> {
         let names = self.proposers();
         let look = || Ok::<_, std::convert::Infallible>(leader(&self.statuses(&names)));
         poll_until(self.pace.leader, LOOK_EVERY, look).unwrap_or_default()
     }
 
-    /// Transfers leadership while requests are in flight at other nodes. A transfer within a
-    /// millisecond may miss all of them and prove nothing; then it is repeated.
+    /// Transfers leadership while other nodes are handling requests. Repeats the transfer if it was
+    /// so fast that it may not have overlapped with any request.
     fn transfer_leadership(&self) -> JudgedTransfer {
         for _ in 1..TRANSFERS_MAX {
             let moved = self.transfer_once();
-            // A failure is final: it is not retried until it passes.
+            // Never retry a failed check, because that could hide the failure.
             if moved.is_telling || !moved.elected.pass || self.nodes.interrupted() {
                 return moved;
             }
@@ -375,7 +373,7 @@ impl Checks<'_> {
         let only = self.roster.sole_proposer();
         let marks = match only {
             None => self.marks(&self.proposers()),
-            // Only its one election can be observed.
+            // A sole proposer cannot hand over, so examine its original election instead.
             Some(_) => BTreeMap::new(),
         };
         if let Some(before) = transfer.before.clone() {
@@ -411,8 +409,8 @@ impl Checks<'_> {
         JudgedTransfer { waited, elected, is_new, is_telling }
     }
 
-    /// Why this leader must not resign, if no other could be elected in its place: what is down now
-    /// may leave enough to write and too little to elect, and a check takes no cluster down.
+    /// Returns the reason, if any, why the leader `before` must not resign. If enough acceptors are
+    /// up for writes but not for an election, resigning would cause an outage.
     fn blocker(&self, before: &str) -> Option<String> {
         match self.statuses(&[before]).remove(before) {
             Some(Ok(status)) => {
@@ -435,7 +433,7 @@ impl Checks<'_> {
         }
     }
 
-    /// Requests at nodes other than the leader, if there are any.
+    /// Returns request streams for the followers, or for the leader if it is the only node.
     fn streams(&self, leader: &str) -> Vec<Stream> {
         let mut names = self.everybody();
         if names.len() > 1 {
@@ -483,7 +481,7 @@ impl Checks<'_> {
         watch
     }
 
-    /// Writes once, and sees what becomes of it everywhere.
+    /// Makes a test write and traces it through the leader, acceptors and learners.
     fn probe(&self, elected: bool) -> [Verdict; 3] {
         let everybody = self.everybody();
         let mut probe = Probe {
@@ -495,8 +493,8 @@ impl Checks<'_> {
         };
         let Some(leader) = probe.leader.clone() else { return self.judge(&probe) };
         let key = self.key("probe", &leader);
-        // Other clients' requests may straddle a mark. The slots after this write's were proposed
-        // after all marks.
+        // Write a barrier first. Other clients' requests may have been in flight while the marks
+        // were taken, but every slot after the barrier was proposed after all marks.
         probe.write = self.request(&leader, &format!("put {key} marked-{}", self.run));
         if !probe.write.done() {
             return self.judge(&probe);
@@ -506,8 +504,8 @@ impl Checks<'_> {
         if !probe.write.done() {
             return self.judge(&probe);
         }
-        // Both ends are fixed before the first look: others go on writing, and a learner need not
-        // have learned what was proposed a moment ago.
+        // Fix the slot range before checking. Other clients keep writing, and learners may
+        // legitimately lag behind the newest proposals.
         self.settle(self.pace.settle, || {
             let slots = before.zip(self.chosen(&leader)).map(|(before, last)| (before + 1, last));
             probe.slots = slots.filter(|(first, last)| first <= last);
@@ -532,7 +530,7 @@ impl Checks<'_> {
         verdicts
     }
 
-    /// The end of what the node knows to be chosen.
+    /// Returns the last slot of the node's chosen prefix.
     fn chosen(&self, node: &str) -> Option<u64> {
         let status = self.statuses(&[node]).remove(node)?;
         Some(status.ok()?.chosen_slot)
@@ -546,8 +544,7 @@ impl Checks<'_> {
         ]
     }
 
-    /// Notes what earlier runs left, which is deleted with what this one writes. A run that goes on
-    /// meanwhile writes its keys anew.
+    /// Registers keys left by earlier runs for cleanup. A concurrent run rewrites its keys.
     fn find_earlier(&self) {
         let command = format!("paxos list {PREFIX} --keys-only --limit {EARLIER_MAX}");
         let listed = self.each(&self.proposers(), &command);
@@ -558,7 +555,7 @@ impl Checks<'_> {
         self.keys.borrow_mut().extend(keys.map(str::to_owned));
     }
 
-    /// Deletes what was written. A key that stays does no harm, and the next run deletes it.
+    /// Deletes the test keys. Leftovers are harmless, and the next run deletes them.
     fn tidy(&self) {
         let names = self.proposers();
         let statuses = self.statuses(&names);
@@ -575,7 +572,7 @@ impl Checks<'_> {
     }
 }
 
-/// The exit status is not looked at: a node without a quorum answers, and exits with 69.
+/// Parses a status report. Ignores the exit code, which is 69 for a node without a quorum.
 fn status(asked: &NodeCommand) -> NodeAnswer {
     serde_json::from_str(&asked.stdout).map_err(|_| asked.words())
 }

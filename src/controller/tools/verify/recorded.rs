@@ -1,17 +1,17 @@
-//! The protocol events that a node recorded, as `paxos logs --protocol -o json` prints them.
+//! Parses and filters the output of `paxos logs --protocol -o json`, which prints a node's recorder
+//! (its buffer of recent protocol events).
 //!
-//! Which event is newer is decided by the numbers that each recorder gives its events, and by no
-//! clock.
+//! Events are ordered by their per-node sequence numbers, never by timestamps.
 
 use crate::wire::show::event::{Moment, ProtocolEvent};
 
 /// How much of an unreadable line is shown.
 const LINE_SHOWN: usize = 160;
 
-/// A recorder's events in their order, or why they could not be had.
+/// A node's events in order, or the error from fetching them.
 pub type Recording = Result<Vec<ProtocolEvent>, String>;
 
-/// Reads one JSON object per line. Fails when a line is something else, in words that show it.
+/// Parses one JSON event per line. The error quotes the first invalid line.
 pub fn read(text: &str) -> Recording {
     let lines = text.lines().filter(|line| !line.trim().is_empty());
     let parse = |line: &str| {
@@ -23,18 +23,18 @@ pub fn read(text: &str) -> Recording {
     lines.map(parse).collect()
 }
 
-/// Where a recording ended: what comes after is newer. None for one that was empty.
+/// A saved position in a node's event sequence. `None` if there were no events yet.
 pub type Mark = Option<Marked>;
 
-/// The last event of a recording. Its moment does not say what is newer; it tells the event from
-/// one that got the same number in another life of the process.
+/// Identifies an event. The timestamp only distinguishes it from an event that gets the same
+/// sequence number after a restart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Marked {
     seq: u64,
     at: Moment,
 }
 
-/// The mark at the end of these events.
+/// Returns the mark at the end of these events.
 pub fn mark(events: &[ProtocolEvent]) -> Result<Mark, String> {
     let marked = |event: &ProtocolEvent| {
         event.seq.map(|seq| Marked { seq, at: event.at }).ok_or_else(unnumbered)
@@ -46,8 +46,8 @@ fn unnumbered() -> String {
     "its recorder does not number its events; deploy a newer version there".to_owned()
 }
 
-/// The events after the mark. Numbers restart with the process; then all events are new. Fails if
-/// the events right after the mark were already dropped.
+/// Returns the events after `mark`, or all events if the node has restarted since. Fails if the
+/// recorder has already discarded some of them.
 pub fn after(events: &[ProtocolEvent], mark: Mark) -> Recording {
     let numbers: Vec<u64> =
         events.iter().map(|event| event.seq.ok_or_else(unnumbered)).collect::<Result<_, _>>()?;
@@ -71,13 +71,13 @@ pub fn after(events: &[ProtocolEvent], mark: Mark) -> Recording {
     Ok(events.iter().filter(|event| event.seq > Some(mark.seq)).cloned().collect())
 }
 
-/// Whether these events, the newest of a recorder, reach back to the mark or to its beginning.
+/// Returns whether `events` go back as far as `mark`, or to the node's first event.
 pub fn reaches(events: &[ProtocolEvent], mark: Mark) -> bool {
     let first = events.first().and_then(|event| event.seq);
     first.is_none_or(|first| first == 0 || mark.is_some_and(|mark| first <= mark.seq))
 }
 
-/// The first slot from `first` to `last` that none of the events covers.
+/// Returns the first slot from `first` to `last` that none of the events covers.
 pub fn uncovered<'a>(
     events: impl Iterator<Item = &'a ProtocolEvent>,
     first: u64,

@@ -1,8 +1,9 @@
-//! Commands for nodes over SSH, and requests that keep coming at some of them meanwhile.
+//! The SSH transport for `paxos-ctl verify`. It can run a command, such as `leader resign`, while
+//! streams of requests flow to other nodes.
 //!
-//! Requests go through `paxos batch`: one connection for all of a node's, some on their way at all
-//! times, each with its own answer. The command that goes out meanwhile finds its connection open,
-//! too, and each stream sends some more requests just before it.
+//! Each stream is one `paxos batch` connection that always has requests in flight. To make the
+//! command overlap with requests, its connection is opened in advance, and each stream sends an
+//! extra burst just before it.
 
 use super::transfer::Timed;
 use super::verdict::{NodeCommand, Verdict};
@@ -28,32 +29,31 @@ use std::time::{Duration, Instant};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::timeout;
 
-/// The requests that a stream keeps in flight: a write and a read, each replaced when it is
-/// answered. So some are in flight however short an election is.
+/// Requests that a stream keeps in flight (a write and a read), so that even a very short election
+/// overlaps with a request.
 const OPEN_MAX: usize = 2;
 
-/// Requests of one stream: as many as go through in the time that a leadership transfer may take.
+/// Maximum requests per stream, enough to last through a leadership transfer.
 const REQUESTS_MAX: usize = 20_000;
 
-/// Requests that each stream sends just before the command: so many that the last of them reach
-/// the leader after it, whose way is shorter.
+/// Size of the burst sent just before the command. It is large enough that its last requests reach
+/// the leader after the command, which is not forwarded through another node.
 const TOPS: usize = 8;
 
-/// Requests of one stream that a node works on at once: all of these, and one after the command.
+/// The `paxos batch` window. It fits the regular requests, the burst, and one final request.
 const WINDOW: usize = OPEN_MAX + TOPS + 1;
 
-/// A node that did not answer once is not waited for longer than this again.
+/// Shortened timeout for a node that did not respond to its previous command.
 const SILENT_LIMIT: Duration = Duration::from_secs(1);
 
-/// How long streams may take to start, before the command is sent without the late ones.
+/// How long to wait for the streams to start before sending the command anyway.
 const BEGIN_LIMIT: Duration = Duration::from_secs(5);
 
-/// How long streams may take to send these.
+/// How long to wait for the streams to send their bursts.
 const TOP_LIMIT: Duration = Duration::from_secs(1);
 
-/// The eight checks of the roles of a cluster, in their order; with `passive` only those that leave
-/// the leader where it is. Fails when no node can be asked for want of keys, and when the user
-/// stops it.
+/// Runs the eight checks against a live cluster. `passive` skips the checks that change the leader.
+/// Fails if the operator's credentials are unusable or the user interrupts.
 pub(crate) fn verify_running(cluster: &Cluster, passive: bool) -> Result<Vec<Verdict>, Failure> {
     let contacts = cluster.topology.nodes.iter().map(Contact::of);
     let client = cluster.node_client()?;
@@ -71,11 +71,11 @@ pub(crate) fn verify_running(cluster: &Cluster, passive: bool) -> Result<Vec<Ver
     })
 }
 
-/// The nodes of an inventory, asked as its operator.
+/// Runs commands on the inventory's nodes with the operator's credentials.
 pub struct SshNodes {
     node_client: NodeClient,
     contacts: BTreeMap<String, Contact>,
-    /// Nodes that did not answer when they were asked last.
+    /// Nodes that did not respond to their previous command.
     silent: RefCell<BTreeSet<String>>,
     interrupted: Arc<AtomicBool>,
 }
@@ -91,12 +91,12 @@ impl SshNodes {
         self.contacts.get(node).map(|contact| self.node_client.endpoint(contact))
     }
 
-    /// The limit, or a short one for a node that did not answer the last time.
+    /// Returns `limit`, shortened if the node did not respond last time.
     fn patience(&self, node: &str, limit: Duration) -> Duration {
         if self.silent.borrow().contains(node) { limit.min(SILENT_LIMIT) } else { limit }
     }
 
-    /// A way to the node on which one command goes out later.
+    /// Opens a batch connection for a command that will be sent later.
     async fn open(&self, node: &str, limit: Duration) -> Result<CommandStream, String> {
         let endpoint = self.endpoint(node).ok_or("no such node is known")?;
         let command = format!("paxos batch --window 1 --timeout {}ms", limit.as_millis());
@@ -174,10 +174,11 @@ impl Nodes for SshNodes {
         drop((began, topped));
         let command = async {
             let stream = self.open(&ask.node, limit).await;
-            // Each ends when all streams have come so far or are over.
+            // This channel and `toppings` act as barriers: each stream drops its sender when it is
+            // ready or has failed.
             let all = async { while beginnings.recv().await.is_some() {} };
             let _without_the_others = timeout(BEGIN_LIMIT, all).await;
-            // Fails if all streams broke, and then there is no receiver.
+            // Sending fails only if all streams have already ended.
             let _all_broke = stage.send(CommandStage::Ask);
             let all = async { while toppings.recv().await.is_some() {} };
             let _without_the_others = timeout(TOP_LIMIT, all).await;
@@ -200,8 +201,8 @@ impl Nodes for SshNodes {
     }
 }
 
-/// The one command of a batch whose way to the node stands already, so that the time which it takes
-/// is that of the command alone.
+/// Runs a command on an already open batch connection, so that the measured time excludes
+/// connection setup.
 async fn over(stream: Result<CommandStream, String>, ask: &Ask, limit: Duration) -> NodeCommand {
     let begun = Instant::now();
     let (node, command) = (ask.node.clone(), ask.command.clone());
@@ -209,7 +210,7 @@ async fn over(stream: Result<CommandStream, String>, ask: &Ask, limit: Duration)
     let line = async {
         let CommandStream { mut input, mut output } = stream?;
         let words = ask.command.strip_prefix("paxos ").unwrap_or(&ask.command);
-        // The node's own error says more.
+        // Ignore write errors, because reading the output gives a more useful error.
         let _gone = input.send(format!("@0 {words}\n").into_bytes().into()).await;
         let mut said = Vec::new();
         loop {
@@ -248,12 +249,11 @@ fn unanswered(sent: Duration) -> Timed {
     Timed { sent, answered: None, ok: false, text: String::new() }
 }
 
-/// How far the command is, for the streams beside it.
+/// The command's progress, as announced to the streams.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum CommandStage {
     Flow,
-    /// It goes out as soon as each stream has sent some requests more, which reach the cluster at
-    /// about the same time.
+    /// The streams should send their bursts now. The command follows immediately afterwards.
     Ask,
     Over,
 }
@@ -267,13 +267,13 @@ struct Flow {
     limit: Duration,
     stages: watch::Receiver<CommandStage>,
     sent: RefCell<Vec<Timed>>,
-    /// How many of them are not answered.
+    /// The number of requests in flight.
     open: Cell<usize>,
-    /// Notified of each answer.
+    /// Notified on each response.
     room: Notify,
 }
 
-/// The fields of an answer in a batch that matter here.
+/// The relevant fields of a `paxos batch` response.
 #[derive(Deserialize)]
 struct BatchAnswer {
     id: String,
@@ -289,7 +289,7 @@ struct BatchError {
 }
 
 impl Flow {
-    /// Fails if no request could be sent at all.
+    /// Runs the stream and returns its timed requests. Fails if no request could be sent.
     async fn run(
         self,
         endpoint: &NodeEndpoint,
@@ -325,7 +325,7 @@ impl Flow {
             self.sent.borrow_mut().push(unanswered(self.begun.elapsed()));
             self.open.set(self.open.get() + 1);
             if input.send(line.into_bytes().into()).await.is_err() {
-                // It was never sent.
+                // The request was never sent, so do not count it.
                 self.sent.borrow_mut().pop();
                 break;
             }
@@ -340,11 +340,12 @@ impl Flow {
                 CommandStage::Over => break,
             }
         }
-        // The node's own error says more.
+        // Ignore write errors, because reading the output gives a more useful error.
         let _gone = input.end().await;
     }
 
-    /// Waits until the next request is to be sent, which is at once where one more is wanted.
+    /// Waits until the next request may be sent. `more` is true while part of the burst is still
+    /// unsent. The burst and the final request do not wait.
     async fn turn(&self, more: bool) -> CommandStage {
         let mut stages = self.stages.clone();
         loop {
@@ -366,7 +367,8 @@ impl Flow {
         }
     }
 
-    /// Reads answers to the end; says why the last ones did not come.
+    /// Reads responses until the stream closes or times out. Returns the reason, for any unanswered
+    /// requests.
     async fn read(&self, output: &mut StreamOutput, began: mpsc::Sender<()>) -> String {
         let (mut waiting, mut errors, mut began) = (Vec::new(), Vec::new(), Some(began));
         let mut stages = self.stages.clone();
@@ -407,7 +409,7 @@ impl Flow {
         request.answered = Some(self.begun.elapsed());
         self.open.set(self.open.get().saturating_sub(1));
         self.room.notify_one();
-        // A key that is not there yet is an answer as good as any.
+        // A read may run before the first write, so `not_found` counts as success.
         request.ok = line.ok || line.error.as_ref().is_some_and(|error| error.code == "not_found");
         if let Some(error) = line.error {
             request.text = format!("{} ({})", error.message, error.code);
@@ -415,7 +417,7 @@ impl Flow {
     }
 }
 
-/// The members as a deployment would leave them.
+/// Returns the membership that a deployment would produce.
 fn wanted_members(cluster: &Cluster, client: &NodeClient) -> Result<Membership, Failure> {
     let mut facts = Facts { state: cluster.state()?, ..Facts::default() };
     if facts.state.as_ref().is_some_and(|state| state.voters.is_some()) {

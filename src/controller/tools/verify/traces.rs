@@ -1,9 +1,10 @@
-//! Judging what nodes recorded of the protocol: an election, both phases, what acceptors received
-//! and what learners learned. Pure functions, as in [`super::verdict`].
+//! The `verify` checks that examine the protocol events in each node's recorder (its buffer of
+//! recent events). They cover elections, both Paxos phases, acceptors and learners. Like the checks
+//! in [`super::verdict`], they are pure functions.
 //!
-//! A leader that votes sends its own acceptor nothing over the network, so no recorder has those
-//! requests. Its own promises and acceptances are recorded once they are durable, and count like
-//! those of others. Nothing is assumed without a record.
+//! A leader calls its own acceptor directly, so those requests are not recorded. Its promises and
+//! acceptances are recorded once durable, and count like any others. A vote counts only if it was
+//! recorded.
 
 use super::recorded::{Mark, Recording, after, uncovered};
 use super::verdict::{Check, Findings, NodeCommand, Verdict, ms};
@@ -13,40 +14,40 @@ use crate::wire::show::event::{Direction, ProtocolEvent, What};
 use crate::wire::show::report::JsonId;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Whether it is this word, and went this way.
+/// Returns whether the event has this direction and type.
 pub(super) fn is(event: &ProtocolEvent, way: Direction, what: What) -> bool {
     event.event == way && event.what == what
 }
 
-/// Whether this node is one of its peers.
+/// Returns whether the event involves `peer`.
 fn with(event: &ProtocolEvent, peer: &str) -> bool {
     event.peers.iter().any(|name| name == peer)
 }
 
-/// Whether the event's batch contains the slot.
+/// Returns whether the event's batch contains the slot.
 fn covers(event: &ProtocolEvent, slot: u64) -> bool {
     matches!((event.first, event.last), (Some(first), Some(last)) if first <= slot && slot <= last)
 }
 
-/// An election, as the proposers recorded it and all nodes see its outcome.
+/// The observations of an election: the proposers' events and every node's resulting status.
 #[derive(Debug, Clone, Default)]
 pub struct Campaigns {
     pub before: Option<String>,
-    /// By proposer: what it recorded since then, or at all where no leader could resign.
+    /// Each proposer's events since the resignation, or all its events if it is the only proposer.
     pub recordings: BTreeMap<String, Recording>,
-    /// By node: its status afterwards.
+    /// Each node's status after the election.
     pub statuses: BTreeMap<String, NodeAnswer>,
 }
 
 /// What one proposer did in an election.
 #[derive(Default)]
 struct Candidate {
-    /// Ballots under which it campaigned.
+    /// The ballots with which the proposer started an election.
     tried: Vec<u64>,
     /// The acceptors that promised, by ballot.
     promises: BTreeMap<u64, BTreeSet<String>>,
     led: Vec<u64>,
-    /// Whether it gave up or followed after its last campaign.
+    /// Whether the proposer gave up or became a follower after its last attempt.
     backed_off: bool,
 }
 
@@ -65,7 +66,7 @@ fn candidate(node: &str, events: &[ProtocolEvent]) -> Candidate {
                 let promises = candidate.promises.entry(ballot()).or_default();
                 promises.extend(event.peers.iter().cloned());
             }
-            // To itself: to others it promises what they ask for.
+            // Count the node's promise to itself, but not its promises to other candidates.
             (Direction::Sent, What::Promise) if with(event, node) => {
                 candidate.promises.entry(ballot()).or_default().insert(node.to_owned());
             }
@@ -75,7 +76,7 @@ fn candidate(node: &str, events: &[ProtocolEvent]) -> Candidate {
     candidate
 }
 
-/// An election has ballots, votes and one winner, on which all agree.
+/// Checks that exactly one proposer won, with a quorum of promises, and that all nodes agree.
 pub fn election(roster: &Membership, campaigns: &Campaigns) -> Verdict {
     let mut findings = Findings::default();
     let mut candidates = BTreeMap::new();
@@ -164,31 +165,31 @@ fn judge_agreement(findings: &mut Findings, winner: &str, statuses: &BTreeMap<St
     findings.saw(format!("{} report {winner} as the leader: {}", agreed.len(), agreed.join(", ")));
 }
 
-/// One write of the check's own, and what nodes recorded of it.
+/// A test write, and the events that the nodes recorded for it.
 #[derive(Debug, Clone, Default)]
 pub struct Probe {
-    /// The leader when it was sent.
+    /// The leader at the time of the write.
     pub leader: Option<String>,
     pub write: NodeCommand,
     pub value: String,
-    /// The slots that were proposed meanwhile, the write's among them; none if it left no trace.
+    /// A range of slots that includes the write, or `None` if no new slot was observed.
     pub slots: Option<(u64, u64)>,
-    /// By node: what its recorder still has of phase 1 and of leaders.
+    /// Each node's retained phase-1 and leadership events.
     pub history: BTreeMap<String, Recording>,
-    /// By node: what its recorder has, back to the mark.
+    /// Each node's recent events, going back to its position in `marks`.
     pub recordings: BTreeMap<String, Recording>,
-    /// By node: where its recorder ended before the write; none if it could not be read then.
+    /// The position of each node's last event before the write, or `None` if it could not be read.
     pub marks: BTreeMap<String, Option<Mark>>,
-    /// By node: its status afterwards.
+    /// Each node's status after the write.
     pub statuses: BTreeMap<String, NodeAnswer>,
-    /// By learner: a local read of the value.
+    /// The result of reading the key locally on each learner.
     pub reads: BTreeMap<String, NodeCommand>,
-    /// Whether an election was held just before, so that all of it must have been recorded.
+    /// Whether an election was just held, in which case its events must still be in the recorders.
     pub elected: bool,
 }
 
 impl Probe {
-    /// What the node recorded after the write was sent.
+    /// Returns the events that the node has recorded since just before the test write.
     fn since(&self, node: &str) -> Recording {
         match (self.recordings.get(node), self.marks.get(node)) {
             (Some(Ok(events)), Some(Some(mark))) => after(events, *mark),
@@ -197,7 +198,8 @@ impl Probe {
         }
     }
 
-    /// The node's recorded events of phase 1 and of leader changes, and all events since the mark.
+    /// Returns the node's recorded events of phase 1 and of leader changes, and all events since
+    /// the mark.
     fn both(
         &self,
         node: &str,
@@ -211,7 +213,8 @@ impl Probe {
         Some((findings.read(node, whole)?, findings.read(node, self.since(node))?))
     }
 
-    /// Leader and slots, or what speaks against the cluster already.
+    /// Returns the leader and the write's slot range. If the write failed or either is unknown,
+    /// records a failure and returns `None`.
     fn basis(&self, roster: &Membership, findings: &mut Findings) -> Option<(&str, (u64, u64))> {
         let Some(leader) = &self.leader else {
             findings.wrong(format!("{}: none of them knows a leader", roster.proposers_named()));
@@ -229,7 +232,7 @@ impl Probe {
     }
 }
 
-/// A message that goes from one node to another, as both should have recorded it.
+/// A message that both its sender and its receiver should have recorded.
 struct RecordedMessage<'a> {
     what: What,
     from: (&'a str, &'a [ProtocolEvent]),
@@ -237,7 +240,7 @@ struct RecordedMessage<'a> {
 }
 
 impl RecordedMessage<'_> {
-    /// What is missing: the sender's record, the receiver's, or nothing.
+    /// Describes which side failed to record the message. Returns `None` if both recorded it.
     fn missing(&self, about: impl Fn(&ProtocolEvent) -> bool) -> Option<String> {
         let ((from, sent), (to, received)) = (self.from, self.to);
         let (this, what) = (self.what, self.what.word());
@@ -253,7 +256,7 @@ impl RecordedMessage<'_> {
     }
 }
 
-/// Both phases are seen at the leader and at each acceptor.
+/// Checks that the leader and each acceptor recorded both Paxos phases.
 pub fn proposer_acceptor(roster: &Membership, probe: &Probe) -> Verdict {
     let mut findings = Findings::default();
     let Some((leader, (first, last))) = probe.basis(roster, &mut findings) else {
@@ -285,7 +288,7 @@ pub fn proposer_acceptor(roster: &Membership, probe: &Probe) -> Verdict {
             } else if probe.elected {
                 missing.iter().for_each(|text| findings.wrong(text));
             } else {
-                // A node that came later was not needed for it.
+                // This is not a failure, because the node may have started after that election.
                 findings.saw(format!(
                     "{name}: phase 1: not seen in the last election, ballot {ballot}"
                 ));
@@ -305,8 +308,8 @@ pub fn proposer_acceptor(roster: &Membership, probe: &Probe) -> Verdict {
     findings.verdict(Check::ProposerAcceptor)
 }
 
-/// Which records of a request and its answer are missing. For an acceptor that leads only the
-/// answer counts, because it asks itself without a message.
+/// Describes the missing records of a request and its response. For the leader's own acceptor, only
+/// the response is expected.
 fn phase(
     leader: (&str, &[ProtocolEvent]),
     acceptor: (&str, &[ProtocolEvent]),
@@ -327,7 +330,7 @@ fn phase(
     [there, back].iter().filter_map(|leg| leg.missing(&about)).collect()
 }
 
-/// Each acceptor receives messages of a proposer.
+/// Checks that each acceptor receives requests from a proposer.
 pub fn acceptor_receives(roster: &Membership, probe: &Probe) -> Verdict {
     let mut findings = Findings::default();
     let Some((leader, _)) = probe.basis(roster, &mut findings) else {
@@ -337,8 +340,7 @@ pub fn acceptor_receives(roster: &Membership, probe: &Probe) -> Verdict {
     for name in roster.having("acceptor") {
         let Some(events) = findings.read(name, probe.since(name)) else { continue };
         let mut heard: BTreeMap<(&str, &str), usize> = BTreeMap::new();
-        // A proposer sends its other messages to learners too, and votes are answers to an
-        // acceptor.
+        // Count only Prepare and Accept. Other messages are not specific to the acceptor role.
         let asks = |event: &&ProtocolEvent| {
             event.event == Direction::Received && matches!(event.what, What::Prepare | What::Accept)
         };

@@ -1,25 +1,25 @@
-//! Judges a leadership transfer: requests that were in flight during it must wait and be answered.
-//! Pure functions, as in [`super::verdict`].
+//! Checks that requests in flight during a leadership transfer wait and then succeed. These are
+//! pure functions, as in [`super::verdict`].
 //!
-//! The gap without a leader lasts a few milliseconds at most, somewhere between the request to
-//! resign and its answer. So a transfer is conclusive only if at least one request was in flight
-//! throughout that time. All times are from this program's clock.
+//! The cluster is leaderless for a few milliseconds at most, somewhere between the resign command
+//! and its response. The check is therefore conclusive only if requests were in flight throughout
+//! that interval. All times come from the controller's clock.
 
 use super::verdict::{Check, FAILED_SHOWN, Findings, NodeCommand, Verdict, ms};
 use crate::controller::facts::observe::membership::Membership;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A request out of many that were sent while leadership moved. Times count from the same moment.
+/// A request sent around a leadership transfer. All times are offsets from a common start.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Timed {
-    /// When it was sent.
+    /// When the request was sent.
     pub sent: Duration,
-    /// When its answer came, if it did.
+    /// When the response arrived, if it did.
     pub answered: Option<Duration>,
-    /// Whether it was granted.
+    /// Whether the request succeeded.
     pub ok: bool,
-    /// The answer's text, or why there was none.
+    /// The error message, or the reason why no response arrived.
     pub text: String,
 }
 
@@ -33,31 +33,31 @@ impl Timed {
     }
 }
 
-/// A leader that resigned, and requests at other nodes meanwhile.
+/// The observations of a leadership transfer.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Transfer {
     pub before: Option<String>,
-    /// Why it was not asked to resign, though others might lead: none could be elected.
+    /// Explains why the leader was not asked to resign, if electing a successor might have failed.
     pub refused: Option<String>,
-    /// How it was asked to resign; none where no node was asked.
+    /// The resign command and its result, if it was sent.
     pub resigned: Option<NodeCommand>,
-    /// When that was sent and answered; no time where no node was asked.
+    /// The start and end times of the resign command, or zero if it was not sent.
     pub span: (Duration, Duration),
     pub after: Option<String>,
-    /// The requests, by the node that took them.
+    /// The requests, grouped by the node they were sent to.
     pub requests: BTreeMap<String, Vec<Timed>>,
     /// Nodes to which no request could be sent, and why not.
     pub unreached: BTreeMap<String, String>,
 }
 
 impl Transfer {
-    /// Whether the leader was asked to resign and did.
+    /// Returns whether the leader was asked to resign and did.
     pub(super) fn moved(&self) -> bool {
         self.resigned.as_ref().is_some_and(NodeCommand::done)
     }
 
-    /// Whether another try would show no more: leadership did not move, a request failed, or one
-    /// was in flight when it moved.
+    /// Returns whether the result is conclusive: leadership did not move, a request failed, or a
+    /// request overlapped with the transfer.
     pub(super) fn is_telling(&self) -> bool {
         let mut requests = self.requests.values().flatten();
         !self.moved()
@@ -66,9 +66,8 @@ impl Transfer {
             || self.was_in_flight()
     }
 
-    /// Whether a request was in flight when leadership moved. The moment is known only to lie
-    /// between the command and its answer, so at least one has to be in flight at each instant of
-    /// that time, not the same one throughout.
+    /// Returns whether a request was certainly in flight when leadership moved. The exact moment is
+    /// unknown, so the requests together must cover the whole duration of the resign command.
     fn was_in_flight(&self) -> bool {
         let (begun, ended) = self.span;
         let answered = |request: &Timed| Some((request.sent, request.answered?));
@@ -83,7 +82,7 @@ impl Transfer {
         covered >= ended
     }
 
-    /// Whether the request was in flight at some time between the command and its answer.
+    /// Returns whether the request overlapped with the resign command.
     fn overlaps(&self, request: &Timed) -> bool {
         let (begun, ended) = self.span;
         self.resigned.is_none()
@@ -91,10 +90,10 @@ impl Transfer {
     }
 }
 
-/// The answer that must never be given, in small letters.
+/// The error that clients must never see, in lower case.
 const NEVER_SAID: &str = "not the leader";
 
-/// While leadership moves, requests wait and are answered.
+/// Checks that requests succeed during a leadership transfer.
 pub(super) fn no_leader(roster: &Membership, transfer: &Transfer) -> Verdict {
     let mut findings = Findings::default();
     let mut node = roster.proposers_named();
@@ -121,7 +120,7 @@ pub(super) fn no_leader(roster: &Membership, transfer: &Transfer) -> Verdict {
     for (node, requests) in &transfer.requests {
         judge_requests(&mut findings, node, requests, transfer);
     }
-    // Without a node there are fewer requests, and that it is missing says enough.
+    // An unreachable node has already failed the check, and would explain a gap in the requests.
     if transfer.unreached.is_empty() && !transfer.was_in_flight() {
         findings
             .wrong(format!("{node}: inconclusive: no request was in flight during the transfer"));
@@ -151,7 +150,7 @@ fn judge_resigning(
     }
 }
 
-/// Judges the requests of one node.
+/// Checks the requests sent to one node.
 fn judge_requests(findings: &mut Findings, node: &str, requests: &[Timed], transfer: &Transfer) {
     let begun = transfer.span.0;
     let failed: Vec<&Timed> = requests.iter().filter(|request| request.failed()).collect();

@@ -1,8 +1,8 @@
-//! The eight checks of `verify` and their verdicts. Those that need no recorder are judged here,
-//! each by a pure function from observations to a verdict with evidence.
+//! Defines the eight checks of `paxos-ctl verify` and their results. The checks that need no
+//! protocol event trace are implemented here, as pure functions of the observations.
 //!
-//! A line of evidence says what was seen and at which node; one that speaks against the cluster
-//! begins with "wrong: ". A check passes when no line does.
+//! Each result has lines of evidence that describe what was observed on which node. A line that
+//! reports a problem starts with "wrong: ", and any such line fails the check.
 
 use crate::controller::facts::observe::client::NodeAnswer;
 use crate::controller::facts::observe::membership::{MemberRoles, Membership};
@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::time::Duration;
 
-/// Lines of requests that failed which are shown of each node; the rest are counted.
+/// Maximum failed requests to list per node.
 pub(super) const FAILED_SHOWN: usize = 3;
 
 /// How much of a node's output goes into a line of evidence.
@@ -22,26 +22,26 @@ const SAID_SHOWN: usize = 240;
 /// One of the fixed checks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Check {
-    /// Each proposer says how it is, and its logs can be read.
+    /// Each proposer reports its status, and its logs can be read.
     ProposerReachable,
     /// Each proposer serves a write and a read.
     ClientRequest,
-    /// While leadership moves, requests wait and are answered.
+    /// Requests sent during a leadership transfer wait and then succeed.
     NoLeader,
-    /// An election has ballots, votes and one winner, on which all agree.
+    /// Exactly one proposer wins an election with a quorum, and all nodes agree on the winner.
     Election,
-    /// Both phases are seen at the leader and at each acceptor.
+    /// The leader and each acceptor record both Paxos phases.
     ProposerAcceptor,
-    /// The leader knows that it leads, and no other node tries to take its place.
+    /// The leader reports itself as leader, and no node starts an election.
     LeaderKnows,
-    /// Each acceptor receives messages of a proposer.
+    /// Each acceptor receives requests from a proposer.
     AcceptorReceives,
     /// Every learner learns what was accepted.
     AcceptorLearner,
 }
 
 impl Check {
-    /// All, in the order in which they are reported.
+    /// All checks, in report order.
     pub const ALL: [Check; 8] = [
         Check::ProposerReachable,
         Check::ClientRequest,
@@ -53,7 +53,7 @@ impl Check {
         Check::AcceptorLearner,
     ];
 
-    /// Its name for people and programs.
+    /// Returns the name used in text and JSON output.
     pub fn name(self) -> &'static str {
         match self {
             Check::ProposerReachable => "proposer-reachable",
@@ -67,7 +67,7 @@ impl Check {
         }
     }
 
-    /// Whether it makes the leader resign.
+    /// Returns whether the check makes the leader resign.
     pub fn disturbs(self) -> bool {
         matches!(self, Check::NoLeader | Check::Election)
     }
@@ -78,8 +78,8 @@ impl Check {
 pub struct Verdict {
     /// The check's name.
     pub check: &'static str,
-    /// Whether nothing speaks against the cluster. True of a check that was skipped, so that all
-    /// verdicts pass exactly if the exit status is 0.
+    /// Whether the check found no problem. Also true for a skipped check, so that the exit status
+    /// is 0 exactly when all results pass.
     pub pass: bool,
     /// Whether the check did not run.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -89,13 +89,13 @@ pub struct Verdict {
 }
 
 impl Verdict {
-    /// A check that was not to run.
+    /// Returns the result for a skipped check.
     pub fn skipped(check: Check, why: &str) -> Verdict {
         Verdict { check: check.name(), pass: true, skipped: true, evidence: vec![why.to_owned()] }
     }
 }
 
-/// The verdicts for people.
+/// Formats the results as a table.
 pub fn report(verdicts: &[Verdict]) -> String {
     let outcome = |verdict: &Verdict| match (verdict.skipped, verdict.pass) {
         (true, _) => "skipped",
@@ -119,7 +119,7 @@ pub fn report(verdicts: &[Verdict]) -> String {
     text
 }
 
-/// Evidence as it is gathered.
+/// Collects the evidence for one check.
 #[derive(Debug, Default)]
 pub(super) struct Findings {
     wrong: bool,
@@ -127,18 +127,18 @@ pub(super) struct Findings {
 }
 
 impl Findings {
-    /// Something to know.
+    /// Records an observation.
     pub(super) fn saw(&mut self, text: impl Into<String>) {
         self.evidence.push(text.into());
     }
 
-    /// Something that speaks against the cluster.
+    /// Records a problem, which fails the check.
     pub(super) fn wrong(&mut self, text: impl AsRef<str>) {
         self.wrong = true;
         self.evidence.push(format!("wrong: {}", text.as_ref()));
     }
 
-    /// The content of a node's recorder, if it could be read.
+    /// Unwraps the result of reading a node's protocol events. An error is recorded as a problem.
     pub(super) fn read<T>(&mut self, node: &str, read: Result<T, impl Display>) -> Option<T> {
         let unread = |error| self.wrong(format!("{node}: its recorder was not read: {error}"));
         read.map_err(unread).ok()
@@ -154,7 +154,8 @@ impl Findings {
 }
 
 impl Membership {
-    /// The only one that may lead, if there is but one: leadership cannot move then.
+    /// Returns the proposer if there is exactly one, in which case leadership cannot be
+    /// transferred.
     pub fn sole_proposer(&self) -> Option<&str> {
         match *self.having("proposer") {
             [only] => Some(only),
@@ -162,13 +163,13 @@ impl Membership {
         }
     }
 
-    /// The names of those that may lead, for evidence that is about all of them.
+    /// Returns the proposers' names, separated by commas.
     pub(super) fn proposers_named(&self) -> String {
         self.having("proposer").join(", ")
     }
 }
 
-/// A failure as a node tells it with `-o json`.
+/// A node's error response with `-o json`.
 #[derive(Deserialize)]
 struct FailureAnswer {
     error: Failure,
@@ -181,23 +182,23 @@ pub struct NodeCommand {
     pub node: String,
     /// The command.
     pub command: String,
-    /// Its exit status; none if no answer came, and then `stderr` says why.
+    /// The exit status, or `None` if the node did not respond. `stderr` then holds the reason.
     pub exit: Option<i32>,
     /// Standard output.
     pub stdout: String,
     /// Standard error.
     pub stderr: String,
-    /// From asking to the answer.
+    /// The time from request to response.
     pub took: Duration,
 }
 
 impl NodeCommand {
-    /// Whether it was done.
+    /// Returns whether the command succeeded.
     pub fn done(&self) -> bool {
         self.exit == Some(0)
     }
 
-    /// What the node said, in one line that is not too long.
+    /// Returns the command's output or error as a single, truncated line.
     pub fn words(&self) -> String {
         let told = serde_json::from_str::<FailureAnswer>(&self.stdout).map(|told| told.error);
         let told = told.map(|Failure { code, message, .. }| format!("{message} ({})", code.name()));
@@ -213,35 +214,35 @@ impl NodeCommand {
         }
     }
 
-    /// The command that failed, for evidence.
+    /// Describes the failed command as a line of evidence.
     pub(super) fn failure(&self) -> String {
         let exit = self.exit.map_or("no answer".to_owned(), |exit| format!("exit {exit}"));
         format!("{}: {}: {exit}: {}", self.node, self.command, self.words())
     }
 }
 
-/// A span in milliseconds, for evidence.
+/// Formats a duration in milliseconds.
 pub(super) fn ms(span: Duration) -> String {
     format!("{:.1} ms", span.as_secs_f64() * 1e3)
 }
 
-/// A proposer's answers to the commands that query it.
+/// A proposer's responses to the status, health and log commands.
 #[derive(Debug, Clone)]
 pub(super) struct ProposerAnswers {
     pub node: String,
     pub status: NodeAnswer,
-    /// Its health in one word.
+    /// The result of `paxos health`.
     pub health: NodeCommand,
     pub log: NodeCommand,
     pub recorder: NodeCommand,
 }
 
-/// Each proposer says how it is, and its logs can be read; the leader uses the same members,
-/// roles and quorums as the inventory does.
+/// Checks that each proposer reports its status and logs, and that the leader's members, roles and
+/// quorum sizes match the inventory.
 pub(super) fn proposer_reachable(roster: &Membership, reaches: &[ProposerAnswers]) -> Verdict {
     let mut findings = Findings::default();
     let told = || reaches.iter().filter_map(|reach| reach.status.as_ref().ok());
-    // Without a leader the first that answers speaks for the cluster.
+    // If there is no leader, use the first node that responded.
     if let Some(status) = told().find(|status| status.state == "leader").or_else(|| told().next()) {
         compare(&mut findings, roster, status);
     }
@@ -255,7 +256,8 @@ pub(super) fn proposer_reachable(roster: &Membership, reaches: &[ProposerAnswers
             }
             Err(error) => findings.wrong(format!("{node}: no status: {error}")),
         }
-        // Exit statuses of health speak of the cluster, not of whether the node answers.
+        // Accept any exit status, because it reflects the cluster's health and not this node's
+        // reachability.
         match reach.health.exit {
             Some(_) if !reach.health.stdout.trim().is_empty() => {
                 findings.saw(format!("{node}: health: {}", reach.health.stdout.trim()));
@@ -277,7 +279,7 @@ pub(super) fn proposer_reachable(roster: &Membership, reaches: &[ProposerAnswers
     findings.verdict(Check::ProposerReachable)
 }
 
-/// Each difference between what the inventory says and what this node uses.
+/// Records each difference between the inventory and the membership in `status`.
 fn compare(findings: &mut Findings, wanted: &Membership, status: &StatusReport) {
     let (node, told) = (&status.node, Membership::from(status));
     let sizes = [("phase 1", told.phase1, wanted.phase1), ("phase 2", told.phase2, wanted.phase2)];
@@ -313,7 +315,7 @@ pub(super) struct Exchange {
     pub get: NodeCommand,
 }
 
-/// Each proposer serves a write and a read.
+/// Checks that each proposer serves a write and a read.
 pub(super) fn client_request(exchanges: &[Exchange]) -> Verdict {
     let mut findings = Findings::default();
     for Exchange { value, put, get } in exchanges {
@@ -338,26 +340,26 @@ pub(super) fn client_request(exchanges: &[Exchange]) -> Verdict {
     findings.verdict(Check::ClientRequest)
 }
 
-/// A proposer's counter at one moment of the watch.
+/// One sample of a proposer's election counter, or the error from reading it.
 pub(super) type Counted = Result<u64, String>;
 
-/// A node's state and the leader that it named, or why it did not answer.
+/// A node's reported state and leader, or the error from querying it.
 pub(super) type StateAndLeader = Result<(String, Option<String>), String>;
 
-/// A leader that was looked at for a while.
+/// Samples collected while monitoring the leader.
 #[derive(Debug, Clone, Default)]
 pub(super) struct LeaderWatch {
-    /// The leader at its beginning.
+    /// The leader when monitoring began.
     pub leader: Option<String>,
     pub span: Duration,
-    /// By proposer and look: its state, and the leader that it names.
+    /// For each proposer, the samples of its state and reported leader.
     pub states: BTreeMap<String, Vec<StateAndLeader>>,
-    /// By proposer and look: how many elections it had started.
+    /// For each proposer, the samples of how many elections it has started.
     pub elections: BTreeMap<String, Vec<Counted>>,
     pub writes: Vec<NodeCommand>,
 }
 
-/// The leader knows that it leads, and no other node tries to take its place.
+/// Checks that the leader reports itself as leader, and that no node starts an election.
 pub(super) fn leader_knows(roster: &Membership, watch: &LeaderWatch) -> Verdict {
     let mut findings = Findings::default();
     let Some(leader) = &watch.leader else {
@@ -386,14 +388,14 @@ pub(super) fn leader_knows(roster: &Membership, watch: &LeaderWatch) -> Verdict 
             Some(Err(error)) if node == leader => {
                 findings.wrong(format!("{node}: no status: {error}"));
             }
-            // The reachability check reports a silent node.
+            // The reachability check already fails for an unresponsive node.
             Some(Err(error)) => findings.saw(format!("{node}: nothing is known of it: {error}")),
         }
     }
     for (node, counts) in &watch.elections {
         let known: Vec<u64> = counts.iter().flatten().copied().collect();
         let error = counts.iter().find_map(|count| count.as_ref().err());
-        // A node that is sometimes silent still shows its counts in between.
+        // Compare the successful samples, even if some queries failed.
         match (known.first(), known.last()) {
             (Some(first), Some(last)) if first == last => {
                 findings.saw(format!("{node}: elections_started stays at {first}"));

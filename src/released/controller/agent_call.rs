@@ -1,4 +1,7 @@
-//! The agent's protocol as it was released: without calls about sidecars.
+//! The released types of the agent protocol, kept for backward compatibility.
+//!
+//! The agent is the process that performs operations on a host for the controller (`paxos-ctl`).
+//! Unlike the current protocol, this version has no requests for managing sidecars.
 
 use crate::controller::host::lock::{Busy, Holder};
 use crate::controller::host::probed::{Dial, Dialled, Probed};
@@ -14,117 +17,118 @@ pub use protocol::{AGENT, Digest, Hello, PROTOCOL};
 /// A request to a host.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Call {
-    /// Look, and change nothing.
+    /// Inspect the node's files and process without changing anything.
     Find {
         /// The node.
         #[serde(rename = "place")]
         paths: NodePaths,
-        /// The checksum that its executable should have.
+        /// The expected checksum of the node's executable.
         executable: Option<Digest>,
-        /// Files whose bytes are wanted.
+        /// The names of the files whose contents should be returned.
         files: Vec<String>,
     },
-    /// Make the node's key unless it has one.
+    /// Generate the node's key unless it exists.
     EnsureNodeKey {
         /// The node.
         #[serde(rename = "place")]
         paths: NodePaths,
-        /// The comment in its public line.
+        /// The comment to put in the OpenSSH public key.
         comment: String,
     },
-    /// Put a file whole.
+    /// Write a complete file.
     Receive {
         /// The node.
         #[serde(rename = "place")]
         paths: NodePaths,
-        /// Its name in the node's directory.
+        /// The file's name in the node's directory.
         name: String,
-        /// Its mode.
+        /// The file's permission bits.
         mode: u32,
         /// The file's content.
         #[serde(with = "serde_bytes")]
         bytes: Vec<u8>,
     },
-    /// Add to a file that is too large for one call.
+    /// Write one chunk of a file that is too large for a single request.
     ReceivePart {
         /// The node.
         #[serde(rename = "place")]
         paths: NodePaths,
-        /// Its name in the node's directory.
+        /// The file's name in the node's directory.
         name: String,
-        /// Where the part begins; the first begins the file anew.
+        /// The chunk's offset in the file. The first chunk replaces any existing content.
         offset: u64,
-        /// The bytes of this part.
+        /// The chunk's content.
         #[serde(with = "serde_bytes")]
         bytes: Vec<u8>,
     },
-    /// Make an executable that is already on the host the node's program.
+    /// Install the node's executable from a file that is already on the host.
     Adopt {
         /// The node.
         #[serde(rename = "place")]
         paths: NodePaths,
-        /// Its path on the host.
+        /// The path of the executable on the host.
         #[serde(deserialize_with = "home_path::deserialize")]
         executable: PathBuf,
     },
     /// Start the node.
     Start(NodePaths),
-    /// End its process.
+    /// Stop the node's process.
     Halt(NodePaths, Halt),
-    /// The last lines of its log.
+    /// Return the given number of lines from the end of the node's log file.
     LogTail(NodePaths, usize),
-    /// Keep other controllers out.
+    /// Acquire the host's lock, which excludes other controllers.
     #[serde(rename = "Hold")]
     Acquire(NodePaths, Holder),
-    /// Renew that lock.
+    /// Renew the host's lock.
     #[serde(rename = "Touch")]
     Renew(NodePaths),
     /// Release the host's lock.
     Release(NodePaths),
-    /// Remove what it keeps.
+    /// Remove the node's files.
     Remove(NodePaths),
-    /// Look at the host, for a check.
+    /// Probe the host for `paxos-ctl check`.
     Probe(NodePaths),
-    /// Start a test listener in place of the node, which does not run.
+    /// Start a test listener on the addresses of a node that is not running.
     Listen {
         /// The node, and the addresses to listen on.
         #[serde(rename = "place")]
         paths: NodePaths,
-        /// Its cluster.
+        /// The cluster's name.
         cluster: String,
         /// Public keys that may log in.
         callers: Vec<String>,
     },
-    /// End the test listener.
+    /// Stop the test listener.
     Unlisten(NodePaths),
-    /// Log in at the nodes of other hosts, or at their test listeners.
+    /// Test connectivity by logging in to the nodes or test listeners on other hosts.
     Dial {
-        /// The node on the host that dials.
+        /// The node whose host opens the connections.
         #[serde(rename = "place")]
         paths: NodePaths,
-        /// The nodes to dial.
+        /// The nodes to connect to.
         to: Vec<Dial>,
     },
     /// Have the node reload its keys.
     Reload(NodePaths),
-    /// Ask the node for its status, through its socket.
+    /// Query the node's status through its local socket.
     Status(NodePaths),
-    /// Read what its log holds, while it does not run.
+    /// Summarise the write-ahead log of a stopped node.
     Survey(NodePaths),
-    /// Create the node's next key, unless it exists.
+    /// Generate the node's next key for a key rotation, unless it exists.
     NextNodeKey {
         /// The node.
         #[serde(rename = "place")]
         paths: NodePaths,
-        /// The comment in its public line.
+        /// The comment to put in the OpenSSH public key.
         comment: String,
     },
-    /// Make that key the node's only one.
+    /// Finish a key rotation by making the next key the node's only key.
     SettleNodeKey(NodePaths),
 }
 
 impl Call {
-    /// The node that it is about, and what it does there, as it reads after "cannot".
+    /// Returns the target node and a description of the operation. The description is worded to
+    /// follow "cannot" in an error message.
     pub fn subject(&self) -> (&NodePaths, Cow<'static, str>) {
         let (paths, what) = match self {
             Call::Receive { paths, name, .. } | Call::ReceivePart { paths, name, .. } => {
@@ -157,7 +161,7 @@ impl Call {
 /// The result of a call.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Answer {
-    /// It is done.
+    /// The operation succeeded and returns no data.
     Done,
     /// The state of the host.
     Found(Box<HostState>),
@@ -167,33 +171,35 @@ pub enum Answer {
     Lines(Vec<String>),
     /// The node's pid.
     Pid(u32),
-    /// How halting ended.
+    /// The result of stopping the node.
     Halted(Halted),
-    /// The run that has the host's lock, if it is another one.
+    /// The other controller that holds the host's lock, or `None` if there is no conflict.
     Held(Option<Busy>),
     /// The files that were not removed.
     Left(Vec<PathBuf>),
     /// The measurements of the host.
     Probed(Box<Probed>),
-    /// The result of each dial.
+    /// The result of each connection attempt.
     Dialled(Vec<Dialled>),
-    /// The pid of the node that was signalled to reload its keys, if it runs.
+    /// The pid of the node that was signalled to reload its keys, or `None` if the node is not
+    /// running.
     Told(Option<u32>),
-    /// The summary of the log.
+    /// The summary of the write-ahead log.
     Surveyed(Box<Remains>),
-    /// It could not be done.
+    /// The operation failed.
     Failed {
-        /// What was tried.
+        /// The operation that was attempted.
         what: String,
-        /// What went wrong.
+        /// The cause of the failure.
         reason: String,
-        /// What to do.
+        /// Advice on how to fix the problem.
         hint: String,
     },
 }
 
-/// The conversions of an enum whose released variants are unchanged, except that those after
-/// the semicolon have gained an optional field.
+/// Generates conversions between a released enum and its current version. The variants before the
+/// semicolon are identical in both. Each variant after the semicolon has one extra optional field
+/// in the current version.
 macro_rules! same_variants {
     (
         $name:ident: $($variant:ident $fields:tt),*;

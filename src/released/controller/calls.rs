@@ -1,4 +1,5 @@
-//! The controller's functions as they were released: with the released [`Failure`].
+//! Backward-compatible wrappers for the functions of the controller (`paxos-ctl`). They call the
+//! current implementation and convert its errors to the released [`Failure`] type.
 
 use super::cluster::Cluster;
 use super::host_error::HostError;
@@ -31,7 +32,8 @@ use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-/// Told each step before it is done. A failure ends the run there.
+/// A callback that receives a description of each step before the step runs. Returning an error
+/// aborts the operation.
 pub type Progress<'a> = &'a mut dyn FnMut(&str) -> Result<(), Failure>;
 
 pub(super) fn saying(say: Progress<'_>) -> impl FnMut(&str) -> Result<(), error::Failure> {
@@ -42,14 +44,15 @@ pub(super) fn saying(say: Progress<'_>) -> impl FnMut(&str) -> Result<(), error:
 pub mod backup {
     use super::*;
 
-    /// Writes a snapshot of the cluster's store to a new file, and answers the node that made it.
+    /// Writes a snapshot of the cluster's store to a new file. Returns the node that took the
+    /// snapshot.
     pub fn save<'a>(
         cluster: &'a Cluster,
         path: &Path,
         consistency: Consistency,
     ) -> Result<&'a NodeSpec, Failure> {
         use current::tools::backup::{save_to, unwritten};
-        // A file that is there may have another owner or mode, or be a link.
+        // Do not reuse an existing file: it may have a different owner or mode, or be a link.
         let _usually_missing = std::fs::remove_file(path);
         let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
         let mut file = file.map_err(|error| unwritten(path, &error))?;
@@ -57,7 +60,7 @@ pub mod backup {
     }
 }
 
-/// Measures a cluster.
+/// Benchmarks a cluster.
 pub mod bench {
     use super::*;
 
@@ -65,8 +68,9 @@ pub mod bench {
 
     pub use crate::released::bench_load as load;
 
-    /// Loads a cluster by way of these nodes, or of all, and reports how it answered. `is_stopped`
-    /// ends the load early, and the report has what was measured until then.
+    /// Runs a benchmark against the nodes in `names`, or against all nodes if `names` is empty. If
+    /// `is_stopped` returns true, the benchmark stops early and reports the measurements taken so
+    /// far.
     pub fn bench(
         cluster: &Cluster,
         names: &[String],
@@ -83,13 +87,14 @@ pub mod bench {
         )?)
     }
 
-    /// Deletes the keys of all runs, including those still running. Returns their number.
+    /// Deletes the keys written by all benchmarks, including benchmarks that are still running.
+    /// Returns the number of deleted keys.
     pub fn clean(cluster: &Cluster, names: &[String], say: Progress<'_>) -> Result<u64, Failure> {
         Ok(current::tools::bench::clean_up(&cluster.current(), names, &mut saying(say))?)
     }
 }
 
-/// Carries out plans.
+/// Executes deployment plans.
 pub mod deploy {
     pub use crate::controller::apply::deploy::Deployer;
 
@@ -97,7 +102,8 @@ pub mod deploy {
     pub mod destroy {
         use super::super::*;
 
-        /// Ends the cluster: its processes, its data and its keys. Gives the files that it left.
+        /// Stops the cluster's processes and deletes its data and keys. Returns the files that were
+        /// not deleted.
         pub fn destroy(
             cluster: &Cluster,
             confirm: &str,
@@ -112,13 +118,13 @@ pub mod deploy {
         }
     }
 
-    /// Forms a cluster from a backup.
+    /// Restores a cluster from a backup.
     pub mod restore {
         use super::super::*;
 
         pub use current::facts::state::Backup;
 
-        /// Makes the next deployment form the cluster from this backup, or continue to.
+        /// Makes the next deployment start or resume restoring the cluster from `backup`.
         pub fn form_from(cluster: &mut Cluster, backup: Backup) -> Result<(), error::Failure> {
             let mut changed = cluster.current();
             current::apply::deploy::restore::form_from(&mut changed, backup)?;
@@ -126,7 +132,7 @@ pub mod deploy {
             Ok(())
         }
 
-        /// Whether the cluster was formed, or began to be, from a backup.
+        /// Returns whether a restore from a backup has been started or completed.
         pub fn is_begun(cluster: &Cluster) -> Result<bool, error::Failure> {
             current::apply::deploy::restore::is_begun(&cluster.current())
         }
@@ -137,10 +143,11 @@ pub mod deploy {
 pub mod destroy {
     use super::*;
 
-    /// Ends the cluster: its processes, its data and its keys. Gives what was left because it is
-    /// not ours. Can be called again. Fails when the cluster's name was not confirmed, the keys
-    /// directory is not the cluster's, the inventory does not describe the cluster of these keys, a
-    /// process cannot be ended, or a file cannot be removed.
+    /// Stops the cluster's processes and deletes its data and keys. Returns the files that were
+    /// kept because they do not belong to the cluster. It is safe to call this function again.
+    ///
+    /// Fails if `confirm` is not the cluster's name, if the keys directory or the inventory belongs
+    /// to a different cluster, or if a process cannot be stopped or a file cannot be removed.
     pub fn destroy(
         cluster: &Cluster,
         confirm: &str,
@@ -150,22 +157,24 @@ pub mod destroy {
     }
 }
 
-/// Finds out what is on the hosts.
+/// Collects the current state of the hosts.
 pub mod gather {
     use super::*;
 
-    /// Looks at everything that a plan depends on. Fails when something is there and cannot be
-    /// read.
+    /// Collects all the state that a deployment plan depends on. Fails if some of that state exists
+    /// but cannot be read.
     pub fn facts(cluster: &Cluster) -> Result<Facts, Failure> {
         facts_for(cluster, MemberOptions::default())
     }
 
-    /// Like `facts`, for a deployment that does more than the inventory says.
+    /// Like `facts`, but for a deployment with explicit membership options in addition to the
+    /// inventory.
     pub fn facts_for(cluster: &Cluster, options: MemberOptions) -> Result<Facts, Failure> {
         let (people, cluster) =
             (super::super::keys::people_text(&cluster.inventory.people)?, cluster.current());
         let mut facts = current::facts::gather::of_nodes(&cluster, options)?;
-        // The list of people counted among a node's keys.
+        // The released API treats the list of authorized public keys (`people`) as one of the
+        // node's key files.
         for found in facts.nodes.values_mut() {
             if found.keys == FileState::Same && found.lists.people != people {
                 found.keys = FileState::Differs;
@@ -175,18 +184,19 @@ pub mod gather {
     }
 }
 
-/// Writes manifests.
+/// Generates Kubernetes manifests.
 pub mod kubernetes {
     use super::*;
 
     pub use current::apply::kubernetes::{ApplicationSecret, Misfit, yaml};
 
-    /// The manifests of a cluster whose hosts are pods.
+    /// Returns the manifests for a cluster that runs in Kubernetes.
     pub fn manifests(inventory: &Inventory, image: Option<&str>) -> Result<Vec<Value>, Misfit> {
         current::apply::kubernetes::manifests(&inventory.topology(), image)
     }
 
-    /// The Secret `name` with the files of an application to which a certificate was issued.
+    /// Returns a Secret called `name` that holds an application's credentials. The application's
+    /// certificate must already have been issued.
     pub fn secret(
         keys: &ClusterKeys,
         nodes: &[NodeSpec],
@@ -197,35 +207,35 @@ pub mod kubernetes {
     }
 }
 
-/// Asks and restarts nodes.
+/// Queries and restarts nodes.
 pub mod nodes {
     use super::*;
 
     use current::apply::nodes::NodeManager as Manager;
 
-    /// Asks the nodes of a cluster.
+    /// A client for querying the nodes of a cluster.
     pub struct NodeManager<'a>(&'a Cluster);
 
     impl<'a> NodeManager<'a> {
-        /// Asks as the operator whose key is here.
+        /// Creates a manager that authenticates with the local operator key.
         pub fn new(cluster: &'a Cluster) -> Result<NodeManager<'a>, Failure> {
             Manager::of(&cluster.current())?;
             Ok(NodeManager(cluster))
         }
 
-        /// The node that leads now.
+        /// Returns the current leader.
         pub fn leader(&self) -> Result<&'a NodeSpec, Failure> {
             self.0.known(&Manager::of(&self.0.current())?.find_leader()?.name)
         }
 
-        /// Waits until each of the nodes answers.
+        /// Waits until each of the nodes responds.
         pub fn wait_answers(&self, nodes: &[&NodeSpec]) -> Result<(), Failure> {
             Ok(Manager::of(&self.0.current())?.wait_for_answers(nodes)?)
         }
     }
 
-    /// Restarts nodes one at a time, each only when the one before takes part again, the leader
-    /// last. The first that fails ends it; those after it are left alone.
+    /// Restarts nodes one at a time, with the leader last, and waits for each node to rejoin the
+    /// cluster. Stops at the first failure without restarting the remaining nodes.
     pub fn restart(
         cluster: &Cluster,
         names: &[String],
@@ -240,43 +250,44 @@ pub mod nodes {
         )?)
     }
 
-    /// Waits until the nodes that run answer and have a leader: a deployment that was killed may
-    /// have left no more to do than that.
+    /// Waits until the running nodes respond and have a leader. This may be the only step that
+    /// remains after an interrupted deployment.
     pub fn wait_until_it_serves(cluster: &Cluster) -> Result<(), Failure> {
         Ok(current::apply::nodes::wait_until_serving(&cluster.current())?)
     }
 }
 
-/// Forms a cluster from a backup.
+/// Restores a cluster from a backup.
 pub mod restore {
     use super::*;
 
     pub use deploy::restore::Backup;
 
-    /// Makes the next deployment form the cluster from this backup, or continue to. Fails if the
-    /// cluster exists.
+    /// Makes the next deployment start or resume restoring the cluster from `backup`. Fails if the
+    /// cluster already exists.
     pub fn form_from(cluster: &mut Cluster, backup: Backup) -> Result<(), Failure> {
         Ok(deploy::restore::form_from(cluster, backup)?)
     }
 
-    /// Whether the cluster was formed, or began to be, from a backup.
+    /// Returns whether a restore from a backup has been started or completed.
     pub fn is_begun(cluster: &Cluster) -> Result<bool, Failure> {
         Ok(deploy::restore::is_begun(cluster)?)
     }
 }
 
-/// Shows how a cluster is.
+/// Reports the status of a cluster.
 pub mod status {
     use super::*;
 
-    /// Whether anything of the cluster exists.
+    /// Returns whether any part of the cluster exists.
     pub fn is_known(cluster: &Cluster) -> bool {
         current::tools::status::is_known(&cluster.current())
     }
 
-    /// How the hosts and nodes are, in five seconds at most. Works with everything down. Fails when
-    /// the inventory's hosts cannot be looked at from here, or nodes run and cannot be asked for
-    /// want of keys: then nothing is known of their health.
+    /// Returns the status of the hosts and nodes within five seconds, even if all of them are down.
+    ///
+    /// Fails if their health cannot be determined: either the hosts cannot be inspected from this
+    /// machine, or the keys needed to query the running nodes are missing.
     pub fn status(cluster: &Cluster) -> Result<Overview, Failure> {
         Ok(current::tools::status::gather(&cluster.current())?.overview)
     }
@@ -290,8 +301,8 @@ pub mod survivors {
 
     pub use crate::controller::apply::recover::survivors::*;
 
-    /// The unsafe recovery that continues from the log of `from`, without the nodes of `lost`. An
-    /// error says why that cannot be.
+    /// Plans an unsafe recovery that continues from the log of node `from` and drops the nodes in
+    /// `lost`. If the recovery is impossible, the error explains why.
     pub fn decide(
         state: &ClusterState,
         survivors: &BTreeMap<String, Remains>,
@@ -302,7 +313,7 @@ pub mod survivors {
     }
 }
 
-/// Tests the roles of a cluster.
+/// Tests a cluster's proposers, acceptors and learners.
 pub mod verify {
     use super::*;
 
@@ -310,49 +321,51 @@ pub mod verify {
         Ask, Interrupted, Meanwhile, Nodes, PREFIX, Pace, Stream, transfer, verdict, verify,
     };
 
-    /// The eight checks of the roles of a cluster, in their order; with `passive` only those that
-    /// leave the leader where it is. Fails when no node can be asked for want of keys, and when the
-    /// user stops it.
+    /// Runs the eight checks of the Paxos roles in order. If `passive` is set, skips the checks
+    /// that change the leader. Fails if the keys needed to query the nodes are missing, or if the
+    /// user interrupts the checks.
     pub fn verify_cluster(cluster: &Cluster, passive: bool) -> Result<Vec<Verdict>, Failure> {
         Ok(current::tools::verify::streams::verify_running(&cluster.current(), passive)?)
     }
 }
 
 impl KeysError {
-    /// The kind of failure, for the exit status.
+    /// Returns the error code, which determines the exit status.
     pub fn code(&self) -> Code {
         self.failure_code().into()
     }
 }
 
 impl Program {
-    /// Stores a copy of this program from `file`, and of those of its release for other
-    /// architectures, unless there is one. A failure leaves no partial copy.
+    /// Stores a copy of the executable `file` in `keys_dir`, together with the same release's
+    /// executables for other architectures. Existing copies are kept. A failure leaves no partial
+    /// copy.
     pub fn keep(&self, file: &Path, keys_dir: &Path) -> Result<(), Failure> {
         Ok(self.keep_in(file, keys_dir)?)
     }
 
-    /// Whether its copy is there and whole.
+    /// Checks that the stored copy of the executable exists and is intact.
     pub fn check(&self, keys_dir: &Path) -> Result<(), Failure> {
         Ok(self.check_in(keys_dir)?)
     }
 }
 
 impl Blocker {
-    /// What kind of failure it is. That a host cannot be reached does not make the inventory wrong.
+    /// Returns the error code. An unreachable host is not reported as an inventory error.
     pub fn code(&self) -> Code {
         self.failure_code().into()
     }
 
-    /// The same as a failure.
+    /// Converts the blocker to a failure.
     pub fn failure(&self) -> Failure {
         self.to_failure().into()
     }
 }
 
 impl Bootstrap {
-    /// Logs in and looks. `candidates` are executables that may be the agent, the best first; with
-    /// `private` only this user may read what is made.
+    /// Logs in to a host and inspects it. `candidates` lists, in order of preference, the
+    /// executables that could run as the controller's agent on the host. If `private` is set, only
+    /// the login user may read the files that are created.
     pub fn open(
         login: &Login,
         private: bool,
@@ -363,34 +376,35 @@ impl Bootstrap {
 }
 
 impl HostLock {
-    /// Releases it, unless another run has taken it.
+    /// Releases the lock, unless another controller has taken it over.
     pub fn release(self) {}
 }
 
 impl Systemd {
-    /// Installs the unit as far as it differs, has it start with the host from now on, starts it,
-    /// and returns the pid once the process is the node. Also returns that of a process that has
-    /// ended again by then, for its log says why.
+    /// Installs or updates the unit, enables it at boot, and starts it. Returns the pid once the
+    /// process is running the node's executable. If the process has already exited, still returns
+    /// its pid, because the node's log explains the exit.
     ///
     /// # Errors
-    /// When a file cannot be written or is not ours, systemd refuses, or could not run the program.
+    /// Fails if a file cannot be written or was not created by the controller, or if systemd
+    /// rejects the request or cannot run the executable.
     pub fn start(&self, service: &Service<'_>, identity: &Identity) -> io::Result<u32> {
         let changed = self.install(service)?;
         self.launch(&unit::name(service.cluster), changed, identity)
     }
 
-    /// Tells the unit to stop, and does not wait. Says whether there was anything to stop: a
-    /// process, or the wait before the next one.
+    /// Requests that the unit stop, without waiting. Returns whether the unit was running or
+    /// waiting to restart.
     ///
     /// # Errors
-    /// When systemd cannot be asked or refuses.
+    /// Fails if systemd is unreachable or rejects the request.
     pub fn stop(&self, cluster: &str) -> io::Result<bool> {
         self.begin_stop(&unit::name(cluster))
     }
 }
 
 impl ConnectError {
-    /// Whether an sshd closed the connection before it authenticated us.
+    /// Returns whether sshd closed the connection before authentication.
     pub fn is_crowded(&self) -> bool {
         let said = self.reason.strip_prefix("ssh ended: ");
         said.is_some_and(|said| SshEnd::of(said, true) == SshEnd::Crowded)

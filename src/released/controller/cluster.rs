@@ -1,4 +1,5 @@
-//! The cluster as it was released: with the released [`Inventory`].
+//! The backward-compatible version of the controller's `Cluster` type, which holds the released
+//! [`Inventory`] type.
 
 use super::calls::saying;
 use super::inventory::{Inventory, NodeSpec};
@@ -16,23 +17,25 @@ use std::sync::Arc;
 pub use super::calls::Progress;
 pub use current::Say;
 
-/// A cluster as an inventory wants it, and the means to make it so.
+/// The desired state of a cluster, together with the keys, executable and host access needed to
+/// deploy it.
 pub struct Cluster {
     /// The desired cluster.
     pub inventory: Inventory,
-    /// The inventory's path, for the commands that messages suggest.
+    /// The inventory's path, used in the commands that error messages suggest.
     pub file: PathBuf,
-    /// The absolute path of its keys and the controller's state.
+    /// The absolute path of the directory that holds the cluster's keys and the controller's state.
     pub keys_dir: PathBuf,
-    /// The executable that nodes get unless the inventory names another.
+    /// The executable to install on nodes unless the inventory specifies a different one.
     pub tool: PathBuf,
-    /// An executable for all nodes, whatever the inventory or an upgrade says.
+    /// An executable to install on all nodes. It overrides the executable chosen by the inventory
+    /// or by an upgrade.
     pub binary: Option<PathBuf>,
-    /// The backup to form the cluster from, if any.
+    /// The backup to restore the cluster from, if any.
     pub backup: Option<Backup>,
-    /// Where its nodes run.
+    /// The interface to the hosts on which the nodes run.
     pub host: Arc<dyn Host>,
-    /// Asks for the passphrase of a CA's key.
+    /// Prompts for the passphrase of a CA key.
     pub ask: AskPassphrase,
 }
 
@@ -51,32 +54,33 @@ impl Cluster {
         }
     }
 
-    /// The names of the inventory's nodes.
+    /// Returns the names of the inventory's nodes.
     pub fn node_names(&self) -> Vec<String> {
         self.current().node_names()
     }
 
-    /// How OpenSSH reaches the nodes.
+    /// Returns the OpenSSH connection settings for each node.
     pub fn ssh_targets(&self) -> Vec<SshTarget> {
         self.current().ssh_targets()
     }
 
-    /// Makes these targets reach pods by their addresses, for clients inside Kubernetes.
+    /// Changes `targets` to connect directly to pod addresses instead of through `kubectl`. This is
+    /// for clients inside Kubernetes.
     pub fn without_kubectl(&self, targets: &mut [SshTarget]) {
         self.current().without_kubectl(targets);
     }
 
-    /// Checks whether every host meets the requirements, and the hosts reach each other.
+    /// Checks that every host meets the requirements and that the hosts can reach each other.
     pub fn check(&self, say: Progress<'_>) -> Result<Report, Failure> {
         Ok(preflight::check(&self.current(), &mut saying(say))?)
     }
 
-    /// A node of the inventory, which must have it.
+    /// Returns the node called `name`. Fails if the inventory has no such node.
     pub fn known(&self, name: &str) -> Result<&NodeSpec, Failure> {
         self.inventory.node(name).ok_or_else(|| self.current().unknown_node(name).into())
     }
 
-    /// The named nodes, or all of them.
+    /// Returns the nodes in `names`, or all nodes if `names` is empty.
     pub fn named(&self, names: &[String]) -> Result<Vec<&NodeSpec>, Failure> {
         if names.is_empty() {
             return Ok(self.inventory.nodes.iter().collect());
@@ -84,12 +88,13 @@ impl Cluster {
         names.iter().map(|name| self.known(name)).collect()
     }
 
-    /// The cluster's keys, if they were made.
+    /// Opens the cluster's keys. Returns `None` if they have not been created.
     pub fn keys(&self) -> Result<Option<ClusterKeys>, Failure> {
         Ok(self.current().open_keys()?)
     }
 
-    /// The cluster's keys, held against other controllers; made if there are none.
+    /// Opens the cluster's keys, creating them if necessary, and locks them against other
+    /// controllers.
     pub fn open_or_init_keys(&self) -> Result<Issuer, Failure> {
         Ok(self.current().open_or_make_keys()?)
     }

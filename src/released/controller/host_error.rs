@@ -1,21 +1,22 @@
-//! The error of a host as it was released: only its text shows that a disk is full.
+//! The backward-compatible version of `HostError`. It has no `is_disk_full` field, so the
+//! conversion to the current type detects a full disk from the error text.
 
 use crate::controller::host::error::{self, older_agent_means_full_disk};
 use crate::controller::host::examine::Unexamined;
 use crate::wire::error::Failure;
 use thiserror::Error;
 
-/// Something that a host could not do.
+/// A failed operation on a host.
 #[derive(Debug, Error)]
 #[error("{node}: cannot {what}: {reason}")]
 pub struct HostError {
-    /// For which node.
+    /// The name of the affected node.
     pub node: String,
-    /// What was tried.
+    /// The operation that was attempted.
     pub what: String,
-    /// What went wrong.
+    /// The cause of the failure.
     pub reason: String,
-    /// What to do.
+    /// Advice on how to fix the problem.
     pub hint: String,
 }
 

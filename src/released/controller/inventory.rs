@@ -1,4 +1,5 @@
-//! The inventory as it was released. It has no fields for sidecars, accounts and other CAs.
+//! The backward-compatible version of the parsed Ansible inventory. It lacks the newer fields for
+//! sidecars, Unix accounts and external CAs.
 
 use crate::controller::desired::{self, Desired, Topology};
 use crate::controller::facts::observe::membership::Membership;
@@ -23,43 +24,44 @@ pub struct Inventory {
     pub file: PathBuf,
     /// The cluster's name.
     pub cluster: String,
-    /// Its nodes, in the order of the file; at least one.
+    /// The nodes, in file order. There is at least one.
     pub nodes: Vec<NodeSpec>,
-    /// How many of the acceptors make quorums.
+    /// The quorum system, which defines how many acceptors form a quorum.
     pub quorums: QuorumSystem,
-    /// The sizes for phase 1 and 2, as far as they are written there.
+    /// The quorum sizes for phases 1 and 2, if the inventory sets them.
     pub sizes: [Option<u64>; 2],
-    /// People and applications with plain keys.
+    /// The users and applications that log in with a plain public key instead of a certificate.
     pub people: Vec<PlainKey>,
-    /// Warnings for the operator, with files and lines.
+    /// Warnings for the operator, with file names and line numbers.
     pub notes: Vec<String>,
 }
 
 impl Inventory {
-    /// Reads an inventory and what belongs to it.
+    /// Reads an inventory and its variable files.
     pub fn load(file: &Path) -> Result<Inventory, InventoryError> {
         let sources = files::gather(file).map_err(|p| InventoryError { problems: vec![*p] })?;
         Inventory::from_sources(&sources, &state_directory())
     }
 
-    /// Like [`Inventory::load`], from texts. `state_home` holds the directories of local nodes.
+    /// Like [`Inventory::load`], but parses files that have already been read. `state_home` is the
+    /// directory under which local nodes store their data.
     pub fn from_sources(sources: &Sources, state_home: &Path) -> Result<Inventory, InventoryError> {
         let Desired { topology, people, .. } = Desired::from_sources(sources, state_home)?;
         let Topology { file, cluster, nodes, quorums, sizes, notes, .. } = topology;
         Ok(Inventory { file, cluster, nodes, quorums, sizes, people, notes })
     }
 
-    /// Whether its groups say which nodes have which roles.
+    /// Returns whether the inventory uses groups to assign Paxos roles to nodes.
     pub fn has_role_groups(&self) -> bool {
         self.topology().has_role_groups()
     }
 
-    /// A node by its name.
+    /// Returns the node called `name`.
     pub fn node(&self, name: &str) -> Option<&NodeSpec> {
         self.nodes.iter().find(|node| node.name == name)
     }
 
-    /// The names of the nodes that a pattern fits.
+    /// Returns the names of the nodes that match `pattern`.
     pub fn matching(&self, pattern: &str) -> Result<BTreeSet<String>, Failure> {
         Ok(self.topology().hosts_matching(&[], pattern)?)
     }
@@ -77,19 +79,20 @@ impl From<&Inventory> for Membership {
 }
 
 impl ClusterState {
-    /// The state of a cluster that is formed now from this inventory.
+    /// Creates the initial state of a new cluster from its inventory.
     pub fn form(inventory: &Inventory, id: ClusterId, draw: impl FnMut() -> u64) -> ClusterState {
         ClusterState::founded(&inventory.topology(), id, draw)
     }
 }
 
-/// Writes a first inventory.
+/// Generates a new inventory.
 pub mod init {
     use super::*;
 
     pub use desired::init::CLUSTER_DEFAULT;
 
-    /// The text of an inventory of these hosts, `[USER@]HOST[:PORT]` each, with ids in their order.
+    /// Returns the text of an inventory for the hosts in `words`, each written as
+    /// `[USER@]HOST[:PORT]`. Node ids are assigned in the order of the hosts.
     pub fn inventory_text(cluster: &str, words: &[String]) -> Result<String, Failure> {
         Ok(desired::init::new_inventory(cluster, words)?)
     }
@@ -99,7 +102,7 @@ pub mod init {
 pub mod settings {
     use super::*;
 
-    /// The text of `config.yaml`.
+    /// Returns the contents of the node's `config.yaml`.
     pub fn settings_text(
         inventory: &Inventory,
         state: Option<&ClusterState>,

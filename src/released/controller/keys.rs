@@ -1,4 +1,5 @@
-//! The keys as they were released: with the list of people among a node's credentials.
+//! The backward-compatible key management API. In this version, a node's credentials include
+//! `people`, the file of authorized public keys.
 
 use crate::controller::keys::{ClusterKeys, KeyFile, KeysError};
 use crate::transport::pki::identity::PEOPLE;
@@ -9,7 +10,8 @@ pub use crate::controller::apply::rotation::{
 pub use crate::controller::desired::PlainKey;
 
 impl ClusterKeys {
-    /// The files of a node's keys directory, except its private key, which only the node has.
+    /// Returns the files to install in a node's keys directory. They exclude the private key, which
+    /// only the node has.
     pub fn node_files(&self, name: &str, people: &[PlainKey]) -> Result<Vec<KeyFile>, KeysError> {
         let people = KeyFile { name: PEOPLE, mode: 0o644, text: people_text(people)? };
         let mut files = self.credentials(name)?;
@@ -18,7 +20,7 @@ impl ClusterKeys {
     }
 }
 
-/// The file of plain keys, checked as the node will check it.
+/// Returns the contents of the `people` file. Validates each key by the same rules as a node.
 pub(super) fn people_text(people: &[PlainKey]) -> Result<String, KeysError> {
     let mut text = String::new();
     for person in people {

@@ -1,4 +1,5 @@
-//! The controller as it was released: its paths, and the types that have grown since.
+//! Backward compatibility for the `controller` module: its released module paths, and the released
+//! versions of types that have since been extended.
 
 pub mod agent_call;
 mod calls;
@@ -21,7 +22,7 @@ pub mod paths {
     pub use crate::controller::host::{agent, reach, wait};
     pub use crate::controller::tools::check;
 
-    /// Continues after the loss of a quorum.
+    /// Recovers a cluster that has lost its quorum.
     pub mod recover {
         pub use super::super::calls::survivors;
         pub use crate::controller::host::agent::remains;

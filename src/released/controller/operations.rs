@@ -1,4 +1,5 @@
-//! The interface to hosts as it was released: with the released [`Call`].
+//! The backward-compatible version of the `Host` trait, through which the controller (`paxos-ctl`)
+//! manages nodes on their hosts. It uses the released [`Call`] type.
 
 use super::agent_call::{Answer, Call};
 use super::host_error::HostError;
@@ -20,24 +21,25 @@ use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
-/// A host of nodes.
+/// A host on which nodes run.
 pub trait Host: Send + Sync {
-    /// Does what a call says.
+    /// Performs the requested operation on the host.
     ///
     /// # Errors
-    /// What could not be done, why, and what to do.
+    /// The error describes the failed operation, the cause and a suggested fix.
     fn call(&self, call: Call) -> Result<Answer, HostError>;
 
-    /// Installs an executable as the node's.
+    /// Installs the local file `source` as the node's executable.
     ///
     /// # Errors
-    /// When it cannot be read here, or not be written there.
+    /// Fails if the file cannot be read locally or written on the host.
     fn receive_executable(&self, paths: &NodePaths, source: &Path) -> Result<(), HostError>;
 
-    /// Copies the program of the process `running`, or else the installed one, to a file here.
+    /// Downloads the executable of the process with pid `running` to a local file. Without a pid,
+    /// downloads the installed executable.
     ///
     /// # Errors
-    /// When it cannot be read there, or not be written here.
+    /// Fails if the file cannot be read on the host or written locally.
     fn fetch_executable(
         &self,
         paths: &NodePaths,
@@ -48,24 +50,26 @@ pub trait Host: Send + Sync {
         Err(HostError::of(error::HostError::new(paths, FETCH, reason, "keep your own")))
     }
 
-    /// The `uname -m` of a host over ssh; none for other hosts, and for one that cannot be reached.
+    /// Returns the output of `uname -m` on the host. Returns `None` if the host is unreachable or
+    /// is not managed over SSH.
     fn architecture(&self, _paths: &NodePaths) -> Option<String> {
         None
     }
 
-    /// The addresses that a running node is to listen on after a restart, and that its host does
-    /// not have.
+    /// Returns the listen addresses that a running node would use after a restart but that are not
+    /// assigned to its host.
     ///
     /// # Errors
-    /// When the host cannot be asked.
+    /// Fails if the host cannot be queried.
     fn missing_addresses(&self, _paths: &NodePaths) -> Result<Vec<String>, HostError> {
         Ok(Vec::new())
     }
 
-    /// Examines the host for a check. `source` is the program to send if none is there.
+    /// Examines the host for `paxos-ctl check`. `source` is the executable to upload if the host
+    /// has none.
     ///
     /// # Errors
-    /// How far it came, and what went wrong.
+    /// The error reports which stage failed, and why.
     fn examine(
         &self,
         paths: &NodePaths,
@@ -75,7 +79,8 @@ pub trait Host: Send + Sync {
     }
 }
 
-/// Sidecars were reached without the cluster's [`Host`], so a program's own does not see them.
+/// The connections used to manage sidecars. In the released API, sidecar operations bypass the
+/// cluster's [`Host`], so a custom implementation of that trait never receives them.
 static SIDECAR_HOSTS: LazyLock<HostPool> = LazyLock::new(|| HostPool::watched(Watched::default()));
 
 fn ask(
@@ -88,7 +93,7 @@ fn ask(
     }
 }
 
-/// A released host as the product takes it.
+/// Adapts an implementation of the released `Host` trait to the current trait.
 pub(super) struct Current<H>(pub H);
 
 impl<H: Deref<Target: Host> + Send + Sync> interface::Host for Current<H> {
@@ -181,31 +186,33 @@ released_host!(PodHost);
 released_host!(RemoteHost);
 
 impl dyn Host + '_ {
-    /// Looks, and changes nothing.
+    /// Inspects the node's files and process without changing anything.
     pub fn find(&self, paths: &NodePaths, wanted: &Wanted<'_>) -> Result<HostState, HostError> {
         <dyn interface::Host>::find(&Current(self), paths, wanted).map_err(HostError::of)
     }
 
-    /// Makes the node's private key unless it has one; gives the public line. The private half
-    /// stays there.
+    /// Generates the node's key unless it exists, and returns the public key. The private key stays
+    /// on the host.
     pub fn ensure_node_key(&self, paths: &NodePaths, comment: &str) -> Result<String, HostError> {
         <dyn interface::Host>::ensure_node_key(&Current(self), paths, comment)
             .map_err(HostError::of)
     }
 
-    /// Creates the node's next key, unless it exists, and returns its public line. The node uses it
-    /// as soon as its certificates are for that key. The private key stays on the host.
+    /// Generates the node's next key for a rotation, unless it exists, and returns the public key.
+    /// The node switches to the new key once it has certificates for that key. The private key
+    /// stays on the host.
     pub fn next_node_key(&self, paths: &NodePaths, comment: &str) -> Result<String, HostError> {
         <dyn interface::Host>::next_node_key(&Current(self), paths, comment).map_err(HostError::of)
     }
 
-    /// Makes the next key, whose certificates are installed, the node's only key. Does nothing if
-    /// there is no next key.
+    /// Finishes a key rotation by making the next key the node's only key. The new certificates
+    /// must already be installed. Does nothing if there is no next key.
     pub fn settle_node_key(&self, paths: &NodePaths) -> Result<(), HostError> {
         <dyn interface::Host>::settle_node_key(&Current(self), paths).map_err(HostError::of)
     }
 
-    /// Puts a file whole into the node's data directory, which is made (0700) if it is missing.
+    /// Writes a complete file to the node's data directory. Creates the directory with mode 0700 if
+    /// it is missing.
     pub fn receive(
         &self,
         paths: &NodePaths,
@@ -217,7 +224,8 @@ impl dyn Host + '_ {
             .map_err(HostError::of)
     }
 
-    /// Adds a part to a file in the node's data directory, whose first part begins it anew.
+    /// Writes one chunk of a file in the node's data directory. The first chunk replaces any
+    /// existing content.
     pub fn receive_part(
         &self,
         paths: &NodePaths,
@@ -229,63 +237,65 @@ impl dyn Host + '_ {
             .map_err(HostError::of)
     }
 
-    /// Starts the node in a session of its own, its output appended to its log; gives the pid.
+    /// Starts the node in a new process session, with its output appended to its log file. Returns
+    /// the pid.
     pub fn start(&self, paths: &NodePaths) -> Result<u32, HostError> {
         <dyn interface::Host>::start(&Current(self), paths).map_err(HostError::of)
     }
 
-    /// Ends the node's process, and waits for that as long as the kind of halt allows.
+    /// Stops the node's process and waits for it to exit. The timeout depends on `how`.
     pub fn halt(&self, paths: &NodePaths, how: Halt) -> Result<Halted, HostError> {
         <dyn interface::Host>::halt(&Current(self), paths, how).map_err(HostError::of)
     }
 
-    /// Signals the node to reload its keys directory (SIGHUP). Returns its pid; none if it does not
-    /// run. Its status shows whether it accepted the keys.
+    /// Sends SIGHUP to make the node reload its keys directory. Returns the pid, or `None` if the
+    /// node is not running. The node's status shows whether it accepted the keys.
     pub fn reload(&self, paths: &NodePaths) -> Result<Option<u32>, HostError> {
         <dyn interface::Host>::reload(&Current(self), paths).map_err(HostError::of)
     }
 
-    /// The node's status, through the socket on its host, which asks for no key.
+    /// Queries the node's status through its local socket, which requires no SSH key.
     pub fn status(&self, paths: &NodePaths) -> Result<StatusReport, HostError> {
         <dyn interface::Host>::status(&Current(self), paths).map_err(HostError::of)
     }
 
-    /// Summarises the log of a stopped node.
+    /// Summarises the write-ahead log of a stopped node.
     pub fn survey(&self, paths: &NodePaths) -> Result<Remains, HostError> {
         <dyn interface::Host>::survey(&Current(self), paths).map_err(HostError::of)
     }
 
-    /// The last lines of the node's log.
+    /// Returns the last lines of the node's log file.
     pub fn log_tail(&self, paths: &NodePaths, lines: usize) -> Result<Vec<String>, HostError> {
         <dyn interface::Host>::log_tail(&Current(self), paths, lines).map_err(HostError::of)
     }
 
-    /// Locks the node's host against other controllers, until it is released or this program ends.
-    /// Returns the holder if another run has the lock. Where nothing of ours is installed yet there
-    /// is nothing to lock.
+    /// Locks the node's host against other controllers until the lock is released or this process
+    /// exits. If another controller holds the lock, returns that holder. A host on which nothing
+    /// has been installed yet is not locked.
     pub fn acquire(&self, paths: &NodePaths, holder: &Holder) -> Result<Option<Busy>, HostError> {
         <dyn interface::Host>::acquire(&Current(self), paths, holder).map_err(HostError::of)
     }
 
-    /// Renews the lock, unless a call is in progress on the host, which then does so itself.
+    /// Renews the host's lock. Does nothing while a call is in progress, because the host then
+    /// renews the lock itself.
     pub fn renew(&self, paths: &NodePaths) -> Result<(), HostError> {
         <dyn interface::Host>::renew(&Current(self), paths).map_err(HostError::of)
     }
 
-    /// Releases the lock. One that cannot be released expires.
+    /// Releases the host's lock. If this fails, the lock expires later.
     pub fn release(&self, paths: &NodePaths) {
         <dyn interface::Host>::release(&Current(self), paths)
     }
 
-    /// Ends the node and its supervisor, and removes the node's files and nothing else. Returns
-    /// what was left because it is not a node's.
+    /// Stops the node and its supervisor, and removes the node's files. Returns the files that were
+    /// kept because they do not belong to the node.
     pub fn remove(&self, paths: &NodePaths) -> Result<Vec<PathBuf>, HostError> {
         <dyn interface::Host>::remove(&Current(self), paths).map_err(HostError::of)
     }
 
-    /// Starts a test listener in the node's place, which runs until it is dismissed, and returns
-    /// the public line of the CA behind its host certificate. This and the methods that follow are
-    /// only for a host that was examined.
+    /// Starts a test listener on the node's addresses, which runs until `dismiss` is called.
+    /// Returns the public key of the CA that signed the listener's host certificate. Call `examine`
+    /// first.
     pub fn test_listener(
         &self,
         paths: &NodePaths,
@@ -296,12 +306,13 @@ impl dyn Host + '_ {
             .map_err(HostError::of)
     }
 
-    /// Ends the test listener, if there is one.
+    /// Stops the test listener, if one is running. Call `examine` first.
     pub fn dismiss(&self, paths: &NodePaths) -> Result<(), HostError> {
         <dyn interface::Host>::dismiss(&Current(self), paths).map_err(HostError::of)
     }
 
-    /// Dials from this host, and returns the results in the same order.
+    /// Tries to connect from this host to each target in `to`, and returns the results in the same
+    /// order. Call `examine` first.
     pub fn dial(&self, paths: &NodePaths, to: &[Dial]) -> Result<Vec<Dialled>, HostError> {
         <dyn interface::Host>::dial(&Current(self), paths, to).map_err(HostError::of)
     }

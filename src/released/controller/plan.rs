@@ -1,5 +1,9 @@
-//! A plan and its input as they were released. They have no room for rights and sidecars, nor for
-//! the addresses that a host lacks.
+//! Backward-compatible versions of a deployment plan and of its input, the facts collected from the
+//! hosts. These types have no fields for permissions, sidecars, or listen addresses that a host
+//! lacks.
+//!
+//! A node's *genesis* is the file with the cluster's id and initial members. The *trust bundle* is
+//! the signed list of trusted CAs, and its *epoch* is its version number.
 
 use super::inventory::Inventory;
 use crate::controller::facts::found as facts;
@@ -16,7 +20,7 @@ use std::fmt;
 
 pub use crate::controller::facts::gather;
 
-/// Makes the plan.
+/// Plans the steps that bring the cluster from the state in `facts` to the state in `inventory`.
 pub fn plan(inventory: &Inventory, facts: &Facts) -> Plan {
     let step::Plan { steps, blockers, notes } =
         planner::plan_nodes(&inventory.topology(), &facts.clone().today());
@@ -26,24 +30,24 @@ pub fn plan(inventory: &Inventory, facts: &Facts) -> Plan {
     Plan { steps: steps.collect(), blockers, notes }
 }
 
-/// What to do, in order, and what cannot be done.
+/// The steps of a deployment, and the problems that block it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Plan {
-    /// In the order in which they are done.
+    /// The steps, in execution order.
     pub steps: Vec<Step>,
-    /// The obstacles.
+    /// The problems that block all or part of the deployment.
     pub blockers: Vec<Blocker>,
     /// Remarks for the operator.
     pub notes: Vec<String>,
 }
 
 impl Plan {
-    /// Whether nothing is to be done.
+    /// Returns whether the plan has no steps.
     pub fn is_empty(&self) -> bool {
         self.steps.is_empty()
     }
 
-    /// Only what concerns these nodes, and what is done for no node in particular.
+    /// Restricts the plan to the nodes in `only`. Cluster-wide steps and blockers are kept.
     pub fn limited(mut self, only: Option<&BTreeSet<String>>) -> Plan {
         if let Some(only) = only {
             let nodes = self.steps.iter().flat_map(|step| &step.nodes);
@@ -56,7 +60,7 @@ impl Plan {
         self
     }
 
-    /// The first blocker that keeps everything from being done.
+    /// Returns the first blocker that prevents the whole deployment.
     pub fn stopper(&self) -> Option<&Blocker> {
         self.blockers.iter().find(|blocker| blocker.stops_everything())
     }
@@ -67,7 +71,7 @@ impl Plan {
 pub struct Step<A = Action> {
     /// The action.
     pub action: A,
-    /// The nodes that it is done for; none if it is done for the cluster.
+    /// The nodes that the action applies to. Empty for a cluster-wide action.
     pub nodes: Vec<String>,
 }
 
@@ -98,38 +102,39 @@ impl fmt::Display for Step {
     }
 }
 
-/// What a step of a deployment does.
+/// The action that a deployment step performs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// Makes the root key, the CAs and the bundle.
+    /// Creates the root key, the CAs and the trust bundle.
     CreateKeys,
-    /// Sends the program to hosts. On a host over ssh it does all the other work.
+    /// Uploads the executable. On hosts managed over SSH, this executable then performs all other
+    /// operations.
     SendProgram,
     /// Creates each node's key on its host, and certifies these keys.
     Certify,
-    /// Makes or renews the operator's key and certificate.
+    /// Creates or renews the operator's key and certificate.
     IssueOperator,
-    /// Records the cluster's id and first members, once and for good.
+    /// Permanently records the cluster's id and initial members.
     Form,
     /// Writes these files to a node's host.
     Install(Vec<&'static str>),
-    /// Installs the cluster's genesis on a node: its id and first members.
+    /// Installs the genesis file on a node.
     GiveGenesis,
-    /// Starts a node that does not run.
+    /// Starts a stopped node.
     Start,
     /// Makes a running node reload its keys.
     Reload,
     /// Makes a running node reload its settings.
     ReloadSettings,
-    /// Waits until nodes answer and have a leader.
+    /// Waits until the nodes respond and have a leader.
     Wait,
-    /// Stops a node and starts it, for what was installed.
+    /// Restarts a node so that newly installed files take effect.
     Restart,
     /// Raises the cluster version of a new cluster, once all its nodes run.
     Raise(u16),
     /// Registers a node as a member of a running cluster.
     AddMember,
-    /// Starts a node whose log begins after the cluster was formed.
+    /// Starts a node that joins an existing cluster with an empty log.
     StartNew,
     /// Gives a member these roles, once it has caught up.
     SetRoles(RoleSet),
@@ -137,13 +142,13 @@ pub enum Action {
     Replace,
     /// Moves a node to this address.
     Move(String),
-    /// Sets how many acceptors make a quorum in phase 1 and 2.
+    /// Sets the quorum sizes for phases 1 and 2.
     SetQuorums(u16, u16),
-    /// Ends a membership.
+    /// Removes a member from the cluster.
     RemoveMember,
     /// Stops a node that is no longer a member.
     Retire {
-        /// Whether its data is deleted.
+        /// Whether to delete the node's data.
         purge: bool,
     },
 }
@@ -206,44 +211,47 @@ impl Action {
     }
 }
 
-/// What was found on a node's host.
+/// The state of a node, as found on its host.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NodeFacts {
-    /// Whether it has a log.
+    /// Whether the node has a write-ahead log.
     pub log: bool,
-    /// Whether it has a genesis that it has not consumed yet.
+    /// Whether the node has a genesis file that it has not consumed yet.
     pub genesis_waiting: bool,
-    /// Its process, if it runs.
+    /// The node's pid, if it is running.
     pub running: Option<u32>,
-    /// Whether its process is there and waits for keys and genesis, and then goes on by itself.
+    /// Whether the process is waiting for its keys and genesis file. It continues automatically
+    /// once they are installed.
     pub waits: bool,
-    /// The copy of the executable.
+    /// The state of the installed executable.
     pub executable: FileState,
-    /// Its settings.
+    /// The state of the settings file.
     pub settings: FileState,
-    /// Whether it can reload its new settings: no value changes that needs a restart.
+    /// Whether the node can apply all its new settings without a restart.
     pub settings_reload: bool,
-    /// Whether some settings have to wait, because a program that does not know them may read them.
+    /// Whether some settings must be deferred, because a version that does not support them might
+    /// read the file.
     pub settings_wait: bool,
-    /// Its keys and certificates.
+    /// The state of the node's keys and certificates.
     pub keys: FileState,
-    /// Whether it runs with an older bundle than the newest.
+    /// Whether the node is running with an outdated trust bundle.
     pub behind: bool,
-    /// Whether its key is revoked.
+    /// Whether the node's key is revoked.
     pub revoked: bool,
-    /// The epoch of a bundle on its host that is newer than ours, or another one of the same.
+    /// Set if the host's trust bundle is newer than the controller's, or has the same epoch but
+    /// different contents.
     pub newer_bundle: Option<Newer>,
-    /// Why the executable that it would get cannot run in this cluster.
+    /// The reason why the executable to be installed cannot run in this cluster, if any.
     pub unfit: Option<String>,
-    /// Addresses that it needs and that other processes have.
+    /// The node's listen addresses that are in use by other processes.
     pub held: Vec<PortHolder>,
-    /// Whether its settings file has changes that need a restart.
+    /// Whether the settings file has changes that need a restart.
     pub settings_outdated: bool,
-    /// Whether it uses older keys than those installed.
+    /// Whether the running node has not yet loaded the installed keys.
     pub keys_outdated: bool,
-    /// The other node whose settings are in its directory, if any.
+    /// The name of a different node whose settings were found in this node's directory, if any.
     pub occupant: Option<String>,
-    /// Why nothing is known of it, and what to do, when its host could not be looked at.
+    /// The error message and hint, if the host could not be inspected.
     pub out_of_reach: Option<(String, String)>,
 }
 
@@ -254,7 +262,8 @@ impl From<&HostState> for NodeFacts {
 }
 
 impl NodeFacts {
-    /// A missing address counts as held by a process with the id 0.
+    /// Converts from the current type. An address that the host lacks is represented as being in
+    /// use by pid 0.
     fn of(found: facts::NodeFacts) -> NodeFacts {
         let process = || Some((0, "no such address".to_owned()));
         let missing = found.missing_addresses.into_iter();
@@ -309,31 +318,32 @@ impl NodeFacts {
     }
 }
 
-/// Everything that a plan is made of.
+/// The observed state from which a plan is computed.
 #[derive(Debug, Clone, Default)]
 pub struct Facts {
-    /// What the controller remembers, if it formed the cluster.
+    /// The controller's saved state, if it has created the cluster.
     pub state: Option<ClusterState>,
-    /// Whether the cluster's keys are there.
+    /// Whether the cluster's keys exist.
     pub keys: bool,
-    /// Whether the operator's certificate is there and has time left.
+    /// Whether the operator's certificate exists and has enough validity left.
     pub operator: bool,
-    /// By name, for each node of the inventory.
+    /// The state of each node in the inventory, by name.
     pub nodes: BTreeMap<String, NodeFacts>,
     /// The leader, if a node reported one.
     pub leader: Option<String>,
     /// The members, if a node reported them.
     pub told: Option<Membership>,
-    /// Acceptors that have no vote, if a node reported some.
+    /// The acceptors that were reported as unable to vote.
     pub voteless: Vec<String>,
     /// The cluster version, if a node reported it.
     pub version: Option<u16>,
-    /// Nodes that are this cluster's, and not where this program would act on them.
+    /// Nodes of this cluster that are installed in a different location from the one that the
+    /// controller would manage.
     pub elsewhere: Vec<Elsewhere>,
-    /// The operator's explicit requests.
+    /// The membership changes that the operator explicitly requested.
     pub options: MemberOptions,
-    /// The host state of each node to remove, or why it is unknown. Nodes with an unknown host are
-    /// absent.
+    /// For each node to remove, the state of its host or the error from inspecting the host. Nodes
+    /// whose host is unknown are omitted.
     pub leaving: BTreeMap<String, Result<HostState, String>>,
 }
 

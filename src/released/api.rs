@@ -1,4 +1,5 @@
-//! `api::Api` and `api::backend` as they were released.
+//! Backward-compatible versions of `api::Api` and `api::backend`, which adapt the released
+//! signatures to the current implementation.
 
 use super::node_event::newer_than_adapter;
 use super::settings::live::LiveSettings;
@@ -32,7 +33,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// Answers the sessions of clients.
+/// The server for a node's client sessions.
 #[derive(Debug)]
 pub struct Api<B>(server::Api<Adapter<B>>);
 
@@ -43,12 +44,13 @@ impl<B> Clone for Api<B> {
 }
 
 impl<B: Backend> Api<B> {
-    /// Answers from `backend`; `log_path` is the node's own log, for `paxos logs`.
+    /// Creates a server that passes requests to `backend`. `log_path` is the log file that
+    /// `paxos logs` reads.
     pub fn new(backend: B, metrics: Arc<Metrics>, log_path: PathBuf) -> Api<B> {
         Api(server::Api::new(Adapter(backend), metrics, log_path))
     }
 
-    /// Answers one session, to its end.
+    /// Serves one session until it closes.
     pub async fn serve(&self, session: ExecSession) {
         self.0.serve(session).await;
     }
@@ -60,12 +62,12 @@ impl<B: Backend> Sessions for Api<B> {
     }
 }
 
-/// A node.
+/// The operations that the API server needs from a node.
 pub trait Backend: Clone + Send + Sync + 'static {
-    /// A picture of the store.
+    /// An immutable view of the store.
     type View: Reads;
 
-    /// Proposes a change and waits until it is applied here, or the deadline is over.
+    /// Proposes a write and waits until this node has applied it or the deadline has passed.
     fn write(
         &self,
         principal: &str,
@@ -74,54 +76,60 @@ pub trait Backend: Clone + Send + Sync + 'static {
         deadline: Instant,
     ) -> impl Future<Output = Result<Outcome, RequestError>> + Send;
 
-    /// The store: with everything acknowledged before this call in it, or as this node has it.
+    /// Returns a view of the store. A linearizable view includes every write acknowledged before
+    /// this call. Otherwise the view may be stale.
     fn view(
         &self,
         consistency: Consistency,
         deadline: Instant,
     ) -> impl Future<Output = Result<Self::View, RequestError>> + Send;
 
-    /// A snapshot of the node's own store, as fresh as asked; none if it keeps no store.
+    /// Takes a snapshot of this node's store at the requested consistency. Returns `None` if the
+    /// node stores no data.
     fn take_snapshot(
         &self,
         consistency: Consistency,
         deadline: Instant,
     ) -> impl Future<Output = Result<Option<SnapshotStream>, RequestError>> + Send;
 
-    /// What the node knows of itself and the others.
+    /// Returns the node's status, including its view of the other nodes.
     fn status(&self) -> Arc<NodeStatus>;
 
-    /// Hands leadership to that node, or to the best-placed one; answers which node leads.
+    /// Transfers leadership to `to`, or to the best candidate if `to` is `None`. Returns the
+    /// resulting leader.
     fn transfer(
         &self,
         to: Option<NodeId>,
         deadline: Instant,
     ) -> impl Future<Output = Result<NodeId, RequestError>> + Send;
 
-    /// Changes the members; answers the configuration that has the change, or why it is not made.
+    /// Changes the cluster membership. Returns the new configuration, or the reason why the change
+    /// was rejected.
     fn change_members(
         &self,
         change: MemberChange,
         deadline: Instant,
     ) -> impl Future<Output = Result<Result<MembersChanged, Failure>, RequestError>> + Send;
 
-    /// Events of the protocol from number `since` on, or from the oldest one kept: a bounded part.
+    /// Returns a bounded batch of recorded protocol events, starting at event number `since`. If
+    /// that event has been discarded, starts at the oldest retained event.
     fn recall(&self, since: u64) -> impl Future<Output = Result<Recalled, RequestError>> + Send;
 
-    /// What the members' recorders hold of a slot.
+    /// Collects the protocol events that the members recorded for a slot.
     fn trace(
         &self,
         slot: u64,
         deadline: Instant,
     ) -> impl Future<Output = Result<Traced, RequestError>> + Send;
 
-    /// The page of metrics.
+    /// Returns the metrics in the Prometheus text format.
     fn metrics(&self) -> String;
 
-    /// The active trust bundle, if the node has keys.
+    /// Returns the active trust bundle (the signed list of trusted CAs), or `None` if the node has
+    /// no keys.
     fn bundle(&self) -> Option<Arc<SignedBundle>>;
 
-    /// The settings, if the node has a file of them.
+    /// Returns the settings, or `None` if the node has no settings file.
     fn settings(&self) -> Option<Arc<LiveSettings>> {
         None
     }
@@ -201,7 +209,8 @@ impl Backend for NodeHandle {
     }
 }
 
-/// Serves the requests that a [`Backend`] knows, and refuses newer ones.
+/// Adapts a released [`Backend`] to the current trait. Rejects the request types that were added
+/// after the release.
 #[derive(Debug, Clone)]
 struct Adapter<B>(B);
 
@@ -323,26 +332,35 @@ impl<B: Backend> node::Backend for Adapter<B> {
 }
 
 impl Access {
+    /// Checks that the client may read `key`.
+    ///
     /// # Errors
-    /// `denied`.
+    /// Returns `denied` if the client lacks permission.
     pub fn read(&self, key: &[u8]) -> Result<(), Failure> {
         Ok(self.check_read(key)?)
     }
 
+    /// Checks that the client may read every key under `prefix`.
+    ///
     /// # Errors
-    /// `denied`, unless every key under the prefix may be read.
+    /// Returns `denied` if the client lacks permission.
     pub fn list(&self, prefix: &[u8]) -> Result<(), Failure> {
         Ok(self.check_list(prefix)?)
     }
 
+    /// Checks that the client may write `key`.
+    ///
     /// # Errors
-    /// `denied`.
+    /// Returns `denied` if the client lacks permission.
     pub fn write(&self, key: &[u8]) -> Result<(), Failure> {
         Ok(self.check_write(key)?)
     }
 
+    /// Checks that the client is an administrator. `what` describes the operation in the error
+    /// message.
+    ///
     /// # Errors
-    /// `denied`.
+    /// Returns `denied` if the client lacks permission.
     pub fn administer(&self, what: &str) -> Result<(), Failure> {
         Ok(self.check_admin(what)?)
     }

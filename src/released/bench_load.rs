@@ -1,4 +1,4 @@
-//! `controller::bench::load` as it was released.
+//! The backward-compatible version of `controller::bench::load`, the benchmark's load generator.
 
 use super::wire_failure::Failure;
 use crate::controller::tools::bench::latencies::Latencies;
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 /// One connection to a cluster.
 pub trait Client: Send + 'static {
-    /// Sends a request for the key with this number, and waits for the answer.
+    /// Sends a request for key number `key`, and waits for the response.
     fn request(&mut self, kind: Kind, key: u64)
     -> impl Future<Output = Result<(), Failure>> + Send;
 }
@@ -18,9 +18,9 @@ pub trait Client: Send + 'static {
 /// The results of the requests of one kind.
 #[derive(Debug, Clone, Default)]
 pub struct Counted {
-    /// The latencies of answered requests.
+    /// The latencies of successful requests.
     pub latencies: Latencies,
-    /// Failed requests by error code: their count, and the first failure.
+    /// For each error code, the number of failed requests and the first failure.
     pub failures: BTreeMap<&'static str, (u64, Failure)>,
 }
 
@@ -31,10 +31,11 @@ pub struct Measured {
     pub puts: Counted,
     /// The results of gets.
     pub gets: Counted,
-    /// Requests of an open loop that were due and not sent, because too many of the same client had
-    /// no answer.
+    /// The number of scheduled requests that an open loop skipped because their client had too many
+    /// requests in flight.
     pub unsent: u64,
-    /// How long requests were counted: less than was wanted if the load was stopped.
+    /// The duration of the measurement. It is shorter than requested if the benchmark was
+    /// interrupted.
     pub took: Duration,
 }
 
@@ -55,12 +56,12 @@ fn released(loops::Measured { puts, gets, unsent, took }: loops::Measured) -> Me
     Measured { puts, gets, unsent, took }
 }
 
-/// Each client sends its next request when the previous one is answered.
+/// Runs a closed loop: each client waits for a response before it sends its next request.
 pub async fn closed_loop<C: Client>(clients: Vec<C>, load: Load) -> Measured {
     released(loops::closed_loop(clients.into_iter().map(Adapter).collect(), load).await)
 }
 
-/// Sends so many requests a second, whether others are answered or not.
+/// Runs an open loop: sends `rate` requests per second without waiting for earlier responses.
 pub async fn open_loop<C: Client + Clone>(clients: Vec<C>, rate: u32, load: Load) -> Measured {
     released(loops::open_loop(clients.into_iter().map(Adapter).collect(), rate, load).await)
 }

@@ -1,19 +1,19 @@
-//! `client::rpc::CallError` as it was released.
+//! The released type `client::rpc::CallError`, kept for backward compatibility.
 
 use super::wire_failure::Failure;
 use crate::client::rpc_error::RpcError;
 use thiserror::Error;
 
-/// Why a call has no answer of the cluster.
+/// The reason why an RPC failed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum CallError {
-    /// The cluster answered no.
+    /// The cluster returned an error.
     #[error("{} ({})", .0.message, .0.code.name())]
     Failed(Failure),
-    /// The channel broke, or the node fell silent; the call may have been heard.
+    /// The channel broke or the node stopped responding. The node may have received the request.
     #[error("the node may have received the call, but did not answer: {0}")]
     Lost(String),
-    /// The channel was broken already; the call was never heard.
+    /// The request was not sent because the channel was already broken.
     #[error("the call was not sent: {0}")]
     NotSent(String),
 }

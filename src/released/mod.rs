@@ -1,8 +1,12 @@
-//! What released versions promised: the paths of modules that lie elsewhere now, and frozen copies
-//! of types whose shape has changed, with their conversions and the functions that take them.
+//! Keeps the public API of released versions available.
 //!
-//! Each folder re-exports its part of this file, hidden from the documentation. Code of this
-//! project uses the new paths. `tests/library/released_paths.rs` lists what must resolve.
+//! This module provides the old paths of modules that have moved. It also holds frozen copies of
+//! types that have changed, their conversions to the current types, and the functions that use
+//! them.
+//!
+//! Each top-level module re-exports its part of this file, hidden from the documentation. The
+//! project's own code uses the new paths. `tests/library/released_paths.rs` lists the paths that
+//! must keep working.
 
 #![allow(clippy::missing_errors_doc, reason = "the functions that these wrap list their errors")]
 
@@ -34,7 +38,7 @@ mod wire_words;
 pub mod api_paths {
     pub use super::api::Api;
 
-    /// What a node is to its clients.
+    /// The traits through which the client API accesses a node.
     pub mod backend {
         pub use crate::released::api::Backend;
         pub use crate::released::v0_4::handle::Reads;
@@ -56,7 +60,7 @@ pub mod node {
     pub use crate::node::start::{genesis as founding, restored, unsafe_recovery};
     pub use crate::node::state::timeouts as estimate;
 
-    /// The settings as the parts of a node take them.
+    /// The settings types used by a node's components.
     pub mod settings {
         pub use crate::released::settings::values::transport;
         pub use crate::released::settings::{
@@ -69,13 +73,13 @@ pub mod node {
         pub use crate::released::node_event::*;
     }
 
-    /// Between a node and its SSH links.
+    /// The adapters between a node and its SSH connections to peers.
     pub mod links {
         pub use crate::node::runtime::links::Arrivals;
         pub use crate::released::node_links::{Departures, lane};
     }
 
-    /// What a node needs from the world.
+    /// The traits through which a node accesses its environment and its peers.
     pub mod world {
         pub use crate::node::state::world::{TICK, World};
         pub use crate::released::node_links::Peers;
@@ -122,7 +126,7 @@ pub mod wire {
         pub use crate::released::wire_command::*;
     }
 
-    /// Calls to a node with a store.
+    /// Requests that a node without a copy of the store sends to a learner.
     pub mod store_call {
         pub use crate::released::store_call::*;
     }

@@ -1,4 +1,7 @@
-//! The events of a node as they were released, and the functions that take them.
+//! Backward-compatible versions of the events that a node's event loop handles, and of the
+//! functions that accept them.
+//!
+//! Only learners hold a copy of the key-value store. Other nodes forward reads to a learner.
 
 use super::store_call::{StoreAnswer, StoreCall};
 use super::store_command::{Operation, Outcome};
@@ -33,91 +36,93 @@ use std::time::{Duration, Instant};
 
 pub use v0_4::{Lookup, Read, Recall, Reply, RequestError, TakeSnapshot, Trace, Transfer};
 
-/// A write that a client of this node wants.
+/// A write request from a client of this node.
 pub struct Write {
-    /// The client's name; scopes the request id.
+    /// The client's name. Each principal has its own namespace of request ids.
     pub principal: String,
-    /// What is asked.
+    /// The operation to apply.
     pub operation: Operation,
-    /// A name under which a retry by hand finds the first outcome.
+    /// An idempotency key. A manual retry with the same id returns the original outcome.
     pub request_id: Option<String>,
-    /// On the node's clock.
+    /// The deadline, measured on the node's clock.
     pub deadline: Duration,
-    /// Told the outcome.
+    /// Receives the outcome.
     pub reply: Reply<Outcome>,
 }
 
-/// Everything that can happen to a node.
+/// An input to a node's event loop.
 pub enum Event {
-    /// A peer, authenticated by its certificate, said something.
+    /// A Paxos message arrived from a peer that was authenticated by its certificate.
     Peer(NodeId, Message<Bytes>),
-    /// A peer tells what it saw this node's acceptor pledge.
+    /// A peer reported the highest promise or vote that it has seen from this node. This lets the
+    /// node detect that its disk was rolled back.
     RollbackCheck(NodeId, HighestPledge),
-    /// The log is durable up to the position; the sync took so long.
+    /// The log is durable up to the given position. The duration is the time that the sync took.
     Persisted(LogPosition, Duration),
-    /// The disk has no room, or has room again.
+    /// The disk became full (`true`) or has free space again (`false`).
     DiskFull(bool),
-    /// The log read entries for a peer that lags.
+    /// Log entries were read from disk for a lagging peer.
     ReadBack(ReadBack),
-    /// This node's link to a peer stands.
+    /// The connection to a peer was established.
     LinkUp(NodeId),
-    /// This node's link to a peer broke; `refused` when the peer's host refused a new one at once,
-    /// which is what a dead process looks like.
+    /// The connection to a peer was lost.
     LinkDown {
         /// The peer.
         peer: NodeId,
-        /// Whether the redial was refused.
+        /// Whether the peer's host immediately refused a new connection, which suggests that the
+        /// peer's process has died.
         refused: bool,
-        /// In the transport's words.
+        /// The transport's error message.
         error: String,
     },
-    /// A client writes.
+    /// A client requested a write.
     Write(Write),
-    /// A client reads.
+    /// A client requested a linearizable read.
     Read(Read),
-    /// A client of this node, which has no store, reads.
+    /// A client requested a read that this node must forward to a learner.
     Lookup(Lookup),
-    /// That client has read enough under this token.
+    /// A client has finished its lookups, so the store view with this token can be released.
     Leave(u64),
-    /// A node without a store asks this one.
+    /// A node that stores no data sent a request to this learner.
     StoreCall(NodeId, StoreCall),
-    /// A node with a store answers this one.
+    /// A learner responded to this node's request.
     StoreAnswer(NodeId, StoreAnswer),
-    /// A client, or the stop of this node, wants another leader.
+    /// A leadership transfer was requested, either by a client or because this node is shutting
+    /// down.
     Transfer(Transfer),
-    /// A client wants other members.
+    /// A client requested a membership change.
     ChangeMembers(ChangeMembers),
-    /// Another node says something about the members.
+    /// A peer sent a membership message.
     Members(NodeId, MemberMessage),
-    /// A client takes a snapshot of the store with it.
+    /// A client requested a snapshot of the store.
     TakeSnapshot(TakeSnapshot),
-    /// A client reads what the recorder holds.
+    /// A client requested the protocol events that this node has recorded.
     Recall(Recall),
-    /// A client asks how a slot was chosen.
+    /// A client requested a trace of how a slot was chosen.
     Trace(Trace),
-    /// A member asks what this one recorded, or answers.
+    /// A peer sent a trace request or response.
     TraceMessage(NodeId, TraceMessage),
-    /// Another node says something about snapshots.
+    /// A peer sent a snapshot transfer message.
     SnapshotMessage(NodeId, SnapshotMessage),
-    /// Something became of a snapshot on this node's disk.
+    /// A snapshot operation on this node's disk produced a result.
     Snapshot(SnapshotEvent),
-    /// The settings have these waits of the protocol now.
+    /// The configured protocol timeouts were updated.
     Timeouts(Timeouts),
-    /// The settings have this limit for the memory of the store now.
+    /// The configured memory limit for the store was updated.
     StoreLimit(StoreLimit),
-    /// The settings say this of the autopilot now.
+    /// The settings of the autopilot, which replaces dead acceptors, were updated.
     Autopilot(AutopilotSettings),
-    /// One tick passed.
+    /// The periodic timer fired.
     Tick,
 }
 
-/// A change of the members that a client of this node wants.
+/// A membership change request from a client of this node.
 pub struct ChangeMembers {
-    /// Which.
+    /// The requested change.
     pub change: MemberChange,
-    /// On the node's clock.
+    /// The deadline, measured on the node's clock.
     pub deadline: Duration,
-    /// Told the configuration that has it, or why it is not made.
+    /// Receives the new configuration, or the reason why the change was rejected.
     pub reply: Reply<Result<MembersChanged, Failure>>,
 }
 
@@ -177,7 +182,8 @@ impl From<Event> for v0_4::Event {
 }
 
 impl Event {
-    /// A request that is newer than this type is refused.
+    /// Converts from the current type. Returns `None` for an event that this type cannot represent.
+    /// If that event is a request, its client receives an error.
     fn of(event: new::Event) -> Option<Event> {
         Some(match event {
             new::Event::Write(write) => Self::Write(Write::of(write)?),
@@ -236,7 +242,7 @@ impl Event {
     }
 }
 
-/// For a request that no released type holds.
+/// Returns the error for a request that the released types cannot represent.
 pub(super) fn newer_than_adapter() -> new::RequestError {
     let why = "this node does not know the request; nothing was applied";
     new::RequestError::Internal(why.to_owned())
@@ -258,29 +264,31 @@ impl Write {
 }
 
 impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
-    /// Takes in one event. Its consequences leave with [`Driver::finish`] at the latest.
+    /// Handles one event. The resulting I/O may be deferred until [`Driver::finish`].
     pub fn handle(&mut self, event: Event) {
         self.take_in(event.into());
     }
 }
 
 impl Inbox {
-    /// From the node's own disk or clock, or about something that the node itself began.
+    /// Queues an internal event, which comes from the node's disk, its clock, or an operation that
+    /// the node started.
     pub fn push_own(&self, event: Event) {
         self.push_news(event.into());
     }
 
-    /// From a peer. Answers whether there was room.
+    /// Queues an event from a peer. Returns false if the queue is full.
     pub fn push_peer(&self, event: Event) -> bool {
         self.push_message(event.into())
     }
 
-    /// From a client. Hands the event back if there is no room.
+    /// Queues a client request. Returns the event as an error if the queue is full.
     pub fn push_client(&self, event: Event) -> Result<(), Event> {
         self.offer_request(event)
     }
 
-    /// Everything that waits, the node's own first. Answers false once the inbox is closed.
+    /// Moves all queued events to `batch`, internal events first. Returns false once the inbox is
+    /// closed.
     pub fn take(&self, batch: &mut Vec<Event>) -> bool {
         let mut events = Vec::new();
         let is_open = self.take_batch(&mut events);
@@ -290,7 +298,8 @@ impl Inbox {
 }
 
 impl NodeHandle {
-    /// Changes the members; answers the configuration that has the change, or why it is not made.
+    /// Changes the cluster membership. Returns the new configuration, or the reason why the change
+    /// was rejected.
     pub async fn change_members(
         &self,
         change: MemberChange,
@@ -299,10 +308,10 @@ impl NodeHandle {
         Ok(self.request_change(change, deadline).await?.map_err(Failure::from))
     }
 
-    /// Replicates a write; resolves once it is applied on this node.
+    /// Replicates a write and waits until this node has applied it.
     ///
     /// # Errors
-    /// Says whether the write may have been applied.
+    /// The error indicates whether the write may have been applied.
     pub async fn write(
         &self,
         principal: &str,
@@ -315,16 +324,16 @@ impl NodeHandle {
 }
 
 impl FoundingError {
-    /// The exit code of the node's process. `Code::BadSettings` is final and needs an operator;
-    /// after any other code the process is restarted.
+    /// Returns the exit code for the node's process. After `Code::BadSettings` an operator must
+    /// intervene. After any other code the process is restarted.
     pub fn code(&self) -> Code {
         self.failure_code().into()
     }
 }
 
 impl RebuildError {
-    /// How the node's process ends: after `Code::Corrupt` and `Code::BadSettings` it is not
-    /// started again without a person.
+    /// Returns the exit code for the node's process. After `Code::Corrupt` or `Code::BadSettings`
+    /// the process is not restarted automatically.
     pub fn code(&self) -> Code {
         self.failure_code().into()
     }

@@ -1,4 +1,5 @@
-//! A node's way to its peers, for released messages.
+//! The backward-compatible interface for sending messages to peers. It uses the released
+//! `PeerMessage` type.
 
 use super::wire_peer::PeerMessage;
 use crate::node::runtime::links;
@@ -11,16 +12,18 @@ use crate::wire::peer::body;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The way to other nodes. It may drop, duplicate, delay and reorder, but not invent.
+/// The transport to other nodes. It may drop, duplicate, delay or reorder messages, but never
+/// fabricates them.
 pub trait Peers {
-    /// Sends one message to each of `to`. Never blocks; what does not fit is dropped.
+    /// Sends the message to each node in `to`. Never blocks: if a send queue is full, the message
+    /// is dropped.
     fn send(&mut self, to: &[NodeId], message: PeerMessage);
-    /// The peers for which earlier messages still wait to be sent.
+    /// Returns the peers that still have messages in their send queues.
     fn backlogged(&self) -> BTreeSet<NodeId> {
         BTreeSet::new()
     }
-    /// Whether a node, which may be this one, answers at an address; none if this way to other
-    /// nodes cannot tell. Never blocks.
+    /// Returns whether a node (possibly this node) is reachable at the given address, or `None` if
+    /// the transport cannot determine this. Never blocks.
     fn reach(&self, peer: &PeerAddress) -> Option<Reach> {
         let _ = peer;
         None
@@ -41,11 +44,12 @@ impl<P: Peers> world::Peers for P {
     }
 }
 
-/// The node's way to its peers.
+/// Sends a node's outgoing messages over SSH.
 pub struct Departures {
-    /// To all peers.
+    /// The SSH connections to all peers.
     pub links: Arc<SshLinks>,
-    /// Knows which messages a peer can read.
+    /// The handler for incoming messages, which also tracks the message types that each peer
+    /// supports.
     pub arrivals: Arc<links::Arrivals>,
 }
 
@@ -64,7 +68,7 @@ impl Peers for Departures {
     }
 }
 
-/// By which connection a message of this size goes.
+/// Selects which of the connections to a peer carries this message, given its size in bytes.
 pub fn lane(message: &PeerMessage, bytes: usize) -> Lane {
     links::lane(&message.clone().into(), bytes)
 }

@@ -1,4 +1,4 @@
-//! The released names of items that have only changed their names.
+//! Backward-compatible aliases for items that were renamed after their release.
 
 pub use crate::config::Location as Place;
 pub use crate::controller::host::lock::LockOwner as Holder;
@@ -14,14 +14,15 @@ use crate::paxos::replica::Replica;
 use std::collections::BTreeMap;
 
 impl Membership {
-    /// The members as reported by the node that knows most of the log.
+    /// Returns the membership reported by the node with the most up-to-date log.
     pub fn told(answers: &BTreeMap<String, NodeAnswer>) -> Option<Membership> {
         Membership::reported(answers)
     }
 }
 
 impl<V: Value> Replica<V> {
-    /// Another node reports how far the log is chosen there, and its newest configuration.
+    /// Handles a progress report from peer `by`: the slot up to which its log is chosen, and its
+    /// newest configuration number.
     pub fn told(&mut self, by: NodeId, chosen: Slot, newest: ConfigurationNumber) {
         self.on_peer_progress(by, chosen, newest);
     }

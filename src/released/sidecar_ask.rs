@@ -1,4 +1,5 @@
-//! `sidecar::ask` as it was released.
+//! The backward-compatible version of `sidecar::ask`, which parses the key-value requests of the
+//! sidecar's HTTP API.
 
 use super::wire_request::verb_of;
 use super::wire_verb::Verb;
@@ -10,7 +11,7 @@ pub use crate::sidecar::key_routes::{Headers, revision_of};
 use bytes::Bytes;
 use std::time::Duration;
 
-/// What is done to a key.
+/// The HTTP operation on a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
     /// GET and HEAD.
@@ -21,21 +22,22 @@ pub enum Action {
     Delete,
 }
 
-/// A request for keys.
+/// A parsed key-value request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ask {
-    /// What it means.
+    /// The requested operation.
     pub verb: Verb,
-    /// How long it may take.
+    /// The request's timeout.
     pub timeout: Duration,
-    /// Whether a condition stands in a header: a failure of it has a status of its own.
+    /// Whether the request has a precondition header, such as `If-Match`. A failed precondition is
+    /// reported with a distinct HTTP status.
     pub has_precondition: bool,
 }
 
-/// What a GET, PUT or DELETE of one key means.
+/// Parses a GET, PUT or DELETE request for one key.
 ///
 /// # Errors
-/// `usage` names the parameter or header that is wrong.
+/// Returns a `usage` error that identifies the invalid parameter or header.
 pub fn about_key(
     key: Vec<u8>,
     action: Action,
@@ -51,10 +53,10 @@ pub fn about_key(
     }?)
 }
 
-/// What a GET of all keys means.
+/// Parses a GET request that lists keys.
 ///
 /// # Errors
-/// `usage` names the parameter that is wrong.
+/// Returns a `usage` error that identifies the invalid parameter.
 pub fn about_keys(query: &str, timeout: Duration) -> Result<Ask, Failure> {
     let (key, body, headers) = Default::default();
     released(read_list(Parts { key, body, query, headers, timeout })?)
@@ -64,7 +66,8 @@ fn released(HttpCall { asked, timeout, has_precondition, .. }: HttpCall) -> Resu
     Ok(Ask { verb: verb_of(asked, true)?, timeout, has_precondition })
 }
 
-/// The time of a request that takes no other parameter.
+/// Parses a query string whose only allowed parameter is the timeout. The `timeout` argument is the
+/// default.
 pub fn timeout_alone(query: &str, timeout: Duration) -> Result<Duration, Failure> {
     Ok(key_routes::timeout_alone(query, timeout)?)
 }

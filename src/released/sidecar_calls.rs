@@ -1,4 +1,5 @@
-//! The sidecar's functions as they were released: with the released [`Failure`].
+//! Backward-compatible wrappers for the sidecar's functions. They convert errors to the released
+//! [`Failure`] type.
 
 use super::wire_failure::Failure;
 use super::wire_request::{Format, Request, Verb};
@@ -13,7 +14,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Serves an application until `stopped` resolves and the requests in progress ended.
+/// Runs the sidecar until `stopped` resolves and the requests in progress have finished.
 pub async fn run(settings: Settings, stopped: impl Future<Output = ()>) -> Result<(), Failure> {
     Ok(current::run_until(settings.current(), None, stopped).await?)
 }
@@ -21,13 +22,13 @@ pub async fn run(settings: Settings, stopped: impl Future<Output = ()>) -> Resul
 pub mod cluster {
     use super::*;
 
-    /// Asks a node with a verb that takes no input and has a short answer.
+    /// Runs a command on a node. The command must read no input and produce a short response.
     pub async fn ask(client: &Client, verb: Verb, timeout: Duration) -> Result<Told, Failure> {
         let line = Request { verb, timeout, format: Some(Format::Json) }.to_line();
         Ok(current::cluster::ask_line(client, &line, timeout).await?)
     }
 
-    /// Why a command was not taken by any node.
+    /// Converts the error for a command that no node accepted into a `Failure`.
     pub fn unasked(error: AskError) -> Failure {
         current::cluster::not_taken(error).into()
     }
@@ -36,33 +37,33 @@ pub mod cluster {
 pub mod target {
     use super::*;
 
-    /// The place that a path names.
+    /// Parses the path of an HTTP request.
     pub fn place(path: &str) -> Result<Resource, Failure> {
         Ok(current::target::resource(path)?)
     }
 }
 
 impl Cluster {
-    /// Reads the ssh_config and the keys that it names. Nothing is dialled yet.
+    /// Reads the ssh_config and the key files that it refers to. Does not connect yet.
     pub fn open(ssh_config: &Path, metrics: Arc<Metrics>) -> Result<Cluster, Failure> {
         Ok(Cluster::from_config(ssh_config, metrics)?)
     }
 }
 
 impl Metrics {
-    /// Counts an answer.
+    /// Records a completed request in the metrics.
     pub fn answered(&self, way: Way, failure: Option<&Failure>, took: Duration) {
         self.count_answer(way.current(), failure.map(Failure::current).as_ref(), took);
     }
 }
 
 impl Values {
-    /// Takes the values of a settings file: a key and a value on each line, as YAML.
+    /// Adds the values from a YAML settings file, which has one key and value per line.
     pub fn add_file(&mut self, path: &Path) -> Result<(), Failure> {
         Ok(self.read_file(path)?)
     }
 
-    /// Takes what the environment says.
+    /// Adds the values from environment variables.
     pub fn add_environment(
         &mut self,
         variables: impl Iterator<Item = (String, String)>,
@@ -70,24 +71,24 @@ impl Values {
         Ok(self.read_environment(variables)?)
     }
 
-    /// Takes a value that was written at `place`, instead of one from before.
+    /// Sets a value, replacing any earlier value. `place` describes where the value came from.
     pub fn add(&mut self, key: &str, text: String, place: String) -> Result<(), Failure> {
         Ok(self.set(key, text, place)?)
     }
 
-    /// The settings, with defaults for what is not given.
+    /// Builds the settings, using defaults for unset values.
     pub fn settings(&self) -> Result<Settings, Failure> {
         Ok(Settings::of(self.without_etcd()?))
     }
 }
 
 impl Query {
-    /// Takes a query apart, in which only these names may stand, each once.
+    /// Parses a query string. Only the parameters in `known` are allowed, each at most once.
     pub fn parse(query: &str, known: &[&'static str]) -> Result<Query, Failure> {
         Ok(Query::read(query, known)?)
     }
 
-    /// Whether a switch is on.
+    /// Returns the value of a boolean parameter.
     pub fn is_on(&self, name: &str) -> Result<bool, Failure> {
         Ok(self.switch(name)?)
     }

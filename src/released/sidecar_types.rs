@@ -1,4 +1,5 @@
-//! The sidecar's types as they were released: without etcd's API.
+//! Backward-compatible versions of the sidecar's types. They lack the fields and variants for the
+//! etcd API.
 
 use crate::api::socket::Access;
 use crate::sidecar::metrics::Interface;
@@ -7,12 +8,12 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Where a request came in.
+/// The interface on which a request arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Way {
-    /// On the socket of the program `paxos`.
+    /// The Unix socket used by the `paxos` command.
     Socket,
-    /// Over HTTP.
+    /// The HTTP API.
     Http,
 }
 
@@ -25,26 +26,26 @@ impl Way {
     }
 }
 
-/// Settings that can be used.
+/// The sidecar's validated settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
-    /// Names the nodes and the key.
+    /// The path of the ssh_config that specifies the nodes and the client key.
     pub ssh_config: PathBuf,
-    /// Where the program `paxos` connects.
+    /// The Unix socket that the `paxos` command connects to.
     pub socket: Option<PathBuf>,
-    /// Where the HTTP interface is served.
+    /// The Unix socket for the HTTP API.
     pub api_socket: Option<PathBuf>,
-    /// Where it is served over TCP, and the file with the token for that.
+    /// The TCP address for the HTTP API, and the file with the token that TCP clients must present.
     pub api_listen: Option<(SocketAddr, PathBuf)>,
-    /// Where health and metrics are served.
+    /// The HTTP address for health checks and metrics.
     pub http: Option<SocketAddr>,
-    /// Who may open the sockets.
+    /// The access permissions of the Unix sockets.
     pub access: Access,
-    /// Of a request over HTTP that names none.
+    /// The default timeout for HTTP requests.
     pub timeout: Duration,
-    /// Requests in progress.
+    /// The maximum number of concurrent requests.
     pub requests_max: usize,
-    /// Connections to each socket and address.
+    /// The maximum number of connections to each socket or TCP address.
     pub connections_max: usize,
 }
 

@@ -1,4 +1,8 @@
-//! Calls to a node with a store, and its answers, as they were released: without questions.
+//! Backward-compatible versions of the messages with which a node that stores no data queries a
+//! learner.
+//!
+//! These types lack the newer `Ask` and `Answered` variants, so the conversions encode those
+//! variants as `Read` and `Found`.
 
 use super::store_command::Outcome;
 use crate::store::command::SessionId;
@@ -8,54 +12,56 @@ use std::time::Duration;
 
 pub use new::{Found, LISTED_MAX, Query, SEQUENCES_MAX};
 
-/// A call from a node without a store.
+/// A request to a learner from a node that stores no data.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StoreCall {
-    /// Subscribes to the outcomes of the caller's session, and asks for those of the listed
-    /// commands. The subscription is short, so the caller repeats it while it awaits any.
+    /// Subscribes to the command outcomes of the caller's session, and requests the outcomes of the
+    /// listed commands. The subscription expires quickly, so the caller repeats this request while
+    /// it has commands outstanding.
     AskOutcomes {
         /// The nonce under which the session was opened.
         nonce: u128,
-        /// The session, once it is known to be open; [`SessionId::NONE`] before.
+        /// The session's id, or [`SessionId::NONE`] if the caller does not know the id yet.
         session: SessionId,
         /// The sequence numbers of the commands whose outcomes are awaited.
         sequences: Vec<u64>,
     },
-    /// Look something up.
+    /// Reads from an immutable view of the store.
     Read {
-        /// Names the view that is read, and with the page matches the answer to the question. No
-        /// two of a caller's views have one token, even across restarts.
+        /// Identifies the view. Together with `page`, it matches a response to its request. A
+        /// caller never reuses a token for a different view, even across restarts.
         token: u64,
-        /// How many answers under this token came before. All pages come from the view of the
-        /// first.
+        /// The number of pages already received for this token. All pages are read from the same
+        /// view.
         page: u64,
-        /// Whether the store must first be as new as anything acknowledged before the call.
+        /// Whether the view must include every write acknowledged before this request.
         linearizable: bool,
-        /// How long the caller waits.
+        /// The caller's timeout.
         patience: Duration,
-        /// What to look up.
+        /// The key or keys to read.
         query: Query,
     },
-    /// Keep the view of this token: its reader is slow, and not gone.
+    /// Keeps a view alive for a slow reader.
     Keep {
-        /// The token.
+        /// The token that identifies the view.
         token: u64,
     },
-    /// Let go of the view that was kept for this token.
+    /// Releases a view.
     Leave {
-        /// The token.
+        /// The token that identifies the view.
         token: u64,
     },
 }
 
-/// What a node with a store answers.
+/// A learner's response to a `StoreCall`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StoreAnswer {
-    /// Outcomes of the caller's session.
+    /// The outcomes of commands in the caller's session.
     Outcomes {
         /// The nonce under which the session was opened.
         nonce: u128,
-        /// The session of that nonce; [`SessionId::NONE`] if there is none so far.
+        /// The id of the session opened with `nonce`, or [`SessionId::NONE`] if the session is not
+        /// open yet.
         session: SessionId,
         /// Sequence numbers and their outcomes.
         outcomes: Vec<(u64, Outcome)>,
@@ -66,7 +72,7 @@ pub enum StoreAnswer {
         token: u64,
         /// The call's page.
         page: u64,
-        /// What was found.
+        /// The records that were read.
         found: Found,
     },
     /// The read failed.
@@ -75,9 +81,9 @@ pub enum StoreAnswer {
         token: u64,
         /// The call's page.
         page: u64,
-        /// Whether the node is overloaded; otherwise no quorum confirmed the read in time.
+        /// True if the learner is overloaded. False if no quorum confirmed the read in time.
         busy: bool,
-        /// What went wrong, and what to do.
+        /// The error message, including a suggested fix.
         why: String,
     },
 }

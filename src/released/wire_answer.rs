@@ -1,4 +1,5 @@
-//! `wire::answer` as it was released.
+//! The backward-compatible version of `wire::answer`, which formats the results of `paxos`
+//! commands.
 
 use crate::released::wire_failure::Failure;
 use crate::wire::peer::member_call::MembersChanged;
@@ -13,79 +14,80 @@ use crate::wire::show::trace::TraceReport;
 use crate::wire::words::verb::Format;
 use bytes::Bytes;
 
-/// A request that was granted.
+/// The result of a successful command.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Answer {
-    /// To `status`.
+    /// The result of `status`.
     Status(Box<StatusReport>),
-    /// To `health`.
+    /// The result of `health`.
     Health(HealthReport),
-    /// To `health` with a flag.
+    /// The result of `health` with a flag that selects a probe, such as readiness.
     Probed(ProbeReport),
-    /// To `members`.
+    /// The result of `members`.
     Members(Vec<MemberReport>),
-    /// To a change of them.
+    /// The result of a membership change.
     MembersChanged(MembersChanged),
-    /// To `put` and `delete`.
+    /// The result of `put` or `delete`.
     Written {
         /// The key.
         key: Bytes,
-        /// The store's revision with the change in it.
+        /// The store's revision after the write.
         revision: u64,
     },
-    /// To `get`.
+    /// The result of `get`.
     Value {
-        /// What is stored.
+        /// The key, its value and its metadata.
         record: Record,
-        /// Without the newline.
+        /// Whether to print the value without a trailing newline.
         raw: bool,
     },
-    /// To `list`.
+    /// The result of `list`.
     Listed(Page),
-    /// To `leader`, and to a transfer.
+    /// The result of `leader` or of a leadership transfer.
     Leader {
-        /// Its name.
+        /// The leader's name.
         name: String,
-        /// Its id.
+        /// The leader's id.
         id: u64,
     },
-    /// Text under a name: `metrics`, `help`, `version`.
+    /// The plain-text result of `metrics`, `help` or `version`.
     Text {
-        /// The field's name in JSON.
+        /// The name of the field that holds the text in JSON output.
         name: &'static str,
         /// The text.
         text: String,
     },
-    /// To `logs`.
+    /// The result of `logs`.
     Lines(Vec<String>),
-    /// To `logs --protocol` in a batch.
+    /// The result of `logs --protocol` in a batch.
     Events(Vec<ProtocolEvent>),
-    /// To `trace`.
+    /// The result of `trace`.
     Trace(Box<TraceReport>),
-    /// To `snapshot info`.
+    /// The result of `snapshot info`.
     Snapshot(SnapshotReport),
-    /// To `snapshot info FILE`.
+    /// The result of `snapshot info FILE`.
     SnapshotFile(Box<SnapshotFileReport>),
-    /// To `config show`.
+    /// The result of `config show`.
     Settings(Box<SettingsReport>),
-    /// To `config explain`.
+    /// The result of `config explain`.
     SettingHelp(Box<SettingHelp>),
-    /// To `config diff` and `config reload`.
+    /// The result of `config diff` or `config reload`.
     SettingChanges {
-        /// What the file changes.
+        /// The changes found in the settings file.
         report: ChangesReport,
-        /// Whether it was taken up.
+        /// Whether the changes were applied.
         taken_up: bool,
     },
 }
 
 impl Answer {
-    /// The exit status: 0, unless the answer is about health, or about changes to come.
+    /// Returns the exit status. It is 0 unless the result reports a health problem or pending
+    /// settings changes.
     pub fn exit(&self) -> u8 {
         self.current().exit()
     }
 
-    /// The bytes for standard output.
+    /// Formats the result for standard output.
     pub fn render(&self, format: Format) -> Bytes {
         self.current().render(format)
     }
@@ -117,17 +119,18 @@ impl Answer {
     }
 }
 
-/// One JSON object and a newline: an answer or a failure, with its id if it is one of a batch.
+/// Appends a result or a failure to `out` as one line of JSON. `id` identifies the request within a
+/// batch.
 pub fn write_line(out: &mut Vec<u8>, id: Option<&LineId>, result: Result<&Answer, &Failure>) {
     answer::write_line(out, id, result.map(Answer::current).map_err(Failure::current).as_ref());
 }
 
-/// The failure for a key that does not exist.
+/// Returns the error for a key that does not exist.
 pub fn not_found(key: &[u8]) -> Failure {
     answer::not_found(key).into()
 }
 
-/// A failure for standard output (JSON) or standard error (text).
+/// Formats a failure for standard output (JSON) or standard error (text).
 pub fn render_failure(failure: &Failure, format: Format) -> Bytes {
     answer::render_failure(&failure.current(), format)
 }

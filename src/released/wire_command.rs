@@ -1,4 +1,4 @@
-//! The encoding of released commands.
+//! Backward-compatible functions that encode and decode the released `Command` type.
 
 use super::store_command::Command;
 use crate::wire::DecodeError;
@@ -7,15 +7,16 @@ use bytes::Bytes;
 
 pub use command::{publishes_bundle, request_number, written_key};
 
-/// The command as one slot's bytes.
+/// Encodes the command as the value of a log slot.
 pub fn encode_command(command: &Command) -> Bytes {
     command::encode_command(&command.clone().into(), None)
 }
 
-/// Reads a command back. Key and value stay slices of `input`.
+/// Decodes a command. Its key and value are slices of `input` and are not copied.
 ///
 /// # Errors
-/// When the bytes are no command of a known version, break a limit, or hold a newer request.
+/// Fails if the input is malformed, has an unknown version, exceeds a limit, or contains a request
+/// that the released type cannot represent.
 pub fn decode_command(input: &Bytes) -> Result<Command, DecodeError> {
     let newer = || DecodeError::invalid("command", "its request is newer than this type");
     Command::of(command::decode_command(input)?).ok_or_else(newer)

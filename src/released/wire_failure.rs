@@ -1,29 +1,33 @@
-//! `wire::failure` as it was released.
+//! The backward-compatible version of `wire::failure`, which defines the errors returned to
+//! clients.
 //!
-//! A newer code becomes the general one, with the words at the start of the message that programs
-//! of cluster version 4 know. The product has no conversion from these types, so that it cannot
-//! use a released function by mistake.
+//! An error code that was added after the release is converted to a more general released code, for
+//! example `Lost` to `Busy`. The message then starts with a fixed prefix, by which binaries written
+//! for cluster version 4 recognize the specific error.
+//!
+//! There is deliberately no `From` conversion from these types to the current types. This prevents
+//! current code from calling a compatibility function by mistake.
 
 use crate::wire::error::{self, general};
 pub use crate::wire::error::{health_exit, status_exit};
 use serde::{Deserialize, Serialize, Serializer};
 
-/// What kind of failure it is, in the words that programs compare.
+/// A machine-readable error code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Code {
-    /// A defect, or something that no other code names.
+    /// A bug, or an error that no other code covers.
     Internal,
     /// There is no such key, member or file.
     NotFound,
     /// The condition of a write did not hold; nothing was written.
     #[serde(alias = "compacted", alias = "future_revision")]
     ConditionFailed,
-    /// Another client holds it.
+    /// Another client holds the lock.
     NotAcquired,
-    /// The request is not in the grammar.
+    /// The request has invalid syntax.
     Usage,
-    /// A key, a value or a line is over its limit.
+    /// A key, a value or a command line exceeds its size limit.
     TooLarge,
     /// Stored or received bytes are damaged.
     Corrupt,
@@ -31,23 +35,23 @@ pub enum Code {
     NoQuorum,
     /// The request may have been applied.
     UnknownOutcome,
-    /// Too much at once; certainly not applied, try again.
+    /// The node is overloaded. The request was not applied and can be retried.
     #[serde(alias = "lost")]
     Busy,
-    /// No space for more data; certainly not applied. Deletions work.
+    /// There is no space for more data. The request was not applied. Deletes still work.
     NoSpace,
-    /// The key that asks may not do this.
+    /// The client lacks permission for the request.
     Denied,
-    /// The session is over; nothing was applied.
+    /// The session has expired. The request was not applied.
     SessionExpired,
-    /// A file of settings, or an inventory, is missing or wrong.
+    /// A settings file or an inventory is missing or invalid.
     BadSettings,
-    /// The user stopped it.
+    /// The user interrupted the operation.
     Interrupted,
 }
 
 impl Code {
-    /// Every code, in the order of their exit statuses.
+    /// All codes, ordered by exit status.
     pub const ALL: [Code; 15] = [
         Code::Internal,
         Code::NotFound,
@@ -66,17 +70,17 @@ impl Code {
         Code::Interrupted,
     ];
 
-    /// The code as programs see it.
+    /// Returns the code's machine-readable name, such as `not_found`.
     pub fn name(self) -> &'static str {
         self.current().name()
     }
 
-    /// The code of that name.
+    /// Returns the code with the given name.
     pub fn from_name(name: &str) -> Option<Code> {
         Code::ALL.into_iter().find(|code| code.name() == name)
     }
 
-    /// The exit status that goes with the code. Never 255, which is ssh's own.
+    /// Returns the exit status for the code. It is never 255, which `ssh` uses for its own errors.
     pub fn exit(self) -> u8 {
         self.current().exit()
     }
@@ -109,16 +113,16 @@ impl From<error::Code> for Code {
     }
 }
 
-/// A request that was not granted.
+/// The error returned for a failed request.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Failure {
-    /// What kind.
+    /// The error code.
     pub code: Code,
-    /// What was tried and what went wrong, as a sentence without a full stop.
+    /// Describes the operation and why it failed, without a final full stop.
     pub message: String,
-    /// What to do next; never empty.
+    /// Advice on what to do next. Never empty.
     pub hint: String,
-    /// The key's revision now, for a condition that did not hold on a key that exists.
+    /// The key's current revision, if a write condition failed and the key exists.
     #[serde(default)]
     pub revision: Option<u64>,
 }
@@ -142,8 +146,8 @@ impl From<error::Failure> for Failure {
 }
 
 impl error::Failure {
-    /// Of an error whose text says what to do next behind its last semicolon; one that does not
-    /// gets the hint given here.
+    /// Creates a failure from text of the form `message; hint`, split at the last semicolon. If the
+    /// text has no hint, uses `otherwise` as the hint.
     pub fn told(code: error::Code, text: &str, otherwise: &str) -> error::Failure {
         match text.rsplit_once("; ") {
             Some((message, hint)) if !hint.is_empty() => error::Failure::new(code, message, hint),
@@ -153,28 +157,28 @@ impl error::Failure {
 }
 
 impl Failure {
-    /// Puts a failure together. Private keys that its texts quote are taken out.
+    /// Creates a failure, redacting any private keys in the message and the hint.
     pub fn new(code: Code, message: impl Into<String>, hint: impl Into<String>) -> Failure {
         error::Failure::new(code.current(), message, hint).into()
     }
 
-    /// Of an error whose text says what to do next behind its last semicolon; one that does not
-    /// gets the hint given here.
+    /// Creates a failure from text of the form `message; hint`, split at the last semicolon. If the
+    /// text has no hint, uses `otherwise` as the hint.
     pub fn told(code: Code, text: &str, otherwise: &str) -> Failure {
         error::Failure::told(code.current(), text, otherwise).into()
     }
 
-    /// A request that is not in the grammar.
+    /// Creates the failure for a request with invalid syntax.
     pub fn usage(message: impl Into<String>, hint: impl Into<String>) -> Failure {
         Failure::new(Code::Usage, message, hint)
     }
 
-    /// Two lines for a person: the message, and the hint below it.
+    /// Formats the failure as two human-readable lines: the message and the hint.
     pub fn to_text(&self) -> String {
         self.current().to_text()
     }
 
-    /// The failure with which a text ends, as [`Failure::to_text`] writes it.
+    /// Parses a failure from the end of `text`, in the format of [`Failure::to_text`].
     pub fn from_text(text: &str) -> Option<Failure> {
         error::Failure::from_text(text).map(Failure::from)
     }

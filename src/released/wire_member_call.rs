@@ -1,4 +1,5 @@
-//! `wire::member_call` as it was released.
+//! The backward-compatible version of `wire::member_call`, which defines the membership messages
+//! between nodes.
 
 use super::wire_failure::Failure;
 use crate::paxos::configuration::ConfigurationNumber;
@@ -11,47 +12,49 @@ pub use crate::wire::peer::member_call::{
 /// The state of a membership change at the leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ChangeProgress {
-    /// The change is possible. The caller must request it again, to follow exactly this
-    /// configuration.
+    /// The change is valid. The caller must repeat the request with this configuration number in
+    /// `follows`.
     Follows(ConfigurationNumber),
     /// The change is in progress, or cannot be proposed yet.
     Waits(String),
-    /// The change is in force.
+    /// The change has taken effect.
     Done(MembersChanged),
     /// The change is refused.
     Refused(Failure),
 }
 
-/// A message about the members.
+/// A message about cluster membership.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MemberMessage {
     /// The members that the sender knows.
     Known(KnownMembers),
-    /// To the leader: change the members.
+    /// A request to the leader to change the membership.
     Change {
-        /// Matches the answer to the question.
+        /// Matches the response to this request.
         token: u64,
-        /// The configuration that the change follows, once the leader has named it. It is made for
-        /// no other, so that it is made once at most.
+        /// The configuration that the change is based on, or `None` until the leader has supplied
+        /// it. The leader applies the change only to this configuration, so a retry cannot apply it
+        /// twice.
         follows: Option<ConfigurationNumber>,
         /// The requested change.
         change: MemberChange,
     },
-    /// The leader's answer.
+    /// The leader's response to `Change`.
     Progress {
-        /// The question's token.
+        /// The token of the request.
         token: u64,
         /// The state of the change.
         progress: ChangeProgress,
     },
-    /// The leader wants to make the receiver an acceptor, and the receiver's log has no voter
-    /// generation yet.
+    /// The leader is about to promote the receiver to acceptor. Sent if the receiver's log has no
+    /// voter generation (the number that identifies an incarnation of an acceptor) yet.
     BecomeVoter,
-    /// The sender is low on space, or was a moment ago.
+    /// The sender is low on space, or has just recovered from being low on space.
     Space(MemberSpace),
 }
 
-/// Converts in one direction; `$failure` converts a refusal.
+/// Generates the conversion of `MemberMessage` from module `$from` to module `$to`. `$failure`
+/// converts the error in `Refused`.
 macro_rules! convert {
     ($from:ident => $to:ident, $failure:expr) => {
         impl From<$from::MemberMessage> for $to::MemberMessage {

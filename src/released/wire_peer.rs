@@ -1,4 +1,4 @@
-//! Messages between nodes as they were released.
+//! The released type for messages between nodes, kept for backward compatibility.
 
 use super::store_call::{StoreAnswer, StoreCall};
 use super::wire_member_call::MemberMessage;
@@ -14,19 +14,20 @@ use bytes::Bytes;
 /// A message between nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PeerMessage {
-    /// The protocol.
+    /// A Paxos protocol message.
     Paxos(Message<Bytes>),
-    /// What the sender saw the receiver's acceptor pledge.
+    /// The highest promise or vote that the sender has seen from the receiver. The receiver uses it
+    /// to detect that its own disk was rolled back.
     RollbackCheck(HighestPledge),
-    /// A question to a node with a store.
+    /// A request to a learner from a node that stores no data.
     Call(StoreCall),
-    /// The answer to a call.
+    /// A learner's response to a `Call`.
     Answer(StoreAnswer),
-    /// What the recorders know of a slot.
+    /// A request or response for the protocol events recorded about a slot.
     Trace(TraceMessage),
-    /// About snapshots.
+    /// A snapshot transfer message.
     Snapshot(SnapshotMessage),
-    /// About the members.
+    /// A membership message.
     Members(MemberMessage),
 }
 
@@ -58,15 +59,15 @@ impl From<body::PeerMessage> for PeerMessage {
     }
 }
 
-/// The message as a frame's body.
+/// Encodes the message as a frame body.
 pub fn encode_peer(message: &PeerMessage) -> Bytes {
     body::encode_peer(&message.clone().into(), GOSSIP_PROTOCOL)
 }
 
-/// Reads a message back. Values stay slices of `input`.
+/// Decodes a message. Its values are slices of `input` and are not copied.
 ///
 /// # Errors
-/// When the bytes are not a message of a known version.
+/// Fails if the input is malformed or has an unknown version.
 pub fn decode_peer(input: &Bytes) -> Result<PeerMessage, DecodeError> {
     body::decode_peer(input).map(PeerMessage::from)
 }

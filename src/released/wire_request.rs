@@ -1,4 +1,5 @@
-//! `wire::request` as it was released: the parsers that give a [`Verb`], and its spelling.
+//! The backward-compatible version of `wire::request`. It parses `paxos` command lines into the
+//! released [`Verb`] type (a subcommand with its arguments), and formats them back.
 
 use super::wire_rpc::Call;
 pub use super::wire_verb::{
@@ -19,34 +20,34 @@ use std::time::Duration;
 /// A well-formed request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Request {
-    /// What is asked for.
+    /// The subcommand and its arguments.
     pub verb: Verb,
-    /// Give up after this long.
+    /// The request's timeout.
     pub timeout: Duration,
-    /// How to answer; none if the words do not say.
+    /// The output format, or `None` if the command line does not specify it.
     pub format: Option<Format>,
 }
 
 /// One line of a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BatchLine {
-    /// What `@ID` said.
+    /// The id from the line's optional `@ID` prefix.
     pub id: Option<String>,
-    /// The request, or what is wrong with it.
+    /// The parsed request, or the parse error.
     pub request: Result<Request, Failure>,
 }
 
 impl Request {
-    /// The words that [`parse`] makes into this request again: how the local
-    /// program asks a node.
+    /// Converts the request to command-line arguments, which the `paxos` command sends to a node.
+    /// This is the inverse of [`parse`].
     ///
-    /// A value goes into the words as it is; a caller that sends it separately sets
+    /// The value of a put is included verbatim. To send the value separately, set it to
     /// [`ValueSource::Stdin`] first.
     pub fn to_words(&self) -> Vec<Vec<u8>> {
         [spelling::common_flags(self.timeout, self.format), words_of(&self.verb)].concat()
     }
 
-    /// The whole command line, as ssh sends it.
+    /// Returns the whole command line to send over SSH.
     pub fn to_line(&self) -> Vec<u8> {
         spelling::line(&self.to_words())
     }
@@ -97,7 +98,7 @@ fn words_of(verb: &Verb) -> Vec<Vec<u8>> {
 fn write(words: &mut Words, condition: &Condition, request_id: Option<&str>) {
     match condition {
         Condition::Always => {}
-        // The form that put and delete both know.
+        // Both `put` and `delete` accept this form of the condition.
         Condition::Absent => words.option("--if-revision", b"0"),
         Condition::Value(value) => words.option("--if-value", value),
         Condition::Revision(revision) => {
@@ -109,31 +110,33 @@ fn write(words: &mut Words, condition: &Condition, request_id: Option<&str>) {
     }
 }
 
-/// Refuses a value over its limit.
+/// Checks the length of a value.
 ///
 /// # Errors
-/// `too_large`.
+/// Returns `too_large` if the value exceeds the limit.
 pub fn check_value_length(bytes: usize) -> Result<(), Failure> {
     if bytes <= VALUE_BYTES_MAX { Ok(()) } else { Err(value_too_large(&bytes.to_string())) }
 }
 
-/// The failure for a value over its limit; `bytes` is its size as text.
+/// Returns the error for an oversized value. `bytes` is the value's size, formatted for the
+/// message.
 pub fn value_too_large(bytes: &str) -> Failure {
     let message = format!("the value has {bytes} bytes, more than {VALUE_BYTES_MAX}");
     Failure::new(Code::TooLarge, message, "split it over several keys, or store where it is kept")
 }
 
-/// Refuses a key over its limit.
+/// Checks that the length of a key is within the limit.
 pub fn check_key_length(bytes: usize) -> Result<(), Failure> {
     Ok(request::check_key_length(bytes)?)
 }
 
-/// Reads a span of time: `5s`, `500ms`, `1m30s`, or plain seconds as `5` or `0.5`.
+/// Parses a duration such as `5s`, `500ms` or `1m30s`. A plain number such as `5` or `0.5` means
+/// seconds.
 pub fn parse_timeout(word: &[u8]) -> Result<Duration, Failure> {
     Ok(request::parse_timeout(word)?)
 }
 
-/// The ID of a line that starts with `@ID`, and the rest of the line.
+/// Splits a batch line into its optional `@ID` prefix and the rest of the line.
 pub fn split_id(line: &[u8]) -> Result<(Option<String>, &[u8]), Failure> {
     Ok(request::split_id(line)?)
 }
@@ -142,7 +145,7 @@ fn newer() -> Failure {
     Failure::usage("this request is newer than the type Verb", "use the Client")
 }
 
-/// The request as the released type, if that can say it.
+/// Converts a request to the released `Verb` type. Fails if that type cannot represent the request.
 pub(super) fn verb_of(asked: ClientRequest, raw: bool) -> Result<Verb, Failure> {
     Ok(match Call::of(asked).ok_or_else(newer)? {
         Call::Put { key, value, condition, request_id } => {
@@ -169,27 +172,28 @@ fn released(Line { verb, timeout, format }: Line) -> Result<Request, Failure> {
     Ok(Request { verb, timeout, format })
 }
 
-/// Parses the words after `paxos`.
+/// Parses the arguments after `paxos`.
 ///
 /// # Errors
-/// `usage` or `too_large`.
+/// Returns a `usage` or `too_large` error.
 pub fn parse(words: &[Vec<u8>]) -> Result<Request, Failure> {
     released(of_words(words)?)
 }
 
-/// Parses a whole command line, as ssh brings it: `paxos put k v`.
+/// Parses a whole command line received over SSH, such as `paxos put k v`.
 ///
 /// # Errors
-/// `usage` or `too_large`, and the format in which the client asked for its answer.
+/// Returns a `usage` or `too_large` error, together with the output format that the client
+/// requested.
 pub fn parse_command(line: &[u8]) -> Result<Request, (Failure, Format)> {
     let line = of_command(line).map_err(|(failure, format)| (failure.into(), format))?;
     let format = line.format.unwrap_or_default();
     released(line).map_err(|failure| (failure, format))
 }
 
-/// Parses a line of a batch; none if it is blank or a comment.
+/// Parses a line of a batch. Returns `None` for a blank line or a comment.
 ///
-/// `timeout` is what a line gets that names none of its own.
+/// `timeout` is the default for lines that do not specify a timeout.
 pub fn parse_batch_line(line: &[u8], timeout: Duration) -> Option<BatchLine> {
     let (id, line) = of_batch(line, timeout)?;
     Some(BatchLine { id, request: line.map_err(Failure::from).and_then(released) })

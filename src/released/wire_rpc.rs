@@ -1,4 +1,5 @@
-//! `wire::rpc` as it was released, and the methods of clients that take its [`Call`].
+//! The backward-compatible version of `wire::rpc`, the binary client protocol, and the client
+//! methods that accept its [`Call`] type.
 
 use super::client_rpc::CallError;
 use super::wire_request::verb_of;
@@ -16,107 +17,107 @@ use crate::wire::rpc::{self, Framed};
 use bytes::Bytes;
 use std::time::Duration;
 
-/// What is asked for.
+/// A key-value operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Call {
     /// Store a value.
     Put {
         /// The key to write.
         key: Bytes,
-        /// Its new value.
+        /// The new value.
         value: Bytes,
-        /// What must hold of the key.
+        /// The condition that the key must satisfy.
         condition: Condition,
-        /// Makes a retry apply once.
+        /// An idempotency key, which prevents a retry from being applied twice.
         request_id: Option<String>,
     },
     /// Remove a key.
     Delete {
         /// The key to remove.
         key: Bytes,
-        /// What must hold of the key.
+        /// The condition that the key must satisfy.
         condition: Condition,
-        /// Makes a retry apply once.
+        /// An idempotency key, which prevents a retry from being applied twice.
         request_id: Option<String>,
     },
     /// Read a value.
     Get {
         /// The key to read.
         key: Bytes,
-        /// How fresh the answer must be.
+        /// The consistency level of the read.
         consistency: Consistency,
     },
-    /// Read many keys.
+    /// List the keys under a prefix.
     List {
-        /// What they start with.
+        /// The prefix that the keys must start with.
         prefix: Bytes,
-        /// Only keys behind this one.
+        /// If set, only keys that sort after this key are listed.
         after: Option<Bytes>,
-        /// At most so many.
+        /// The maximum number of keys to return.
         limit: Option<u64>,
-        /// Without values.
+        /// Whether to omit the values.
         keys_only: bool,
-        /// How fresh the answer must be.
+        /// The consistency level of the read.
         consistency: Consistency,
     },
 }
 
-/// A call on its way.
+/// An operation together with its id and timeout, as sent to a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Request {
-    /// Chosen by the client; the answer carries it.
+    /// An id that the client chooses and the response echoes.
     pub id: u64,
-    /// Give up after this long.
+    /// The request's timeout.
     pub timeout: Duration,
-    /// What is asked for.
+    /// The requested operation.
     pub call: Call,
 }
 
-/// What a call gets.
+/// The response to a successful call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply {
-    /// The store's revision with the change in it.
+    /// The result of a put or a delete.
     Written {
-        /// That revision.
+        /// The store's revision after the write.
         revision: u64,
     },
-    /// What is stored.
+    /// The result of a get.
     Value {
-        /// The bytes.
+        /// The key's value.
         value: Bytes,
-        /// When the key was last changed.
+        /// The revision at which the key was last modified.
         revision: u64,
-        /// When it came into being.
+        /// The revision at which the key was created.
         create_revision: u64,
-        /// How often it was written since.
+        /// The number of writes to the key since it was created.
         version: u64,
     },
-    /// Keys in order.
+    /// The result of a list, in key order.
     Listed(Page),
 }
 
 impl Call {
-    /// Stores a value, whatever the key holds.
+    /// Creates an unconditional put.
     pub fn put(key: Bytes, value: Bytes) -> Call {
         Call::Put { key, value, condition: Condition::Always, request_id: None }
     }
 
-    /// Removes a key, whatever it holds.
+    /// Creates an unconditional delete.
     pub fn delete(key: Bytes) -> Call {
         Call::Delete { key, condition: Condition::Always, request_id: None }
     }
 
-    /// The verb that it stands for, if it is within the limits.
+    /// Validates the call and converts it to the equivalent command-line subcommand.
     ///
     /// # Errors
-    /// `usage` or `too_large`.
+    /// Returns a `usage` or `too_large` error.
     pub fn into_verb(self) -> Result<Verb, Failure> {
         let asked = ClientRequest::from(self);
         asked.check()?;
         verb_of(asked, false)
     }
 
-    /// Whether it can be asked again, elsewhere, without anything happening twice.
+    /// Returns whether the call can be retried on another node without taking effect twice.
     pub fn is_repeatable(&self) -> bool {
         ClientRequest::from(self.clone()).is_repeatable()
     }
@@ -159,7 +160,7 @@ impl From<Call> for ClientRequest {
 }
 
 impl Reply {
-    /// The reply that a response to a [`Call`] stands for.
+    /// Converts the response to a [`Call`] from the current type.
     pub(super) fn of(response: Response) -> Result<Reply, Failure> {
         Ok(match response {
             Response::Written { revision } => Reply::Written { revision },
@@ -189,46 +190,47 @@ impl From<Reply> for Response {
     }
 }
 
-/// Appends a request's body.
+/// Appends the body of a request frame to `out`.
 pub fn encode_request(request: &Request, out: &mut Vec<u8>) {
     rpc::encode_framed(request.id, request.timeout, &request.call.clone().into(), out);
 }
 
-/// Reads a request's body. Key and value stay slices of it.
+/// Decodes the body of a request frame. The key and value are slices of `body` and are not copied.
 ///
 /// # Errors
-/// When the bytes are no request of a known version. Limits are not looked at: [`Call::into_verb`]
-/// does, and its failure can be answered.
+/// Fails if the body is malformed or has an unknown version. Size limits are checked later, by
+/// [`Call::into_verb`], so that a violation can be reported to the client.
 pub fn decode_request(body: &Bytes) -> Result<Request, DecodeError> {
     let Framed { id, timeout, asked } = rpc::decode_framed(body)?;
     let newer = DecodeError::Kind { what: rpc::REQUEST, found: rpc::ANY_REQUEST };
     Ok(Request { id, timeout, call: Call::of(asked).ok_or(newer)? })
 }
 
-/// Appends an answer's body.
+/// Appends the body of a response frame to `out`.
 pub fn encode_answer(id: u64, answer: Result<&Reply, &Failure>, out: &mut Vec<u8>) {
     let response = answer.map(|reply| Response::from(reply.clone()));
     rpc::encode_response(id, response.map_err(Failure::current).as_ref(), rpc::Dialect::First, out);
 }
 
-/// Reads an answer's body: the id it carries, and the answer. Values stay slices of it.
+/// Decodes the body of a response frame into its request's id and the result. Values are slices of
+/// `body` and are not copied.
 ///
 /// # Errors
-/// When the bytes are no answer of a known version.
+/// Fails if the body is malformed or has an unknown version.
 pub fn decode_answer(body: &Bytes) -> Result<(u64, Result<Reply, Failure>), DecodeError> {
     let (id, response) = rpc::decode_response(body)?;
     Ok((id, response.map_err(Failure::from).and_then(Reply::of)))
 }
 
 impl<N: Opens> Cluster<N> {
-    /// Asks the cluster, trying again on other nodes until `timeout` is over.
+    /// Sends the call to the cluster, retrying on other nodes until `timeout` expires.
     pub async fn call(&self, call: Call, timeout: Duration) -> Result<Reply, Failure> {
         Reply::of(self.ask(&call.into(), timeout).await?)
     }
 }
 
 impl RpcClient {
-    /// Asks, and waits for the answer.
+    /// Sends the call and waits for the response.
     pub async fn call(&self, call: Call, timeout: Duration) -> Result<Reply, CallError> {
         Reply::of(self.ask(&call.into(), timeout).await?).map_err(CallError::Failed)
     }

@@ -1,4 +1,5 @@
-//! `wire::verb` as it was released.
+//! The backward-compatible version of `wire::verb`. A *verb* is a parsed subcommand of `paxos`,
+//! such as `put` or `status`.
 
 use crate::paxos::members::change::MemberChange;
 use crate::store::command::Condition;
@@ -9,28 +10,28 @@ use crate::wire::words::verb::{self, SnapshotCommand};
 pub use crate::wire::words::verb::{ConfigVerb, Consistency, Format, MetricsFormat};
 use bytes::Bytes;
 
-/// Where the value of a put is.
+/// The source of the value for a put.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ValueSource {
-    /// In the words.
+    /// A command-line argument.
     Given(Bytes),
     /// All of standard input, byte for byte.
     Stdin,
 }
 
-/// What is asked about snapshots.
+/// A subcommand of `paxos snapshot`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SnapshotVerb {
-    /// The node's newest.
+    /// Describe the node's latest snapshot.
     Newest,
-    /// What a file holds, and whether it is in order.
+    /// Describe a snapshot file and verify its integrity.
     Check {
-        /// Its path.
+        /// The path of the file.
         file: Bytes,
     },
-    /// A snapshot's file, to standard output.
+    /// Write a snapshot to standard output.
     Save {
-        /// How fresh.
+        /// The consistency level of the snapshot.
         consistency: Consistency,
     },
 }
@@ -54,110 +55,111 @@ impl SnapshotVerb {
     }
 }
 
-/// What is asked for.
+/// A subcommand with its arguments.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verb {
-    /// The cluster as the node sees it.
+    /// Show the cluster's status as the node sees it.
     Status,
-    /// In one word.
+    /// Summarise the health in one word.
     Health,
-    /// A question of yes or no about the node, for supervisors.
+    /// Run a pass/fail probe of the node, for use by process supervisors.
     Probe(Probe),
-    /// The registered nodes.
+    /// List the cluster's members.
     Members,
-    /// Register a node, or change or end what it is there for.
+    /// Add, modify or remove a member.
     ChangeMembers(MemberChange),
     /// Store a value.
     Put {
-        /// Where.
+        /// The key to write.
         key: Bytes,
-        /// What.
+        /// The new value.
         value: ValueSource,
-        /// Only if.
+        /// The condition that the key must satisfy.
         condition: Condition,
-        /// Makes a retry by hand apply once.
+        /// An idempotency key, which prevents a manual retry from being applied twice.
         request_id: Option<String>,
     },
     /// Read a value.
     Get {
-        /// Of which key.
+        /// The key to read.
         key: Bytes,
-        /// Without the newline.
+        /// Whether to print the value without a trailing newline.
         raw: bool,
-        /// How fresh.
+        /// The consistency level of the read.
         consistency: Consistency,
     },
     /// Remove a key.
     Delete {
-        /// Which.
+        /// The key to remove.
         key: Bytes,
-        /// Only if.
+        /// The condition that the key must satisfy.
         condition: Condition,
-        /// Makes a retry by hand apply once.
+        /// An idempotency key, which prevents a manual retry from being applied twice.
         request_id: Option<String>,
     },
-    /// Read many keys.
+    /// List the keys under a prefix.
     List {
-        /// What they start with; empty for all.
+        /// The prefix that the keys must start with. An empty prefix matches all keys.
         prefix: Bytes,
-        /// Only keys behind this one.
+        /// If set, only keys that sort after this key are listed.
         after: Option<Bytes>,
-        /// At most so many; none for all.
+        /// The maximum number of keys to return, or `None` for no limit.
         limit: Option<u64>,
-        /// Without values.
+        /// Whether to omit the values.
         keys_only: bool,
-        /// How fresh.
+        /// The consistency level of the read.
         consistency: Consistency,
     },
-    /// Many requests from standard input.
+    /// Run the requests read from standard input, one per line.
     Batch {
-        /// How many may run at once; at least 1.
+        /// The maximum number of concurrent requests. At least 1.
         window: usize,
-        /// Lines are bytes in no encoding.
+        /// Whether to treat the lines as raw bytes instead of text.
         raw: bool,
     },
-    /// Which node leads.
+    /// Show the current leader.
     Leader,
-    /// Hand leadership over, to that member or to the best-placed one.
+    /// Transfer leadership to another member.
     Transfer {
-        /// A member's name or id.
+        /// The new leader's name or id, or `None` to pick the best candidate.
         to: Option<String>,
     },
-    /// Metrics as text.
+    /// Print the metrics.
     Metrics(MetricsFormat),
-    /// The node's own log, or its protocol's events.
+    /// Show the node's log file or its recorded protocol events.
     Logs(LogQuery),
-    /// How a slot was chosen.
+    /// Show how a slot was chosen.
     Trace {
-        /// Which.
+        /// The slot to trace.
         slot: u64,
     },
-    /// The settings.
+    /// Inspect or reload the settings.
     Config(ConfigVerb),
-    /// Snapshots of the store.
+    /// Inspect or save a snapshot of the store.
     Snapshot(SnapshotVerb),
-    /// The program's version.
+    /// Show the version of the binary.
     Version,
     /// Raise the cluster version.
     RaiseVersion {
-        /// To this one, the next.
+        /// The new cluster version, which must be the current version plus one.
         to: u16,
     },
-    /// The active trust bundle.
+    /// Show the active trust bundle (the signed list of trusted CAs).
     Trust,
-    /// Put that bundle into the log.
+    /// Publish the active trust bundle through the replicated log.
     PublishTrust,
-    /// The manual: all of it in short, or one verb.
+    /// Show the help for one verb, or a summary of all verbs.
     Help(Option<&'static VerbSpec>),
 }
 
 impl Verb {
-    /// Whether standard input belongs to the request.
+    /// Returns whether the command reads standard input.
     pub fn reads_stdin(&self) -> bool {
         matches!(self, Verb::Batch { .. } | Verb::Put { value: ValueSource::Stdin, .. })
     }
 
-    /// Whether it goes on for as long as its client reads, whatever its timeout is.
+    /// Returns whether the command ignores its timeout and streams output for as long as the client
+    /// reads it.
     pub fn is_endless(&self) -> bool {
         matches!(
             self,
@@ -165,7 +167,7 @@ impl Verb {
         )
     }
 
-    /// Its name, as in the grammar.
+    /// Returns the verb's name on the command line.
     pub fn name(&self) -> &'static str {
         match self {
             Verb::Status => "status",
@@ -188,7 +190,7 @@ impl Verb {
         }
     }
 
-    /// Whether it can be asked again, elsewhere, without anything happening twice.
+    /// Returns whether the command can be retried on another node without taking effect twice.
     pub fn is_repeatable(&self) -> bool {
         match self {
             Verb::Put { request_id, .. } | Verb::Delete { request_id, .. } => request_id.is_some(),
@@ -197,13 +199,13 @@ impl Verb {
         }
     }
 
-    /// Whether it is about what the cluster keeps, and not about how a node is: for that it is
-    /// worth waiting until a node is there.
+    /// Returns whether the command reads keys or changes state. For such commands, unlike status
+    /// queries, a client should wait for a node to become available.
     pub fn wants_keys(&self) -> bool {
         self.is_write() || matches!(self, Verb::Get { .. } | Verb::List { .. })
     }
 
-    /// Whether it may change anything.
+    /// Returns whether the command may change any state.
     pub fn is_write(&self) -> bool {
         matches!(
             self,
@@ -219,7 +221,8 @@ impl Verb {
     }
 }
 
-/// Converts the verbs about a node, which have the same shape in both types.
+/// Generates the conversions for the verbs that are identical in the released and current types.
+/// These exclude the key-value verbs.
 macro_rules! convert {
     ($($variant:ident $(($one:ident))? $({ $($field:ident),* })?),*) => {
         impl Verb {

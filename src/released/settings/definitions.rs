@@ -1,4 +1,5 @@
-//! The list of the released settings. Their texts, defaults and bounds are today's.
+//! The backward-compatible list of settings. It contains only the settings of the released
+//! `Settings` type, but takes their descriptions, defaults and bounds from the current definitions.
 
 use super::kind::{Field, Kind};
 use crate::config::{definitions, kind};
@@ -9,41 +10,43 @@ pub use definitions::{Otherwise, VARIABLE_PREFIX};
 /// One setting.
 #[derive(Debug, Clone, Copy)]
 pub struct Definition {
-    /// Its name, prefixed with its section: `ssh.dial_timeout`.
+    /// The setting's name, prefixed with its section, such as `ssh.dial_timeout`.
     pub key: &'static str,
-    /// Its type, its bounds, and where its value goes.
+    /// The setting's type, its bounds, and the field that stores its value.
     pub kind: Kind,
     /// The default.
     pub otherwise: Otherwise,
-    /// Whether a running node applies a new value; if not, its next start does.
+    /// Whether a new value takes effect without a restart.
     pub reloads: bool,
-    /// What it is for, in a sentence.
+    /// A one-sentence description of the setting.
     pub meaning: &'static str,
 }
 
 impl Definition {
-    /// The environment variable that overrides the file.
+    /// Returns the name of the environment variable that overrides the value in the settings file.
     pub fn variable(&self) -> String {
         format!("{VARIABLE_PREFIX}{}", self.key.replace('.', "__").to_uppercase())
     }
 
-    /// Whether a running node uses a new value for new connections, while open ones keep the old.
+    /// Returns whether a reloaded value applies only to new connections.
     pub fn is_for_new_connections(&self) -> bool {
         self.reloads && self.key.starts_with("ssh.")
     }
 
-    /// Whether the value in the cluster's log is in force, and this one is only compared with it.
+    /// Returns whether the effective value comes from the cluster's log, so that the configured
+    /// value is only checked against it.
     pub fn is_only_compared(&self) -> bool {
         self.key.starts_with("quorum.")
     }
 }
 
-/// The setting of that name.
+/// Returns the setting called `key`.
 pub fn named(key: &str) -> Option<&'static Definition> {
     DEFINITIONS.iter().find(|definition| definition.key == key)
 }
 
-/// Today's definition. The list below is built by the compiler, which reports a panic as an error.
+/// Returns the current definition of a setting. This runs at compile time, so an unknown key causes
+/// a compile error.
 const fn today(key: &str) -> &'static definitions::Definition {
     let mut at = 0;
     while !definitions::DEFINITIONS[at].key.eq_ignore_ascii_case(key) {

@@ -1,4 +1,4 @@
-//! The types of settings.
+//! The value types of settings, in their backward-compatible form.
 
 use super::autopilot::AutopilotMode;
 use super::{PeerHint, Settings};
@@ -16,25 +16,25 @@ pub type Field<T> = fn(&mut Settings) -> &mut T;
 /// A setting's type, and the field that holds its value.
 #[derive(Debug, Clone, Copy)]
 pub enum Kind {
-    /// A name without blanks.
+    /// A name without spaces.
     Name(Field<String>),
     /// A node's id.
     Id(Field<u64>),
     /// A path; `~/` is the home directory.
     Path(Field<PathBuf>),
-    /// A length of time with its unit.
+    /// A duration with a unit.
     Time(Field<Duration>, Bounds<Duration>),
     /// A whole number.
     Count(Field<usize>, Bounds<usize>),
     /// A number of bytes with its unit.
     Size(Field<usize>, Bounds<usize>),
-    /// One or more `host:port`.
+    /// One or more `host:port` addresses.
     Addresses(Field<Vec<String>>),
     /// A list of nodes.
     Nodes(Field<Vec<PeerHint>>),
     /// `IP:PORT` or `off`.
     Http(Field<Option<SocketAddr>>),
-    /// A filter of log lines.
+    /// A log filter.
     LogLevel(Field<String>),
     /// `off`, `dry_run` or `on`.
     Autopilot(Field<AutopilotMode>),
@@ -48,19 +48,21 @@ impl Kind {
         self.today(&mut Settings::default()).0.wanted()
     }
 
-    /// The minimum, the maximum and their reason; none if the kind has no bounds.
+    /// Returns the minimum, the maximum and the reason for these bounds, or `None` if the type is
+    /// unbounded.
     pub fn bounds(&self) -> Option<(String, String, &'static str)> {
         self.today(&mut Settings::default()).0.bounds()
     }
 
-    /// The value as it can be written, except for lists of nodes, which are shown in short.
+    /// Formats the value in the syntax of the settings file, except that lists of nodes are
+    /// abbreviated.
     pub fn show(&self, settings: &mut Settings) -> String {
         let (kind, mut holder) = self.today(settings);
         kind.show(&mut holder)
     }
 
-    /// Today's kind for the same type of value, and settings in which it finds the value that this
-    /// one finds in `settings`.
+    /// Converts to the current `Kind`. Also returns a temporary `config::Settings` that holds a
+    /// copy of this setting's value, in the field that the returned `Kind` reads.
     fn today(&self, settings: &mut Settings) -> (config::kind::Kind, config::Settings) {
         let mut holder = config::Settings::default();
         macro_rules! convert {

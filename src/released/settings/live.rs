@@ -1,4 +1,4 @@
-//! Settings of a running node.
+//! Backward-compatible wrappers for the reloadable settings of a running node.
 
 use super::definitions::{Definition, named};
 use super::{Environment, Loaded, Settings, SettingsError};
@@ -10,12 +10,12 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-/// A setting whose value differs between two readings.
+/// A setting whose value in the file has changed.
 #[derive(Debug, Clone)]
 pub struct Change {
     /// The setting.
     pub definition: &'static Definition,
-    /// The value in force.
+    /// The value currently in effect.
     pub before: String,
     /// The new value.
     pub after: String,
@@ -35,18 +35,18 @@ pub(super) fn today(changes: &[Change]) -> Vec<live::Change> {
     changes.iter().cloned().filter_map(convert).collect()
 }
 
-/// The values in force, and the file's values that are not.
+/// The settings in effect, and any changes in the settings file that have not been applied.
 #[derive(Debug, Clone)]
 pub struct Standing {
-    /// The values in force.
+    /// The values currently in effect.
     pub loaded: Loaded,
-    /// Values of the file that wait for the next start.
+    /// The changes that take effect at the next restart.
     pub waiting: Vec<Change>,
-    /// Why the file as it is now was refused; none if it was not.
+    /// The reason why the current file was rejected, or `None` if it was accepted.
     pub refused: Option<String>,
 }
 
-/// The settings in force at a running node.
+/// The reloadable settings of a running node.
 pub struct LiveSettings(Arc<live::LiveSettings>);
 
 impl LiveSettings {
@@ -55,33 +55,33 @@ impl LiveSettings {
         Ok(LiveSettings(Arc::new(live::LiveSettings::open(path, environment)?)))
     }
 
-    /// The file.
+    /// Returns the path of the settings file.
     pub fn path(&self) -> &Path {
         self.0.path()
     }
 
-    /// The values in force, and those that are not. Never blocks.
+    /// Returns the settings in effect and the pending changes. Never blocks.
     pub fn standing(&self) -> Arc<Standing> {
         let live::Standing { loaded, waiting, refused } = live::Standing::clone(&self.0.standing());
         Arc::new(Standing { loaded: Loaded::of(loaded), waiting: released(waiting), refused })
     }
 
-    /// Applies the values in force to the parts of the node, now and after each change.
+    /// Calls `apply` with the effective settings, immediately and after each change.
     pub fn connect(&self, metrics: ConfigMetrics, apply: impl Fn(&Settings) + Send + 'static) {
         self.0.connect(metrics, move |settings| apply(&Settings::of(settings.clone())));
     }
 
-    /// Reloads the file and returns what changed.
+    /// Reloads the file and returns the changes.
     pub fn reload(&self) -> Result<Vec<Change>, SettingsError> {
         self.0.reload().map(released)
     }
 
-    /// How the file differs from the values in force.
+    /// Returns the differences between the file and the settings in effect.
     pub fn compare(&self) -> Result<Vec<Change>, SettingsError> {
         self.0.compare().map(released)
     }
 
-    /// Polls the file in a thread of its own until the settings are dropped.
+    /// Starts a thread that polls the file for changes until the settings are dropped.
     pub fn watch(self: &Arc<LiveSettings>) -> io::Result<()> {
         self.0.watch()
     }
@@ -93,12 +93,13 @@ impl LiveSettings {
 
 #[doc(hidden)]
 impl NodeHandle {
-    /// Makes these settings known to the status and to clients, through all handles.
+    /// Attaches the settings to all handles of this node, so that status reports and clients can
+    /// read them.
     pub fn set_settings(&self, settings: Arc<LiveSettings>) {
         self.attach_settings(settings.today());
     }
 
-    /// The settings; none if there is no file of them.
+    /// Returns the settings, or `None` if the node has no settings file.
     pub fn settings(&self) -> Option<Arc<LiveSettings>> {
         self.live_settings().map(|settings| Arc::new(LiveSettings(settings)))
     }
@@ -106,7 +107,7 @@ impl NodeHandle {
 
 #[doc(hidden)]
 impl NodeStatus {
-    /// Adds problems with the settings.
+    /// Adds any settings-related problems to the status.
     pub fn with_settings(self, settings: &Standing) -> NodeStatus {
         let settings = live::Standing {
             loaded: settings.loaded.today(),

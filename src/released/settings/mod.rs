@@ -1,4 +1,5 @@
-//! The module `settings` as it was released. It does not know the settings that came later.
+//! The backward-compatible `settings` module. It omits the settings that were added after its
+//! release. The current implementation is in `config`.
 
 pub mod definitions;
 pub mod kind;

@@ -1,4 +1,4 @@
-//! The reports of `paxos config`.
+//! Backward-compatible wrappers for the functions that build the output of `paxos config`.
 
 use super::SettingsError;
 use super::live::{Change, LiveSettings, today};
@@ -8,22 +8,23 @@ use crate::wire::error;
 use crate::wire::show::settings_report::{ChangesReport, SettingHelp, SettingsReport};
 use std::path::Path;
 
-/// The values in force, and differing values in the file.
+/// Reports the settings in effect, and any values in the settings file that differ from them.
 pub fn show(live: &LiveSettings) -> SettingsReport {
     report::show(&live.today())
 }
 
-/// The changes that the file would make, or made if it was applied.
+/// Reports the changes in the settings file. `taken_up` is true if the changes have been applied.
 pub fn changes(live: &LiveSettings, changes: &[Change], taken_up: bool) -> ChangesReport {
     report::changes(&live.today(), &today(changes), taken_up)
 }
 
-/// Everything about one setting.
+/// Returns the help for one setting.
 pub fn explain(key: &str) -> Result<SettingHelp, Failure> {
     Ok(report::explain(key)?)
 }
 
-/// Validates a file without a node, with the variables of this process.
+/// Validates a settings file together with this process's environment variables. No running node is
+/// needed.
 pub fn check(path: &Path) -> Result<String, SettingsError> {
     report::check(path)
 }

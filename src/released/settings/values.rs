@@ -1,4 +1,5 @@
-//! The values of the settings.
+//! The backward-compatible version of a node's `Settings`, with conversions to and from the current
+//! `config::Settings`.
 
 use super::autopilot::AutopilotSettings;
 use super::definitions::Definition;
@@ -14,7 +15,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// What `config.yaml` and the environment hold together.
+/// A node's settings, merged from `config.yaml` and the environment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
     /// The cluster's name.
@@ -23,73 +24,76 @@ pub struct Settings {
     pub node: String,
     /// This node's id.
     pub id: u64,
-    /// All nodes of the cluster, this one included; empty where the file is for one node.
+    /// All nodes of the cluster, including this node. Empty if the settings file is specific to one
+    /// node.
     pub members: Vec<PeerHint>,
-    /// Where the others can be dialled before the log says otherwise.
+    /// The initial addresses of the other nodes. Addresses in the replicated log override them.
     pub peers: Vec<PeerHint>,
-    /// Addresses that its SSH server listens on.
+    /// The addresses that the node's SSH server listens on.
     pub listen: Vec<String>,
-    /// Where health and metrics are served over HTTP; none if they are not.
+    /// The HTTP address for health checks and metrics, or `None` if HTTP is disabled.
     pub http: Option<SocketAddr>,
-    /// Holds `log/ keys/ paxos.log paxos.pid paxos.sock genesis.yaml`.
+    /// The directory that holds `log/`, `keys/`, `paxos.log`, `paxos.pid`, `paxos.sock` and
+    /// `genesis.yaml`.
     pub data_dir: PathBuf,
-    /// This node's key, certificates and the trust bundle.
+    /// The directory that holds this node's key, its certificates and the trust bundle.
     pub keys_dir: PathBuf,
     /// The quorum sizes of the first deployment.
     pub quorum: QuorumSizes,
-    /// What is logged, in the syntax of `PAXOS_LOG`.
+    /// The log filter, in the syntax of `PAXOS_LOG`.
     pub log_level: String,
     /// How long a leader may be silent before an election.
     pub election_timeout: TimeoutBounds,
     /// How often a leader sends heartbeats.
     pub heartbeat_interval: Duration,
-    /// How long a phase 1 may take.
+    /// The timeout for Paxos phase 1.
     pub request_timeout: TimeoutBounds,
-    /// SSH connections at a time; a client beyond them is refused with that reason.
+    /// The maximum number of concurrent SSH connections. Further clients are rejected with an error
+    /// that explains the limit.
     pub connections_max: usize,
-    /// The most concurrent connections to the node's local socket.
+    /// The maximum number of concurrent connections to the node's local socket.
     pub local_connections_max: usize,
-    /// Bytes of a file of the log.
+    /// The size of a write-ahead log segment, in bytes.
     pub log_segment: usize,
-    /// Memory that the store may take, in bytes.
+    /// The store's memory limit, in bytes.
     pub store_bytes_max: usize,
     /// Whether an operator set `store_bytes_max`.
     pub is_store_limit_given: bool,
-    /// Replacing dead acceptors.
+    /// The settings for automatically replacing dead acceptors.
     pub autopilot: AutopilotSettings,
-    /// The SSH server, and the links to peers.
+    /// The settings for the SSH server and the connections to peers.
     pub ssh: SshSettings,
 }
 
 impl Default for Settings {
-    /// The defaults. Settings without one are empty.
+    /// Returns the default settings. A setting that has no default is left empty.
     fn default() -> Settings {
         Settings::of(config::Settings::default())
     }
 }
 
 impl Settings {
-    /// Reads and checks a settings file, with the environment of this process.
+    /// Reads and validates a settings file, applying overrides from this process's environment.
     pub fn load(path: &Path) -> Result<Settings, SettingsError> {
         config::Settings::load(path).map(Settings::of)
     }
 
-    /// How much memory the store may take.
+    /// Returns the store's memory limit.
     pub fn store_limit(&self) -> StoreLimit {
         self.today().store_limit()
     }
 
-    /// Where health and metrics are served over HTTP; none if nowhere.
+    /// Returns the HTTP address for health checks and metrics, or `None` if HTTP is disabled.
     pub fn http_address(&self) -> Option<SocketAddr> {
         self.http
     }
 
-    /// This node's id.
+    /// Returns this node's id.
     pub fn node_id(&self) -> NodeId {
         NodeId(self.id)
     }
 
-    /// The protocol's timeouts.
+    /// Returns the protocol's timeouts.
     pub fn timeouts(&self) -> Timeouts {
         self.today().timeouts()
     }
@@ -120,12 +124,12 @@ impl Settings {
         }
     }
 
-    /// Newer settings have their defaults.
+    /// Converts to the current type, using defaults for the settings that this type lacks.
     fn today(&self) -> config::Settings {
         self.over(config::Settings::default())
     }
 
-    /// Newer settings have the values of `newer`.
+    /// Converts to the current type. The settings that this type lacks are taken from `newer`.
     fn over(&self, newer: config::Settings) -> config::Settings {
         let settings = self.clone();
         config::Settings {
@@ -155,7 +159,7 @@ impl Settings {
     }
 }
 
-/// Settings, and where each of them comes from.
+/// The settings, together with the source of each value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Loaded {
     /// The values.
@@ -164,28 +168,28 @@ pub struct Loaded {
 }
 
 impl Loaded {
-    /// Reads a file and the environment that overrides it.
+    /// Reads a settings file and applies the overrides in `environment`.
     pub fn read(path: &Path, environment: &Environment) -> Result<Loaded, SettingsError> {
         config::Loaded::read(path, environment).map(Loaded::of)
     }
 
-    /// The same for the bytes of a file.
+    /// Parses the contents of a settings file and applies the overrides in `environment`.
     pub fn parse(bytes: &[u8], environment: &Environment) -> Result<Loaded, Vec<Problem>> {
         config::Loaded::parse(bytes, environment).map(Loaded::of)
     }
 
-    /// The values that a running node keeps until its next start, as a text that is equal if all of
-    /// them are.
+    /// Serializes the settings that cannot change without a restart. Comparing two such strings
+    /// shows whether any of these settings differ.
     pub fn fixed_values(&self) -> String {
         self.today().fixed_values()
     }
 
-    /// The value of a setting, as it can be written.
+    /// Formats the value of a setting in the syntax of the settings file.
     pub fn value(&self, definition: &Definition) -> String {
         definition.kind.show(&mut self.settings.clone())
     }
 
-    /// Where the value of a setting comes from.
+    /// Returns the source of a setting's value.
     pub fn source(&self, definition: &Definition) -> Source {
         config::definitions::named(definition.key)
             .map_or(Source::Default, |definition| self.read.source(definition))
@@ -202,7 +206,7 @@ impl Loaded {
     }
 }
 
-/// What the SSH server and the links to peers take.
+/// Extracts the settings for the SSH server and the connections to peers.
 pub fn transport(settings: &Settings) -> TransportSettings {
     state::settings::transport(&settings.today())
 }

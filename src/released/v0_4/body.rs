@@ -1,4 +1,5 @@
-//! `wire::peer::body`: the messages between nodes, without the reports.
+//! The version 0.4 API of `wire::peer::body`, which defines the messages between nodes. In that
+//! version, health and latency reports have a separate type, `Report`.
 
 use super::report::Report;
 use crate::paxos::message::Message;
@@ -14,19 +15,20 @@ use bytes::Bytes;
 /// A message between nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PeerMessage {
-    /// The protocol.
+    /// A Paxos protocol message.
     Paxos(Message<Bytes>),
-    /// What the sender saw the receiver's acceptor pledge.
+    /// The highest promise or vote that the sender has seen from the receiver. The receiver uses it
+    /// to detect that its own disk was rolled back.
     RollbackCheck(HighestPledge),
-    /// A question to a node with a store.
+    /// A request to a learner from a node that stores no data.
     Call(StoreCall),
-    /// The answer to a call.
+    /// A learner's response to a `Call`.
     Answer(StoreAnswer),
-    /// What the recorders know of a slot.
+    /// A request or response for the protocol events recorded about a slot.
     Trace(TraceMessage),
-    /// About snapshots.
+    /// A snapshot transfer message.
     Snapshot(SnapshotMessage),
-    /// About the members.
+    /// A membership message.
     Members(MemberMessage),
 }
 
@@ -45,7 +47,8 @@ impl From<PeerMessage> for new::PeerMessage {
 }
 
 impl PeerMessage {
-    /// Each of today's messages is either one of these or a report.
+    /// Converts from the current type. Returns `Err` for the messages that version 0.4 represents
+    /// as a `Report`.
     pub(super) fn of(message: new::PeerMessage) -> Result<PeerMessage, Report> {
         match message {
             new::PeerMessage::Paxos(it) => Ok(Self::Paxos(it)),
@@ -62,12 +65,12 @@ impl PeerMessage {
     }
 }
 
-/// The message as a frame's body, for a peer that speaks this protocol.
+/// Encodes the message as a frame body for a peer that uses the given protocol version.
 pub fn encode_peer(message: &PeerMessage, protocol: u16) -> Bytes {
     new::encode_peer(&message.clone().into(), protocol)
 }
 
-/// Reads a message back. Values stay slices of `input`.
+/// Decodes a message. Its values are slices of `input` and are not copied.
 pub fn decode_peer(input: &Bytes) -> Result<PeerMessage, DecodeError> {
     PeerMessage::of(new::decode_peer(input)?)
         .map_err(|_| DecodeError::Kind { what: "message", found: input[1] })

@@ -1,4 +1,7 @@
-//! `node::state::event`, in which `RequestError::NoSpace` has one string for message and hint.
+//! The version 0.4 API of `node::state::event`, which defines the inputs to a node's event loop. In
+//! this version, `RequestError::NoSpace` combines its message and hint in one string.
+//!
+//! Only learners hold a copy of the key-value store. Other nodes forward reads to a learner.
 
 use super::body::PeerMessage;
 use super::report::Report;
@@ -36,23 +39,23 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Called exactly once with what became of a request, from the node's own thread: it must not
-/// block.
+/// A callback that is called exactly once with the result of a request. It runs on the node's event
+/// loop thread, so it must not block.
 pub type Reply<T> = Box<dyn FnOnce(Result<T, RequestError>) + Send>;
 
-/// Why a request was not answered as asked. Each text says what was tried, what went wrong and what
-/// to do.
+/// The reason why a request failed. Each message describes the operation, the cause and a suggested
+/// fix.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RequestError {
-    /// No leader took it up in time; it was certainly not applied.
+    /// No leader accepted the request in time. The request was not applied.
     NoQuorum(String),
-    /// It was on its way when time ran out; it may have been applied.
+    /// The request timed out while in flight. It may have been applied.
     UnknownOutcome(String),
-    /// There is more to do than the limits allow; it was certainly not applied.
+    /// The node is overloaded. The request was not applied.
     Busy(String),
-    /// It adds data, and there is no space for more; it was certainly not applied.
+    /// There is no space for the data that the request adds. The request was not applied.
     NoSpace(String),
-    /// A defect; it may have been applied.
+    /// An internal error occurred. The request may have been applied.
     Internal(String),
 }
 
@@ -70,181 +73,185 @@ impl fmt::Display for RequestError {
 
 impl std::error::Error for RequestError {}
 
-/// A write that a client of this node wants.
+/// A write request from a client of this node.
 pub struct Write(pub(crate) new::Write);
 
-/// The response to a request, or the outcome that refuses it.
+/// The response to a request, or the outcome with which the store rejected it.
 pub type Answered = Result<Response, Outcome>;
 
-/// Any request of a client of this node.
+/// A request of any type from a client of this node.
 pub struct Asked {
     /// The client.
     pub caller: Caller,
-    /// What is asked.
+    /// The request.
     pub request: Request,
-    /// A name under which a retry by hand finds the first outcome.
+    /// An idempotency key. A manual retry with the same id returns the original outcome.
     pub request_id: Option<String>,
-    /// On the node's clock.
+    /// The deadline, measured on the node's clock.
     pub deadline: Duration,
-    /// Told the answer, perhaps from another thread.
+    /// Receives the response. May be called from another thread.
     pub reply: Reply<Answered>,
 }
 
-/// A linearizable read that a client of this node wants.
+/// A linearizable read request from a client of this node.
 pub struct Read {
-    /// On the node's clock.
+    /// The deadline, measured on the node's clock.
     pub deadline: Duration,
-    /// Told when the node's store is as new as anything that was acknowledged before the read
+    /// Called once the node's store includes every write that was acknowledged before the read
     /// arrived.
     pub reply: Reply<()>,
 }
 
-/// Something to be looked up in the store, on a node that has none itself.
+/// A read that this node must forward to a learner.
 pub struct Lookup {
-    /// Names it, in this life of the node; look-ups with one token, one after the other, read one
-    /// unchanging view.
+    /// Identifies an immutable view of the store, and is unique until the node restarts.
+    /// Consecutive lookups with the same token read the same view.
     pub token: u64,
-    /// Whether the store must be as new as anything that was acknowledged before.
+    /// Whether the view must include every previously acknowledged write.
     pub linearizable: bool,
-    /// How many look-ups with this token were answered before.
+    /// The number of completed lookups with this token.
     pub page: u64,
-    /// What.
+    /// The key or keys to read.
     pub query: Query,
-    /// On the node's clock.
+    /// The deadline, measured on the node's clock.
     pub deadline: Duration,
-    /// Told what was found.
+    /// Receives the records that were read.
     pub reply: Reply<Found>,
 }
 
-/// A request that another node lead.
+/// A request to transfer leadership.
 pub struct Transfer {
-    /// The node that should lead; if none is named, the best-placed one.
+    /// The node that should become leader, or `None` to pick the best candidate.
     pub to: Option<NodeId>,
-    /// On the node's clock.
+    /// The deadline, measured on the node's clock.
     pub deadline: Duration,
-    /// Receives the node that leads then.
+    /// Receives the id of the resulting leader.
     pub reply: Reply<NodeId>,
 }
 
-/// A change of the members that a client of this node wants.
+/// A membership change request from a client of this node.
 pub struct ChangeMembers {
-    /// Which.
+    /// The requested change.
     pub change: MemberChange,
-    /// On the node's clock.
+    /// The deadline, measured on the node's clock.
     pub deadline: Duration,
-    /// Told the configuration that has it, or why it is not made.
+    /// Receives the new configuration, or the reason why the change was rejected.
     pub reply: Reply<Result<MembersChanged, Failure>>,
 }
 
-/// A client takes a snapshot of the store with it.
+/// A client's request to download a snapshot of the store.
 pub struct TakeSnapshot {
-    /// Told the snapshot; none on a node that keeps no store.
+    /// Receives the snapshot, or `None` if this node stores no data.
     pub reply: Reply<Option<Snapshot>>,
 }
 
-/// A client reads what the recorder holds.
+/// A client's request for the protocol events that this node has recorded.
 pub struct Recall {
-    /// From this number on, or from the oldest event that is kept.
+    /// The number of the first event to return. If that event has been discarded, the result starts
+    /// at the oldest retained event.
     pub since: u64,
-    /// Told a bounded part of it.
+    /// Receives a bounded batch of events.
     pub reply: Reply<Recalled>,
 }
 
-/// A client asks how a slot was chosen.
+/// A client's request for a trace of how a slot was chosen.
 pub struct Trace {
-    /// Which.
+    /// The slot to trace.
     pub slot: Slot,
-    /// On the node's clock.
+    /// The deadline, measured on the node's clock.
     pub deadline: Duration,
-    /// Told what the members' recorders hold of it.
+    /// Receives the events that the members recorded for the slot.
     pub reply: Reply<Traced>,
 }
 
-/// What the driver takes in.
+/// An input to a node's event loop.
 #[non_exhaustive]
 pub enum Event {
-    /// A peer, authenticated by its certificate, said something.
+    /// A Paxos message arrived from a peer that was authenticated by its certificate.
     Peer(NodeId, Message<Bytes>),
-    /// A peer tells what it saw this node's acceptor pledge.
+    /// A peer reported the highest promise or vote that it has seen from this node. This lets the
+    /// node detect that its disk was rolled back.
     RollbackCheck(NodeId, HighestPledge),
-    /// The log is durable up to the position; the sync took so long.
+    /// The log is durable up to the given position. The duration is the time that the sync took.
     Persisted(LogPosition, Duration),
-    /// The disk has no room, or has room again.
+    /// The disk became full (`true`) or has free space again (`false`).
     DiskFull(bool),
-    /// The log read entries for a peer that lags.
+    /// Log entries were read from disk for a lagging peer.
     ReadBack(ReadBack),
-    /// This node's link to a peer stands.
+    /// The connection to a peer was established.
     LinkUp(NodeId),
-    /// This node's link to a peer broke; `refused` when the peer's host refused a new one at once,
-    /// which is what a dead process looks like.
+    /// The connection to a peer was lost.
     LinkDown {
         /// The peer.
         peer: NodeId,
-        /// Whether the redial was refused.
+        /// Whether the peer's host immediately refused a new connection, which suggests that the
+        /// peer's process has died.
         refused: bool,
-        /// In the transport's words.
+        /// The transport's error message.
         error: String,
     },
-    /// A client writes.
+    /// A client requested a write.
     Write(Write),
-    /// A client asks anything else.
+    /// A client request that has no variant of its own.
     Ask(Asked),
-    /// A reader on another thread came while the view was withdrawn. None without a store.
+    /// Another thread needs a view of the store, and no shared view is currently published. The
+    /// reply is `None` if this node stores no data.
     View(Reply<Option<Arc<StoreView>>>),
-    /// A client reads.
+    /// A client requested a linearizable read.
     Read(Read),
-    /// A client of this node, which has no store, reads.
+    /// A client requested a read that this node must forward to a learner.
     Lookup(Lookup),
-    /// That client has read enough under this token.
+    /// A client has finished its lookups, so the store view with this token can be released.
     Leave(u64),
-    /// A node without a store asks this one.
+    /// A node that stores no data sent a request to this learner.
     StoreCall(NodeId, StoreCall),
-    /// A node with a store answers this one.
+    /// A learner responded to this node's request.
     StoreAnswer(NodeId, StoreAnswer),
-    /// A client, or the stop of this node, wants another leader.
+    /// A leadership transfer was requested, either by a client or because this node is shutting
+    /// down.
     Transfer(Transfer),
-    /// A client wants other members.
+    /// A client requested a membership change.
     ChangeMembers(ChangeMembers),
-    /// Another node says something about the members.
+    /// A peer sent a membership message.
     Members(NodeId, MemberMessage),
-    /// Another node tells of its own faults.
+    /// A peer reported its own health problems.
     Condition(NodeId, Condition),
-    /// Another node says something about the lines between nodes.
+    /// A peer sent a message about the network latencies between nodes.
     Sites(NodeId, SiteMessage),
-    /// A client takes a snapshot of the store with it.
+    /// A client requested a snapshot of the store.
     TakeSnapshot(TakeSnapshot),
-    /// A client reads what the recorder holds.
+    /// A client requested the protocol events that this node has recorded.
     Recall(Recall),
-    /// A client asks how a slot was chosen.
+    /// A client requested a trace of how a slot was chosen.
     Trace(Trace),
-    /// A member asks what this one recorded, or answers.
+    /// A peer sent a trace request or response.
     TraceMessage(NodeId, TraceMessage),
-    /// Another node says something about snapshots.
+    /// A peer sent a snapshot transfer message.
     SnapshotMessage(NodeId, SnapshotMessage),
-    /// Something became of a snapshot on this node's disk.
+    /// A snapshot operation on this node's disk produced a result.
     Snapshot(SnapshotEvent),
-    /// The settings have these waits of the protocol now.
+    /// The configured protocol timeouts were updated.
     Timeouts(Timeouts),
-    /// The settings have this limit for the memory of the store now.
+    /// The configured memory limit for the store was updated.
     StoreLimit(StoreLimit),
-    /// The settings have this limit for the memory of the history now.
+    /// The configured memory limit for the change history was updated.
     HistoryLimit(u64),
-    /// The settings keep changes for this long now.
+    /// The configured retention period for the change history was updated.
     HistoryKeep(Duration),
-    /// The settings have these quotas and rates now.
+    /// The configured quotas and rate limits were updated.
     TenantLimits(TenantLimits),
-    /// The settings say this of the autopilot now.
+    /// The settings of the autopilot, which replaces dead acceptors, were updated.
     Autopilot(AutopilotSettings),
-    /// The settings say this of the leader's place now.
+    /// The leader placement settings were updated.
     Leader(LeaderSettings),
-    /// Work on another thread has ended.
+    /// Background work on another thread has finished.
     Resume,
-    /// One tick passed.
+    /// The periodic timer fired.
     Tick,
 }
 
 impl Event {
-    /// A peer's message has arrived.
+    /// Converts a peer's message to an event.
     pub fn message(from: NodeId, message: PeerMessage) -> Event {
         match message {
             PeerMessage::Paxos(message) => Event::Peer(from, message),
@@ -257,7 +264,7 @@ impl Event {
         }
     }
 
-    /// A peer's report has arrived. Padding is no event.
+    /// Converts a peer's report to an event. Returns `None` for padding.
     pub fn report(from: NodeId, report: Report) -> Option<Event> {
         match report {
             Report::Condition(condition) => Some(Event::Condition(from, condition)),
@@ -291,7 +298,7 @@ impl From<new::RequestError> for RequestError {
     }
 }
 
-/// Makes a reply accept the other version of `RequestError`.
+/// Wraps a reply callback to convert between the released and current `RequestError` types.
 pub(crate) fn adapt<T, E, F: From<E>>(
     reply: impl FnOnce(Result<T, F>) + Send + 'static,
 ) -> Box<dyn FnOnce(Result<T, E>) + Send> {
@@ -369,7 +376,7 @@ impl From<Event> for new::Event {
 }
 
 impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
-    /// Takes in one event. Its consequences leave with [`Driver::finish`] at the latest.
+    /// Handles one event. The resulting I/O may be deferred until [`Driver::finish`].
     pub fn take_in(&mut self, event: Event) {
         self.step(event.into());
     }

@@ -1,4 +1,5 @@
-//! The requests to a running node that return the released `RequestError`.
+//! The version 0.4 methods for sending requests to a running node. They convert errors to the
+//! released `RequestError` type.
 
 use super::event::RequestError;
 use crate::api::node;
@@ -15,8 +16,9 @@ use std::sync::Arc;
 use std::time::Instant;
 
 impl NodeHandle {
-    /// The store, on this node or on another: as new as anything that was acknowledged, anywhere,
-    /// before the call, or as this node has applied it.
+    /// Returns a view of the store, which may be held by this node or by another node. If
+    /// `linearizable` is set, the view includes every write acknowledged by any node before the
+    /// call. Otherwise it may be stale.
     pub async fn sight(
         &self,
         linearizable: bool,
@@ -25,8 +27,8 @@ impl NodeHandle {
         Ok(self.store_view(linearizable, deadline).await?)
     }
 
-    /// A snapshot of this node's store, as new as [`NodeHandle::sight`] would show it; none on a
-    /// node that keeps no store.
+    /// Takes a snapshot of this node's store, with the same consistency as [`NodeHandle::sight`].
+    /// Returns `None` if the node stores no data.
     pub async fn take_snapshot(
         &self,
         linearizable: bool,
@@ -35,7 +37,8 @@ impl NodeHandle {
         Ok(self.snapshot(linearizable, deadline).await?)
     }
 
-    /// Has leadership passed to `to`, or to the best-placed node; answers which node leads then.
+    /// Transfers leadership to `to`, or to the best candidate if `to` is `None`. Returns the
+    /// resulting leader.
     pub async fn transfer(
         &self,
         to: Option<NodeId>,
@@ -44,33 +47,33 @@ impl NodeHandle {
         Ok(self.transfer_leadership(to, deadline).await?)
     }
 
-    /// What the recorder holds from number `since` on: a bounded part of it.
+    /// Returns a bounded batch of recorded protocol events, starting at event number `since`.
     pub async fn recall(&self, since: u64) -> Result<Recalled, RequestError> {
         Ok(self.recorded_events(since).await?)
     }
 
-    /// How a slot was chosen, as far as the members' recorders tell.
+    /// Traces how a slot was chosen, using the events that the members recorded.
     pub async fn trace(&self, slot: u64, deadline: Instant) -> Result<Traced, RequestError> {
         Ok(self.trace_slot(slot, deadline).await?)
     }
 }
 
 impl Borrowed {
-    /// Asks the node that keeps the view.
+    /// Sends the query to the remote node that holds the view.
     pub async fn look_up(&self, query: Query) -> Result<Found, RequestError> {
         Ok(self.query(query).await?)
     }
 }
 
-/// An unchanging picture of the store, here or on another node.
+/// An immutable view of the store, held by this node or by another node.
 pub trait Reads: Send + Sync + 'static {
-    /// What is stored under the key.
+    /// Returns the record stored under `key`.
     fn get(&self, key: &Bytes)
     -> impl Future<Output = Result<Option<Record>, RequestError>> + Send;
 
-    /// Some keys that start with `prefix` and come behind `after`, in order, with their values: at
-    /// most `limit`, and fewer if they are large. At least one, if there is one. Values may be
-    /// missing if only keys are wanted.
+    /// Returns, in key order, a page of the records whose keys start with `prefix` and sort after
+    /// `after`. The page has at most `limit` records, and fewer if they are large, but is empty
+    /// only if no key matches. Values may be omitted if `keys_only` is set.
     fn list(
         &self,
         prefix: &Bytes,
@@ -79,12 +82,13 @@ pub trait Reads: Send + Sync + 'static {
         keys_only: bool,
     ) -> impl Future<Output = Result<Found, RequestError>> + Send;
 
-    /// Which store it shows, and of when, if it keeps rows in this node's memory.
+    /// Identifies the store and the point in time that the view shows. Returns `None` unless the
+    /// view holds data in this node's memory.
     fn origin(&self) -> Option<ViewOrigin> {
         None
     }
 
-    /// The store itself, if it is this node's.
+    /// Returns the underlying store view, or `None` if it is on another node.
     fn here(&self) -> Option<Arc<StoreView>> {
         None
     }
@@ -114,7 +118,7 @@ impl Reads for Sight {
     }
 }
 
-/// Makes a released view usable by today's API.
+/// Adapts an implementation of the released `Reads` trait to the current trait.
 pub(crate) struct ViewAdapter<V>(pub(crate) V);
 
 impl<V: Reads> node::Reads for ViewAdapter<V> {

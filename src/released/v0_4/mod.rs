@@ -1,5 +1,5 @@
-//! Frozen copies of the node's types as version 0.4 has them. The files of the parent folder that
-//! have types of the same names are for earlier versions.
+//! Frozen copies of the node's types as of version 0.4, kept for backward compatibility. The types
+//! with the same names in the parent module belong to earlier versions.
 
 pub mod body;
 pub mod event;

@@ -1,4 +1,5 @@
-//! The `Peers` that has a separate method for reports, and its implementation over SSH.
+//! The version 0.4 `Peers` trait and its implementation over SSH. Unlike the current trait, this
+//! version has a separate method for *reports*, the messages about node health and network latency.
 
 use super::body::PeerMessage;
 use super::report::Report;
@@ -14,40 +15,46 @@ use crate::wire::peer::envelope;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The way to other nodes. It may drop, duplicate, delay and reorder, but not invent.
+/// The transport to other nodes. It may drop, duplicate, delay or reorder messages, but never
+/// fabricates them.
 pub trait Peers {
-    /// Sends one message to each of `to`. Never blocks; what does not fit is dropped.
+    /// Sends the message to each node in `to`. Never blocks: if a send queue is full, the message
+    /// is dropped.
     fn send(&mut self, to: &[NodeId], message: PeerMessage);
-    /// The same for a report. This way need not carry them.
+    /// Sends the report to each node in `to`, without blocking. The default implementation discards
+    /// it.
     fn report(&mut self, to: &[NodeId], report: &Report) {
         let _ = (to, report);
     }
-    /// Whether reports get to this peer: older programs know none.
+    /// Returns whether the peer can receive reports. Older versions do not support them.
     fn takes_reports(&self, peer: NodeId) -> bool {
         let _ = peer;
         false
     }
-    /// Whether a certificate by which peers and clients know this node has expired.
+    /// Returns whether one of the certificates that this node presents to peers and clients has
+    /// expired.
     fn has_expired_certificate(&self) -> bool {
         false
     }
-    /// The peers for which earlier messages still wait to be sent.
+    /// Returns the peers that still have messages in their send queues.
     fn backlogged(&self) -> BTreeSet<NodeId> {
         BTreeSet::new()
     }
-    /// The progress of large messages to and from a peer; none if this way cannot tell.
+    /// Returns the progress of large messages to and from a peer, or `None` if the transport does
+    /// not track it.
     fn bulk_lane(&self, peer: NodeId) -> Option<BulkLane> {
         let _ = peer;
         None
     }
-    /// Whether a node, which may be this one, answers at an address; none if this way to other
-    /// nodes cannot tell. Never blocks.
+    /// Returns whether a node (possibly this node) is reachable at the given address, or `None` if
+    /// the transport cannot determine this. Never blocks.
     fn reach(&self, peer: &PeerAddress) -> Option<Reach> {
         let _ = peer;
         None
     }
-    /// If a node, which may be this one, dials out: the other such nodes that it has dialled and is
-    /// linked to, with the addresses.
+    /// Returns the ids and addresses of the dial-out nodes to which `node` has an outgoing
+    /// connection. A dial-out node opens its connections itself, for example because it is behind
+    /// NAT. Returns `None` unless `node` (possibly this node) is also a dial-out node.
     fn dialled_by(&self, node: NodeId) -> Option<Vec<(NodeId, String)>> {
         let _ = node;
         None
@@ -87,11 +94,12 @@ impl<P: Peers> new::Peers for P {
     }
 }
 
-/// The node's way to its peers.
+/// Sends a node's outgoing messages over SSH.
 pub struct Departures {
-    /// To all peers.
+    /// The SSH connections to all peers.
     pub links: Arc<SshLinks>,
-    /// Knows which messages a peer can read.
+    /// The handler for incoming messages, which also tracks the message types that each peer
+    /// supports.
     pub arrivals: Arc<Arrivals>,
 }
 
@@ -138,7 +146,7 @@ impl Peers for Departures {
     }
 }
 
-/// By which connection a message of this size goes.
+/// Selects which of the connections to a peer carries this message, given its size in bytes.
 pub fn lane(message: &PeerMessage, bytes: usize) -> Lane {
     departures::lane(&message.clone().into(), bytes)
 }

@@ -1,4 +1,5 @@
-//! The reports of `wire::peer::condition`, which are variants of `PeerMessage` today.
+//! The version 0.4 `Report` type of `wire::peer::condition`, kept for backward compatibility. In
+//! the current version, its variants are part of `PeerMessage`.
 
 use crate::wire::DecodeError;
 use crate::wire::frame::SITES_PROTOCOL;
@@ -9,15 +10,15 @@ use crate::wire::peer::envelope::{PeerMessage, encode_peer};
 use crate::wire::peer::sites::{SiteMessage, decode_sites};
 use bytes::Bytes;
 
-/// A message about the condition of a node or of its lines.
+/// A message about the health of a node or of its connections.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Report {
-    /// It replaces the one before.
+    /// The sender's current health. Each such report replaces the previous report.
     Condition(Condition),
-    /// So many bytes that test the bulk lane, and mean nothing.
+    /// The given number of filler bytes, sent to test the connection that carries large messages.
     Padding(usize),
-    /// About the distances between nodes.
+    /// A message about the network latencies between nodes.
     Sites(SiteMessage),
 }
 
@@ -31,12 +32,12 @@ impl From<Report> for PeerMessage {
     }
 }
 
-/// The report as a frame's body.
+/// Encodes the report as a frame body.
 pub fn encode_report(report: &Report) -> Bytes {
     encode_peer(&report.clone().into(), SITES_PROTOCOL)
 }
 
-/// Reads a report back.
+/// Decodes a report from a frame body.
 pub fn decode_report(input: &Bytes) -> Result<Report, DecodeError> {
     match input.get(1) {
         Some(&CONDITION) => decode_condition(input).map(Report::Condition),

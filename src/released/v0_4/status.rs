@@ -1,4 +1,8 @@
-//! The `NodeStatus` without readiness and placement, and the types that publish and read it.
+//! The version 0.4 `NodeStatus`, and the types that publish and read it. This version lacks the
+//! newer fields for readiness and leader placement.
+//!
+//! The node's event loop publishes the status periodically. A few fields are filled in later, when
+//! the status is read.
 
 use crate::disk::Log;
 use crate::node::driver::{Driver, StoreView};
@@ -28,7 +32,7 @@ use std::time::{Duration, Instant};
 pub struct NodeStatus {
     /// The cluster's name.
     pub cluster: String,
-    /// The cluster's identity; none on a node that was never given a genesis.
+    /// The cluster's id, or `None` if the node has not been initialized.
     pub cluster_id: Option<ClusterId>,
     /// This node's name.
     pub node: String,
@@ -36,74 +40,74 @@ pub struct NodeStatus {
     pub id: NodeId,
     /// This node's roles.
     pub roles: Vec<RoleName>,
-    /// What it is doing.
+    /// This node's current state, such as leader or follower.
     pub state: NodeState,
-    /// The leader, as far as it knows.
+    /// The id and name of the leader, if known.
     pub leader: Option<(NodeId, String)>,
-    /// The highest ballot that it promised or leads under.
+    /// The highest ballot that this node has promised or used as leader.
     pub ballot: Ballot,
-    /// The end of the chosen prefix.
+    /// The slot up to which all slots are known to be chosen.
     pub chosen: Slot,
     /// The last slot applied to the store.
     pub applied: Slot,
-    /// The log durably holds everything up to here, all of it chosen.
+    /// The slot up to which all entries are both chosen and durable in this node's log.
     pub durable: Slot,
-    /// The store's revision; none on a node that keeps no store.
+    /// The store's revision, or `None` if this node stores no data.
     pub revision: Option<u64>,
     /// Phase-1 quorum size.
     pub phase1: usize,
     /// Phase-2 quorum size.
     pub phase2: usize,
-    /// How many acceptors there are.
+    /// The number of acceptors.
     pub acceptors: usize,
-    /// How many of them this node reaches, itself included.
+    /// The number of acceptors that this node can reach, including itself.
     pub reachable: usize,
-    /// Names of acceptors that have no vote: their logs are lost or outdated.
+    /// The names of the acceptors that cannot vote because their logs are lost or outdated.
     pub voteless: Vec<String>,
-    /// Every member, itself included, by id.
+    /// All members, including this node, ordered by id.
     pub members: Vec<MemberStatus>,
-    /// The gossiped state of the members without a vote. Added when the status is read, not by the
-    /// node's thread.
+    /// The state of the non-voting members, as learned through gossip. Filled in when the status is
+    /// read.
     pub gossip: Arc<BTreeMap<NodeId, Gossiped>>,
     /// Whether this node's disk accepts the log's writes.
     pub disk: DiskHealth,
-    /// Its snapshots.
+    /// The state of this node's snapshots.
     pub snapshots: SnapshotStatus,
-    /// The memory of its store; none on a node that keeps none.
+    /// The store's memory usage, or `None` if this node stores no data.
     pub store: Option<StoreStatus>,
-    /// Why writes that add data are refused; none while they are not.
+    /// If writes that add data are being rejected for lack of space, the explanation.
     pub no_space: Option<String>,
-    /// Its autopilot; none while that is off.
+    /// The state of the autopilot, which replaces dead acceptors, or `None` if it is disabled.
     pub autopilot: Option<AutopilotStatus>,
-    /// Whether the node was asked to stop. Added when the status is read, not by the node's thread.
+    /// Whether the node is shutting down. Filled in when the status is read.
     pub stopping: bool,
-    /// Where health and metrics are served over HTTP; none if nowhere. Added as `stopping` is.
+    /// The HTTP endpoint for health checks and metrics, or `None` if it is disabled. Filled in when
+    /// the status is read.
     pub http: Option<HttpStatus>,
     /// The overall health.
     pub health: Health,
-    /// Whether something is wrong with this node itself, and not only with others.
+    /// Whether this node itself has a problem. Problems on other nodes do not count.
     pub is_ailing: bool,
-    /// Why it is not healthy; empty when it is.
+    /// A description of the health problem. Empty if there is no problem.
     pub why: String,
-    /// What to do about it; empty when there is nothing to do.
+    /// The suggested fix. Empty if no action is needed.
     pub next: String,
-    /// Since this process started.
+    /// The time since this process started.
     pub uptime: Duration,
-    /// How long ago the node's thread published this: a tick or two, and longer where there are
-    /// hundreds of members or that thread is stuck.
+    /// The time since the event loop published this status. It is normally one or two timer ticks,
+    /// but longer if there are hundreds of members or the loop is stuck.
     pub age: Duration,
-    /// The process's stalled loops. Added when the status is read, not by the node's thread.
+    /// The loops that the watchdog has found stalled. Filled in when the status is read.
     pub stalled: Vec<Stall>,
-    /// The certificates and the active trust bundle. Added when the status is read, not by the
-    /// node's thread.
+    /// The certificates and the active trust bundle. Filled in when the status is read.
     pub keys: Option<Standing>,
-    /// The program's version.
+    /// The version of the binary.
     pub version: &'static str,
-    /// The version that the cluster is at; none on a node that keeps no store.
+    /// The cluster version, or `None` if this node stores no data.
     pub cluster_version: Option<u16>,
 }
 
-/// Converts in both directions, given the fields that both versions have.
+/// Generates the conversions between the released and current types, given their common fields.
 macro_rules! convert_status {
     ($($field:ident)*) => {
         impl From<new::NodeStatus> for NodeStatus {
@@ -131,27 +135,29 @@ impl NodeStatus {
         self.clone().into()
     }
 
-    /// Whether the log waits for a write that the disk does not finish.
+    /// Returns whether a write to the log is stuck waiting for the disk.
     pub fn disk_hangs(&self) -> bool {
         self.today().disk_hangs()
     }
 
-    /// A member's liveness: from this node's link to it, or from gossip if there is no link.
+    /// Returns a member's liveness, based on this node's connection to the member, or on gossip if
+    /// there is no connection.
     pub fn state_of(&self, member: &MemberStatus) -> PeerState {
         self.today().state_of(member)
     }
 
-    /// The health of this node alone.
+    /// Returns this node's health, ignoring problems on other nodes.
     pub fn own_health(&self) -> Health {
         self.today().own_health()
     }
 
-    /// Slots that are known to be chosen in the cluster and that this node has not applied.
+    /// Returns the number of slots that are known to be chosen but that this node has not applied.
     pub fn lag(&self) -> u64 {
         self.today().lag()
     }
 
-    /// The status at `now`, on the node's clock, with these stalled loops.
+    /// Updates the status with the current time (on the node's clock) and the currently stalled
+    /// loops.
     pub fn seen(self, now: Duration, stalled: Vec<Stall>) -> NodeStatus {
         new::NodeStatus::from(self).seen(now, stalled).into()
     }
@@ -173,15 +179,15 @@ impl StatusCell for ArcSwap<NodeStatus> {
 }
 
 impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
-    /// Everything `paxos status` shows.
+    /// Returns the data that `paxos status` shows.
     pub fn status(&self, identity: &Identity) -> NodeStatus {
         self.node_status(identity).into()
     }
 }
 
 impl NodeHandle {
-    /// A handle to the node that reads this inbox and publishes there; `started` is when its clock
-    /// read zero.
+    /// Creates a handle to a node that reads events from `inbox` and publishes to `views` and
+    /// `status`. `started` is the instant at which the node's clock was zero.
     pub fn new(
         inbox: Arc<Inbox>,
         views: Arc<ArcSwapOption<StoreView>>,
@@ -193,30 +199,31 @@ impl NodeHandle {
         NodeHandle::for_node(inbox, views, status, metrics, watchdog, started)
     }
 
-    /// What the node knows of itself and the others.
+    /// Returns the node's status, including its view of the other nodes.
     pub fn status(&self) -> Arc<NodeStatus> {
         Arc::new(Arc::unwrap_or_clone(self.node_status()).into())
     }
 }
 
-/// Runs a driver until its inbox is closed.
+/// The node's event loop, which runs a driver until the inbox is closed.
 pub struct Runner<L, P, W> {
-    /// Does the work.
+    /// The driver, which handles the events.
     pub driver: Driver<L, P, W>,
-    /// Brings it.
+    /// The queue of incoming events.
     pub inbox: Arc<Inbox>,
     /// The node's name, id and cluster.
     pub identity: Identity,
-    /// Where the status is read.
+    /// The cell in which the loop publishes the node's status.
     pub status: Arc<ArcSwap<NodeStatus>>,
-    /// Where the numbers go.
+    /// The metrics that the loop updates.
     pub metrics: Arc<Metrics>,
-    /// Says that it turns.
+    /// The handle through which the loop reports its progress to the watchdog.
     pub beat: Beat,
 }
 
 impl<L: Log, P: Peers, W: World> Runner<L, P, W> {
-    /// Runs until the inbox is closed. Returns the driver, because dropping it waits for the disk.
+    /// Runs until the inbox is closed. Returns the driver to the caller, because dropping the
+    /// driver blocks on disk I/O.
     pub async fn run(self) -> Driver<L, P, W> {
         let Runner { driver, inbox, identity, status, metrics, beat } = self;
         event_loop::Runner { driver, inbox, identity, status, metrics, beat }.run().await

@@ -1,4 +1,4 @@
-//! The API of a node, and the traits that a fake node implements.
+//! Re-exports a node's client API server, and the traits that tests implement to fake a node.
 
 pub use crate::api::node::{Backend, Reads};
 pub use crate::api::server::Api;

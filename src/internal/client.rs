@@ -1,4 +1,4 @@
-//! Sends any request through the lower layers of the client.
+//! Lets tests send an arbitrary request through the lower layers of the client library.
 
 use crate::client::cluster::{Cluster, Opens};
 use crate::client::rpc::RpcClient;
@@ -9,9 +9,9 @@ use std::time::Duration;
 
 pub use crate::client::rpc_error::RpcError;
 
-/// A channel to one node, or a cluster.
+/// A destination for requests: either an RPC channel to one node, or a client of the whole cluster.
 pub trait Submit {
-    /// Why there is no response.
+    /// The error returned when a request fails.
     type Error;
 
     /// Sends the request and waits for its response.

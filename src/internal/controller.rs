@@ -1,4 +1,5 @@
-//! Inventories, what the controller derives from them, and its operations on this machine.
+//! Gives tests access to the controller (`paxos-ctl`): inventories, the data derived from them, and
+//! operations on nodes that run on the local machine.
 
 use crate::controller::apply::recover::survivors::{Decision, decide_with};
 use crate::controller::desired::state_directory;
@@ -41,23 +42,23 @@ impl Topology {
         Ok(Desired::from_sources(sources, state_home)?.topology)
     }
 
-    /// The hosts that a pattern of `--limit` selects.
+    /// Returns the names of the hosts that match a `--limit` pattern.
     pub fn matching(&self, pattern: &str) -> Result<BTreeSet<String>, Failure> {
         self.hosts_matching(&self.sidecars, pattern)
     }
 }
 
-/// The certificates and the trust bundle that a node receives.
+/// Returns the certificates and the trust bundle to install on a node.
 pub fn credentials(keys: &ClusterKeys, node: &str) -> Result<Vec<KeyFile>, KeysError> {
     keys.credentials(node)
 }
 
-/// The key's line in a node's file `people`.
+/// Formats the key as a line of `people`, a node's file of authorized public keys.
 pub fn people_line(key: &PlainKey) -> Result<String, String> {
     key.line()
 }
 
-/// Decides on a recovery in which no survivor is given a new role.
+/// Plans a recovery from quorum loss in which no surviving node is given a new role.
 pub fn decide(
     state: &ClusterState,
     survivors: &BTreeMap<String, Remains>,
@@ -67,7 +68,8 @@ pub fn decide(
     decide_with(state, survivors, from, lost, &Default::default())
 }
 
-/// Runs `paxos-ctl check` for nodes on this machine, which would get the executable `tool`.
+/// Runs `paxos-ctl check` for nodes on the local machine. `tool` is the executable that a
+/// deployment would install.
 pub fn check_locally(
     topology: Topology,
     keys_dir: PathBuf,
@@ -94,7 +96,7 @@ pub fn write_local(paths: &NodePaths, name: &str, mode: u32, bytes: &[u8]) -> Re
     Ok(local_host().receive(paths, name, mode, bytes)?)
 }
 
-/// Stops and removes a local node. Returns the files that were left.
+/// Stops and removes a local node. Returns the files that were not deleted.
 pub fn remove_local(paths: &NodePaths) -> Result<Vec<PathBuf>, Failure> {
     Ok(local_host().remove(paths)?)
 }

@@ -1,6 +1,6 @@
-//! The parsers of outside input whose types are private, for the checks in `fuzz/checks`.
+//! Exposes the private parsers of untrusted input to the fuzz checks in `fuzz/checks`.
 //!
-//! The functions are `#[inline]` so that they are compiled only into the programs that call them.
+//! The functions are `#[inline]` so that they are compiled only into the binaries that call them.
 
 use crate::sidecar::key_routes::{Parts, read_delete, read_get, read_list, read_put};
 use crate::sidecar::target::{self, Resource};
@@ -19,7 +19,7 @@ use std::time::Duration;
 
 pub use crate::sidecar::key_routes::Headers;
 
-/// Encodes a decoded command in a layout that keeps its requester, if it has one.
+/// Re-encodes a decoded command, in a format that preserves its optional `requester` field.
 #[inline]
 pub fn encode_command(command: &Command) -> Bytes {
     command::encode_command(command, command.requester.as_ref().map(|_| Duration::ZERO))
@@ -30,21 +30,21 @@ pub fn encode_command(command: &Command) -> Bytes {
 pub struct Renewal(crate::store::leases::Renewal);
 
 impl Renewal {
-    /// None if the command is not a valid batch of renewals.
+    /// Decodes a log command. Returns `None` if the command is not a valid batch of renewals.
     #[inline]
     pub fn decode(input: &[u8]) -> Option<Renewal> {
         marks::decode_renewal(input).map(Renewal)
     }
 
-    /// The batch as a command.
+    /// Encodes the batch as a log command.
     #[inline]
     pub fn encode(&self) -> Bytes {
         marks::encode_renewal(&self.0, Duration::ZERO)
     }
 }
 
-/// Returns the id, the timeout and the request. Also runs a server's checks of the limits, which
-/// must not panic, and ignores their results.
+/// Decodes a request frame into its id, timeout and request. Also runs the server's limit checks,
+/// only to verify that they do not panic.
 #[inline]
 pub fn decode_request(body: &Bytes) -> Result<(u64, Duration, ClientRequest), DecodeError> {
     let _too_many_parts = rpc_size::refusal(body);
@@ -53,7 +53,7 @@ pub fn decode_request(body: &Bytes) -> Result<(u64, Duration, ClientRequest), De
     Ok((id, timeout, asked))
 }
 
-/// Appends the body of a response's frame, for a client of this version.
+/// Appends the body of a response frame to `out`, encoded for a client of the current version.
 #[inline]
 pub fn encode_response(id: u64, response: Result<&Response, &Failure>, out: &mut Vec<u8>) {
     rpc::encode_response(id, response, Dialect::Second, out);
@@ -64,7 +64,7 @@ pub fn encode_response(id: u64, response: Result<&Response, &Failure>, out: &mut
 pub struct CommandLine(Line);
 
 impl CommandLine {
-    /// Parses a whole command line. A failure comes with the format in which to show it.
+    /// Parses a whole command line. An error includes the output format in which to print it.
     #[inline]
     pub fn parse(line: &[u8]) -> Result<CommandLine, (Failure, Format)> {
         of_command(line).map(CommandLine)
@@ -76,20 +76,22 @@ impl CommandLine {
         of_words(arguments).map(CommandLine)
     }
 
-    /// Parses a line of a batch. None for an empty line or a comment.
+    /// Parses a line of a batch. Returns `None` for an empty line or a comment.
     #[inline]
     pub fn parse_in_batch(line: &[u8]) -> Option<Result<CommandLine, Failure>> {
         Some(of_batch(line, TIMEOUT_DEFAULT)?.1.map(CommandLine))
     }
 
-    /// The command line with which the command is forwarded to a node. None for a recipe, such as
-    /// a lock or a watch, which runs in the process that parsed it.
+    /// Returns the command line that would be forwarded to a node. Returns `None` for a
+    /// multi-request command, such as a lock or a watch, because these run in the process that
+    /// parsed them.
     #[inline]
     pub fn forwarded(&self) -> Option<Vec<u8>> {
         (!matches!(self.0.verb, Verb::Recipe(..))).then(|| self.0.to_line())
     }
 
-    /// A description that is the same for all spellings of a command that can be forwarded.
+    /// Returns a canonical description of the command. Equivalent spellings of a forwardable
+    /// command produce the same description.
     #[inline]
     pub fn meaning(&self) -> String {
         let Line { verb, timeout, format } = &self.0;
@@ -102,13 +104,14 @@ impl CommandLine {
     }
 }
 
-/// What the path of an HTTP request to a sidecar refers to.
+/// Parses the path of an HTTP request to a sidecar.
 #[inline]
 pub fn http_resource(path: &str) -> Result<Resource, Failure> {
     target::resource(path)
 }
 
-/// Parses an HTTP request as a get, a put, a delete and a list. Each has a timeout.
+/// Parses the same HTTP request four times: as a get, a put, a delete and a list. Returns each
+/// parsed request with its timeout.
 #[inline]
 pub fn http_requests(
     key: &Bytes,

@@ -1,11 +1,12 @@
 //! Access to private items for this project's own tests, benchmarks and fuzzers.
 //!
-//! **This module carries no promise.** Anything in it may change or disappear in any release. So
-//! may a method of another type whose signature has a type that can only be named from here.
+//! **This module has no stability guarantee.** Anything in it may change or disappear in any
+//! release. The same applies to methods elsewhere whose signatures use a type that only this module
+//! exports.
 //!
-//! Every other public path is kept for ever once it is released. So if a test needs a private item,
-//! declare the item `pub` in a private module, and re-export it here.
-//! A private function of a public module or type gets a thin wrapper here instead.
+//! Every other public path must be supported forever once it is released. If a test needs a private
+//! item, declare the item `pub` in a private module, and re-export it here. For a private function
+//! of a public module or type, add a thin wrapper here instead.
 
 #![allow(clippy::missing_errors_doc, reason = "the functions that these wrap list their errors")]
 

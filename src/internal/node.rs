@@ -1,4 +1,4 @@
-//! The driver's events, peers and status.
+//! Gives tests access to a node's event loop, event types, peer interface and status.
 
 use crate::node::start::genesis::FoundingError;
 use crate::node::state::caller::Caller;
@@ -13,17 +13,17 @@ pub use crate::node::state::events::{
 };
 pub use crate::node::state::peers::Peers;
 
-/// A caller with this user name who may write all keys.
+/// Creates a caller that has the given user name and permission to write all keys.
 pub fn caller(user: &str) -> Caller {
     Caller::named(user)
 }
 
-/// The caller's user name.
+/// Returns the caller's user name.
 pub fn user_of(caller: &Caller) -> &str {
     caller.user()
 }
 
-/// The code with which a node exits after this error.
+/// Returns the error code with which a node exits after `error`.
 pub fn failure_code(error: &FoundingError) -> Code {
     error.failure_code()
 }

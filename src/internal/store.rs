@@ -1,4 +1,4 @@
-//! Commands, and how a store applies them.
+//! Lets tests build log commands and apply them to a store.
 
 use crate::paxos::ballot::{ClusterTime, Slot};
 use crate::store::Store;
@@ -15,18 +15,18 @@ use bytes::Bytes;
 pub use crate::store::operation::{Command, Operation};
 
 impl Operation {
-    /// A put without a lease.
+    /// Creates a put without a lease.
     pub fn put(key: Bytes, value: Bytes, condition: Condition) -> Operation {
         Operation::Request(Request::Put { key, value, condition, lease: Attach::None })
     }
 
-    /// The deletion of one key.
+    /// Creates a delete of one key.
     pub fn delete(key: Bytes, condition: Condition) -> Operation {
         Operation::Request(Request::Delete { key, condition })
     }
 }
 
-/// Applies the next slot, which holds this command and nothing else.
+/// Applies the next log slot, with `command` as the slot's only content.
 pub fn apply<E: Engine>(
     store: &mut Store<E>,
     slot: Slot,
@@ -36,7 +36,7 @@ pub fn apply<E: Engine>(
     store.apply_slot(slot, stamp, &Contents { command, ..Contents::default() })
 }
 
-/// The outcome as nodes store and send it at the newest cluster version.
+/// Encodes an outcome in the form that nodes store and send at the newest cluster version.
 pub fn outcome_code(outcome: Outcome) -> OutcomeCode {
     OutcomeCode::of(outcome, NEWEST)
 }

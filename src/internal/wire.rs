@@ -1,4 +1,4 @@
-//! The encodings of commands, requests and messages between nodes.
+//! Gives tests access to the encodings of log commands, client requests and peer messages.
 
 use crate::store::command::Condition;
 use crate::store::operation::Command;
@@ -16,47 +16,47 @@ use std::time::Duration;
 pub use crate::wire::client_request::ClientRequest;
 pub use crate::wire::peer::envelope::{PeerMessage, decode_peer, encode_peer};
 
-/// The longest value at the newest cluster version.
+/// The maximum size of a value at the newest cluster version.
 pub const LARGE_VALUE_BYTES_MAX: usize = crate::store::command::LARGE_VALUE_BYTES_MAX;
 
 impl ClientRequest {
-    /// An unconditional put without a lease or a request id.
+    /// Creates an unconditional put without a lease or a request id.
     pub fn put(key: Bytes, value: Bytes) -> ClientRequest {
         ClientRequest::put_if(key, value, Condition::Always)
     }
 
-    /// A put without a lease or a request id.
+    /// Creates a conditional put without a lease or a request id.
     pub fn put_if(key: Bytes, value: Bytes, condition: Condition) -> ClientRequest {
         Request::Put { key, value, condition, lease: Attach::None }.into()
     }
 
-    /// A read of the key's newest value.
+    /// Creates a read of the key's latest value.
     pub fn get(key: Bytes, consistency: Consistency) -> ClientRequest {
         Request::Get { key, consistency, at: At::Newest }.into()
     }
 
-    /// The same request with this request id.
+    /// Sets the request id.
     pub fn with_id(self, request_id: Option<String>) -> ClientRequest {
         ClientRequest { request_id, ..self }
     }
 }
 
-/// The command as one slot's bytes, without a deadline.
+/// Encodes the command as the value of a log slot, without a deadline.
 pub fn encode_command(command: &Command) -> Bytes {
     command::encode_command(command, None)
 }
 
-/// Reads a command back.
+/// Decodes a command from the value of a log slot.
 pub fn decode_command(input: &Bytes) -> Result<Command, DecodeError> {
     command::decode_command(input)
 }
 
-/// Appends the body of a request's frame.
+/// Appends the body of a request frame to `out`.
 pub fn encode_request(id: u64, timeout: Duration, request: &ClientRequest, out: &mut Vec<u8>) {
     rpc::encode_framed(id, timeout, request, out);
 }
 
-/// Reads the body of a response's frame: the id of its request, and the result.
+/// Decodes the body of a response frame into the id of its request and the result.
 pub fn decode_response(body: &Bytes) -> Result<(u64, Result<Response, Failure>), DecodeError> {
     rpc::decode_response(body)
 }
@@ -66,12 +66,12 @@ pub fn check_words(words: &[Vec<u8>]) -> Result<(), Failure> {
     of_words(words).map(drop)
 }
 
-/// What `paxos` prints for this response.
+/// Returns the output that the `paxos` command prints for this response.
 pub fn render_response(request: Request, response: Response, format: Format) -> Bytes {
     Answer::of(request, response, false).render(format)
 }
 
-/// What `paxos leader` prints.
+/// Returns the output of `paxos leader`.
 pub fn render_leader(name: &str, id: u64, format: Format) -> Bytes {
     Answer::Leader { name: name.to_owned(), id }.render(format)
 }

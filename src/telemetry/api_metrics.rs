@@ -1,4 +1,4 @@
-//! Metrics of client requests, by verb and result.
+//! Metrics for client requests, labelled by verb (the request type, such as `put`) and result code.
 
 use super::histogram::Histogram;
 use super::metrics::register;
@@ -9,17 +9,17 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use std::time::Duration;
 
-/// Requests of clients.
+/// The metrics of the client API.
 #[derive(Debug, Default)]
 pub struct ApiMetrics {
-    /// Sessions being served.
+    /// The number of open client sessions.
     pub sessions: Gauge,
     pub(crate) last_backup: Gauge,
     requests: Family<RequestLabels, Counter>,
     seconds: Family<VerbLabels, Histogram>,
 }
 
-/// The metrics of one verb. Keep the handle where the same verb is served repeatedly.
+/// The metrics of one verb. Reuse this handle to avoid looking up the labels for every request.
 #[derive(Debug, Clone)]
 pub struct VerbMetrics {
     verb: &'static str,
@@ -56,14 +56,14 @@ impl ApiMetrics {
         self.seconds.get_or_create_owned(&VerbLabels { verb })
     }
 
-    /// The numbers of one verb, which may fail with any of these codes.
+    /// Returns the metrics for `verb`. `codes` lists the error codes that the verb can return.
     pub fn verb(
         &self,
         verb: &'static str,
         codes: impl IntoIterator<Item = &'static str>,
     ) -> VerbMetrics {
         for code in codes {
-            // Creates the series, so that it is shown as 0 from now on.
+            // Create the series now, so that it is exported as 0 before the first failure.
             self.requests.get_or_create_owned(&RequestLabels { verb, code });
         }
         VerbMetrics {
@@ -76,7 +76,7 @@ impl ApiMetrics {
 }
 
 impl VerbMetrics {
-    /// Counts an answer: `ok`, or the failure's code.
+    /// Records the latency and result code of a completed request.
     pub fn answered(&self, code: Result<(), &'static str>, took: Duration) {
         self.seconds.observe(took);
         match code {

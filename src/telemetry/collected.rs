@@ -1,4 +1,5 @@
-//! Metrics that other modules keep in their own form, collected at each scrape.
+//! Collectors for values that other modules maintain outside the metrics registry. Each scrape
+//! reads the values through a callback.
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
@@ -7,10 +8,10 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use std::fmt;
 
-/// Name (without prefix), help text and value of counters that other modules keep.
+/// A list of counters, each with its name (without the prefix), help text and value.
 pub type Totals = Vec<(&'static str, &'static str, u64)>;
 
-/// Called for its values at each scrape.
+/// A collector that calls `totals` at each scrape and exports the results as counters.
 pub(super) struct TotalsSource {
     pub(super) prefix: &'static str,
     pub(super) totals: Box<dyn Fn() -> Totals + Send + Sync>,
@@ -34,10 +35,10 @@ impl Collector for TotalsSource {
     }
 }
 
-/// The same for gauges.
+/// A list of gauges, each with its name (without the prefix), help text and value.
 pub type Levels = Vec<(&'static str, &'static str, i64)>;
 
-/// Called for its values at each scrape.
+/// A collector that calls `levels` at each scrape and exports the results as gauges.
 pub(super) struct LevelsSource {
     pub(super) prefix: &'static str,
     pub(super) levels: Box<dyn Fn() -> Levels + Send + Sync>,

@@ -1,4 +1,4 @@
-//! Metrics of the settings: whether the current file is in force.
+//! Metrics that show whether the settings file was reloaded successfully.
 
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
@@ -7,7 +7,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Cloning gives other handles to the same numbers.
+/// The metrics for settings reloads. Clones share the same underlying values.
 #[derive(Debug, Clone, Default)]
 pub struct ConfigMetrics {
     successful: Gauge,
@@ -24,7 +24,8 @@ struct ResultLabels {
 const RESULTS: [&str; 2] = ["failure", "success"];
 
 impl ConfigMetrics {
-    /// The initial state: the process starts with valid settings.
+    /// Creates the metrics. Startup counts as a successful load, because a process only starts with
+    /// valid settings.
     pub(super) fn loaded() -> ConfigMetrics {
         let metrics = ConfigMetrics::default();
         metrics.successful.set(1);

@@ -1,4 +1,4 @@
-//! Consensus metrics: leadership, slots, requests inside the node.
+//! Consensus metrics: leadership, quorum, log progress and pending requests.
 
 use super::histogram::Histogram;
 use super::labelled::Seconds;
@@ -9,94 +9,95 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-/// Ballots, slots, requests inside the node. Cloning gives other handles to the same numbers.
+/// The consensus metrics of one node. Clones share the same underlying values.
 ///
-/// How many requests failed, and how, is counted by verb and code in [`ApiMetrics`] and not again
-/// here.
+/// Failed requests are counted separately, in [`ApiMetrics`].
 ///
 /// [`ApiMetrics`]: super::metrics::ApiMetrics
 #[derive(Debug, Clone, Default)]
 pub struct ConsensusMetrics {
     /// 1 while a leader is known.
     pub has_leader: Gauge,
-    /// 1 while this node reaches enough acceptors, itself included, to elect a leader and to write.
+    /// 1 while this node can reach enough acceptors (including itself) to elect a leader and commit
+    /// writes.
     pub has_quorum: Gauge,
-    /// Reachable acceptors beyond that quorum; negative if some are missing.
+    /// The number of reachable acceptors minus the quorum size. Negative if there is no quorum.
     pub quorum_margin: Gauge,
-    /// Members of the newest configuration.
+    /// The number of members in the latest configuration.
     pub members: Gauge,
-    /// Members that this node reaches, itself included.
+    /// The number of members that this node can reach, including itself.
     pub members_up: Gauge,
-    /// 1 while this node leads.
+    /// 1 while this node is the leader.
     pub is_leader: Gauge,
-    /// Times that the known leader changed.
+    /// The number of leader changes that this node has seen.
     pub leader_changes: Counter,
-    /// Phase 1 begun by this node.
+    /// The number of times that this node started phase 1.
     pub elections_started: Counter,
-    /// Phase 1 completed by this node.
+    /// The number of times that this node completed phase 1.
     pub elections_won: Counter,
-    /// Times that a higher ballot ended one under which this node led.
+    /// The number of times that this node lost leadership to a higher ballot.
     pub preemptions: Counter,
     /// The number of the highest ballot known; it rises with every change of leader.
     pub ballot_number: Gauge,
-    /// The end of the chosen prefix.
+    /// The slot up to which all slots are known to be chosen.
     pub chosen_slot: Gauge,
     /// The last applied slot.
     pub applied_slot: Gauge,
-    /// Slots that some member knows chosen and that are not applied here.
+    /// The number of slots that some member knows to be chosen but that this node has not applied.
     pub applied_lag: Gauge,
     /// The store's revision.
     pub revision: Gauge,
-    /// Keys in the store.
+    /// The number of keys in the store.
     pub keys: Gauge,
-    /// Memory that the store takes.
+    /// The store's memory usage, in bytes.
     pub store_bytes: Gauge,
-    /// Memory that the store may take.
+    /// The store's memory limit, in bytes.
     pub store_bytes_max: Gauge,
     /// Slots proposed and not yet chosen.
     pub slots_in_flight: Gauge,
-    /// 1 once this node's acceptor was found to have forgotten what it pledged.
+    /// 1 if this node's acceptor has stopped voting because it lost a promise or a vote that it had
+    /// made.
     pub fenced: Gauge,
-    /// Requests taken in and not yet answered.
+    /// The number of requests in progress.
     pub requests_pending: Gauge,
     /// Commands that this node proposed as leader, from clients of any node.
     pub proposals: Counter,
-    /// Rounds that confirmed this node's leadership for reads.
+    /// The number of quorum rounds that confirmed this node's leadership for linearizable reads.
     pub read_rounds: Counter,
-    /// Linearizable reads that this node answered, as leader or not.
+    /// The number of linearizable reads that this node served, as leader or follower.
     pub reads_confirmed: Counter,
-    /// Messages of peers that were refused.
+    /// The number of peer messages that this node rejected.
     pub messages_refused: Counter,
-    /// From proposing a batch of slots to knowing all of it chosen.
+    /// The time from proposing a batch of slots until all of them are known to be chosen.
     pub commit_seconds: Histogram,
-    /// Applying one batch of slots.
+    /// The time to apply one batch of slots.
     pub apply_seconds: Histogram,
-    /// From this node's first campaign without a leader to leading.
+    /// The time from this node's first election attempt until it became leader.
     pub election_seconds: Histogram,
-    /// What its proposer and its acceptor do in each phase.
+    /// The proposer and acceptor metrics for each Paxos phase.
     pub phases: PhaseMetrics,
-    /// Its snapshots.
+    /// The snapshot metrics.
     pub snapshots: SnapshotMetrics,
-    /// Timeouts in force.
+    /// The timeouts currently in effect.
     pub timeouts: TimeoutMetrics,
-    /// Replacements of dead acceptors.
+    /// The metrics for automatic replacement of dead acceptors.
     pub autopilot: AutopilotMetrics,
 }
 
-/// Timeouts in force, which follow what the node measures. Cloning gives other handles to the same
-/// numbers.
+/// The timeouts currently in effect, which adapt to the latencies that the node measures. Clones
+/// share the same underlying values.
 #[derive(Debug, Clone, Default)]
 pub struct TimeoutMetrics {
-    /// The silence after which a leader is given up.
+    /// How long the leader may be silent before it is presumed dead.
     pub election: Seconds,
-    /// The longest time between two heartbeats of a leader.
+    /// The maximum interval between the leader's heartbeats.
     pub heartbeat: Seconds,
-    /// The time after which a request to other nodes is repeated or given up.
+    /// The time after which a request to other nodes is retried or abandoned.
     pub request: Seconds,
 }
 
-/// Dead acceptors that this node's autopilot replaced while it led. Cloning gives other handles to
-/// the same numbers.
+/// The metrics of the autopilot, which replaces dead acceptors while this node is the leader.
+/// Clones share the same underlying values.
 #[derive(Debug, Clone, Default)]
 pub struct AutopilotMetrics {
     /// Acceptors replaced.

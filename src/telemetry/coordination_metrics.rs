@@ -1,4 +1,5 @@
-//! Metrics of the history, of watches and of leases. All are 0 on a node without a store.
+//! Metrics for the store's change history, watches and leases. All are 0 on a node that stores no
+//! data.
 
 use super::metrics::register;
 use arc_swap::ArcSwapOption;
@@ -7,14 +8,15 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use std::sync::Arc;
 
-/// Set by the node's loop; `paxos status` reads them too.
+/// The node's event loop updates these metrics. They are also shown by `paxos status`.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct CoordinationMetrics {
     pub(crate) history_bytes: Gauge,
     pub(crate) history_bytes_max: Gauge,
     pub(crate) history_seconds: Gauge,
     pub(crate) history_short: Gauge,
-    /// While less than half of `history_keep` has room, the tenant that wrote most. On no page.
+    /// The client that has written the most history. It is set only while the memory limit cuts the
+    /// history to less than half of the `history_keep` period. It is not exported as a metric.
     pub(crate) history_crowded_by: Arc<ArcSwapOption<String>>,
     pub(crate) history_oldest_revision: Gauge,
     pub(crate) watchers: Gauge,

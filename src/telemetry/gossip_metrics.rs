@@ -1,4 +1,4 @@
-//! Gossip metrics.
+//! Metrics for the gossip protocol, which spreads the status of non-voting nodes.
 
 use super::labelled::Labelled;
 use super::metrics::register;
@@ -6,10 +6,10 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-/// The metrics of gossip. Cloning gives other handles to the same numbers.
+/// The gossip metrics of one node. Clones share the same underlying values.
 #[derive(Debug, Clone)]
 pub struct GossipMetrics {
-    /// Nodes without a vote that have a record, by state.
+    /// The number of non-voting nodes known through gossip, by state.
     pub nodes: Labelled<Gauge>,
     /// Messages sent.
     pub sent: Counter,
@@ -19,7 +19,7 @@ pub struct GossipMetrics {
     pub received: Counter,
     /// Bytes received.
     pub received_bytes: Counter,
-    /// Messages for which there was no room.
+    /// Messages dropped because a queue was full.
     pub dropped: Counter,
 }
 

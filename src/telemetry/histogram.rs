@@ -1,10 +1,9 @@
-//! A histogram without a lock.
+//! A lock-free histogram of durations.
 //!
-//! The histogram of prometheus-client keeps its buckets behind a mutex; here an observation is
-//! three relaxed atomic additions, so that the thread that owns the node's state and the thread
-//! that writes the log can measure every batch. The cost: a reader may see the count of an
-//! observation before its sum, which is one observation's worth of error on a page that is read
-//! every few seconds.
+//! The histogram in prometheus-client protects its buckets with a mutex. This histogram records an
+//! observation with two relaxed atomic additions, which is cheap enough for the event loop and the
+//! log writer to measure every batch. The trade-off is that a scrape may see an observation in the
+//! count but not yet in the sum. This error is negligible for monitoring.
 
 use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::{MetricType, TypedMetric};
@@ -13,15 +12,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Upper bounds for spans of time in microseconds: 50 µs (a memory-backed disk) to 10 s (a stall),
-/// about three to a decade, with the thresholds that operators alert on (10 ms, 25 ms, 100 ms)
-/// among them.
+/// The upper bounds of the buckets, in microseconds. They range from 50 µs (a memory-backed disk)
+/// to 10 s (a stall), with about three buckets per power of ten. They include the common alert
+/// thresholds of 10 ms, 25 ms and 100 ms.
 const BOUNDS_MICROS: [u64; 16] = [
     50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000,
     1_000_000, 2_500_000, 10_000_000,
 ];
 
-/// Spans of time, in seconds when shown. Cloning gives another handle to the same numbers.
+/// A histogram of durations, exported in seconds. Clones share the same underlying values.
 #[derive(Debug, Clone, Default)]
 pub struct Histogram {
     inner: Arc<Inner>,
@@ -29,13 +28,14 @@ pub struct Histogram {
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// One for each bound, not cumulative; the last is for everything above.
+    /// The non-cumulative count of each bucket. The extra last bucket counts durations above the
+    /// highest bound.
     buckets: [AtomicU64; BOUNDS_MICROS.len() + 1],
     sum_nanos: AtomicU64,
 }
 
 impl Histogram {
-    /// Counts one span.
+    /// Records one duration.
     pub fn observe(&self, span: Duration) {
         let micros = u64::try_from(span.as_micros()).unwrap_or(u64::MAX);
         let nanos = u64::try_from(span.as_nanos()).unwrap_or(u64::MAX);
@@ -44,19 +44,19 @@ impl Histogram {
         self.inner.sum_nanos.fetch_add(nanos, Ordering::Relaxed);
     }
 
-    /// How many spans were counted.
+    /// Returns the number of observations.
     pub fn count(&self) -> u64 {
         self.inner.buckets.iter().map(|bucket| bucket.load(Ordering::Relaxed)).sum()
     }
 
-    /// Each bucket's upper bound in microseconds, and its own count. Spans above the last bound
-    /// have that bound.
+    /// Returns each bucket's upper bound in microseconds and its non-cumulative count. The overflow
+    /// bucket is reported with the highest finite bound.
     pub(crate) fn buckets(&self) -> impl Iterator<Item = (u64, u64)> {
         let bounds = BOUNDS_MICROS.into_iter().chain(BOUNDS_MICROS.last().copied());
         bounds.zip(self.inner.buckets.iter().map(|bucket| bucket.load(Ordering::Relaxed)))
     }
 
-    /// All spans together.
+    /// Returns the sum of all observations.
     pub fn sum(&self) -> Duration {
         Duration::from_nanos(self.inner.sum_nanos.load(Ordering::Relaxed))
     }

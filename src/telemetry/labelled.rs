@@ -1,4 +1,4 @@
-//! Metrics of one name that one label tells apart, and gauges of time.
+//! Two metric types: a lock-free metric family with a single label, and a gauge of seconds.
 
 use arc_swap::ArcSwap;
 use prometheus_client::encoding::{EncodeMetric, MetricEncoder};
@@ -10,15 +10,14 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-/// A time, or a moment since 1970, in seconds.
+/// A gauge that holds a duration or a Unix timestamp, in seconds.
 pub type Seconds = Gauge<f64, AtomicU64>;
 
-/// One metric for each value of a label. Cloning gives another handle to the same metrics.
+/// A family with one metric for each value of a label. Clones share the same metrics.
 ///
-/// The values are named before anything is counted, so each is on the page from the start, as 0; a
-/// value that is no longer named is removed. A part that counts keeps the handle that it gets from
-/// [`Labelled::of`], and then counting costs the same as without a label. No lock is taken to make
-/// the page.
+/// Label values are declared in advance, so each series is exported as 0 before its first update.
+/// Callers should keep the handle returned by [`Labelled::of`], which is as cheap to update as an
+/// unlabelled metric. Scraping takes no lock.
 #[derive(Debug, Clone)]
 pub struct Labelled<M = Counter> {
     label: &'static str,
@@ -26,21 +25,22 @@ pub struct Labelled<M = Counter> {
 }
 
 impl<M: Clone + Default> Labelled<M> {
-    /// Shows these values of the label.
+    /// Creates a family with one series for each of `values`.
     pub fn new<'v>(label: &'static str, values: impl IntoIterator<Item = &'v str>) -> Labelled<M> {
         let labelled = Labelled { label, shown: Arc::default() };
         labelled.show(values);
         labelled
     }
 
-    /// Shows these values from now on, and no others. A value that was shown before keeps its
-    /// metric. For one caller at a time.
+    /// Replaces the set of exported label values. Values that remain in the set keep their metrics,
+    /// and the other series are removed. Must not be called concurrently.
     pub fn show<'v>(&self, values: impl IntoIterator<Item = &'v str>) {
         let shown = values.into_iter().map(|value| (value.to_owned(), self.of(value)));
         self.shown.store(Arc::new(shown.collect()));
     }
 
-    /// The metric of one value. If that value is not shown, neither is the metric.
+    /// Returns the metric for a label value. For an undeclared value, returns a new metric that is
+    /// not exported.
     pub fn of(&self, value: &str) -> M {
         self.shown.load().get(value).cloned().unwrap_or_default()
     }

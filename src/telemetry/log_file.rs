@@ -1,8 +1,10 @@
-//! Rotates the file that standard error goes to, and follows a rotation by another program.
+//! Rotates the process's log file, and reopens it after an external tool such as logrotate has
+//! rotated it.
 //!
-//! The controller starts nodes and sidecars with standard output and error in a file. That file is
-//! renamed to `NAME.1` when it is full, and a new one takes its place. The descriptors themselves
-//! are replaced, so that the message of a panic also reaches the current file.
+//! `paxos-ctl` starts nodes and sidecars with standard output and standard error redirected to a
+//! file. When the file reaches its size limit, it is renamed to `NAME.1` and a new file is created.
+//! Both file descriptors are then redirected with `dup2`, so that panic messages also go to the new
+//! file.
 
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read, Seek, SeekFrom};
@@ -13,29 +15,31 @@ use std::path::{Path, PathBuf};
 /// The log file in a node's data directory.
 pub(crate) const OF_NODE: &str = "paxos.log";
 
-/// The log file in the working directory of a sidecar that systemd does not run.
+/// The log file in a sidecar's working directory. It is not used under systemd.
 pub(crate) const OF_SIDECAR: &str = "sidecar.log";
 
-/// The size at which a sidecar's log file is rotated: about 40,000 lines. It may lie in memory.
+/// The size at which a sidecar's log file is rotated (about 40,000 lines). The file may be on a
+/// memory-backed file system.
 pub(crate) const SIDECAR_BYTES_MAX: u64 = 8 << 20;
 
 /// How many rotated files are kept.
 const KEPT: usize = 3;
 
-/// The names of the rotated files of a log file, newest first.
+/// Returns the names of a log's rotated files, newest first.
 pub(crate) fn rotated_names(name: &str) -> [String; KEPT] {
     std::array::from_fn(|index| format!("{name}.{}", index + 1))
 }
 
-/// The path of a log file and those of its rotated files, newest first.
+/// Returns the path of the current log file followed by the paths of its rotated files, newest
+/// first.
 pub(crate) fn newest_first(path: &Path) -> Vec<PathBuf> {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let rotated = rotated_names(&name).map(|name| path.with_file_name(name));
     std::iter::once(path.to_owned()).chain(rotated).collect()
 }
 
-/// Reads at most `bytes_max` from the end of a log whose files come newest first. The text begins
-/// with a whole line. Also returns how far the first file was read.
+/// Reads at most `bytes_max` bytes from the end of a log, starting at a line boundary. `files` must
+/// be ordered newest first. Returns the text and the offset up to which the newest file was read.
 pub(crate) fn read_end(
     files: impl Iterator<Item = File>,
     bytes_max: u64,
@@ -46,7 +50,7 @@ pub(crate) fn read_end(
         let start = file.metadata()?.len().saturating_sub(room);
         file.seek(SeekFrom::Start(start))?;
         let mut older = Vec::new();
-        // The file may grow meanwhile.
+        // Limit the read, because the file may still be growing.
         file.take(room).read_to_end(&mut older)?;
         if first_end.is_some() && older.last().is_some_and(|byte| *byte != b'\n') {
             older.push(b'\n');
@@ -65,27 +69,29 @@ pub(crate) fn read_end(
     Ok((text, first_end.unwrap_or_default()))
 }
 
-/// The file that standard error of this process goes to.
+/// The file to which this process's standard error is redirected.
 #[derive(Debug)]
 pub(crate) struct LogFile {
     path: PathBuf,
     file: File,
-    /// Makes the process write to a file.
+    /// Redirects the process's output to a file. Tests replace this function.
     redirect: fn(&File) -> io::Result<()>,
 }
 
 impl LogFile {
-    /// None if standard error goes elsewhere: to a terminal, a pipe, the journal or another file.
+    /// Returns the log file at `path`, or `None` if standard error goes elsewhere (a terminal, a
+    /// pipe, the journal or another file).
     pub(crate) fn at(path: &Path) -> Option<LogFile> {
         let file = File::from(io::stderr().as_fd().try_clone_to_owned().ok()?);
-        // Renaming a link would leave the file that it names to grow.
+        // Do not follow symlinks: rotation would rename only the link, and its target would keep
+        // growing.
         let (named, open) = (path.symlink_metadata().ok()?, file.metadata().ok()?);
         let is_ours = named.is_file() && is_same(&named, &open);
         is_ours.then(|| LogFile { path: path.to_owned(), file, redirect: redirect_output })
     }
 
-    /// Opens the path again if another program renamed or removed the file. If that fails, lines
-    /// still go to the old file.
+    /// Reopens the path if another process has renamed or removed the file. If reopening fails,
+    /// output continues to go to the old file.
     pub(crate) fn follow(&mut self) {
         let both = self.path.metadata().ok().zip(self.file.metadata().ok());
         if !both.is_some_and(|(named, open)| is_same(&named, &open)) {
@@ -93,13 +99,14 @@ impl LogFile {
         }
     }
 
-    /// Rotates the file if `bytes` more would take it beyond `bytes_max`.
+    /// Rotates the file if appending `bytes` bytes would make it larger than `bytes_max`.
     pub(crate) fn make_room(&mut self, bytes: u64, bytes_max: u64) {
         self.follow();
-        // Asked each time, since others append to the file and logrotate may truncate it.
+        // Query the size every time, because other writers append to the file and logrotate may
+        // truncate it.
         let length = self.file.metadata().map_or(0, |open| open.len());
         if length > 0 && length + bytes > bytes_max && self.rotate().is_err() {
-            // Losing old lines is better than filling the disk of the node's data.
+            // Losing old log lines is better than filling the node's data disk.
             let _nowhere_to_report = self.file.set_len(0);
         }
     }
@@ -136,7 +143,7 @@ mod tests {
     use super::*;
     use std::io::Write;
 
-    /// A log of at most two lines in each file.
+    /// A test log that is rotated after every two lines.
     struct Log(LogFile, tempfile::TempDir);
 
     impl Log {
@@ -154,7 +161,7 @@ mod tests {
             }
         }
 
-        /// The letters in each file, by its name.
+        /// Returns the contents of each file without newlines, ordered by file name.
         fn files(&self) -> Vec<String> {
             let entries = fs::read_dir(self.1.path()).unwrap();
             let mut paths: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();

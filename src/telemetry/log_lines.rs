@@ -1,8 +1,8 @@
 //! A queue of log lines, which a dedicated thread writes to standard error.
 //!
-//! Standard error is often a file in the node's data directory. When that disk hangs, so does each
-//! write to it, and no other thread may wait for that: the protocol goes on without the disk. Lines
-//! wait in a bounded queue; those that find it full are dropped and counted.
+//! Standard error is often a file in the node's data directory, so writing to it blocks if that
+//! disk hangs. Other threads must not block on logging, because the protocol has to keep running
+//! during a disk hang. The queue is bounded: when it is full, new lines are dropped and counted.
 
 use super::log_file::LogFile;
 use std::io::{self, Write};
@@ -12,19 +12,20 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
-/// Lines that may wait: more than a node writes in a minute of elections, and about a megabyte.
+/// The capacity of the queue. This is about one megabyte, and more than a node logs during a minute
+/// of elections.
 const LINES_MAX: usize = 4096;
 
-/// How often an idle thread looks whether another program rotated the log file.
+/// How often the idle writer thread checks whether another process has rotated the log file.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 enum Item {
     Line(Vec<u8>),
-    /// A flush marker: answered once all earlier lines are written.
+    /// A flush marker. The writer thread signals the channel once all earlier lines are written.
     Mark(SyncSender<()>),
 }
 
-/// Takes lines, and never waits. Clones write to the same queue.
+/// A non-blocking writer that queues log lines. Clones write to the same queue.
 #[derive(Debug, Clone)]
 pub(super) struct LogLines {
     queue: SyncSender<Item>,
@@ -37,10 +38,11 @@ static LINES: OnceLock<LogLines> = OnceLock::new();
 /// The log file of this process, if it has one. Only the writing thread changes it.
 static FILE: OnceLock<Mutex<LogFile>> = OnceLock::new();
 
-/// The size at which that file is rotated.
+/// The size at which the log file is rotated.
 static FILE_BYTES_MAX: AtomicU64 = AtomicU64::new(u64::MAX);
 
-/// If standard error is the file at this path, rotates it from now on when it has `bytes_max`.
+/// Enables rotation of the file at `path` whenever it reaches `bytes_max`. Has no effect unless
+/// standard error is redirected to that file.
 pub(crate) fn rotate(path: &Path, bytes_max: u64) {
     set_file_bytes_max(bytes_max);
     if let Some(file) = LogFile::at(path) {
@@ -53,7 +55,7 @@ pub(crate) fn set_file_bytes_max(bytes_max: u64) {
     FILE_BYTES_MAX.store(bytes_max, Ordering::Relaxed);
 }
 
-/// Prepares the log file, if there is one, for so many more bytes.
+/// Rotates the log file, if there is one, when appending `bytes` bytes would exceed its size limit.
 fn make_room(bytes: usize) {
     if let Some(file) = FILE.get() {
         let mut file = file.lock().unwrap_or_else(PoisonError::into_inner);
@@ -62,10 +64,10 @@ fn make_room(bytes: usize) {
 }
 
 impl LogLines {
-    /// The queue of this process, which goes to standard error.
+    /// Returns the process-wide queue for standard error, starting its writer thread on first use.
     ///
     /// # Errors
-    /// When the thread cannot be started.
+    /// Fails if the thread cannot be started.
     pub(super) fn of_process() -> io::Result<LogLines> {
         if let Some(lines) = LINES.get() {
             return Ok(lines.clone());
@@ -84,17 +86,18 @@ impl LogLines {
         Ok(LogLines { queue, dropped })
     }
 
-    /// Waits until all lines before this call are written, but no longer than this.
+    /// Waits up to `limit` for all previously queued lines to be written.
     fn flush(&self, limit: Duration) {
         let (written, done) = sync_channel(1);
-        // A full queue has no room for the marker, and would take too long to drain.
+        // If the queue is full, skip the wait: the marker does not fit, and draining would take too
+        // long.
         if self.queue.try_send(Item::Mark(written)).is_ok() {
             let _too_slow = done.recv_timeout(limit);
         }
     }
 }
 
-/// One call for each line, as the formatter makes them.
+/// The `tracing` formatter passes exactly one complete line to each `write` call.
 impl Write for LogLines {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         if self.queue.try_send(Item::Line(line.to_vec())).is_err() {
@@ -109,7 +112,7 @@ impl Write for LogLines {
 }
 
 fn write_all(items: &Receiver<Item>, dropped: &AtomicU64, mut to: impl Write) {
-    // Standard error may be closed, and there is no other place to report that.
+    // Write errors are ignored: if standard error is closed, there is nowhere to report them.
     loop {
         match items.recv_timeout(LOOK_EVERY) {
             Err(RecvTimeoutError::Disconnected) => return,
@@ -131,8 +134,7 @@ fn write_all(items: &Receiver<Item>, dropped: &AtomicU64, mut to: impl Write) {
     }
 }
 
-/// Waits until the log lines of this process are written, but no longer than this. For a process
-/// that is about to end.
+/// Waits up to `limit` for the queued log lines to be written. Call this before the process exits.
 pub fn flush(limit: Duration) {
     if let Some(lines) = LINES.get() {
         lines.flush(limit);
@@ -144,7 +146,7 @@ mod tests {
     use super::*;
     use std::sync::{Mutex, MutexGuard};
 
-    /// A file on a disk that hangs while the test holds it.
+    /// A fake file whose writes block while the test holds its mutex.
     #[derive(Clone, Default)]
     struct Disk(Arc<Mutex<Vec<u8>>>);
 
@@ -170,7 +172,7 @@ mod tests {
         let mut lines = LogLines::start(disk.clone()).unwrap();
         let hangs = disk.hang();
         for number in 0..2 * LINES_MAX {
-            // In one piece, as the formatter does.
+            // Write each line in a single call, as the formatter does.
             lines.write_all(format!("{number}\n").as_bytes()).unwrap();
         }
         lines.flush(Duration::ZERO);

@@ -1,4 +1,4 @@
-//! Metrics of the log's threads.
+//! Metrics for the write-ahead log.
 
 use super::histogram::Histogram;
 use super::metrics::register;
@@ -6,24 +6,24 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-/// The acceptor's log. Cloning gives other handles to the same numbers.
+/// The metrics of a node's write-ahead log. Clones share the same underlying values.
 #[derive(Debug, Clone, Default)]
 pub struct LogMetrics {
-    /// The time to make one block durable.
+    /// The time to make one block of records durable.
     pub sync_seconds: Histogram,
-    /// Bytes of blocks that are durable.
+    /// The total size of the blocks written durably, in bytes.
     pub written_bytes: Counter,
-    /// Records in those blocks.
+    /// The number of records written durably.
     pub records: Counter,
     /// Bytes of records that were appended and are not durable yet.
     pub queued_bytes: Gauge,
-    /// Segment files.
+    /// The number of segment files.
     pub segments: Gauge,
-    /// Bytes of those files, with the room that they hold for later records.
+    /// The total size of the segment files, including preallocated space.
     pub bytes: Gauge,
-    /// 1 while the disk has no room.
+    /// 1 while the disk is full.
     pub disk_full: Gauge,
-    /// Entries that a peer wanted and that could not be read back.
+    /// The number of entries that a peer requested but that could not be read from disk.
     pub unreadable: Counter,
 }
 

@@ -1,5 +1,5 @@
-//! Sets up logging to standard error, in text or JSON, at the level of `PAXOS_LOG` or else the
-//! settings.
+//! Sets up logging to standard error, as text or JSON. The log filter comes from `PAXOS_LOG` if
+//! that variable is set, and otherwise from the settings.
 
 use super::log_lines::LogLines;
 use crate::advice::Advise;
@@ -11,14 +11,14 @@ use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, reload};
 
-/// Names the environment variable with the filter, in the syntax of `RUST_LOG`:
-/// `info`, or `warn,paxos_ssh::transport=debug`.
+/// The environment variable that sets the log filter. It has the syntax of `RUST_LOG`, for example
+/// `info` or `warn,paxos_ssh::transport=debug`.
 pub const FILTER_VARIABLE: &str = "PAXOS_LOG";
 
-/// How a line is written.
+/// The format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     #[default]
     Text,
     /// One JSON object per line.
@@ -39,7 +39,7 @@ pub enum LoggingError {
     /// The thread that writes the lines cannot be started.
     #[error("cannot start the thread that writes the log: {0}; {hint}", hint = self.hint())]
     Thread(std::io::Error),
-    /// Logging was set up before.
+    /// Logging has already been set up.
     #[error("logging is set up already; {}", self.hint())]
     Twice,
 }
@@ -54,7 +54,7 @@ impl Advise for LoggingError {
     }
 }
 
-/// The log filter, which can be changed while the program runs.
+/// A handle for changing the log filter at run time.
 #[derive(Clone)]
 pub struct LogFilter(Arc<dyn Fn(EnvFilter) -> Result<(), reload::Error> + Send + Sync>);
 
@@ -65,30 +65,34 @@ impl fmt::Debug for LogFilter {
 }
 
 impl LogFilter {
-    /// Logs what this filter lets through from now on, unless `PAXOS_LOG` is set, which wins.
+    /// Replaces the log filter. Does nothing if `PAXOS_LOG` is set, because that variable takes
+    /// precedence.
     ///
     /// # Errors
-    /// When the filter does not parse.
+    /// Fails if the filter is invalid.
     pub fn set(&self, filter: &str) -> Result<(), LoggingError> {
         if filter_of_process().is_some() {
             return Ok(());
         }
         let filter = parse_filter(filter)?;
-        // It fails only when the subscriber is gone, which lives as long as the process.
+        // Reloading fails only if the subscriber has been dropped, and the subscriber lives as long
+        // as the process.
         let _process_ends = (self.0)(filter);
         Ok(())
     }
 }
 
-/// The value of `PAXOS_LOG`. An empty variable counts as not set, as those of the settings do.
+/// Returns the value of `PAXOS_LOG`. As with the other settings variables, an empty value counts as
+/// unset.
 fn filter_of_process() -> Option<String> {
     std::env::var(FILTER_VARIABLE).ok().filter(|filter| !filter.trim().is_empty())
 }
 
-/// Sets logging up for the whole process. `default_filter` holds where `PAXOS_LOG` is not set.
+/// Sets up logging for the whole process. `default_filter` is used if `PAXOS_LOG` is not set.
 ///
 /// # Errors
-/// When `PAXOS_LOG` does not parse, or on the second call.
+/// Fails if the filter is invalid, if the writer thread cannot be started, or if logging is already
+/// set up.
 pub fn init(format: LogFormat, default_filter: &str) -> Result<LogFilter, LoggingError> {
     let filter = parse_filter(filter_of_process().as_deref().unwrap_or(default_filter))?;
     let lines = LogLines::of_process().map_err(LoggingError::Thread)?;
@@ -112,11 +116,11 @@ pub fn init(format: LogFormat, default_filter: &str) -> Result<LogFilter, Loggin
     Ok(filter)
 }
 
-/// Validates a filter before it is used. Unlike the parser it refuses a single word that is not a
-/// level: `inof` would name a target, and everything else would go unlogged.
+/// Validates a filter. Unlike `EnvFilter`, this rejects a bare word that is not a log level.
+/// `EnvFilter` would treat a typo such as `inof` as a target name, and disable all other logging.
 ///
 /// # Errors
-/// What is wrong with it.
+/// Returns a description of the problem.
 pub fn check(filter: &str) -> Result<(), String> {
     let is_level = |word: &str| !word.is_empty() && word.parse::<LevelFilter>().is_ok();
     let odd = filter.split(',').map(str::trim).find(|part| !part.contains('=') && !is_level(part));
@@ -128,7 +132,7 @@ pub fn check(filter: &str) -> Result<(), String> {
     EnvFilter::try_new(closed_up(filter)).map(|_| ()).map_err(|error| error.to_string())
 }
 
-/// The filter without blanks after commas.
+/// Removes the spaces around the commas in a filter.
 fn closed_up(filter: &str) -> String {
     filter.split(',').map(str::trim).collect::<Vec<_>>().join(",")
 }

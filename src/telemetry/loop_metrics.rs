@@ -1,4 +1,4 @@
-//! The watchdog's metrics.
+//! The metrics of the watchdog, which detects stalled event loops and worker loops.
 
 use super::metrics::register;
 use prometheus_client::encoding::EncodeLabelSet;
@@ -7,10 +7,10 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-/// Metrics of stalled loops. Cloning gives other handles to the same numbers.
+/// The metrics for stalled loops. Clones share the same underlying values.
 #[derive(Debug, Clone, Default)]
 pub struct LoopMetrics {
-    /// Loops that are stalled now.
+    /// The number of loops that are currently stalled.
     pub stalled: Gauge,
     stalls: Family<LoopLabels, Counter>,
 }
@@ -26,12 +26,12 @@ impl LoopMetrics {
         register(r, "loop_stalls", "times a loop stood still, by loop", &self.stalls);
     }
 
-    /// Shows the loop from now on, if only with a zero.
+    /// Creates the loop's series, so that it is exported as 0 before the first stall.
     pub(super) fn know(&self, name: &str) {
         self.stalls(name);
     }
 
-    /// Times that this loop stalled.
+    /// Returns the stall counter of the loop called `name`.
     pub fn stalls(&self, name: &str) -> Counter {
         self.stalls.get_or_create_owned(&LoopLabels { r#loop: name.to_owned() })
     }

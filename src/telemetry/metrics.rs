@@ -1,14 +1,13 @@
-//! The node's metrics: plain handles to atomics, grouped by the part that counts, and one page of
-//! text that shows all.
+//! The registry of a node's metrics, grouped by the component that updates them.
 //!
-//! A part of the node gets its group and increments fields; nothing has to be looked up, locked or
-//! formatted until the page is requested. Names start with `paxos_`, units are seconds and bytes,
-//! counters end in `_total` (the text encoder appends it), and moments are exported as timestamps,
+//! Each component holds its own group and updates the atomic fields directly, so nothing is looked
+//! up, locked or formatted until a scrape. Names start with `paxos_`, and units are seconds and
+//! bytes. The text encoder appends `_total` to counters. Points in time are exported as timestamps,
 //! not as ages.
 //!
-//! The page is made from what was counted by then. It waits for no other thread, no disk and no
-//! peer, so it answers while any of them hangs. `docs/reference/metrics.md` describes every metric,
-//! and a test compares it with the page.
+//! A scrape only reads the current values. It never waits for another thread, the disk or a peer,
+//! so it works even while these hang. `docs/reference/metrics.md` describes every metric, and a
+//! test checks that document against the exported metrics.
 
 pub use super::api_metrics::{ApiMetrics, VerbMetrics};
 pub use super::collected::{Levels, Totals};
@@ -32,24 +31,24 @@ use std::sync::{PoisonError, RwLock, RwLockWriteGuard};
 /// All metrics of a node.
 #[derive(Debug)]
 pub struct Metrics {
-    /// Counted by the node's loop.
+    /// Consensus metrics, updated by the node's event loop.
     pub consensus: ConsensusMetrics,
-    /// Set by the node's loop.
+    /// Per-peer metrics, updated by the node's event loop.
     pub peers: PeerMetrics,
-    /// Counted by the task for gossip.
+    /// Metrics updated by the gossip task.
     pub gossip: GossipMetrics,
-    /// Counted by the log's writer.
+    /// Write-ahead log metrics, updated by the log writer.
     pub log: LogMetrics,
-    /// Counted by the client API.
+    /// Request metrics, updated by the client API.
     pub api: ApiMetrics,
-    /// Counted by the watchdog.
+    /// Metrics for stalled loops, updated by the watchdog.
     pub loops: LoopMetrics,
-    /// Counted when settings are reloaded.
+    /// Metrics updated when the settings are reloaded.
     pub config: ConfigMetrics,
     pub(crate) coordination: CoordinationMetrics,
     pub(crate) progress: ProgressMetrics,
     pub(crate) recent: Recent,
-    /// Locked for writing only while the node is assembled.
+    /// The write lock is taken only during node startup.
     registry: RwLock<Registry>,
 }
 
@@ -61,8 +60,8 @@ struct BuildLabels {
 }
 
 impl Metrics {
-    /// All numbers at zero, for a process that starts now. The names of cluster and node go into
-    /// one `info` series.
+    /// Creates the metrics at process startup. `cluster` and `node` become labels of
+    /// `paxos_build_info`.
     pub fn new(cluster: &str, node: &str) -> Metrics {
         let mut registry = Registry::with_prefix("paxos");
         let build = BuildLabels {
@@ -102,13 +101,13 @@ impl Metrics {
         self.registry.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Shows one more metric, as `paxos_NAME`.
+    /// Registers an additional metric, exported as `paxos_NAME`.
     pub fn register(&self, name: &'static str, help: &'static str, metric: impl Metric) {
         self.registry().register(name, help, metric);
     }
 
-    /// Adds counters that another module keeps; they are shown as `paxos_PREFIX_NAME_total`.
-    /// Reading them must not block.
+    /// Registers counters that another module maintains, exported as `paxos_PREFIX_NAME_total`. The
+    /// `totals` callback runs at each scrape and must not block.
     pub fn add_totals(
         &self,
         prefix: &'static str,
@@ -118,8 +117,8 @@ impl Metrics {
         self.registry().register_collector(Box::new(source));
     }
 
-    /// Adds gauges that another module keeps; they are shown as `paxos_PREFIX_NAME`. Reading them
-    /// must not block.
+    /// Registers gauges that another module maintains, exported as `paxos_PREFIX_NAME`. The
+    /// `levels` callback runs at each scrape and must not block.
     pub fn add_levels(
         &self,
         prefix: &'static str,
@@ -129,7 +128,7 @@ impl Metrics {
         self.registry().register_collector(Box::new(source));
     }
 
-    /// The page, in the OpenMetrics text format.
+    /// Renders all metrics in the OpenMetrics text format.
     pub fn render(&self) -> String {
         let mut page = String::new();
         let registry = self.registry.read().unwrap_or_else(PoisonError::into_inner);
@@ -138,7 +137,7 @@ impl Metrics {
     }
 }
 
-/// Registers another handle to the same number.
+/// Registers a clone of `metric`, which shares its value with the original.
 pub(super) fn register<M: Metric + Clone>(
     registry: &mut Registry,
     name: &str,
@@ -202,8 +201,7 @@ mod tests {
         assert!(page.ends_with("# EOF\n"));
     }
 
-    /// Every series carries the prefix, and what is exported as a name says its unit or is a plain
-    /// count.
+    /// Every metric name has the `paxos_` prefix, and durations are in seconds.
     #[test]
     fn names_follow_the_rules() {
         let page = Metrics::new("local", "node1").render();

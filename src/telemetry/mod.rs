@@ -1,14 +1,19 @@
 //! Logging, metrics and the watchdog.
 //!
-//! Nothing here decides anything, and nothing here may block the work that it observes: metrics are
-//! atomics, and log lines go to standard error (which the controller or the service manager keeps).
+//! This module only observes. It makes no decisions and must never block the code that it observes.
+//! Metrics are atomics, and log lines are queued for standard error, which `paxos-ctl` or the
+//! service manager redirects to a file or the journal.
 //!
-//! * `logging` sets up the subscriber, and `log_lines` writes its output on a thread.
-//! * `log_file` rotates the file that lines go to, and `throttle` limits lines that clients cause.
-//! * `metrics` is the registry. Each `*_metrics` file is one group in it; `process` and `collected`
-//!   are read at each scrape.
-//! * `histogram` and `labelled` are metric types, and `text_format` is the older Prometheus format.
-//! * `watchdog` finds stalled loops. `recent` keeps the last elections for `paxos top`.
+//! * `logging` sets up the `tracing` subscriber, and `log_lines` writes its output on a dedicated
+//!   thread.
+//! * `log_file` rotates the log file, and `throttle` rate-limits log lines that clients can
+//!   trigger.
+//! * `metrics` is the registry, and each `*_metrics` module defines one group of metrics. `process`
+//!   and `collected` compute their values at each scrape.
+//! * `histogram` and `labelled` are metric types. `text_format` converts to the classic Prometheus
+//!   format.
+//! * `watchdog` detects stalled loops. `recent` keeps recent elections and connection changes for
+//!   `paxos top`.
 
 mod api_metrics;
 mod collected;

@@ -1,4 +1,4 @@
-//! The other members as this node sees them.
+//! Metrics for the reachability and latency of each peer, as seen from this node.
 
 use super::labelled::{Labelled, Seconds};
 use super::metrics::register;
@@ -16,11 +16,11 @@ pub struct PeerMetrics {
 /// The metrics of one peer.
 #[derive(Debug, Clone)]
 pub struct OnePeer {
-    /// 1 while this node reaches it.
+    /// 1 while the peer is reachable.
     pub up: Gauge,
-    /// 1 while it is connected and owes an answer for too long.
+    /// 1 while the peer is connected but a response from it is overdue.
     pub suspected: Gauge,
-    /// The smoothed round trip; 0 until one is measured.
+    /// The smoothed round-trip time, or 0 before the first measurement.
     pub round_trip: Seconds,
 }
 
@@ -51,7 +51,8 @@ impl PeerMetrics {
         );
     }
 
-    /// Shows these members and no others, and returns the metrics of each.
+    /// Replaces the set of exported peers with `names`, and returns their metrics in the same
+    /// order.
     pub fn show(&self, names: &[&str]) -> Vec<OnePeer> {
         self.up.show(names.iter().copied());
         self.suspected.show(names.iter().copied());

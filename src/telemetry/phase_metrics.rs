@@ -1,4 +1,5 @@
-//! What a node's proposer and acceptor do in each phase of the protocol.
+//! Metrics for a node's proposer and acceptor in each Paxos phase. A *campaign* is an attempt to
+//! become leader by running phase 1.
 
 use super::histogram::Histogram;
 use super::labelled::Labelled;
@@ -9,17 +10,17 @@ use prometheus_client::registry::Registry;
 /// Why a node began phase 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CampaignCause {
-    /// It has seen no leader since its process started.
+    /// The node has not seen a leader since it started.
     Start,
     /// The leader was silent for the election timeout.
     LeaderSilent,
-    /// The connection to the leader broke, and the next one was refused.
+    /// The connection to the leader broke, and the attempt to reconnect was refused.
     LeaderDown,
     /// The leader transferred leadership to this node.
     Transfer,
-    /// It led, and an acceptor promised a higher ballot.
+    /// The node was the leader until an acceptor promised a higher ballot.
     Preempted,
-    /// Its own campaign or leadership ended, and no other node led since.
+    /// The node's previous campaign or leadership ended, and no other node has become leader since.
     Retry,
 }
 
@@ -33,7 +34,7 @@ impl CampaignCause {
         CampaignCause::Retry,
     ];
 
-    /// The label value.
+    /// Returns the value of the `cause` label.
     fn name(self) -> &'static str {
         match self {
             CampaignCause::Start => "start",
@@ -46,18 +47,19 @@ impl CampaignCause {
     }
 }
 
-/// The metrics of phase 1 and phase 2. Cloning gives other handles to the same numbers.
+/// The metrics of phase 1 and phase 2. Clones share the same underlying values.
 #[derive(Debug, Clone)]
 pub struct PhaseMetrics {
-    /// From `Prepare` until a quorum promised and the node leads.
+    /// The time from sending `Prepare` until a quorum has promised and the node becomes leader.
     pub phase1_seconds: Histogram,
-    /// From `Accept` to a quorum of votes, for each batch of slots.
+    /// The time from sending `Accept` until a quorum has voted, for each batch of slots.
     pub phase2_seconds: Histogram,
     /// Ballots that this node's acceptor promised.
     pub promises: Counter,
-    /// Slots for which it voted.
+    /// Slots for which this node's acceptor voted.
     pub votes: Counter,
-    /// Requests of other nodes that it refused because it had promised a higher ballot, by phase.
+    /// Requests from other nodes that the acceptor rejected because it had promised a higher
+    /// ballot, by phase.
     refusals: Labelled,
     campaigns: Labelled,
 }
@@ -90,12 +92,12 @@ impl PhaseMetrics {
         register(r, "campaigns", "phase 1 begun here, by cause", &self.campaigns);
     }
 
-    /// The requests refused in phase 1 and in phase 2.
+    /// Returns the counters of rejected requests for phase 1 and phase 2.
     pub fn refusals(&self) -> [Counter; 2] {
         ["1", "2"].map(|phase| self.refusals.of(phase))
     }
 
-    /// The campaigns for this cause.
+    /// Returns the counter of campaigns with the given cause.
     pub fn campaigns(&self, cause: CampaignCause) -> Counter {
         self.campaigns.of(cause.name())
     }

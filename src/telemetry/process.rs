@@ -1,6 +1,7 @@
 //! Process metrics from the operating system, read at each scrape.
 //!
-//! Read from `/proc`; where there is none, the series are missing rather than zero.
+//! The memory and file descriptor metrics come from `/proc`. They are omitted on systems without
+//! `/proc`.
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeGaugeValue, EncodeMetric};
@@ -13,14 +14,14 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 /// Collects the metrics of this process.
 #[derive(Debug)]
 pub(super) struct Process {
-    /// The start time since 1970, on the machine's clock.
+    /// The start time of the process, as a Unix timestamp.
     started: Duration,
 }
 
 impl Process {
-    /// The metrics of a process that starts now.
+    /// Creates the collector, using the current time as the start time of the process.
     pub(super) fn starts() -> Process {
-        // A clock before 1970 shows as 0.
+        // Report 0 if the system clock is set before 1970.
         Process { started: SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default() }
     }
 }
@@ -59,7 +60,7 @@ fn resident_bytes() -> Option<i64> {
 
 fn open_descriptors() -> Option<i64> {
     let count = i64::try_from(fs::read_dir("/proc/self/fd").ok()?.count()).ok()?;
-    // One descriptor is the directory that is being read.
+    // Exclude the descriptor that `read_dir` itself opened.
     Some(count - 1)
 }
 

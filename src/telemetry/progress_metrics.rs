@@ -1,11 +1,11 @@
-//! Metrics of faults that leave a node half alive.
+//! Metrics for partial failures, in which a node is running but is slow or makes no progress.
 
 use super::labelled::Seconds;
 use super::metrics::register;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-/// Set by the node's loop.
+/// The node's event loop updates these metrics.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ProgressMetrics {
     pub(crate) applied_lag: Seconds,

@@ -1,17 +1,17 @@
-//! The last elections and changes of links at this node, for `paxos top`. Every client may see
-//! them, unlike the log.
+//! Keeps this node's recent elections and peer connection changes for `paxos top`. Unlike the
+//! node's log file, these events are visible to every client.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
 use std::time::SystemTime;
 
-/// Events kept: about a large screen.
+/// The number of events to keep, which is about enough to fill a large terminal.
 const EVENTS_MAX: usize = 64;
 
 #[derive(Debug, Clone)]
 pub(crate) struct RecentEvent {
     pub(crate) at: SystemTime,
-    /// What it is about: a peer, or leadership.
+    /// The topic of the event: either a peer or leadership.
     subject: String,
     pub(crate) text: String,
 }
@@ -20,7 +20,7 @@ pub(crate) struct RecentEvent {
 pub(crate) struct Recent(Mutex<VecDeque<RecentEvent>>);
 
 impl Recent {
-    /// Adds an event, unless it repeats the last one about its subject.
+    /// Adds an event, unless the latest event with the same subject has the same text.
     pub(crate) fn add(&self, subject: &str, text: String) {
         let mut events = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if events.iter().rfind(|it| it.subject == subject).is_some_and(|it| it.text == text) {
@@ -32,7 +32,7 @@ impl Recent {
         events.push_back(RecentEvent { at: SystemTime::now(), subject: subject.to_owned(), text });
     }
 
-    /// The oldest first.
+    /// Returns all events, oldest first.
     pub(crate) fn all(&self) -> Vec<RecentEvent> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
     }

@@ -1,4 +1,5 @@
-//! What the tenants of a node or of a sidecar share, and how often each was used up.
+//! Lists the resources that the tenants (client identities) of a node or sidecar share, and counts
+//! how often each resource is exhausted.
 
 use prometheus_client::metrics::{counter::Counter, family::Family};
 use prometheus_client::registry::Registry;
@@ -6,12 +7,13 @@ use std::sync::LazyLock;
 
 macro_rules! resources {
     ($($variant:ident $name:literal $of_node:literal $of_sidecar:literal,)*) => {
-        /// A pool, or another limit that a tenant can reach. `docs/repair/tenants.md` explains
-        /// each.
+        /// A resource pool or other limit that a tenant can exhaust. See `docs/repair/tenants.md`
+        /// for details.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
         pub(crate) enum Resource { $($variant),* }
 
-        /// In the order of the variants: the name, and whether a node and a sidecar have it.
+        /// One entry per `Resource` variant, in order: its name, whether nodes have it, and whether
+        /// sidecars have it.
         const ALL: &[(&str, bool, bool)] = &[$(($name, $of_node, $of_sidecar)),*];
     };
 }
@@ -41,7 +43,7 @@ resources! {
     Questions "questions" false true,
 }
 
-/// Of the whole process, which is one node or one sidecar.
+/// The `pool_full` counters. They can be global because a process runs only one node or sidecar.
 static FULL: LazyLock<Family<[(&str, &str); 1], Counter>> = LazyLock::new(Family::default);
 
 impl Resource {
@@ -49,13 +51,14 @@ impl Resource {
         ALL[self as usize].0
     }
 
-    /// A tenant was refused, had to wait, or lost a place.
+    /// Records that a tenant was rejected, delayed or evicted because this resource was exhausted.
     pub(crate) fn count_full(self) {
         FULL.get_or_create_owned(&[("pool", self.name())]).inc();
     }
 }
 
-/// Puts the counters of a sidecar or of a node on its page, as 0.
+/// Registers the counters that apply to a sidecar or to a node, so that each is exported as 0 from
+/// the start.
 pub(crate) fn register(registry: &mut Registry, is_sidecar: bool) {
     for (name, of_node, of_sidecar) in ALL {
         if *(if is_sidecar { of_sidecar } else { of_node }) {

@@ -7,20 +7,20 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-/// The metrics of snapshots and their transfers. Cloning gives other handles to the same numbers.
+/// The metrics for snapshots and snapshot transfers. Clones share the same underlying values.
 #[derive(Debug, Clone, Default)]
 pub struct SnapshotMetrics {
-    /// The last slot that the newest snapshot includes; 0 before there is one.
+    /// The last slot included in the latest snapshot, or 0 if there is no snapshot.
     pub slot: Gauge,
-    /// When that slot was applied, by the wall clock.
+    /// The Unix time at which the snapshot's last slot was applied.
     pub taken: Seconds,
-    /// Size of its file.
+    /// The file size of the latest snapshot.
     pub bytes: Gauge,
-    /// The time to write a snapshot, up to the end of its last sync.
+    /// The time to write a snapshot, including the final sync.
     pub write_seconds: Histogram,
     /// Snapshots that could not be written, read back, or received from a peer.
     pub failures: Counter,
-    /// Snapshots of peers that this node installed.
+    /// Snapshots that this node received from peers and installed.
     pub installed: Counter,
     /// Bytes of snapshots sent to peers.
     pub sent_bytes: Counter,
@@ -28,11 +28,12 @@ pub struct SnapshotMetrics {
     pub received_bytes: Counter,
     /// The first slot that the log holds.
     pub log_first_slot: Gauge,
-    /// Peers whose store was different at the same slot.
+    /// The number of peers whose store differed from this node's store at the same slot.
     pub stores_differing: Gauge,
-    /// How often this node discarded a store that differed from a majority.
+    /// How often this node discarded its store because it differed from the majority's.
     pub stores_discarded: Counter,
-    /// 1 on a leader if nodes without a store drop entries, and fewer than two stores answer.
+    /// 1 on the leader if the data has too few copies. Either some nodes store no data and fewer
+    /// than two learners respond, or a full log had to drop entries that too few learners hold.
     pub single_store: Gauge,
 }
 

@@ -1,11 +1,12 @@
-//! The older text format of Prometheus.
+//! Converts metrics from OpenMetrics to the older Prometheus text format.
 
 use std::collections::BTreeMap;
 
-/// The page in the older text format, which node_exporter reads from files: it knows neither `info`
-/// nor `unknown`, and a family has the name of its samples.
+/// Converts OpenMetrics text to the older Prometheus format, which node_exporter's textfile
+/// collector reads. That format has no `info` or `unknown` types, and its family names include
+/// suffixes such as `_total`.
 pub fn to_prometheus(page: &str) -> String {
-    // The suffix that a family's samples add to its name.
+    // Maps each family name to the suffix of its samples.
     let suffixes: BTreeMap<&str, &str> = page
         .lines()
         .filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '))
@@ -28,7 +29,7 @@ pub fn to_prometheus(page: &str) -> String {
                 };
                 text.push_str(&format!("# {about} {name}{suffix} {rest}\n"));
             }
-            // Units and the end marker, which the older format does not have.
+            // Drop the `# UNIT` and `# EOF` lines, which the older format does not have.
             (Some("#"), ..) => {}
             _ => {
                 text.push_str(line);

@@ -1,16 +1,17 @@
-//! Limits how often a log line is written that any client can cause, so that a flood of failed
-//! logins does not push everything else out of the log. Metrics still count every event.
+//! Rate-limits log lines that any client can trigger, so that a flood of failed logins does not
+//! push everything else out of the log. Metrics still count every event.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Lines that may be written at once: more than an operator causes while looking for a fault.
+/// The number of lines allowed in a burst. It is high enough not to affect manual troubleshooting.
 const BURST: u32 = 50;
 
-/// After the burst, one line is written in this time: about three megabytes a day.
+/// The interval between lines once the burst is used up. This rate produces about three megabytes
+/// per day.
 const PAUSE: Duration = Duration::from_secs(6);
 
-/// The budget of one kind of line.
+/// The rate limiter for one log statement.
 pub(crate) struct Throttle(Mutex<Budget>);
 
 struct Budget {
@@ -24,7 +25,8 @@ impl Throttle {
         Throttle(Mutex::new(Budget { full_at: None, suppressed: 0 }))
     }
 
-    /// None if the line is suppressed; otherwise how many were suppressed since the last one.
+    /// Returns `None` if this line must be suppressed. Otherwise returns the number of lines
+    /// suppressed since the last logged line.
     pub(crate) fn admit(&self, now: Instant) -> Option<u64> {
         let mut budget = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let full_at = budget.full_at.map_or(now, |at| at.max(now)) + PAUSE;
@@ -37,8 +39,9 @@ impl Throttle {
     }
 }
 
-/// `throttled!(warn, …)` is `warn!(…)` with a budget of its own. Lines beyond it are logged at the
-/// level `debug`, and the next line within it has their number in the field `suppressed`.
+/// `throttled!(warn, …)` is like `warn!(…)`, but with a rate limit per call site. Lines over the
+/// limit are demoted to `debug` level. The next allowed line reports how many were demoted in its
+/// `suppressed` field.
 macro_rules! throttled {
     ($level:ident, $($line:tt)+) => {{
         static THROTTLE: $crate::telemetry::throttle::Throttle =

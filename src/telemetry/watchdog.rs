@@ -1,17 +1,18 @@
 //! Detects stalled loops in this process.
 //!
-//! Every loop that must not stop registers under a name, and calls [`Beat::busy`] with its work
-//! when it begins a turn. A loop that waits without a limit, for work that may never come, calls
-//! [`Beat::idle`] first and never counts as stalled there; a loop that took work and does not
-//! return does. A beat is one reading of the clock and one atomic store, so that even the node's
-//! thread can afford it for each batch.
+//! Each critical loop registers under a name and calls [`Beat::busy`] at the start of every
+//! iteration (a `turn` in the code). The loop is stalled if an iteration exceeds its time limit.
+//! Before waiting indefinitely for work, a loop calls [`Beat::idle`], so that the wait does not
+//! count as a stall. Each call costs one clock read and one atomic store, which is cheap enough for
+//! the node's event loop.
 //!
-//! A dedicated thread checks all loops every [`LOOK_EVERY`], so neither a blocked runtime nor a
-//! blocked node silences it. Stalls are published first ([`Watchdog::stalls`]) and logged
-//! afterwards, because a blocked standard error may be their cause. The watchdog only reports. A
-//! stalled loop may recover (a disk that hung for a minute often does), and ending the process
-//! would turn a slow node into a missing one; a supervisor sees the stall in the node's health and
-//! may decide otherwise.
+//! A dedicated thread checks all loops every [`LOOK_EVERY`], so detection works even if the async
+//! runtime or the event loop is blocked. Stalls are published through [`Watchdog::stalls`] before
+//! they are logged, because a blocked standard error may be their cause.
+//!
+//! The watchdog only reports stalls and never exits the process. A stalled loop may recover, for
+//! example after a disk hang, and exiting would turn a slow node into a dead node. An external
+//! supervisor can see the stall in the node's health and decide to restart the node.
 
 use super::metrics::LoopMetrics;
 use std::fmt;
@@ -22,29 +23,29 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use tracing::{error, warn};
 
-/// Time between two checks: a quarter of a second more or less tells an operator nothing, and four
-/// checks a second of a dozen loops cost nothing.
+/// The interval between checks. It is precise enough for operators, and its cost is negligible.
 pub const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// A check that is this late means that the whole process was paused: stopped, suspended, or on an
-/// overloaded machine. No loop is to blame for that.
+/// If a check is at least this late, the whole process was paused: it was stopped or suspended, or
+/// the machine is overloaded. Such a pause does not count as a stall of any loop.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 
-/// A loop that is stalled this long is reported again, as an error, and again after each such
-/// interval, so that a long stall is not lost among older lines.
+/// The interval at which a continuing stall is logged again, as an error, so that it is not buried
+/// among old log lines.
 pub const STUCK_LONG: Duration = Duration::from_secs(60);
 
-/// Bits of a turn that hold the work; the others hold microseconds, enough for two thousand years.
+/// The number of bits in `Loop::turn` that hold the `Work`. The remaining bits hold a time in
+/// microseconds, with a range of two thousand years.
 const WORK_BITS: u32 = 8;
 
-/// What a loop is doing: a closed list, because it is stored in eight bits.
+/// The current activity of a loop. It is an enum so that it fits in eight bits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Work {
-    /// Waits for work that may never come. Never stalled.
+    /// Waits indefinitely for work. An idle loop never counts as stalled.
     Idle,
-    /// Waits, for a limited time, for whatever comes next.
+    /// Waits for the next event, with a timeout.
     Waiting,
-    /// Handles events from the node's disk, clock and links.
+    /// Handles events from the node's disk, clock and connections.
     News,
     /// Handles a peer's message.
     Message,
@@ -52,9 +53,9 @@ pub enum Work {
     Request,
     /// Runs a tick of the protocol.
     Ticking,
-    /// Sends the messages and answers of a batch.
+    /// Sends the messages and responses produced by a batch of events.
     Answering,
-    /// Publishes its status and its log lines.
+    /// Publishes the node's status and log lines.
     Publishing,
     /// Writes a block of the log.
     Writing,
@@ -64,9 +65,9 @@ pub enum Work {
     NewSegment,
     /// Reads the log for a peer.
     Reading,
-    /// Writes or reads a part of a snapshot.
+    /// Writes or reads a chunk of a snapshot.
     Snapshot,
-    /// Waits until the disk has room.
+    /// Waits for free disk space.
     NoRoom,
     /// Connects to a peer.
     Dialling,
@@ -74,9 +75,9 @@ pub enum Work {
     Sending,
     /// Accepts a connection.
     Admitting,
-    /// Accepts no connection, because as many as allowed are open.
+    /// Waits for a connection to close, because the connection limit has been reached.
     Crowded,
-    /// Pauses after accepting failed.
+    /// Backs off after failing to accept a connection.
     Pausing,
     /// Panicked. The loop does not run again.
     Panicked,
@@ -106,7 +107,7 @@ impl Work {
         Work::Panicked,
     ];
 
-    /// The text that follows "the loop stands still while".
+    /// Returns a description of the activity, worded to follow "while" in a message.
     pub fn describe(self) -> &'static str {
         match self {
             Work::Idle => "waiting for work",
@@ -135,12 +136,12 @@ impl Work {
     }
 }
 
-/// A loop that is to be watched.
+/// The parameters of a monitored loop.
 #[derive(Debug, Clone)]
 pub struct Watched {
-    /// Names it in `paxos status`, in the metrics and in the log.
+    /// The loop's name in `paxos status`, metrics and log lines.
     pub name: String,
-    /// The longest time that one turn may take.
+    /// The time limit for one iteration.
     pub limit: Duration,
     /// What an operator should do when the loop stalls.
     pub next: &'static str,
@@ -151,19 +152,19 @@ pub struct Watched {
 pub struct Stall {
     /// The loop's name.
     pub name: String,
-    /// How long its turn has taken so far.
+    /// How long the current iteration has been running.
     pub lasts: Duration,
-    /// What it does in that turn.
+    /// The loop's current activity.
     pub work: Work,
-    /// What to do about it.
+    /// Advice for the operator.
     pub next: &'static str,
 }
 
 #[derive(Debug)]
 struct Loop {
     watched: Watched,
-    /// When its turn began, in microseconds, and the work it does, packed into one number so that
-    /// both are of one moment.
+    /// The start time of the current iteration in microseconds, and the current `Work`. They are
+    /// packed into one integer so that they can be read together atomically.
     turn: AtomicU64,
 }
 
@@ -183,23 +184,23 @@ impl Loop {
 /// A loop that was stalled at the last check.
 struct Standing {
     looped: Arc<Loop>,
-    /// When its turn began.
+    /// The start time of the stalled iteration.
     since: Duration,
     work: Work,
     /// The length of the stall when it was last logged.
     said: Duration,
 }
 
-/// A finding of one check.
+/// An event that a check detected.
 #[derive(Debug, PartialEq, Eq)]
 enum Change {
-    /// The whole process was paused this long.
+    /// The whole process was paused for the given duration.
     Paused(Duration),
     /// A loop has stalled.
     Stalled(Stall),
-    /// A loop is still stalled after [`STUCK_LONG`] or a multiple.
+    /// A loop has remained stalled for another [`STUCK_LONG`].
     Stuck(Stall),
-    /// A loop has recovered or ended.
+    /// A stalled loop has recovered or exited.
     Turns { name: String, stood: Duration },
 }
 
@@ -208,7 +209,8 @@ struct WatchdogState {
     loops: Vec<Arc<Loop>>,
     standing: Vec<Standing>,
     looked: Option<Duration>,
-    /// Time before this does not count towards a stall; see [`PAUSE_MIN`].
+    /// The end of the last process-wide pause (see [`PAUSE_MIN`]). Earlier time does not count
+    /// towards a stall.
     awake_since: Duration,
 }
 
@@ -218,7 +220,7 @@ struct Shared {
     metrics: LoopMetrics,
 }
 
-/// The loops of one node, each with the time of its last turn. Clones are handles of the same.
+/// Tracks the progress of a node's loops. Clones share the same state.
 #[derive(Clone)]
 pub struct Watchdog {
     shared: Arc<Shared>,
@@ -231,20 +233,20 @@ impl fmt::Debug for Watchdog {
 }
 
 impl Default for Watchdog {
-    /// A watchdog whose metrics are not published.
+    /// Creates a watchdog whose metrics are not exported.
     fn default() -> Watchdog {
         Watchdog::new(LoopMetrics::default())
     }
 }
 
 impl Watchdog {
-    /// A watchdog that uses the machine's monotonic clock.
+    /// Creates a watchdog that uses the system's monotonic clock.
     pub fn new(metrics: LoopMetrics) -> Watchdog {
         let started = Instant::now();
         Watchdog::with_clock(metrics, move || started.elapsed())
     }
 
-    /// A watchdog that uses the caller's clock, which must not go backwards.
+    /// Creates a watchdog that uses `clock`, which must not go backwards.
     pub fn with_clock(
         metrics: LoopMetrics,
         clock: impl Fn() -> Duration + Send + Sync + 'static,
@@ -253,7 +255,8 @@ impl Watchdog {
         Watchdog { shared: Arc::new(shared) }
     }
 
-    /// Adds a loop, idle at first. It is watched until its beat is dropped.
+    /// Registers a loop, initially idle. The loop is monitored until the returned `Beat` is
+    /// dropped.
     pub fn watch(&self, watched: Watched) -> Beat {
         self.shared.metrics.know(&watched.name);
         let looped = Arc::new(Loop { watched, turn: AtomicU64::new(0) });
@@ -262,16 +265,16 @@ impl Watchdog {
         Beat { looped, watchdog: self.clone() }
     }
 
-    /// The loops that were stalled at the last check, the longest stall first.
+    /// Returns the loops that were stalled at the last check, longest stall first.
     pub fn stalls(&self) -> Vec<Stall> {
         let now = self.now();
         self.state().standing.iter().map(|standing| standing.stall(now)).collect()
     }
 
-    /// Starts the thread that checks the loops, until the result is dropped.
+    /// Starts the thread that checks the loops. It runs until the returned `Watcher` is dropped.
     ///
     /// # Errors
-    /// When the thread cannot be started.
+    /// Fails if the thread cannot be started.
     pub fn start(&self) -> io::Result<Watcher> {
         self.begin();
         let stop = Arc::new((Mutex::new(false), Condvar::new()));
@@ -285,7 +288,8 @@ impl Watchdog {
         Ok(Watcher { stop, thread: Some(thread) })
     }
 
-    /// Starts timing, so that a pause before the first check counts too.
+    /// Records the start time, so that a process-wide pause before the first check is also
+    /// detected.
     fn begin(&self) {
         let now = self.now();
         self.state().looked = Some(now);
@@ -296,11 +300,11 @@ impl Watchdog {
     }
 
     fn state(&self) -> MutexGuard<'_, WatchdogState> {
-        // A watchdog that fell silent because of a panic elsewhere would be of no use.
+        // Ignore poisoning, because the watchdog must keep working after a panic elsewhere.
         self.shared.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Checks every loop once, publishes, counts, and only then logs.
+    /// Checks every loop once. Updates the list of stalls and the metrics before logging anything.
     fn look(&self) {
         for change in self.changes() {
             log(&change);
@@ -395,7 +399,7 @@ fn is_told(stop: &(Mutex<bool>, Condvar)) -> bool {
     *waited.unwrap_or_else(PoisonError::into_inner).0
 }
 
-/// The watchdog's thread. Dropping this ends it.
+/// A handle to the watchdog thread. Dropping the handle stops the thread.
 #[derive(Debug)]
 pub struct Watcher {
     stop: Arc<(Mutex<bool>, Condvar)>,
@@ -407,15 +411,16 @@ impl Drop for Watcher {
         *self.stop.0.lock().unwrap_or_else(PoisonError::into_inner) = true;
         self.stop.1.notify_all();
         if let Some(thread) = self.thread.take() {
-            // At worst the thread is about to write a line. Its panic, if any, was already
-            // reported.
+            // The join is quick, because at most a log line remains to be written. If the thread
+            // panicked, the panic has already been reported.
             let _ended = thread.join();
         }
     }
 }
 
-/// A loop's handle to the watchdog. Dropping it ends the watch, unless the loop panicked: a loop
-/// that panicked is reported for as long as the process lives, because its work is no longer done.
+/// The handle through which a loop reports its progress. Dropping the handle unregisters the loop,
+/// except during a panic. A loop that panicked no longer does its work, so it is reported as
+/// stalled until the process exits.
 #[derive(Debug)]
 pub struct Beat {
     looped: Arc<Loop>,
@@ -423,24 +428,24 @@ pub struct Beat {
 }
 
 impl Beat {
-    /// A turn begins, with this work.
+    /// Marks the start of an iteration that performs `work`.
     pub fn busy(&self, work: Work) {
         self.looped.set(self.watchdog.now(), work);
     }
 
-    /// Changes the work within a turn. Cheaper than [`Beat::busy`]: it does not read the clock.
-    /// Only the loop itself may call it.
+    /// Changes the activity within the current iteration. This is cheaper than [`Beat::busy`]
+    /// because it does not read the clock. Only the loop itself may call this method.
     pub fn goes_on(&self, work: Work) {
         let (since, _) = self.looped.turn();
         self.looped.set(since, work);
     }
 
-    /// Adds another loop to those of the same process.
+    /// Registers another loop with the same watchdog.
     pub fn beside(&self, watched: Watched) -> Beat {
         self.watchdog.watch(watched)
     }
 
-    /// The loop waits for work, for as long as it takes.
+    /// Marks the loop as waiting for work, with no time limit.
     pub fn idle(&self) {
         self.looped.set(self.watchdog.now(), Work::Idle);
     }
@@ -463,7 +468,7 @@ mod tests {
 
     const LIMIT: Duration = Duration::from_secs(2);
 
-    /// A watchdog with a clock that the test sets, in milliseconds, and a loop under it.
+    /// A watchdog with one registered loop and a manual clock that counts milliseconds.
     struct Fixture {
         clock: Arc<AtomicU64>,
         watchdog: Watchdog,
@@ -487,7 +492,8 @@ mod tests {
     }
 
     impl Fixture {
-        /// Runs the checks that the thread would until then, and returns their findings.
+        /// Advances the clock to `to_millis`, checking every 250 ms, and returns the detected
+        /// events.
         fn run(&self, to_millis: u64) -> Vec<Change> {
             let mut changes = Vec::new();
             let mut now = self.clock.load(Ordering::SeqCst);

@@ -1,6 +1,9 @@
-//! What each tenant holds and does in this process, and the log lines for its refusals.
+//! Records each tenant's resource usage and request rates in this process, and logs its rejected
+//! requests.
 //!
-//! Nothing here decides whether a request is served.
+//! A *tenant* is a client identity: either a certificate, or one of the users on whose behalf a
+//! sidecar uses its certificate. These records are only for monitoring, and never affect whether a
+//! request is served.
 
 use super::shares::Shares;
 use super::{Resource, Tenant, lock};
@@ -11,34 +14,37 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, LazyLock, Mutex};
 use std::time::{Duration, Instant};
 
-/// Rates are the means of the current period and of the one before it.
+/// The length of a counting period. Rates are averaged over the current and the previous period.
 const PERIOD: Duration = Duration::from_secs(5);
 
-/// A tenant without a connection is forgotten after this time without a request.
+/// The record of a tenant that has no connections is removed after this much inactivity.
 const KEPT_FOR: Duration = Duration::from_secs(600);
 
-/// Tenants with a record, of about half a kilobyte each. Further users count as their certificate.
+/// The maximum number of tenant records, which take about 500 bytes each. Beyond this limit, a new
+/// user's activity is attributed to its certificate.
 const TENANTS_MAX: usize = 32 * 1024;
 
-/// So that one certificate cannot hide the users of others behind invented names.
+/// The maximum number of records per certificate. It prevents one certificate from filling the
+/// table with made-up user names.
 const OF_CERTIFICATE_MAX: usize = TENANTS_MAX / 2;
 
-/// A refusal is logged once in this time for each tenant and cause.
+/// The minimum interval between log lines for the same tenant and cause of rejection.
 const LOG_EVERY: Duration = Duration::from_secs(10);
 
-/// Lines of all tenants in that time. The others are counted in their next line.
+/// The maximum number of log lines per `LOG_EVERY`, across all tenants. Rejections that are not
+/// logged are included in the count of a later line.
 const LINES_MAX: u32 = 100;
 
-/// Of the whole process, which is one node or one sidecar.
+/// The records of all tenants. They can be global because a process runs only one node or sidecar.
 static RECORDS: LazyLock<Mutex<Records>> = LazyLock::new(Mutex::default);
 
-/// Since when lines are counted, and their number.
+/// The start of the current `LOG_EVERY` interval, and the number of log lines attempted in it.
 static LINES: Mutex<Option<(Instant, u32)>> = Mutex::new(None);
 
 #[derive(Default)]
 struct Records {
     tenants: BTreeMap<Tenant, Arc<Activity>>,
-    /// One for each record.
+    /// The number of records per certificate.
     counts: Shares,
     pruned: Option<Instant>,
 }
@@ -47,7 +53,7 @@ struct Records {
 #[derive(Debug)]
 pub(crate) struct Activity {
     tenant: Tenant,
-    /// By [`Held`].
+    /// The numbers of open connections and watches, indexed by [`Held`].
     held: [AtomicU64; 2],
     recent: Mutex<Recent>,
 }
@@ -56,11 +62,12 @@ pub(crate) struct Activity {
 struct Recent {
     began: Instant,
     current: Counts,
-    /// None if the tenant was idle before the current period.
+    /// The counts of the previous period, or `None` if the tenant was idle then.
     previous: Option<Counts>,
     refusals: u64,
     last_refused_by: Option<&'static str>,
-    /// For each cause, when it was logged, and the refusals since then.
+    /// For each cause of rejection, the time of its last log line and the number of rejections
+    /// since then.
     unlogged: BTreeMap<&'static str, (Option<Instant>, u64)>,
 }
 
@@ -72,36 +79,36 @@ struct Counts {
     refusals: u64,
 }
 
-/// What is counted for as long as it lasts.
+/// A kind of long-lived resource that is counted per tenant.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Held {
     Connection,
     Watch,
 }
 
-/// Counts until it is dropped.
+/// A guard that counts one connection or watch until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Holding(Arc<Activity>, Held);
 
-/// What a tenant holds now, and did in the last five to ten seconds.
+/// A tenant's current resource usage, and its rates over the last five to ten seconds.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Figures {
     pub(crate) tenant: Tenant,
     pub(crate) connections: u64,
     pub(crate) watches: u64,
     pub(crate) requests_per_second: f64,
-    /// Keys and values of requests and of answers.
+    /// The throughput of keys and values, in both requests and responses.
     pub(crate) bytes_per_second: f64,
-    /// Rows that were visited or changed beyond the one of a plain put or get.
+    /// The rate of rows scanned or changed, excluding the single row of a simple put or get.
     pub(crate) work_per_second: f64,
     pub(crate) refusals_per_second: f64,
-    /// Since its record was made.
+    /// The number of rejections since the tenant's record was created.
     pub(crate) refusals: u64,
-    /// The pool of the last one, or `denied`.
+    /// The cause of the last rejection: the name of a resource pool, or `denied`.
     pub(crate) last_refused_by: Option<&'static str>,
 }
 
-/// The figures of all tenants, by name.
+/// Returns the statistics of all tenants, sorted by name.
 pub(crate) fn figures() -> Vec<Figures> {
     let all: Vec<_> = lock(&RECORDS).pruned().tenants.values().cloned().collect();
     let (now, named) = (Instant::now(), all.iter().filter(|it| !it.tenant.certificate.is_empty()));
@@ -144,7 +151,8 @@ impl Records {
 }
 
 impl Recent {
-    /// The beginning of the period at that time, its counts, and those of the one before.
+    /// Returns the start of the period that contains `now`, that period's counts, and the previous
+    /// period's counts.
     fn seen_at(&self, now: Instant) -> (Instant, Counts, Option<Counts>) {
         match now.saturating_duration_since(self.began) {
             age if age < PERIOD => (self.began, self.current, self.previous),
@@ -158,7 +166,8 @@ impl Recent {
         &mut self.current
     }
 
-    /// Counts a refusal. If it is to be logged, says how many there were since the last line.
+    /// Counts a rejection. If a log line is due, returns the number of rejections since the last
+    /// line.
     fn refuse(&mut self, cause: &'static str, now: Instant) -> Option<u64> {
         self.at(now).refusals += 1;
         (self.refusals, self.last_refused_by) = (self.refusals + 1, Some(cause));
@@ -196,7 +205,8 @@ impl Activity {
         counts.bytes += bytes as u64;
     }
 
-    /// It counts in the period of the last request, which saves a look at the clock.
+    /// Records the size of a response. To avoid reading the clock, the bytes are added to the
+    /// period of the last request.
     pub(crate) fn answered(&self, bytes: usize) {
         lock(&self.recent).current.bytes += bytes as u64;
     }
@@ -207,20 +217,21 @@ impl Activity {
         }
     }
 
-    /// A request was refused for want of this.
+    /// Records that a request was rejected because `resource` was exhausted.
     pub(crate) fn refused(&self, resource: Resource) {
         resource.count_full();
         self.refused_by(resource.name(), &"refused: the tenant has its share, or is at its limit");
     }
 
-    /// One of its places went to another tenant.
+    /// Records that this tenant was evicted from `resource` to free capacity for other tenants.
     pub(crate) fn displaced(&self, resource: Resource) {
         resource.count_full();
         let why = "lost a place: the pool is full, and this tenant holds most of it";
         self.refused_by(resource.name(), &why);
     }
 
-    /// A refusal of any cause. Users' text in `why` must be escaped.
+    /// Records a rejection and logs it, subject to the rate limits. The caller must escape any
+    /// user-supplied text in `why`.
     pub(crate) fn refused_by(&self, cause: &'static str, why: &dyn Display) {
         let Some(count) = lock(&self.recent).refuse(cause, Instant::now()) else { return };
         let tenant = Some(visible(self.tenant.to_string().as_bytes())).filter(|it| !it.is_empty());

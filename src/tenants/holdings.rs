@@ -1,9 +1,13 @@
-//! Bounds the memory that a node holds for all its clients together: input that is not read yet,
-//! and answers that are not sent yet.
+//! Limits the total memory that a node uses to buffer its clients' unread input and unsent
+//! responses.
 //!
-//! From [`TIGHT_BYTES`] on, large work waits and channels take in less. That is enough for clients
-//! that read their answers. It cannot stop what SSH has already allowed them to send, so at
-//! [`HELD_BYTES_MAX`] the user that holds most loses a connection.
+//! Above [`TIGHT_BYTES`], the node applies backpressure: large requests wait, and channels accept
+//! less input. This is sufficient for clients that read their responses. However, clients can still
+//! send data within an SSH window that was already granted. Therefore, above [`HELD_BYTES_MAX`],
+//! the node closes a connection of the tenant that uses the most memory.
+//!
+//! A *tenant* is a client identity: either a certificate, or one of the users on whose behalf a
+//! sidecar uses its certificate.
 
 use super::activity::{Activity, Held, Holding};
 use super::memory::{Account, Charge};
@@ -16,35 +20,41 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// Two thirds of what a node keeps for buffers; the rest is for writes that wait.
+/// The hard limit for client buffers. It is two thirds of a node's buffer budget, and the rest is
+/// for queued writes.
 pub(crate) const HELD_BYTES_MAX: usize = 128 << 20;
 
-/// Leaves room for what is under way when it is reached.
+/// The usage at which backpressure starts. It leaves headroom for requests that are already in
+/// flight.
 pub(crate) const TIGHT_BYTES: usize = 48 << 20;
 
-/// A user that holds less does not wait for others, unless the node holds twice [`TIGHT_BYTES`].
+/// A tenant that uses less than this is exempt from backpressure, unless the node's total exceeds
+/// twice [`TIGHT_BYTES`].
 const USER_RESERVE_BYTES: usize = 8 << 20;
 
-/// The same for all users of one certificate together.
+/// If the users of one certificate together use more than this, none of them is exempt from
+/// backpressure.
 const CERTIFICATE_RESERVE_BYTES: usize = TIGHT_BYTES + TIGHT_BYTES / 2;
 
-/// While memory is tight, each user begins one large piece of work in this time. So memory that is
-/// never given back stops no work for good: it reaches the limit, and its connection is closed.
+/// Under backpressure, each tenant may still start one large request per interval. This prevents a
+/// client that never frees its buffers from blocking requests forever: its usage grows to the hard
+/// limit, and its connection is closed.
 const TIGHT_PACE: Duration = Duration::from_millis(250);
 
-/// The first and the longest pause of work that waits for memory.
+/// The initial and maximum polling intervals of a request that waits for memory.
 const LOOK_AGAIN: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(100));
 
 /// The longest wait for memory.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// A connection that has given nothing back counts so many times when one must be closed.
+/// When choosing a connection to close, the usage of a stalled connection is multiplied by this
+/// factor.
 const STALLED_WEIGHT: usize = 16;
 
-/// Shorter output is not counted: a channel has ten pieces of it at most.
+/// Output chunks up to this size are not counted, because a channel buffers at most ten chunks.
 const UNCOUNTED_BYTES_MAX: usize = 1024;
 
-/// What all clients of a node hold.
+/// The buffer usage of all clients of a node.
 #[derive(Debug, Default)]
 pub(crate) struct Holdings {
     all: Arc<Account>,
@@ -55,25 +65,26 @@ pub(crate) struct Holdings {
 struct Clients {
     users: BTreeMap<Tenant, Weak<User>>,
     connections: Vec<Weak<Connection>>,
-    /// How many entries there were when those of closed connections were last removed.
+    /// The total number of entries in `users` and `connections` after the last `prune`.
     pruned_to: usize,
 }
 
 #[derive(Debug)]
 struct User {
     tenant: Tenant,
-    /// That of a certificate includes its users.
+    /// The tenant's memory usage. A certificate's account includes the usage of its users.
     account: Arc<Account>,
-    /// For a user of a sidecar.
+    /// The entry of the sidecar's certificate, if this tenant is a user of a sidecar.
     certificate: Option<Arc<User>>,
-    /// When its last large work began.
+    /// The start time of the tenant's last large request.
     began: Mutex<Instant>,
 }
 
 #[derive(Debug)]
 struct Connection {
     node: Arc<Holdings>,
-    /// None once it is closed: its memory is about to be freed.
+    /// `None` once the connection has been evicted. Its memory is about to be freed, so it no
+    /// longer counts.
     open: Mutex<Option<Open>>,
     cut: CancellationToken,
 }
@@ -82,16 +93,18 @@ struct Connection {
 struct Open {
     user: Arc<User>,
     charge: Charge,
-    /// Whether it has given anything back since a connection was last closed.
+    /// Whether the connection has freed any memory since it was last considered for eviction. If
+    /// not, it counts as stalled.
     has_moved: bool,
     _counted: Holding,
 }
 
-/// One connection's part in the [`Holdings`]. The default counts nothing, for the local socket.
+/// A handle that charges one connection's buffers to the [`Holdings`]. The default handle counts
+/// nothing and is used for the local socket.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ConnectionBudget(Option<Arc<Connection>>);
 
-/// Bytes that count until this is dropped.
+/// A guard that charges bytes to a connection until it is dropped.
 #[derive(Debug, Default)]
 pub(crate) struct Reservation {
     holder: ConnectionBudget,
@@ -112,7 +125,8 @@ impl Clients {
         user
     }
 
-    /// Only when the entries have doubled, so that it costs the same for any number of them.
+    /// Removes the entries of closed connections. It does so only when the number of entries has
+    /// doubled, so the amortized cost is constant.
     fn prune(&mut self) {
         if self.users.len() + self.connections.len() > 2 * self.pruned_to {
             self.users.retain(|_, user| user.strong_count() > 0);
@@ -123,7 +137,7 @@ impl Clients {
 }
 
 impl Holdings {
-    /// Takes in a connection of this user, which `cut` closes.
+    /// Registers a connection of the user `name`. Cancelling `cut` must close the connection.
     pub(crate) fn enter(
         self: &Arc<Holdings>,
         name: &str,
@@ -147,7 +161,7 @@ impl Holdings {
         self.all.used()
     }
 
-    /// Closes connections until the rest is within the limit.
+    /// Evicts connections until the total usage is within the hard limit.
     fn make_room(&self) {
         let clients = lock(&self.clients);
         while self.bytes() > HELD_BYTES_MAX {
@@ -182,7 +196,8 @@ impl Connection {
         }
     }
 
-    /// How much it counts when a connection of this tenant must be closed.
+    /// Returns this connection's eviction score, or `None` if it is not an open connection of
+    /// `tenant`. The connection with the highest score is closed.
     fn weigh(&self, tenant: &Tenant) -> Option<usize> {
         let mut open = lock(&self.open);
         let open = open.as_mut().filter(|open| open.user.tenant == *tenant)?;
@@ -196,7 +211,8 @@ impl Connection {
 }
 
 impl ConnectionBudget {
-    /// The connection of a sidecar serves this user from now on.
+    /// Moves the connection's current and future usage to `tenant`, the user that a sidecar's
+    /// connection now serves.
     pub(crate) fn count_for(&self, tenant: &Tenant) {
         let Some(own) = &self.0 else { return };
         let moved = own.node.open(tenant);
@@ -206,7 +222,7 @@ impl ConnectionBudget {
         }
     }
 
-    /// Whether the node is short of memory, and this tenant must help.
+    /// Returns whether backpressure currently applies to this connection's tenant.
     pub(crate) fn is_tight(&self) -> bool {
         let holds_much = |user: Arc<User>| {
             let of_certificate = user.certificate.as_ref().map_or(0, |it| it.account.used());
@@ -224,8 +240,8 @@ impl ConnectionBudget {
         held
     }
 
-    /// Holds the bytes of large work, once there is room for it. A future that waits here and is
-    /// not polled delays no other.
+    /// Reserves memory for a large request, waiting first if backpressure applies. There is no
+    /// queue, so a waiting future that is not polled cannot delay other requests.
     pub(crate) async fn reserve(&self, bytes: usize) -> Reservation {
         if let Some(user) = self.0.as_ref().and_then(|own| own.user()) {
             let (since, (mut pause, longest)) = (Instant::now(), LOOK_AGAIN);
@@ -242,7 +258,8 @@ impl ConnectionBudget {
         self.hold(bytes)
     }
 
-    /// The same bytes, which count until the last slice of them is dropped.
+    /// Wraps `bytes` so that the buffer is charged to this connection until its last slice is
+    /// dropped.
     pub(crate) fn count(&self, bytes: Bytes) -> Bytes {
         if bytes.len() <= UNCOUNTED_BYTES_MAX || self.0.is_none() {
             return bytes;

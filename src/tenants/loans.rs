@@ -1,5 +1,7 @@
-//! Places that clients keep for long. One tenant may have all of them until another wants one:
-//! then the tenant that holds most loses its newest.
+//! A pool of revocable permits ("loans") for long-lived resources, such as streams.
+//!
+//! A single tenant (client identity) may take all the permits. When the pool is full and another
+//! tenant needs a permit, the pool revokes the newest permit of the tenant that holds the most.
 
 use super::activity::Activity;
 use super::shares::Shares;
@@ -9,7 +11,7 @@ use std::sync::{Arc, Mutex};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-/// Places of one kind.
+/// The pool of revocable permits for one resource.
 #[derive(Debug)]
 pub(crate) struct Loans {
     resource: Resource,
@@ -21,7 +23,8 @@ pub(crate) struct Loans {
 #[derive(Debug, Default)]
 struct State {
     shares: Shares,
-    /// The last place of a tenant in this order is lost first.
+    /// The outstanding permits. Among a tenant's permits, the permit that sorts last is revoked
+    /// first.
     places: BTreeMap<(Tenant, Rank, u64), CancellationToken>,
     last_number: u64,
 }
@@ -32,13 +35,13 @@ enum Rank {
     Ordinary,
 }
 
-/// One place, until it is dropped or lost.
+/// A permit, which is held until it is dropped or revoked.
 #[derive(Debug)]
 pub(crate) struct Loan {
     loans: Arc<Loans>,
     tenant: Tenant,
     number: u64,
-    /// Cancelled when another tenant has got the place. Its holder must end then.
+    /// Cancelled when the permit is revoked. The holder must then stop using the resource.
     pub(crate) lost: CancellationToken,
 }
 
@@ -51,12 +54,14 @@ impl Loans {
         lock(&self.state).places.is_empty()
     }
 
-    /// Whether a tenant without a place could take one from another.
+    /// Returns whether some tenant holds enough permits that it would have to give one up to a new
+    /// tenant.
     pub(crate) fn is_uneven(&self) -> bool {
         lock(&self.state).shares.yielding_to(&Tenant::default()).is_some()
     }
 
-    /// Takes a place from a tenant that has more than `wanting`. False if there is no such tenant.
+    /// Revokes a permit from a tenant that holds a larger share than `wanting`. Returns false if
+    /// there is no such tenant.
     pub(crate) fn make_room_for(&self, wanting: &Tenant) -> bool {
         self.displace(&mut lock(&self.state), wanting).is_some()
     }
@@ -70,8 +75,8 @@ impl Loans {
         Some(())
     }
 
-    /// A place that cancels `lost` when it is lost. None if the tenant has its share of a full
-    /// pool.
+    /// Acquires a permit, which cancels `lost` if it is later revoked. Returns `None` if the pool
+    /// is full and the tenant already has its fair share.
     pub(crate) fn try_take(
         self: &Arc<Loans>,
         tenant: &Tenant,
@@ -88,7 +93,7 @@ impl Loans {
         Some(Loan { loans: Arc::clone(self), tenant: tenant.clone(), number, lost })
     }
 
-    /// The same, and none counts as a refusal.
+    /// Like `try_take`, but records a failure as a rejected request.
     pub(crate) fn take(
         self: &Arc<Loans>,
         tenant: &Tenant,
@@ -101,7 +106,7 @@ impl Loans {
         loan
     }
 
-    /// Waits until a place is given back. The caller bounds the wait.
+    /// Waits until a permit can be acquired. The caller must apply a timeout.
     pub(crate) async fn wait(self: &Arc<Loans>, tenant: &Tenant) -> Loan {
         loop {
             let returned = self.returned.notified();
@@ -118,7 +123,7 @@ impl Loan {
         (self.tenant.clone(), rank, self.number)
     }
 
-    /// From now on it is lost only after all other places of its tenant.
+    /// Protects this permit, so that the tenant's unprotected permits are revoked first.
     pub(crate) fn protect(&self) {
         let places = &mut lock(&self.loans.state).places;
         if let Some(lost) = places.remove(&self.key(Rank::Ordinary)) {

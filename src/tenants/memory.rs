@@ -1,8 +1,9 @@
-//! Accounts that bound the memory of requests and answers, in bytes.
+//! Limits the memory used by requests and responses.
 //!
-//! Accounts form a tree, and bytes count in an account and in all above it for as long as they are
-//! held. An account admits work while it is below its limit, so it can exceed the limit by one
-//! request or answer. A part that holds less than its reserve goes on while the whole is full.
+//! An *account* counts bytes against a limit. Accounts form a tree, and bytes charged to an account
+//! are also charged to all its ancestors. An account admits new work whenever it is below its
+//! limit, so it can exceed the limit by one request or response. A child account can have a
+//! *reserve*: an amount that it may use even when its parent is full.
 
 use crate::wire::error::{Code, Failure};
 use bytes::Bytes;
@@ -14,45 +15,47 @@ use std::time::Duration;
 use tokio::sync::{Mutex, Notify};
 use tokio::time::{sleep, timeout};
 
-/// Requests and answers up to this size never wait for memory, so that large ones cannot delay a
-/// renewal or a probe. The limit on connections bounds them: 256 take 4 MiB.
+/// Requests and responses up to this size never wait for memory, so that large requests cannot
+/// delay a lease renewal or a health probe. The connection limit bounds their total size: 256
+/// connections use 4 MiB.
 pub(crate) const SMALL_BYTES: usize = 16 << 10;
 
-/// How long a client may keep memory without progress while other requests wait for it. Longer
-/// than the usual timeout of a request, so that one burst cuts off no client.
+/// How long a stalled client may hold memory that other requests are waiting for. This is longer
+/// than the usual request timeout, so that a single burst of load does not disconnect clients.
 pub(crate) const STALL_MAX: Duration = Duration::from_secs(10);
 
-/// A client that takes less of its answers than this between two checks makes no progress.
+/// A client counts as stalled if it reads fewer response bytes than this between two checks.
 const TAKEN_BYTES_MIN: usize = 1 << 20;
 
-/// How often a stalled client is checked for whether others need its memory.
+/// How often to check whether other requests need a stalled client's memory.
 const STALL_CHECK_EVERY: Duration = Duration::from_millis(250);
 
-/// How long the body of a request waits for memory: long enough to outlast stalled clients.
+/// How long a request body waits for memory. This is long enough for stalled clients to be
+/// disconnected first.
 pub(crate) const INTAKE_WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// An answer is written in pieces of this size, which show how far its client has read.
+/// Responses are written in chunks of this size, so that a client's read progress can be tracked.
 const OUTPUT_PIECE_BYTES: usize = 64 << 10;
 
-/// What each piece of an answer counts beside its bytes.
+/// The overhead charged for each response chunk, in addition to its contents.
 pub(crate) const PIECE_BYTES: usize = 256;
 
-/// Counts the bytes that one kind of work, or one client, holds.
+/// Tracks the memory used by one kind of work or by one client.
 #[derive(Debug, Default)]
 pub(crate) struct Account {
     parent: Option<Arc<Account>>,
     limit: usize,
-    /// While it holds less, it has room even if its parent has none.
+    /// Below this usage, the account admits work even if its parent is full.
     reserve: usize,
     used: AtomicUsize,
-    /// Grows as bytes are written or given back.
+    /// The running total of bytes written or freed, used to detect stalled clients.
     released: AtomicUsize,
     has_room_again: Notify,
-    /// Keeps reservations in their order.
+    /// A fair mutex that serves waiting reservations in arrival order.
     turn: Mutex<()>,
 }
 
-/// Bytes that count until this is dropped.
+/// A guard that charges bytes to an account until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Charge {
     account: Arc<Account>,
@@ -70,7 +73,7 @@ impl AsRef<[u8]> for Charged {
     }
 }
 
-/// A piece of an answer that is freed as a whole.
+/// A chunk of a response buffer. The buffer stays charged until all its chunks are dropped.
 struct Slice {
     bytes: Bytes,
     whole: Arc<Charge>,
@@ -93,7 +96,7 @@ impl Account {
         Arc::new(Account { limit, ..Account::default() })
     }
 
-    /// An account within this one.
+    /// Creates a child account.
     pub(crate) fn part(self: &Arc<Account>, limit: usize, reserve: usize) -> Arc<Account> {
         Arc::new(Account { parent: Some(Arc::clone(self)), limit, reserve, ..Account::default() })
     }
@@ -116,7 +119,7 @@ impl Account {
             && (used < self.reserve || self.parent.as_ref().is_none_or(|it| it.has_room()))
     }
 
-    /// Resolves when it has room. Cancelling is safe.
+    /// Waits until the account has free capacity. This method is cancel-safe.
     pub(crate) async fn room(&self) {
         while !self.has_room() {
             let again = self.chain().map(|account| Box::pin(account.has_room_again.notified()));
@@ -133,13 +136,14 @@ impl Account {
         charge
     }
 
-    /// Charges the bytes if there is room, and no earlier request waits for it.
+    /// Charges `bytes` if the account has free capacity and no earlier reservation is waiting.
     pub(crate) fn try_reserve(self: &Arc<Account>, bytes: usize) -> Option<Charge> {
         let _turn = self.turn.try_lock().ok()?;
         self.has_room().then(|| self.charge(bytes))
     }
 
-    /// Charges the bytes once there is room, in the order of requests. Fails with `busy`.
+    /// Waits for free capacity, in arrival order, and then charges `bytes`. Fails with `busy` if
+    /// `patience` elapses first.
     pub(crate) async fn reserve(
         self: &Arc<Account>,
         bytes: usize,
@@ -157,13 +161,13 @@ impl Account {
         })
     }
 
-    /// Whether a reservation waits for room.
+    /// Returns whether a reservation is waiting for free capacity.
     pub(crate) fn is_waited_for(&self) -> bool {
         !self.has_room() && self.turn.try_lock().is_err()
     }
 
-    /// Resolves when this account of a client has held `held_min` bytes for `period` without
-    /// progress, and the memory `is_needed`.
+    /// Waits until this account's client is stalled and `is_needed` returns true. A client is
+    /// stalled if it has held at least `held_min` bytes for `period` without making progress.
     pub(crate) async fn stalled(
         &self,
         held_min: usize,
@@ -184,27 +188,29 @@ impl Account {
         }
     }
 
-    /// An account for the answers that one client has not read yet. It has room while they are
-    /// small.
+    /// Creates a child account for one client's unread responses. The account is full once they
+    /// reach `SMALL_BYTES`.
     pub(crate) fn client(self: &Arc<Account>) -> Arc<Account> {
         self.part(SMALL_BYTES, SMALL_BYTES)
     }
 
-    /// Resolves when this [`Account::client`] must be cut off, because others wait for its memory.
+    /// Waits until the client must be disconnected because it is stalled and other requests need
+    /// its memory. Call this on an account created by [`Account::client`].
     pub(crate) async fn blocks_others(&self) {
         let is_needed = || self.parent.as_ref().is_some_and(|all| all.is_waited_for());
         self.stalled(SMALL_BYTES, STALL_MAX, is_needed).await;
         tracing::warn!("cut off a client that reads no answers while others wait for memory");
     }
 
-    /// The pieces of an answer, without a copy. All of it counts until the last one is written.
+    /// Splits a response into chunks without copying it. The whole response stays charged until the
+    /// last chunk is written and dropped.
     pub(crate) fn hold_in_pieces(self: &Arc<Account>, answer: &Bytes) -> Vec<Bytes> {
         let whole = Arc::new(self.charge(PIECE_BYTES + answer.len()));
         let slice = |piece| Slice { bytes: answer.slice_ref(piece), whole: Arc::clone(&whole) };
         answer.chunks(OUTPUT_PIECE_BYTES).map(slice).map(Bytes::from_owner).collect()
     }
 
-    /// The bytes, which count until they are written.
+    /// Wraps `bytes` so that the buffer stays charged until it is written and dropped.
     pub(crate) fn hold(self: &Arc<Account>, bytes: Vec<u8>) -> Bytes {
         Bytes::from_owner(Charged { _charge: self.charge(PIECE_BYTES + bytes.capacity()), bytes })
     }
@@ -237,8 +243,8 @@ impl Charge {
         &self.account
     }
 
-    /// Waits for the next piece of the request that this is reserved for. None if its client stalls
-    /// while others wait for the memory.
+    /// Awaits `next`, which reads the next chunk of the request that holds this charge. Returns
+    /// `None` if the client stalls while other requests are waiting for memory.
     pub(crate) async fn unless_stalled<T>(&self, next: impl Future<Output = T>) -> Option<T> {
         let (mut next, mut wait) = (pin!(next), STALL_MAX);
         loop {
@@ -257,10 +263,10 @@ impl Drop for Charge {
     }
 }
 
-/// Collects the body of a request. Once that is not small, memory is reserved for all of it, so
-/// that half-read bodies never wait for each other.
+/// Buffers a request body. Once the body exceeds `SMALL_BYTES`, memory is reserved for its maximum
+/// size, so that partially read bodies cannot deadlock waiting for each other's memory.
 pub(crate) struct Intake<'a> {
-    /// None where no limit applies.
+    /// The account to charge, or `None` if no memory limit applies.
     account: Option<&'a Arc<Account>>,
     bytes_max: usize,
     bytes: Vec<u8>,
@@ -276,7 +282,7 @@ impl Intake<'_> {
         self.bytes.len() > self.bytes_max
     }
 
-    /// As [`Charge::unless_stalled`].
+    /// Like [`Charge::unless_stalled`], but waits indefinitely if no memory has been reserved yet.
     pub(crate) async fn unless_stalled<T>(&self, next: impl Future<Output = T>) -> Option<T> {
         match &self.reserved {
             Some(reserved) => reserved.unless_stalled(next).await,
@@ -284,7 +290,7 @@ impl Intake<'_> {
         }
     }
 
-    /// Fails with `busy` if no memory becomes free in time.
+    /// Appends a chunk to the body. Fails with `busy` if no memory becomes free in time.
     pub(crate) async fn push(&mut self, piece: &[u8]) -> Result<(), Failure> {
         if let (Some(account), None) = (self.account, &self.reserved)
             && self.bytes.len() + piece.len() > SMALL_BYTES
@@ -296,7 +302,7 @@ impl Intake<'_> {
         Ok(())
     }
 
-    /// The body, and its charge unless it is small.
+    /// Returns the body, and its charge if memory was reserved for it.
     pub(crate) fn finish(mut self) -> (Vec<u8>, Option<Charge>) {
         let charge = self.reserved.map(|reserved| {
             self.bytes.shrink_to_fit();
@@ -306,7 +312,7 @@ impl Intake<'_> {
     }
 }
 
-/// Collects an answer in pieces, each of which counts until it is written.
+/// Buffers a response in chunks. Each chunk stays charged until it is written and dropped.
 pub(crate) struct Outflow<'a> {
     account: &'a Arc<Account>,
     full: Vec<Bytes>,

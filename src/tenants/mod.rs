@@ -1,15 +1,20 @@
-//! How tenants share a node or a sidecar. `docs/repair/tenants.md` is the manual.
+//! Shares the resources of a node or a sidecar fairly among tenants. The operator's guide is
+//! `docs/repair/tenants.md`.
 //!
-//! Shares nest: by certificate first, and then by the users that it speaks for.
+//! A *tenant* is a client identity: either a certificate, or one of the users on whose behalf a
+//! sidecar uses its certificate. Resources are divided first among certificates, and then among the
+//! users of each certificate.
 //!
-//! * [`shares`] counts what each tenant holds, and says which one gives way to another.
-//! * [`turns`] is the queue in which tenants take turns.
-//! * [`pool`] has places that are never taken back, such as those of requests. It keeps a reserve.
-//! * [`loans`] has places that are kept for long, such as those of streams. They can be lost.
-//! * [`memory`] counts bytes, and [`holdings`] does so for the connections of a node.
-//! * [`activity`] records what each tenant does, and logs its refusals.
+//! * [`shares`] tracks each tenant's usage, and decides which tenant to evict.
+//! * [`turns`] is a queue that serves tenants in round-robin order.
+//! * [`pool`] provides non-revocable permits, for example for requests. It keeps a reserve for
+//!   other tenants.
+//! * [`loans`] provides revocable permits for long-lived resources, such as streams.
+//! * [`memory`] limits memory usage, and [`holdings`] applies it to the buffers of a node's
+//!   connections.
+//! * [`activity`] records each tenant's statistics, and logs its rejected requests.
 //!
-//! What must never happen: one tenant holds so much of something that another gets none of it.
+//! Invariant: no tenant can use so much of a resource that another tenant is starved.
 
 pub(crate) mod activity;
 pub(crate) mod holdings;

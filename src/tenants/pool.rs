@@ -1,8 +1,10 @@
-//! Places that are never taken back, shared so that no tenant can take them all.
+//! A pool of non-revocable permits that no single tenant (client identity) can exhaust.
 //!
-//! Three quarters of a limit are open to all, and cost one atomic counter. Beyond them lies a
-//! reserve of half the limit, of which a tenant may take as much as it leaves free. So one tenant
-//! alone gets exactly the limit, and others find room after it.
+//! The pool has two parts. The *common* part holds three quarters of `limit`. It is first come,
+//! first served, and is tracked by one atomic counter. The *reserve* holds another half of `limit`,
+//! and a tenant may take at most half of the reserve permits that other tenants are not using. A
+//! single tenant can therefore take exactly `limit` permits, which still leaves a quarter of
+//! `limit` for other tenants.
 
 use super::activity::Activity;
 use super::shares::Shares;
@@ -13,12 +15,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// What all tenants together may hold of a pool with this limit.
+/// Returns the total capacity, including the reserve, of a pool with the given per-tenant limit.
 pub(crate) const fn with_reserve(limit: usize) -> usize {
     limit + limit.div_ceil(4)
 }
 
-/// Places of one kind.
+/// The pool of permits for one resource.
 #[derive(Debug)]
 pub(crate) struct Pool {
     resource: Resource,
@@ -35,20 +37,21 @@ struct State {
     last_waiter: u64,
 }
 
-/// Some places of a pool, until this is dropped.
+/// A guard that holds `amount` permits until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Place {
     pool: Arc<Pool>,
     amount: usize,
-    /// Whose they are, if they lie in the reserve. Boxed, for each request carries this.
+    /// The owner, if the permits came from the reserve. It is boxed to keep the guard small,
+    /// because every request carries a guard.
     tenant: Option<Box<Tenant>>,
 }
 
-/// Leaves the queue when it is dropped.
+/// A guard that removes a waiter from the queue when it is dropped.
 struct Waiter<'a>(&'a Pool, &'a Tenant, u64);
 
 impl Pool {
-    /// `limit` is what one tenant alone gets.
+    /// Creates a pool from which a single tenant can take up to `limit` permits.
     pub(crate) fn new(resource: Resource, limit: usize) -> Arc<Pool> {
         let (common, has_waiters, state) = Default::default();
         Arc::new(Pool { resource, limit, common, has_waiters, state })
@@ -77,13 +80,14 @@ impl Pool {
         })
     }
 
-    /// Places that are free now, for a caller that does not refuse its request without them.
+    /// Acquires `amount` permits if they are available now. A failure is not recorded as a rejected
+    /// request.
     pub(crate) fn try_take(self: &Arc<Pool>, tenant: &Tenant, amount: usize) -> Option<Place> {
         self.take_common(amount)
             .or_else(|| self.take_reserved(&mut lock(&self.state).reserve, tenant, amount))
     }
 
-    /// The same, and none counts as a refusal.
+    /// Like `try_take`, but records a failure as a rejected request.
     pub(crate) fn take(self: &Arc<Pool>, tenant: &Tenant, amount: usize) -> Option<Place> {
         self.try_take(tenant, amount).or_else(|| self.refuse(tenant))
     }
@@ -93,8 +97,9 @@ impl Pool {
         None
     }
 
-    /// Waits for one place, in turns with other tenants. The place goes to this future whether it
-    /// is polled or not. The caller bounds the wait.
+    /// Waits for one permit. Waiting tenants are served in round-robin order. Once queued, this
+    /// future is assigned its permit even if it is not being polled. The caller must apply a
+    /// timeout.
     pub(crate) async fn wait(self: &Arc<Pool>, tenant: &Tenant) -> Place {
         if !self.has_waiters.load(SeqCst)
             && let Some(place) = self.try_take(tenant, 1)
@@ -114,7 +119,7 @@ impl Pool {
         place.await.expect("only the waiter itself leaves the queue without a place")
     }
 
-    /// The same for so long; none counts as a refusal.
+    /// Like `wait`, but gives up after `patience` and records a rejected request.
     pub(crate) async fn wait_for(
         self: &Arc<Pool>,
         tenant: &Tenant,
@@ -127,7 +132,8 @@ impl Pool {
         while self.has_waiters.load(SeqCst)
             && let Some((sender, place)) = self.next_waiter()
         {
-            // Not under the lock: the place of a waiter that has just left is dropped here.
+            // The lock must not be held here. If the waiter has just left, this drops the permit,
+            // which may take the lock again.
             drop(sender.send(place));
         }
     }

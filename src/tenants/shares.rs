@@ -1,11 +1,14 @@
-//! How much of one resource each certificate holds, and each of its users.
+//! Tracks how much of a resource each tenant holds, and decides what is a fair share.
+//!
+//! A *tenant* is a client identity: either a certificate, or one of the users on whose behalf a
+//! sidecar uses its certificate.
 
 use super::Tenant;
 use crate::store::leases::scope::LoginName;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Amounts above zero, by key and by size.
+/// A map from keys to nonzero amounts, with a second index that is sorted by amount.
 #[derive(Debug, Default)]
 struct Ranked<K> {
     amounts: BTreeMap<K, usize>,
@@ -26,13 +29,15 @@ impl<K: Ord + Clone> Ranked<K> {
         }
     }
 
-    /// The key with most, if it still has as much as `wanting` after it has given that one unit.
+    /// Returns the key with the largest amount, if it has at least two units more than `wanting`.
+    /// Moving one unit to `wanting` then makes the shares more even.
     fn above(&self, wanting: &K) -> Option<&K> {
         self.by_size.last().filter(|(most, _)| *most > self.of(wanting) + 1).map(|(_, key)| key)
     }
 }
 
-/// Each call takes time logarithmic in the number of tenants.
+/// The usage of one resource, per certificate and per user. Each operation takes time logarithmic
+/// in the number of tenants.
 #[derive(Debug, Default)]
 pub(crate) struct Shares {
     total: usize,
@@ -49,7 +54,8 @@ impl Shares {
         self.users.get(&tenant.certificate).map_or(0, |users| users.of(&tenant.user))
     }
 
-    /// Of its certificate and all users of that.
+    /// Returns the total held by the tenant's certificate, including all of the certificate's
+    /// users.
     pub(crate) fn of_certificate(&self, tenant: &Tenant) -> usize {
         self.certificates.of(&tenant.certificate)
     }
@@ -58,7 +64,7 @@ impl Shares {
         self.change(tenant, |held| held + amount);
     }
 
-    /// Takes off what was added before.
+    /// Subtracts an amount that was previously added for the tenant.
     pub(crate) fn remove(&mut self, tenant: &Tenant, amount: usize) {
         self.change(tenant, |held| held - amount);
     }
@@ -73,14 +79,15 @@ impl Shares {
         }
     }
 
-    /// Of the certificate that holds most, the user that holds most.
+    /// Finds the certificate with the highest usage, and returns its user with the highest usage.
     pub(crate) fn largest(&self) -> Option<Tenant> {
         let (_, certificate) = self.certificates.by_size.last()?;
         let (_, user) = self.users.get(certificate)?.by_size.last()?;
         Some(Tenant { certificate: Arc::clone(certificate), user: user.clone() })
     }
 
-    /// The tenant that gives up one unit for `wanting`; none if that has its fair share.
+    /// Returns the tenant that must give up one unit to `wanting`, or `None` if `wanting` already
+    /// has its fair share.
     pub(crate) fn yielding_to(&self, wanting: &Tenant) -> Option<Tenant> {
         if self.certificates.above(&wanting.certificate).is_some() {
             return self.largest();
@@ -89,10 +96,17 @@ impl Shares {
         Some(Tenant { user: user.clone(), ..wanting.clone() })
     }
 
-    /// Whether the tenant may take so much more of a reserve of this size. A certificate may hold
-    /// three quarters of what the others leave. A user may hold as much as stays free of the
-    /// reserve, and beside other users as much as stays free of its certificate's part. So the next
-    /// certificate finds room, and so does the next user.
+    /// Returns whether the tenant may take `amount` more units from a reserve of `size` units.
+    ///
+    /// The following rules leave capacity both for another certificate and for another user of the
+    /// same certificate. Here, "available" means not held by other certificates.
+    ///
+    /// * If the tenant is its certificate's only active user, it may hold half of the available
+    ///   units.
+    /// * Otherwise, the certificate's users share a budget of three quarters of the available
+    ///   units. Each user may hold half of the budget that the other users leave.
+    ///
+    /// A tenant that holds nothing yet is not limited to half.
     pub(crate) fn may_take(&self, tenant: &Tenant, amount: usize, size: usize) -> bool {
         let Some(left) = size.checked_sub(self.total + amount) else { return false };
         let [own, all] = [self.of(tenant), self.of_certificate(tenant)].map(|held| held + amount);

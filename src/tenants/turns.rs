@@ -1,5 +1,6 @@
-//! A queue in which certificates take turns, and so do the users of one certificate and the
-//! connections of one user. The requests of one connection keep their order.
+//! A fair request queue with three levels of round-robin scheduling: among client certificates,
+//! among the users of each certificate, and among the connections of each user. Requests from the
+//! same connection stay in order.
 
 use super::Tenant;
 use crate::store::leases::scope::LoginName;
@@ -7,10 +8,10 @@ use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
-/// A tenant, and the number of one of its connections.
+/// Identifies a connection by its tenant (certificate and user) and its connection number.
 pub(crate) type Lane<'a> = (&'a Tenant, u64);
 
-/// Members that are served in the order of their keys, round after round.
+/// A map whose members are served round-robin, in key order.
 #[derive(Debug)]
 struct Ring<K, V> {
     members: BTreeMap<K, V>,
@@ -24,7 +25,7 @@ impl<K, V> Default for Ring<K, V> {
 }
 
 impl<K: Ord + Clone, V: Default> Ring<K, V> {
-    /// In the order of their turns.
+    /// Iterates over all members, starting after the member that was served last.
     fn in_turn(&self) -> impl Iterator<Item = (&K, &V)> {
         let later = self.members.range((self.last.as_ref().map_or(Unbounded, Excluded), Unbounded));
         later.chain(&self.members).take(self.members.len())
@@ -34,29 +35,30 @@ impl<K: Ord + Clone, V: Default> Ring<K, V> {
         self.members.entry(key.clone()).or_default()
     }
 
-    /// The same, and it has had its turn.
+    /// Marks the member as the most recently served, and returns it.
     fn served(&mut self, key: &K) -> &mut V {
         self.last = Some(key.clone());
         self.member(key)
     }
 
-    /// Whether any member is left.
+    /// Keeps only the members for which `stays` returns true. Returns whether any members remain.
     fn retain(&mut self, mut stays: impl FnMut(&mut V) -> bool) -> bool {
         self.members.retain(|_, member| stays(member));
         !self.members.is_empty()
     }
 
-    /// Whether it was the last member.
+    /// Removes a member, and returns whether the ring is now empty.
     fn leave(&mut self, key: &K) -> bool {
         self.members.remove(key);
         self.members.is_empty()
     }
 }
 
-/// Requests by connection and number.
+/// One user's requests, keyed by connection number and then by request number.
 type OfUser<T> = Ring<u64, BTreeMap<u64, T>>;
 
-/// No member of a ring is empty.
+/// The fair queue. A certificate, user or connection has an entry only while it has queued
+/// requests.
 #[derive(Debug)]
 pub(crate) struct Turns<T> {
     certificates: Ring<Arc<str>, Ring<Option<LoginName>, OfUser<T>>>,
@@ -78,13 +80,13 @@ impl<T> Turns<T> {
         self.length == 0
     }
 
-    /// `number` is higher than those of the connection's earlier requests.
+    /// Queues a request. `number` must increase with each request on a connection.
     pub(crate) fn push(&mut self, (tenant, connection): Lane<'_>, number: u64, request: T) {
         let user = self.certificates.member(&tenant.certificate).member(&tenant.user);
         self.length += usize::from(user.member(&connection).insert(number, request).is_none());
     }
 
-    /// The oldest request of this connection.
+    /// Returns the connection's oldest queued request.
     pub(crate) fn first_of(&self, (tenant, connection): Lane<'_>) -> Option<&T> {
         let user = self.certificates.members.get(&tenant.certificate)?.members.get(&tenant.user)?;
         user.members.get(&connection)?.values().next()
@@ -102,7 +104,8 @@ impl<T> Turns<T> {
         Some(request)
     }
 
-    /// The next request that may go. One that may not holds up only its own connection.
+    /// Removes and returns the next request for which `may_go` returns true. A request that is not
+    /// ready blocks only the later requests of its own connection.
     pub(crate) fn pop_if(&mut self, mut may_go: impl FnMut(&T) -> bool) -> Option<T> {
         let mut first_of = |connections: &OfUser<T>| {
             connections.in_turn().find_map(|(connection, requests)| {
@@ -120,7 +123,7 @@ impl<T> Turns<T> {
         self.remove((&tenant, connection), number)
     }
 
-    /// Takes out all requests that fit.
+    /// Removes and returns all requests that match the predicate.
     pub(crate) fn extract(&mut self, fits: impl Fn(&T) -> bool) -> Vec<T> {
         let mut taken = Vec::new();
         let mut stays = |requests: &mut BTreeMap<u64, T>| {

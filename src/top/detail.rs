@@ -1,4 +1,4 @@
-//! The view of one key, lock or lease.
+//! Draws the detail page that `paxos top` shows when the user opens a key, lock or lease.
 
 use super::frame::grouped;
 use super::report::{Contender, HolderReport, KeyDetail, LeaseRow, PastChange};
@@ -13,7 +13,7 @@ use ratatui::style::Stylize;
 use ratatui::text::{Line, Span};
 use ratatui::widgets::{Paragraph, Widget};
 
-/// Columns of the label before a field.
+/// The width of a field's label, in columns.
 const LABEL: usize = 12;
 
 pub(super) fn draw(view: &mut View, area: Rect, buffer: &mut Buffer) {
@@ -23,7 +23,7 @@ pub(super) fn draw(view: &mut View, area: Rect, buffer: &mut Buffer) {
     Paragraph::new(shown).render(area, buffer);
 }
 
-/// None unless something is opened.
+/// Returns the lines of the detail page, or an empty list if no item is open.
 pub(super) fn lines(view: &View, columns: u16) -> Vec<Line<'static>> {
     let Some(subject) = &view.opened else { return Vec::new() };
     let mut page = Page { lines: vec![Line::default()], columns: columns.into() };
@@ -50,7 +50,7 @@ pub(super) fn lines(view: &View, columns: u16) -> Vec<Line<'static>> {
     page.lines
 }
 
-/// Lines in which nothing is cut.
+/// A builder for the detail page. It wraps long text instead of truncating it.
 struct Page {
     lines: Vec<Line<'static>>,
     columns: usize,
@@ -80,7 +80,8 @@ impl Page {
         if let Some(detail) = view.report.key.as_ref().filter(|detail| detail.key == name) {
             return self.key_detail(detail);
         }
-        // Until the next report, and from a node with an older program.
+        // Fall back to the key's row in the list. The details arrive only with the next refresh,
+        // and older nodes never send them.
         let Some(row) = view.key_rows().into_iter().find(|row| row.whole_key() == key) else {
             return self.remark("There is no such key.");
         };

@@ -1,4 +1,5 @@
-//! Draws what all tabs share: the title, the cluster's health, the line of keys, and help.
+//! Draws the parts of the `paxos top` screen that all tabs share: the title, the cluster's health,
+//! the shortcut bar and the help window.
 
 use super::report::Report;
 use super::view::View;
@@ -23,7 +24,7 @@ const KEYS: [(&str, &str); 7] = [
     ("↑↓", "scroll"),
 ];
 
-/// In place of the last of these, where rows can be selected.
+/// The shortcuts that replace the last entry of `KEYS` on tabs with selectable rows.
 const LIST_KEYS: [(&str, &str); 2] = [("↑↓", "select"), ("Enter", "open")];
 
 const DETAIL_KEYS: [(&str, &str); 5] =
@@ -47,7 +48,7 @@ CERT     time until its first certificate expires
 p99      time within which the nodes answered 99 % of the requests
 The first N contenders of a semaphore all hold it.";
 
-/// Draws the whole frame, and limits the view's scrolling to what there is.
+/// Draws the whole frame, and clamps the view's scroll positions to the content.
 pub(super) fn draw(view: &mut View, area: Rect, is_live: bool) -> Buffer {
     let mut buffer = Buffer::empty(area);
     let body = area.height.saturating_sub(2 + u16::from(is_live));
@@ -86,8 +87,9 @@ pub(super) fn draw(view: &mut View, area: Rect, is_live: bool) -> Buffer {
     buffer
 }
 
-/// Areas of these heights, one below the other, as far as there is room. ratatui's `Layout` solves
-/// constraints, which takes longer than all the drawing.
+/// Splits `area` from top to bottom into parts with the given heights, clipping the parts that do
+/// not fit. This avoids ratatui's `Layout`, whose constraint solver takes longer than all the
+/// drawing.
 pub(super) fn stacked<const N: usize>(mut area: Rect, heights: [u16; N]) -> [Rect; N] {
     heights.map(|height| {
         let part = Rect { height: height.min(area.height), ..area };
@@ -96,7 +98,7 @@ pub(super) fn stacked<const N: usize>(mut area: Rect, heights: [u16; N]) -> [Rec
     })
 }
 
-/// A height at which no list is cut.
+/// Returns a frame height that is large enough to show every list in full.
 pub(super) fn rows_to_print(view: &View, columns: u16) -> u16 {
     const OTHER_ROWS: usize = 24;
     let Report { protocol, keys, locks, users, .. } = &view.report;
@@ -129,7 +131,8 @@ fn draw_title(view: &View, area: Rect, buffer: &mut Buffer) {
     title.render(area, buffer);
 }
 
-/// The status that decides the headline: this node's, unless the leader knows of a problem.
+/// Returns the status to show in the health line. If the connected node reports that it is healthy,
+/// the leader's status is used instead, because the leader may know of other problems.
 pub(super) fn deciding(report: &Report) -> &StatusReport {
     let own = &report.node.status;
     if own.health == "healthy" { &report.best_informed().status } else { own }
@@ -173,12 +176,12 @@ pub(super) fn health_colour(health: &str) -> Color {
     }
 }
 
-/// Without fractions of a second.
+/// Formats a time as `HH:MM:SS`.
 pub(super) fn time_of_day(moment: Moment) -> String {
     moment.time_of_day().chars().take("00:00:00".len()).collect()
 }
 
-/// With commas between thousands.
+/// Formats a number with commas as thousands separators.
 pub(super) fn grouped(number: u64) -> String {
     match number {
         ..1000 => number.to_string(),
@@ -186,7 +189,8 @@ pub(super) fn grouped(number: u64) -> String {
     }
 }
 
-/// A cell of a table. Control characters are escaped, whichever node sent the text.
+/// Creates a table cell. Control characters are always escaped, regardless of which node sent the
+/// text.
 pub(super) fn cell(text: impl AsRef<str>) -> Span<'static> {
     Span::raw(one_line(text.as_ref()))
 }

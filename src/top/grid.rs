@@ -1,4 +1,4 @@
-//! Tables.
+//! Lays out and draws the tables of `paxos top`.
 
 use super::shorten::{cut, distinct};
 use ratatui::buffer::Buffer;
@@ -7,33 +7,34 @@ use ratatui::style::{Color, Style, Stylize};
 use ratatui::text::Span;
 use ratatui::widgets::Widget;
 
-/// Blanks between two columns of a table.
+/// The number of spaces between columns.
 const GAP: u16 = 2;
 
-/// No column but the last is wider; longer text is cut.
+/// The maximum width of every column except the last. Longer text is truncated.
 const COLUMN_MAX: usize = 60;
 
-/// A table whose columns are as wide as their text. Those that do not fit are left out.
+/// A table whose columns are sized to their contents. Columns that do not fit on the screen are
+/// omitted.
 #[derive(Default)]
 pub(super) struct Grid<'a> {
     pub(super) head: &'a [&'static str],
     pub(super) rows: Vec<Vec<Span<'static>>>,
     /// The column that is marked as sorted, and whether the order is reversed.
     pub(super) sorted: Option<(&'static str, bool)>,
-    /// The row that is selected, and so kept in sight.
+    /// The selected row. The table scrolls to keep it visible.
     pub(super) selected: Option<usize>,
-    /// The width of the first column at most, in place of the usual one.
+    /// Overrides the maximum width of the first column.
     pub(super) first_max: Option<usize>,
 }
 
 impl Grid<'_> {
-    /// What a column takes if nothing is cut, with its gap and the mark for sorting.
+    /// Returns a column's untruncated width, including the gap and the sort arrow.
     pub(super) fn width_of(&self, column: usize) -> usize {
         let cells = self.rows.iter().map(|row| row[column].width());
         cells.fold(self.head[column].len() + 1, usize::max) + usize::from(GAP)
     }
 
-    /// Shortens the names in the first column to this width so that they still differ.
+    /// Shortens the names in the first column to `width`, while keeping them distinguishable.
     pub(super) fn with_names_within(mut self, width: usize) -> Self {
         let names: Vec<&str> = self.rows.iter().map(|row| &*row[0].content).collect();
         let short = distinct(&names, width);
@@ -42,7 +43,8 @@ impl Grid<'_> {
         self
     }
 
-    /// Draws the rows from `scroll` on, and answers how far it could scroll.
+    /// Draws the table starting at row `scroll`. Returns the scroll position actually used, which
+    /// is adjusted to fit the content and to show the selected row.
     pub(super) fn draw(self, scroll: usize, area: Rect, buffer: &mut Buffer) -> usize {
         let mark = |name: &&str| match self.sorted {
             Some((by, is_reversed)) if by == *name => {

@@ -1,13 +1,13 @@
-//! Decodes what a terminal sends for keys.
+//! Decodes terminal input into key presses.
 
-/// The longest escape sequence of a key is far shorter; a longer one is dropped.
+/// Escape sequences longer than this are discarded. Real keys send much shorter sequences.
 const SEQUENCE_BYTES_MAX: usize = 32;
 
 const ESCAPE: u8 = 0x1b;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Key {
-    /// A letter, a control character, or a part of a longer character.
+    /// An ASCII character, or one byte of a multi-byte character.
     Byte(u8),
     Escape,
     Up,
@@ -22,12 +22,13 @@ pub(super) enum Key {
 
 #[derive(Debug, Default)]
 pub(super) struct Keyboard {
-    /// An escape sequence that has begun.
+    /// The bytes of an incomplete escape sequence.
     sequence: Vec<u8>,
 }
 
 impl Keyboard {
-    /// The keys in one piece of input. An escape at its end is the key of that name.
+    /// Decodes one chunk of input. An ESC byte at the end of the chunk is treated as the Escape
+    /// key.
     pub(super) fn decode(&mut self, bytes: &[u8]) -> Vec<Key> {
         let mut keys = Vec::new();
         for &byte in bytes {
@@ -37,7 +38,7 @@ impl Keyboard {
             }
             match (self.sequence.len(), byte) {
                 (_, ESCAPE) => self.sequence = vec![ESCAPE],
-                // A control character ends a sequence, so Ctrl-C always works.
+                // A control character aborts an escape sequence, so that Ctrl-C always works.
                 (0, _) | (_, ..b' ') => {
                     self.sequence.clear();
                     keys.push(Key::Byte(byte));
@@ -59,7 +60,8 @@ impl Keyboard {
     }
 }
 
-/// The sequences of xterm, and those of the Linux console and rxvt for Home and End.
+/// Maps an escape sequence to a key. Supports xterm's sequences, plus the Home and End sequences of
+/// the Linux console and rxvt.
 fn named(parameters: &[u8], last: u8) -> Option<Key> {
     Some(match (parameters, last) {
         (_, b'A') => Key::Up,

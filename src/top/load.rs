@@ -1,26 +1,28 @@
-//! Rates and percentiles, from the counters of successive reports.
+//! Computes the request rates and latency percentiles for `paxos top` by comparing successive
+//! samples of each node's counters.
 
 use super::report::{Latencies, Report, Sample};
 use std::collections::{BTreeMap, VecDeque};
 
-/// Points of a graph: more than the widest one has columns.
+/// The number of data points to keep, which is enough to fill the widest graph.
 const POINTS_MAX: usize = 240;
 
-/// Samples of a node that are closer in time give a rate that is mostly noise.
+/// The minimum time between two samples of a node. A shorter interval would give a rate that is
+/// mostly noise.
 const INTERVAL_SECONDS_MIN: f64 = 0.25;
 
-/// What a node did between two samples.
+/// A node's activity between two samples.
 #[derive(Debug, Default)]
 pub(super) struct Interval {
     pub(super) requests_per_second: f64,
     pub(super) failures_per_second: f64,
-    /// The mean; none without a sync.
+    /// The mean duration of a log sync, or `None` if there were no syncs.
     pub(super) sync_seconds: Option<f64>,
     reads: Latencies,
     writes: Latencies,
 }
 
-/// The whole cluster in one interval.
+/// A data point for the graphs: the load of the whole cluster in one interval.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Point {
     pub(super) requests_per_second: f64,
@@ -33,7 +35,7 @@ pub(super) struct Point {
 pub(super) struct Load {
     /// The last sample of each node, and the interval that ended with it.
     nodes: BTreeMap<String, (Sample, Option<Interval>)>,
-    /// The newest first.
+    /// The data points for the graphs, newest first.
     pub(super) points: VecDeque<Point>,
 }
 
@@ -46,7 +48,8 @@ impl Load {
         let (mut before, mut is_new) = (std::mem::take(&mut self.nodes), false);
         for sample in report.samples() {
             let known = before.remove(&sample.status.node);
-            // The clock of a node that restarted begins again.
+            // If the node's clock went backwards, the node has restarted, so discard the old
+            // sample.
             let entry = match known.filter(|(old, _)| old.at_seconds <= sample.at_seconds) {
                 Some(known) if sample.at_seconds - known.0.at_seconds < INTERVAL_SECONDS_MIN => {
                     known
@@ -102,7 +105,8 @@ impl Latencies {
     }
 }
 
-/// In seconds, interpolated within its bucket as Prometheus does.
+/// Returns the 99th percentile of the merged histograms, in seconds. Like Prometheus, it
+/// interpolates linearly within the bucket.
 fn p99<'a>(histograms: impl Iterator<Item = &'a Latencies>) -> Option<f64> {
     let mut merged: BTreeMap<u64, f64> = BTreeMap::new();
     for (bound, count) in histograms.flat_map(|histogram| &histogram.buckets) {

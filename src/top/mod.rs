@@ -1,15 +1,17 @@
 //! `paxos top`: a live view of a cluster in a terminal.
 //!
-//! It runs in a node for `ssh -t node paxos top`, and in the local programs. They differ only in
-//! their [`Source`] and their [`Screen`].
+//! This code runs either inside a node, for `ssh -t node paxos top`, or in the local binaries. The
+//! two cases differ only in their implementations of [`Source`] and [`Screen`].
 //!
-//! * [`report`] is the data of one frame, and [`load`] makes rates and percentiles of two.
-//! * [`view`] is what the user has selected; [`keyboard`] decodes the keys that change it.
-//!   [`selection`] orders the rows.
-//! * [`frame`] draws a view, with [`overview`], [`tabs`] and [`detail`], which use [`grid`] and
-//!   [`shorten`]. [`paint`] makes bytes of the drawing.
+//! * [`report`] defines the data for one frame. [`load`] computes rates and percentiles from
+//!   successive reports.
+//! * [`view`] holds the UI state, [`keyboard`] decodes key presses, and [`selection`] sorts the
+//!   rows.
+//! * [`frame`] draws the screen by calling [`overview`], [`tabs`] and [`detail`]. These use
+//!   [`grid`] for tables and [`shorten`] to fit text.
+//! * [`paint`] converts a drawn frame to terminal output.
 //!
-//! What must never happen: a key, a value or a name reaches the terminal as a control sequence.
+//! Invariant: stored keys, values and names can never inject control sequences into the terminal.
 
 mod detail;
 mod frame;
@@ -35,54 +37,55 @@ use report::Report;
 use std::time::Duration;
 use view::{Next, View};
 
-/// Between two reports.
+/// The interval between data refreshes.
 const REFRESH_EVERY: Duration = Duration::from_secs(1);
 
-/// Between two frames at least, however fast keys come.
+/// The minimum interval between frames, however fast key presses arrive.
 const FRAME_PAUSE: Duration = Duration::from_millis(20);
 
-/// Switches to the alternate screen. The cursor stays visible: a node that is killed cannot show it
-/// again.
+/// Switches to the alternate screen. The cursor is not hidden, because a node that is killed could
+/// not restore it.
 const ENTER: &[u8] = b"\x1b[?1049h";
 
 /// Resets the colours and returns to the normal screen.
 const LEAVE: &[u8] = b"\x1b[0m\x1b[?1049l";
 
-/// Where reports come from.
+/// Provides the data to display.
 pub(crate) trait Source {
-    /// Ends by a deadline of its own. Cancelling is safe.
+    /// Fetches the data for one frame. Implementations must enforce their own timeout and be
+    /// cancel-safe.
     async fn report(&self, query: &TopQuery) -> Result<Report, Failure>;
 }
 
-/// What a terminal sends.
+/// An input event from the terminal.
 pub(crate) enum Input {
     Keys(Bytes),
     Resized,
-    /// The view is to end, with this exit status.
+    /// The view must exit with the given status or error.
     End(Result<u8, Failure>),
 }
 
 /// A terminal in raw mode.
 pub(crate) trait Screen {
-    /// Columns and rows; 0 if unknown.
+    /// Returns the numbers of columns and rows, or 0 if they are unknown.
     fn size(&self) -> (u32, u32);
 
-    /// Cancelling is safe.
+    /// Waits for the next input event. This method is cancel-safe.
     async fn input(&mut self) -> Input;
 
-    /// False if the terminal is gone.
+    /// Writes to the terminal. Returns false if the terminal has been closed.
     async fn write(&mut self, bytes: Bytes) -> bool;
 
-    /// Runs the work of drawing; none if it cannot be run.
+    /// Runs the drawing closure `work`. Returns `None` if the closure could not be run.
     async fn draw<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T>;
 }
 
-/// Whether a terminal of this `TERM` can move its cursor.
+/// Returns whether a terminal with this `TERM` value supports cursor movement.
 pub(crate) fn can_show(term: &str) -> bool {
     term != "dumb"
 }
 
-/// Shows the view until the user quits, and answers the exit status.
+/// Shows the live view until the user quits, and returns the exit status.
 pub(crate) async fn show<S: Screen>(
     source: &impl Source,
     query: TopQuery,
@@ -109,7 +112,8 @@ async fn follow<S: Screen>(
     let (mut painter, mut asked) = (Painter::default(), view.query.clone());
     let mut next = ask(asked.clone(), REFRESH_EVERY);
     loop {
-        // The report goes on while a client does not read: other views may be waiting for it.
+        // Keep polling the next report even if the write blocks on a slow client. Other `top`
+        // sessions on the node may be waiting for the same data.
         let painted = match select(Box::pin(send_frame(screen, painter, view)), &mut next).await {
             Either::Left((painted, _)) => painted,
             Either::Right(((), painting)) => painting.await,
@@ -119,7 +123,7 @@ async fn follow<S: Screen>(
         tokio::select! {
             () = &mut next => {
                 match next.as_mut().take_output().expect("it is done") {
-                    // No node lets this key in any more, and none will.
+                    // The cluster no longer accepts the client's SSH key, so retrying is pointless.
                     Err(failure) if failure.code == Code::Denied => {
                         let what = "your key is no longer accepted, as after a revocation";
                         let message = format!("{what}: {}", failure.message);
@@ -146,7 +150,7 @@ async fn follow<S: Screen>(
     }
 }
 
-/// Draws and sends one frame. None if the terminal is gone.
+/// Draws and sends one frame. Returns `None` if the terminal has been closed.
 async fn send_frame<S: Screen>(
     screen: &mut S,
     mut painter: Painter,
@@ -168,13 +172,14 @@ fn cannot_draw() -> Failure {
     Failure::new(Code::Internal, "cannot draw the view", hint)
 }
 
-/// The report, unless its tab is refused.
+/// Fetches a report, and fails if the node refused to provide the data for the requested tab.
 async fn granted(source: &impl Source, query: &TopQuery) -> Result<Report, Failure> {
     let mut report = source.report(query).await?;
     report.refused.take().map_or(Ok(report), Err)
 }
 
-/// One frame as plain text. The overview takes a second, for its rates.
+/// Renders one frame as plain text. The overview tab takes a second, because its rates need two
+/// samples.
 pub(crate) async fn one_frame(source: &impl Source, query: TopQuery) -> Result<String, Failure> {
     let mut view = View::new(granted(source, &query).await?, query);
     if view.query.tab == Tab::Overview {
@@ -184,7 +189,8 @@ pub(crate) async fn one_frame(source: &impl Source, query: TopQuery) -> Result<S
     Ok(paint::printed(&mut view))
 }
 
-/// The data of one frame, as a line of JSON. It also says why a tab is refused.
+/// Returns the data for one frame as a line of JSON. If the tab's data is unavailable, the
+/// `refused` field contains the error.
 pub(crate) async fn json(source: &impl Source, query: &TopQuery) -> Result<String, Failure> {
     #[derive(serde::Serialize)]
     struct Answer {

@@ -1,4 +1,5 @@
-//! The first tab: what is wrong, the members, the load, the store and recent events.
+//! Draws the overview tab of `paxos top`: health problems, members, load graphs, store usage and
+//! recent events.
 
 use super::frame::{cell, deciding, grouped, health_colour, stacked, time_of_day};
 use super::grid::Grid;
@@ -15,7 +16,7 @@ use ratatui::style::{Color, Style, Stylize};
 use ratatui::text::{Line, Span};
 use ratatui::widgets::{Block, Borders, Paragraph, RenderDirection, Sparkline, Widget};
 
-/// In the order of their importance: a narrow window shows the first ones.
+/// The columns of the member table, most important first. A narrow window omits the last columns.
 const HEAD: [&str; 13] = [
     "NAME", "ROLES", "STATE", "LAG", "RTT", "SYNC", "REQ/S", "STORE", "CERT", "HEALTH", "UPTIME",
     "VERSION", "ADDRESS",
@@ -23,13 +24,14 @@ const HEAD: [&str; 13] = [
 
 const SORTS: [&str; 5] = ["NAME", "LAG", "RTT", "SYNC", "REQ/S"];
 
-/// A certificate that ends sooner is named, as by the alert in `k8s/monitoring`.
+/// A warning is shown for certificates that expire within this time. It matches the alert in
+/// `k8s/monitoring`.
 const CERTIFICATE_WARNING_SECONDS: i64 = 25 * 86_400;
 
-/// The share of its limit from which a store is shown as nearly full.
+/// The fraction of the memory limit at which a store is shown as nearly full.
 const STORE_WARNING: f64 = 0.8;
 
-/// Columns of the bar that shows the store.
+/// The width of the store usage bar.
 const BAR_COLUMNS: usize = 20;
 
 pub(super) fn draw(view: &mut View, area: Rect, buffer: &mut Buffer) {
@@ -60,7 +62,8 @@ pub(super) fn draw(view: &mut View, area: Rect, buffer: &mut Buffer) {
     Paragraph::new(newest.collect::<Vec<_>>()).block(block).render(events, buffer);
 }
 
-/// Why the cluster is not healthy, what to do, and certificates that end soon.
+/// Returns the warning lines: the cluster's health problem, its suggested fix, and any certificate
+/// that expires soon.
 fn problems(report: &Report, width: u16) -> Vec<Line<'static>> {
     let status = deciding(report);
     let mut all = std::iter::once(status).chain(report.samples().map(|sample| &sample.status));
@@ -117,7 +120,7 @@ fn store_colour(store: StoreReport) -> Color {
     }
 }
 
-/// What is known of a member.
+/// The data for one row of the member table.
 struct Member<'a> {
     listed: &'a MemberReport,
     sample: Option<&'a Sample>,
@@ -209,7 +212,7 @@ fn draw_graphs(view: &View, area: Rect, buffer: &mut Buffer) {
         ("write p99", |point| point.write_p99, span, Color::Cyan),
         ("read p99", |point| point.read_p99, span, Color::Magenta),
     ];
-    // Shown below the first graph.
+    // The failure rate is shown only below the first graph.
     let mut failing =
         view.load.points.front().map(|it| it.failures_per_second).filter(|it| *it > 0.0);
     let edge = |nth: u16| area.x + (area.width * nth + 1) / 3;
@@ -239,7 +242,8 @@ fn draw_graphs(view: &View, area: Rect, buffer: &mut Buffer) {
     }
 }
 
-/// The fullest store: the smallest limit in the cluster counts.
+/// Returns the usage bar for the fullest store, because the lowest memory limit constrains the
+/// whole cluster.
 fn store_line(report: &Report) -> Line<'static> {
     let stores = report.samples().filter_map(|it| Some((it.status.store?, &it.status)));
     let Some((store, status)) = stores.max_by(|a, b| share(a.0).total_cmp(&share(b.0))) else {

@@ -1,7 +1,7 @@
-//! Turns a drawing into bytes for a terminal, or into plain text.
+//! Converts a drawn frame to terminal escape sequences or to plain text.
 //!
-//! ratatui's own backends read the size and the environment of this process. Here the terminal may
-//! be that of an SSH client.
+//! ratatui's own backends are not used because they read the terminal size and environment of the
+//! local process, whereas the terminal here may belong to a remote SSH client.
 
 use super::frame;
 use super::view::View;
@@ -11,23 +11,24 @@ use ratatui::style::{Color, Modifier};
 use ratatui::text::Span;
 use std::fmt::Write;
 
-/// For a terminal that does not report its size.
+/// The default size for a terminal that does not report its size.
 const USUAL_SIZE: (u16, u16) = (80, 24);
 
-/// The most that is drawn of a terminal: the client chooses its size, and a cell takes memory.
+/// The maximum size of a frame. It bounds memory usage, because a client can claim any terminal
+/// size.
 const SIZE_MAX: (u16, u16) = (400, 120);
 
-/// Columns of a frame that is printed.
+/// The width of a frame that is printed as plain text.
 const PRINTED_COLUMNS: u16 = 120;
 
-/// Knows what is on the screen.
+/// Remembers the lines on the screen, so that only changed lines are sent.
 #[derive(Debug, Default)]
 pub(super) struct Painter {
     lines: Vec<String>,
 }
 
 impl Painter {
-    /// Draws the view, and answers the bytes that rewrite the lines that changed.
+    /// Draws the view, and returns the terminal output that updates the changed lines.
     pub(super) fn changes(&mut self, view: &mut View, (columns, rows): (u32, u32)) -> String {
         let within = |given: u32, usual: u16, most: u16| match given {
             0 => usual,
@@ -51,7 +52,7 @@ impl Painter {
     }
 }
 
-/// The view without a terminal: as long as its lists, without the line of keys.
+/// Renders the view as plain text, with all lists in full and without the shortcut bar.
 pub(super) fn printed(view: &mut View) -> String {
     let area = Rect::new(0, 0, PRINTED_COLUMNS, frame::rows_to_print(view, PRINTED_COLUMNS));
     plain(&frame::draw(view, area, false)).trim_end().to_owned() + "\n"
@@ -62,7 +63,8 @@ pub(super) fn plain(buffer: &Buffer) -> String {
     buffer.content.chunks(buffer.area.width.into()).map(|cells| line(cells) + "\n").collect()
 }
 
-/// The cells of a line, without those that a wide character covers.
+/// Iterates over the cells of a line, skipping cells that are covered by a preceding wide
+/// character.
 fn shown(cells: &[Cell]) -> impl Iterator<Item = &Cell> {
     let mut covered = 0;
     cells.iter().filter(move |cell| {
@@ -91,12 +93,13 @@ fn styled_line(cells: &[Cell], has_colours: bool) -> String {
         line.extend(cell.symbol().chars().filter(|character| !character.is_control()));
     }
     line.push_str(if current == PLAIN { "" } else { "\x1b[0m" });
-    // After the last column, erasing would take that column too.
+    // Erase the rest of the line, unless the line is full. On a full line, the sequence would erase
+    // the last character.
     line.push_str(if used < cells.len() { "\x1b[K" } else { "" });
     line
 }
 
-/// ECMA-48, 8.3.117.
+/// Returns the Select Graphic Rendition sequence for a style (ECMA-48, 8.3.117).
 fn select((colour, modifier): (Color, Modifier)) -> String {
     let codes = [
         (modifier.contains(Modifier::BOLD), ";1"),

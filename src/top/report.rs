@@ -1,4 +1,5 @@
-//! The data of one frame, with the field names of `paxos top -o json`. Fields may be added.
+//! The data that a node sends for one frame of `paxos top`. These types also define the output of
+//! `paxos top -o json`, to which later versions may add fields.
 
 use crate::wire::error::Failure;
 use crate::wire::show::event::{Moment, ProtocolEvent};
@@ -8,43 +9,44 @@ use crate::wire::show::users::UsersReport;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde::{Deserialize, Serialize};
 
-/// Rows of one list in a report: several screens.
+/// The maximum number of rows in each list of a report, which is enough for several screens.
 pub(crate) const ROWS_MAX: usize = 200;
 
 /// The data of one frame of `paxos top`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Report {
-    /// By the clock of the node that answers.
+    /// The time of the report, according to the responding node's clock.
     pub(crate) at: Moment,
-    /// The node that answers.
+    /// The sample of the responding node.
     pub(crate) node: Sample,
-    /// The other members with a role that answered it.
+    /// The samples of the other proposers, acceptors and learners that could be reached.
     pub(crate) peers: Vec<Sample>,
-    /// Elections and links at that node, the oldest first.
+    /// Recent elections and connection changes at the responding node, oldest first.
     pub(crate) events: Vec<Event>,
     pub(crate) protocol: Option<Vec<ProtocolEvent>>,
     pub(crate) keys: Option<Keys>,
-    /// The key that `--key` names, if it exists.
+    /// The details of the key selected with `--key`, if that key exists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) key: Option<KeyDetail>,
     pub(crate) locks: Option<Locks>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) users: Option<UsersReport>,
-    /// Why the data of the tab is missing.
+    /// The error, if the data for the requested tab is unavailable.
     pub(crate) refused: Option<Failure>,
 }
 
-/// What one node reports of itself. Counters begin at its start.
+/// One node's status and counters. The counters are cumulative since the node started.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Sample {
-    /// With the first [`ROWS_MAX`] members, those with a role first.
+    /// The node's status. It lists at most [`ROWS_MAX`] members, starting with the members that
+    /// have a Paxos role.
     pub(crate) status: StatusReport,
     pub(crate) member_count: usize,
-    /// When the counters were read, on a steady clock of that node.
+    /// The time at which the counters were read, on the node's monotonic clock.
     pub(crate) at_seconds: f64,
     pub(crate) reads: Latencies,
     pub(crate) writes: Latencies,
-    /// Those of the reads and writes that the cluster could not serve.
+    /// The number of reads and writes that the cluster could not serve.
     pub(crate) failures: u64,
     pub(crate) syncs: Latencies,
     pub(crate) watchers: u64,
@@ -53,7 +55,7 @@ pub(crate) struct Sample {
     pub(crate) last_backup: Option<LastBackupReport>,
 }
 
-/// A histogram: each bucket's upper bound in microseconds, and its own count.
+/// A latency histogram. Each bucket has an upper bound in microseconds and a non-cumulative count.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Latencies {
     pub(crate) buckets: Vec<(u64, u64)>,
@@ -66,10 +68,12 @@ pub(crate) struct Event {
     pub(crate) text: String,
 }
 
-/// The first keys under a prefix. Keys and values are escaped as in `paxos list`, and cut.
+/// The first keys under a prefix. Keys and values are escaped as in `paxos list`, and truncated if
+/// they are long.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Keys {
-    /// For a client that names none and may not read everything, the first that it may read.
+    /// The listed prefix. For a client with restricted permissions, it defaults to the first prefix
+    /// that the client may read.
     pub(crate) prefix: String,
     pub(crate) revision: u64,
     pub(crate) more: bool,
@@ -82,7 +86,7 @@ pub(crate) struct KeyRow {
     pub(crate) value: String,
     pub(crate) bytes: usize,
     pub(crate) revision: u64,
-    /// Only where `key` is escaped or cut.
+    /// The exact key in base64. Present only if `key` was escaped or truncated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) whole_key_base64: Option<String>,
 }
@@ -94,34 +98,35 @@ impl KeyRow {
     }
 }
 
-/// One key. It and the lines of its value are escaped as in `paxos list`.
+/// The details of one key. The key and the lines of its value are escaped as in `paxos list`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct KeyDetail {
     pub(crate) key: String,
     pub(crate) lines: Vec<String>,
     pub(crate) bytes: usize,
-    /// Those that `lines` holds.
+    /// The number of bytes of the value that are included in `lines`.
     pub(crate) shown_bytes: usize,
     pub(crate) revision: u64,
     pub(crate) create_revision: u64,
     pub(crate) version: u64,
-    /// Only a node with a store tells it.
+    /// The key's lease. It is reported only by nodes that store data.
     pub(crate) lease: Option<LeaseRow>,
-    /// Its last changes that the history has, the newest first.
+    /// The key's recent changes that are still in the history, newest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) changes: Vec<PastChange>,
 }
 
-/// Who has put a key, and when.
+/// A past write to a key.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct PastChange {
     pub(crate) revision: u64,
     pub(crate) age_seconds: u64,
-    /// With its login name, and escaped.
+    /// The user who wrote the key, including the login name, escaped for display.
     pub(crate) user: String,
 }
 
-/// Who was granted a lease, as far as that is recorded and the client may know it.
+/// The holder of a lease. A field is omitted if it was not recorded or the client lacks permission
+/// to see it.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct HolderReport {
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -145,7 +150,7 @@ pub(crate) struct Locks {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Contender {
     pub(crate) lock: String,
-    /// 0 for the holder.
+    /// The position in the lock's queue, where 0 is the holder.
     pub(crate) place: usize,
     pub(crate) token: u64,
     pub(crate) lease: String,
@@ -160,7 +165,7 @@ pub(crate) struct LeaseRow {
     pub(crate) id: String,
     pub(crate) ttl_seconds: u64,
     pub(crate) remaining_seconds: u64,
-    /// Its first keys that the client may read.
+    /// The first few keys attached to the lease, limited to keys that the client may read.
     pub(crate) keys: Vec<String>,
     #[serde(flatten)]
     pub(crate) holder: HolderReport,
@@ -175,7 +180,8 @@ impl Report {
         self.samples().find(|sample| sample.status.node == name)
     }
 
-    /// The leader's sample if there is one: only the leader measures all members.
+    /// Returns the leader's sample, because only the leader measures all members. Falls back to the
+    /// responding node's sample.
     pub(super) fn best_informed(&self) -> &Sample {
         let leader = self.node.status.leader.as_deref();
         leader.and_then(|name| self.sample_of(name)).unwrap_or(&self.node)

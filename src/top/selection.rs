@@ -1,4 +1,4 @@
-//! The rows of the tabs keys and locks in their order, and the one that is selected.
+//! Sorts the rows on the "keys" and "locks" tabs of `paxos top`, and finds the selected row.
 
 use super::report::{Contender, KeyRow, LeaseRow};
 use super::view::{Subject, View};
@@ -37,7 +37,7 @@ impl View {
         rows
     }
 
-    /// What each row of the tab stands for, from top to bottom.
+    /// Returns the key, lock or lease shown in each row of the current tab, from top to bottom.
     pub(super) fn subjects(&self) -> Vec<Subject> {
         match self.query.tab {
             Tab::Overview | Tab::Protocol | Tab::Users => Vec::new(),
@@ -52,7 +52,7 @@ impl View {
         }
     }
 
-    /// The number of the selected row; none in an empty list.
+    /// Returns the index of the selected row, or `None` if the tab has no selectable rows.
     pub(super) fn selected(&self) -> Option<usize> {
         let (keys, locks) = (self.report.keys.as_ref(), self.report.locks.as_ref());
         let rows = match self.query.tab {

@@ -1,4 +1,4 @@
-//! Fits text into a number of columns.
+//! Truncates or wraps text to fit a given number of terminal columns.
 
 use ratatui::text::Span;
 use std::collections::BTreeMap;
@@ -7,7 +7,7 @@ fn width(text: &str) -> usize {
     Span::raw(text).width()
 }
 
-/// The bytes of those characters that fit.
+/// Returns the length in bytes of the leading characters that fit in `columns`.
 fn fitting(characters: impl Iterator<Item = char>, columns: usize) -> usize {
     let mut used = 0;
     let fits = |character: &char| {
@@ -25,7 +25,7 @@ fn tail(text: &str, columns: usize) -> &str {
     &text[text.len() - fitting(text.chars().rev(), columns)..]
 }
 
-/// Ends text that is too wide with an ellipsis.
+/// Truncates text that is wider than `columns`, and marks the cut with an ellipsis.
 pub(super) fn cut(text: &str, columns: usize) -> String {
     if width(text) <= columns {
         return text.to_owned();
@@ -33,7 +33,7 @@ pub(super) fn cut(text: &str, columns: usize) -> String {
     format!("{}…", head(text, columns.saturating_sub(1)))
 }
 
-/// Breaks text into lines, at any character.
+/// Wraps text into lines, ignoring word boundaries.
 pub(super) fn wrapped(mut text: &str, columns: usize) -> Vec<&str> {
     let mut lines = Vec::new();
     loop {
@@ -46,10 +46,13 @@ pub(super) fn wrapped(mut text: &str, columns: usize) -> Vec<&str> {
     }
 }
 
-/// Shortens names so that they still differ. A name loses its middle, for keys mostly differ at
-/// their ends. Those that are then alike show the place where they first differ instead.
+/// Shortens names to `columns` while keeping them distinguishable.
+///
+/// The middle of a long name is removed first, because keys usually differ at the end. If several
+/// names then look identical, each shows the part around their first difference instead.
 pub(super) fn distinct(names: &[&str], columns: usize) -> Vec<String> {
-    // Each round splits every group that is alike. Keys that need more are made to confuse.
+    // Each round splits every group of identical-looking names. Only deliberately confusing keys
+    // need more rounds than this.
     const ROUNDS_MAX: usize = 4;
     let (front, room) = (columns / 3, columns.saturating_sub(1));
     let without_middle = |name: &&str| match width(name) <= columns {

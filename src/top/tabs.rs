@@ -1,4 +1,5 @@
-//! The further tabs: the protocol's events, keys, locks with leases and watchers, and users.
+//! Draws the `paxos top` tabs other than the overview: protocol events, keys, locks (with leases
+//! and watchers), and users.
 
 use super::frame::{cell, grouped, stacked};
 use super::grid::Grid;
@@ -21,7 +22,7 @@ const LEGEND: [&str; 2] = [
     "Phase 2 chooses slots: it sends Accept, and a quorum answers Accepted.",
 ];
 
-/// Room for some lines of explanation, and the rest.
+/// Splits `area` into a header of `lines` rows and a body.
 fn split(lines: u16, area: Rect) -> [Rect; 2] {
     let [_, above, rest] = stacked(area, [1, lines, u16::MAX]);
     [above, rest]
@@ -61,7 +62,8 @@ pub(super) fn keys(view: &mut View, area: Rect, buffer: &mut Buffer) {
     Line::raw(format!("{first}{count}{which} at revision {revision}")).render(above, buffer);
     let cells = |row: &KeyRow| {
         let (revision, bytes) = (grouped(row.revision), grouped(row.bytes as u64));
-        // The node has cut it, perhaps before the part that tells it from others.
+        // Prefer the full key. The node may have truncated `row.key` before the part that
+        // distinguishes it from other keys.
         let key = row.whole_key_base64.as_ref().map(|_| visible(&row.whole_key()));
         vec![
             cell(key.as_ref().unwrap_or(&row.key)).cyan(),
@@ -136,7 +138,7 @@ pub(super) fn users(view: &mut View, area: Rect, buffer: &mut Buffer) {
         "BYTES/S" => row.bytes_per_second,
         "ROWS/S" => row.rows_per_second,
         "REFUSALS" => row.refusals,
-        // They come in the order of their load.
+        // Keep the report's order, which is by load.
         _ => 0,
     };
     rows.sort_by_key(|row| Reverse(figure(row)));
@@ -161,7 +163,7 @@ fn seconds(seconds: u64) -> Span<'static> {
     cell(format!("{seconds}s"))
 }
 
-/// User, age and note.
+/// Returns the USER, AGE and NOTE cells for a lease holder.
 fn holder_cells(holder: &HolderReport) -> [Span<'static>; 3] {
     let texts = [&holder.user, &holder.age_seconds.map(age), &holder.note];
     texts.map(|text| cell(text.as_deref().unwrap_or("-")))

@@ -1,4 +1,5 @@
-//! Frames are compared with those in `tests/golden/top`; `UPDATE_GOLDEN=1` rewrites them.
+//! Tests for `paxos top`. Rendered frames are compared with the golden files in `tests/golden/top`.
+//! Set `UPDATE_GOLDEN=1` to regenerate those files.
 
 use super::keyboard::{Key, Keyboard};
 use super::paint::{Painter, plain};
@@ -15,7 +16,8 @@ use tokio_util::sync::CancellationToken;
 
 const NOON: u64 = 1_795_608_000_000_000;
 
-/// Of a node that has served `count` requests within 2.5 ms, and a tenth as many within 10 ms.
+/// Returns a histogram with `count` requests in the 2.5 ms bucket and `count / 10` in the 10 ms
+/// bucket.
 fn latencies(count: u64) -> Latencies {
     let buckets = vec![(1_000, 0), (2_500, count), (5_000, 0), (10_000, count / 10)];
     Latencies { buckets, sum_seconds: count as f64 * 0.0011 }
@@ -73,7 +75,7 @@ fn report(second: u64) -> Report {
     }
 }
 
-/// After ten seconds of rising load.
+/// Returns a view that has recorded ten seconds of rising load.
 fn view() -> View {
     let mut view = View::new(report(0), TopQuery::default());
     (1..=10).for_each(|second| view.take(Ok(report(second))));
@@ -276,7 +278,8 @@ fn rates_and_percentiles_come_from_the_last_interval_and_survive_a_restart() {
     let mut view = view();
     let newest = view.load.points[0];
     assert_eq!(newest.requests_per_second, 660.0 + 3.0 * 209.0);
-    // Rank 653.4 of 660: 53.4 into the 60 requests between 5 and 10 ms.
+    // The p99 of 660 requests has rank 653.4, which is 53.4/60 of the way through the bucket from 5
+    // to 10 ms.
     assert!((newest.read_p99.unwrap() - 0.009_45).abs() < 1e-9, "{newest:?}");
     view.take(Ok(Report { peers: vec![sample(2, 1), sample(3, 10)], ..report(11) }));
     assert!(view.load.of("node2").is_none());
@@ -329,7 +332,7 @@ proptest! {
     }
 }
 
-/// A client that stops reading while the second report is gathered.
+/// A fake client that stops reading its output while the second report is being fetched.
 #[derive(Default)]
 struct Stalling {
     was_asked: std::cell::Cell<bool>,
@@ -372,7 +375,8 @@ impl Screen for &Stalling {
     }
 }
 
-/// At a node, the other views wait while one gathers the peers' figures.
+/// On a node, one `top` session fetches the peers' statistics while the other sessions wait. A
+/// blocked client must therefore not stall the fetch.
 #[tokio::test]
 async fn a_report_is_finished_while_the_client_does_not_read() {
     let client = Stalling::default();

@@ -1,4 +1,4 @@
-//! What the user has selected, the data on the screen, and how keys change both.
+//! The UI state of `paxos top`, and the handling of key presses and new data.
 
 use super::keyboard::{Key, Keyboard};
 use super::load::Load;
@@ -7,10 +7,11 @@ use crate::wire::error::Failure;
 use crate::wire::show::event::Moment;
 use crate::wire::words::top::{Tab, TopQuery};
 
-/// Bytes of a prefix that can be typed: more than a line shows, and less than a key may have.
+/// The maximum length of a typed prefix. It is longer than a screen line and shorter than the key
+/// size limit.
 const TYPED_BYTES_MAX: usize = 512;
 
-/// Rows that Page Up and Page Down scroll.
+/// The number of rows that Page Up and Page Down scroll.
 const PAGE_ROWS: usize = 10;
 
 const CTRL_C: u8 = 0x03;
@@ -18,7 +19,7 @@ const CTRL_D: u8 = 0x04;
 const CTRL_L: u8 = 0x0c;
 const CTRL_U: u8 = 0x15;
 
-/// What follows from some keys.
+/// The action to take after handling key presses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Next {
     Continue,
@@ -26,7 +27,7 @@ pub(super) enum Next {
     Quit,
 }
 
-/// What a row stands for.
+/// The item that a selectable row represents.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Subject {
     Key(Vec<u8>),
@@ -39,24 +40,25 @@ pub(super) struct View {
     pub(super) query: TopQuery,
     pub(super) report: Report,
     pub(super) load: Load,
-    /// Why the report is not the newest.
+    /// The error, if the last refresh failed and `report` is therefore stale.
     pub(super) failure: Option<Failure>,
-    /// The time of the last report, shown or not.
+    /// The time of the last successful refresh, even if the view was frozen.
     pub(super) answered: Moment,
-    /// How often the user has asked for the next order.
+    /// The number of times the user has pressed `s`, which cycles through the sort columns.
     sort: usize,
     pub(super) is_reversed: bool,
     pub(super) is_frozen: bool,
     pub(super) shows_help: bool,
-    /// Rows above the first one shown; in the protocol, rows below the last one.
+    /// The scroll offset in rows. It counts from the bottom on the protocol tab, and from the top
+    /// elsewhere.
     pub(super) scroll: usize,
-    /// The same for the table of leases, or for what is opened.
+    /// The scroll offset of the lease table or of the detail page.
     pub(super) lower_scroll: usize,
-    /// The selected row. Past the end of a list it means the last one.
+    /// The index of the selected row. An index past the end selects the last row.
     pub(super) cursor: usize,
-    /// What is shown in place of the list.
+    /// The item whose detail page is shown instead of the list.
     pub(super) opened: Option<Subject>,
-    /// A prefix while it is typed.
+    /// The text in the prefix prompt, or `None` if the prompt is closed.
     pub(super) typed: Option<Vec<u8>>,
     keyboard: Keyboard,
 }
@@ -90,7 +92,7 @@ impl View {
                 (self.answered, self.failure) = (report.at, None);
                 if !self.is_frozen {
                     self.load.add(&report);
-                    // The selection stays with its key while others come and go.
+                    // Keep the same item selected when other rows are added or removed.
                     let selected = self.selected_subject();
                     self.report = report;
                     let now_at = self.subjects().into_iter().position(|it| Some(it) == selected);
@@ -103,7 +105,7 @@ impl View {
         }
     }
 
-    /// The one of a table's columns by which it is sorted now.
+    /// Returns the current sort column, given a table's sortable columns.
     pub(super) fn sorted_by(&self, columns: &[&'static str]) -> &'static str {
         columns[self.sort % columns.len()]
     }
@@ -157,7 +159,8 @@ impl View {
         (self.opened, self.lower_scroll, self.report.key) = (subject, 0, None);
     }
 
-    /// Drawing limits it to the rows that there are.
+    /// Scrolls or moves the selection by `rows`. The position is clamped later, when the frame is
+    /// drawn.
     fn scroll_by(&mut self, is_up: bool, rows: usize) {
         let selected = self.selected();
         let (place, from) = match (&self.opened, selected) {
@@ -182,7 +185,7 @@ impl View {
                 self.open(if self.query.tab == Tab::Locks { Tab::Locks } else { Tab::Keys });
             }
             Key::Byte(CTRL_U) => typed.clear(),
-            // Removes a whole character of UTF-8.
+            // Backspace removes all the bytes of the last UTF-8 character.
             Key::Byte(0x08 | 0x7f) => while typed.pop().is_some_and(|it| it & 0xc0 == 0x80) {},
             Key::Byte(byte @ b' '..) if typed.len() < TYPED_BYTES_MAX => typed.push(byte),
             _ => {}

@@ -40,9 +40,10 @@ from typing import (Any, Callable, Coroutine, Dict, Generic, IO, Iterator, List,
                     NamedTuple, Optional, Protocol, Sequence, TypeVar, Union, overload)
 
 # ---- _errors.py ----
-# The exceptions, and the one for each error code of a node.
+# The client's exceptions, and the mapping from a node's error codes to them.
 
-# A node's hints are for the command line. These patterns turn them into hints for this client.
+# The hints in a node's errors refer to the command line. These substitutions rewrite them for the
+# Python API.
 HINT_WORDS = [
     (r'["`]paxos list --keys-only["`]', "list(prefix)"),
     (r'["`]paxos watch --initial["`]', "watch(key, initial=True), or view(prefix)"),
@@ -58,7 +59,11 @@ HINT_WORDS = [
 
 
 class Error(Exception):
-    """A failed call. `code` is in docs/reference/cli.md, or "local", "closed" or "cancelled"."""
+    """The base class of the client's exceptions.
+
+    `code` is an error code from docs/reference/cli.md, or one of the client-side codes "local",
+    "closed" and "cancelled".
+    """
 
     code = "internal"
 
@@ -74,7 +79,10 @@ class NotFound(Error):
 
 
 class ConditionFailed(Error):
-    """Another write was first. `revision` is that of the key now, None if it does not exist."""
+    """The condition of a write did not hold.
+
+    `revision` is the key's current revision, or None if the key does not exist.
+    """
     code = "condition_failed"
 
 
@@ -84,43 +92,46 @@ class NoQuorum(Error):
 
 
 class Busy(Error):
-    """The cluster has too much to do. Nothing was written."""
+    """The cluster is overloaded. Nothing was written."""
     code = "busy"
 
 
 class NoSpace(Error):
-    """There is no space for more data. Nothing was written; deletions work."""
+    """There is no space for more data. Nothing was written. Deletes still work."""
     code = "no_space"
 
 
 class Denied(Error):
-    """The SSH key is refused, or has no right to do this. Nothing was written."""
+    """The SSH key was rejected or lacks permission for the request. Nothing was written."""
     code = "denied"
 
 
 class UnknownOutcome(Error):
-    """The write may have been applied, or may still be. Repeat it with `request_id`."""
+    """The write may have been applied, or may be applied later.
+
+    To retry safely, repeat the call with this exception's `request_id`.
+    """
     code = "unknown_outcome"
     request_id: str
 
 
 class Compacted(Error):
-    """The history no longer has the revision. `revision` is the oldest that would work."""
+    """The requested revision has been compacted. `revision` is the oldest available revision."""
     code = "compacted"
 
 
 class NotAcquired(Error):
-    """Another holds the lock, and the wait is over."""
+    """The wait for a lock timed out while another client held the lock."""
     code = "not_acquired"
 
 
 class Cancelled(NotAcquired):
-    """The wait for a lock was ended by its `cancel`."""
+    """The wait for a lock was aborted because its `cancel` event was set."""
     code = "cancelled"
 
 
 class Lost(Error):
-    """The lease ended while it waited for a lock."""
+    """The lease expired or was revoked while the client was waiting for a lock."""
     code = "lost"
 
 
@@ -130,16 +141,16 @@ class Closed(Error):
 
 
 class LocalError(Error, OSError):
-    """A failure on this machine, which says nothing about the cluster. Nothing was written."""
+    """A failure on the local machine. The cluster may be healthy. Nothing was written."""
     code = "local"
 
 
 class NoProgram(LocalError, FileNotFoundError):
-    """There is no ssh."""
+    """The `ssh` executable was not found."""
 
 
 class SshError(LocalError):
-    """ssh gave up before it reached a node. Its settings for another node may work."""
+    """ssh failed before it reached the node. Connecting to another node may still work."""
 
 
 class NoListener(LocalError):
@@ -147,11 +158,11 @@ class NoListener(LocalError):
 
 
 class NoHost(LocalError):
-    """The ssh_config does not have the node. It may be half written."""
+    """The node is missing from the ssh_config, possibly because the file is being rewritten."""
 
 
 class SessionExpired(NoQuorum):
-    """The cluster has dropped the session of the write. Nothing was written."""
+    """The client's write session has expired. Nothing was written."""
 
 
 def python_hint(hint: str) -> str:
@@ -161,7 +172,7 @@ def python_hint(hint: str) -> str:
 
 
 def failure(code: str, *details: Any) -> Error:
-    """The exception for a code. One without a class of its own is an `Error` with that code."""
+    """Returns the exception for an error code, or a plain `Error` if the code has no subclass."""
     if code == "session_expired":
         return SessionExpired(*details)
     kinds = {kind.code: kind for kind in Error.__subclasses__()}
@@ -177,14 +188,14 @@ def local_error(action: str, cause: Exception) -> LocalError:
 
 
 # ---- _values.py ----
-# What calls take and return, and its form in commands and in JSON.
+# The client's argument and result types, and their command-line and JSON encodings.
 
 Text = Union[str, bytes]
 Fields = Dict[str, Any]
 
 
 class HasLeaseId:
-    """A lease object. It is accepted wherever the id of a lease is."""
+    """The base class of lease objects, which can be passed wherever a lease id is expected."""
 
     id: str
 
@@ -201,7 +212,7 @@ class Entry(NamedTuple):
 
 
 class Event(NamedTuple):
-    """A change. `type` is "put" or "delete"; `value` and `previous` may be None."""
+    """A watch event. `type` is "put" or "delete". `value` and `previous` may be None."""
 
     type: str
     key: bytes
@@ -211,9 +222,10 @@ class Event(NamedTuple):
 
 
 class Change(NamedTuple):
-    """A past change. `login` is what a program on a node's host has claimed, and is unverified.
+    """A past change to a key, as returned by `history`.
 
-    `value` and `previous` are None unless values were asked for.
+    `login` is the unverified login name reported by a client on a node's host. `value` and
+    `previous` are None unless `history` was called with `values=True`.
     """
 
     type: str
@@ -227,7 +239,7 @@ class Change(NamedTuple):
 
 
 class History(NamedTuple):
-    """Changes, the oldest first. Nothing is known of those before `first_revision`."""
+    """A list of changes, oldest first. Changes before `first_revision` are not available."""
 
     changes: List[Change]
     first_revision: int
@@ -236,9 +248,10 @@ class History(NamedTuple):
 
 
 class Claim(NamedTuple):
-    """A holder of a lock, or a waiter. What the cluster does not know or show is None.
+    """A holder of a lock, or a waiter. A field is None if it is unknown or hidden from the client.
 
-    `foreign` marks another key under `NAME/`: it blocks the lock although it does not ask for it.
+    `foreign` is true for an unrelated key under the lock's `NAME/` prefix. Such a key blocks the
+    lock even though it was not created by a lock request.
     """
 
     key: bytes
@@ -252,9 +265,9 @@ class Claim(NamedTuple):
 
 
 class LockInfo(NamedTuple):
-    """The holders of a lock, and its waiters in their order. A free lock has neither.
+    """The holders of a lock, and its waiters in queue order. Both are empty if the lock is free.
 
-    The lists have the first 100 of them, and `total` counts all.
+    Only the first 100 holders and waiters are listed. `total` counts all of them.
     """
 
     holders: List[Claim]
@@ -263,7 +276,7 @@ class LockInfo(NamedTuple):
 
 
 def field(item: Fields, name: str) -> bytes | None:
-    """A key or a value in an answer. What is not UTF-8 comes as base64."""
+    """Returns a key or value from a response. Data that is not UTF-8 arrives as `NAME_base64`."""
     if name in item:
         text: str = item[name]
         return text.encode()
@@ -272,7 +285,7 @@ def field(item: Fields, name: str) -> bytes | None:
 
 
 def entry(item: Fields) -> Entry:
-    """A key in an answer."""
+    """Converts an item of a response to an `Entry`."""
     return Entry(field(item, "key") or b"", field(item, "value") or b"", item["revision"])
 
 
@@ -289,7 +302,7 @@ def claim(item: Fields) -> Claim:
 
 
 def parse_answer(line: bytes) -> Fields:
-    """The object in a line of a node. Raises the error that it reports."""
+    """Parses a JSON response line. Raises the matching exception if the line reports an error."""
     answer: Fields = json.loads(line.decode())
     if "error" in answer:
         error = answer["error"]
@@ -303,7 +316,7 @@ def lease_id(lease: LeaseOrId) -> str:
 
 
 def with_base64(value: Any) -> Any:
-    """The same objects, with bytes in base64 under the name that says so, and leases as ids."""
+    """Prepares a value for JSON: bytes become `NAME_base64` fields, and leases become their ids."""
     if isinstance(value, (list, tuple)):
         return [with_base64(one) for one in value]
     if not isinstance(value, dict):
@@ -313,20 +326,20 @@ def with_base64(value: Any) -> Any:
 
 
 def as_bytes(text: Text) -> bytes:
-    """Text as UTF-8, and bytes as they are."""
+    """Encodes a str as UTF-8, and returns bytes unchanged."""
     if not isinstance(text, (str, bytes, bytearray)):
         raise TypeError(f"a key, value or name is str or bytes, not {type(text).__name__}")
     return text.encode() if isinstance(text, str) else text
 
 
 def quoted(word: Text) -> bytes:
-    """A word of a command line. Its bytes need not be text."""
+    """Shell-quotes a command-line argument, which may contain arbitrary bytes."""
     text = as_bytes(word).decode(errors="surrogateescape")
     return shlex.quote(text).encode(errors="surrogateescape")
 
 
 def enclosed(word: Text) -> bytes:
-    """A word in one pair of quotes. A node refuses a line that was cut off inside of it."""
+    """Wraps an argument in a single pair of quotes, so that a node can detect truncation."""
     data = word.encode() if isinstance(word, str) else word
     if b"'" not in data:
         return b"'%b'" % data
@@ -334,7 +347,7 @@ def enclosed(word: Text) -> bytes:
 
 
 # ---- _txn.py ----
-# Builds the objects of a transaction's JSON form.
+# Builders for the conditions and operations of a transaction, as JSON-style dicts.
 
 
 def given_fields(**fields: object) -> Fields:
@@ -346,12 +359,12 @@ class Compare:
 
     @staticmethod
     def absent(key: Text) -> Fields:
-        """The key does not exist."""
+        """Requires that the key does not exist."""
         return {"key": key, "absent": True}
 
     @staticmethod
     def exists(key: Text) -> Fields:
-        """The key exists."""
+        """Requires that the key exists."""
         return {"key": key, "absent": False}
 
     @staticmethod
@@ -376,24 +389,24 @@ class Compare:
 
     @staticmethod
     def lease(key: Text, relation: str, lease: LeaseOrId) -> Fields:
-        """Compares the key's lease; "0" stands for none."""
+        """Compares the key's lease id. The id "0" means that the key has no lease."""
         return {"key": key, "is": relation, "lease": lease_id(lease)}
 
 
 class Op:
-    """The operations of a transaction. With `previous`, a result has what the keys held."""
+    """The operations of a transaction. With `previous=True`, a result includes the old values."""
 
     @staticmethod
     def put(key: Text, value: Text, *, lease: LeaseOrId | None = None, ttl: float | None = None,
             previous: bool = False) -> Fields:
-        """Writes a key, which may end with a lease or after `ttl` seconds."""
+        """Writes a key, which optionally expires with `lease` or after `ttl` seconds."""
         return given_fields(op="put", key=key, value=value, prev=previous,
                             lease=None if lease is None else lease_id(lease),
                             ttl_seconds=None if ttl is None else math.ceil(ttl))
 
     @staticmethod
     def get(key: Text) -> Fields:
-        """Reads a key. `items` of the result is empty if it does not exist."""
+        """Reads a key. If the key does not exist, the result's `items` list is empty."""
         return {"op": "get", "key": key}
 
     @staticmethod
@@ -419,24 +432,25 @@ class Op:
     @staticmethod
     def txn(compares: Sequence[Fields] = (), then: Sequence[Fields] = (),
             otherwise: Sequence[Fields] = ()) -> Fields:
-        """A transaction inside of another."""
+        """Runs a nested transaction."""
         return {"op": "txn", "if": compares, "then": then, "else": otherwise}
 
 
 # ---- _waiting.py ----
-# The only part that differs between threads and asyncio: how to wait.
+# Waiting primitives, which are the only difference between the blocking and asyncio clients.
 #
-# All calls are coroutines that wait through a `Waiting`. This one blocks its thread and never
-# suspends, so `run_blocking` needs no event loop.
+# Every operation is written once, as a coroutine that waits through a `Waiting` object. The
+# implementation in this module blocks the thread and never suspends the coroutine, so
+# `run_blocking` needs no event loop.
 
 T = TypeVar("T")
 
-# An event cannot be waited for together with a socket, so it is read this often.
+# The polling interval for cancellation events, which cannot be waited on together with a socket.
 FLAG_SECONDS = 0.1
 
 
 class Flag(Protocol):
-    """An `Event` of threading, asyncio or multiprocessing."""
+    """An `Event` from the threading, asyncio or multiprocessing module."""
 
     def is_set(self) -> bool: ...
 
@@ -447,7 +461,7 @@ def check_cancel(cancel: Flag | None) -> None:
 
 
 class Wakeup:
-    """Any thread sets it, and one caller waits for it."""
+    """A one-shot notification for a single waiter. Any thread may set it."""
 
     def __init__(self) -> None:
         self._unset = threading.Lock()
@@ -457,7 +471,7 @@ class Wakeup:
         try:
             self._unset.release()
         except RuntimeError:
-            pass  # It was set before.
+            pass  # Already set.
 
     async def wait(self, seconds: float) -> None:
         self._unset.acquire(True, seconds)
@@ -478,7 +492,7 @@ BLOCKING = Waiting()
 
 
 class Waiters:
-    """Threads and tasks that wait for a state which another thread changes."""
+    """A set of threads and tasks that wait for another thread to change some state."""
 
     def __init__(self) -> None:
         self._wakeups: set[Wakeup] = set()
@@ -489,7 +503,7 @@ class Waiters:
 
     async def until(self, waiting: Waiting, holds: Callable[[], bool],
                     timeout: float | None) -> bool:
-        """False if `timeout` seconds passed first."""
+        """Waits until `holds()` is true. Returns False if `timeout` seconds pass first."""
         deadline = math.inf if timeout is None else time.monotonic() + timeout
         while True:
             self._wakeups.add(wakeup := waiting.wakeup())
@@ -511,7 +525,7 @@ class Gate:
         self._queue: collections.OrderedDict[Wakeup, bool] = collections.OrderedDict()
 
     async def enter(self, waiting: Waiting, seconds: float) -> bool:
-        """False if no place became free in time."""
+        """Acquires a permit. Returns False if no permit becomes free within `seconds`."""
         wakeup = waiting.wakeup()
         self._queue[wakeup] = True
         try:
@@ -534,7 +548,7 @@ class Gate:
                 self._free.pop()
                 self._queue.popitem(last=False)[0].set()
             except IndexError:
-                pass  # Another thread took the place.
+                pass  # Another thread took the permit.
             except KeyError:
                 self._free.append(None)
 
@@ -545,7 +559,8 @@ def wait_until_ready(stream: socket.socket, seconds: float, to_write: bool = Fal
         poll.register(stream, select.POLLOUT if to_write else select.POLLIN)
         poll.poll(seconds * 1000)
     else:
-        # eventlet removes poll. Its select, unlike the system's, takes descriptors above 1023.
+        # eventlet removes `poll`. Unlike the system's `select`, eventlet's version supports file
+        # descriptors above 1023.
         select.select([] if to_write else [stream], [stream] if to_write else [], [], seconds)
 
 
@@ -563,7 +578,8 @@ def start_thread(name: str, target: Callable[..., object], *args: object) -> Non
         try:
             target(*args)
         finally:
-            # A green thread lives on in the child of a fork, where its end prints a traceback.
+            # A green thread survives a fork, and would print a traceback if it exited in the child.
+            # Block it forever instead.
             if os.getpid() != parent and thread not in threading.enumerate():
                 threading.Event().wait()
 
@@ -575,18 +591,20 @@ def start_thread(name: str, target: Callable[..., object], *args: object) -> Non
 
 
 # ---- _session.py ----
-# The request ids of a client's writes.
+# Generates the request ids with which the cluster deduplicates retried writes.
 #
-# The cluster keeps a random id for minutes. So a client that writes often opens a session, and
-# numbers its writes in it: the cluster then keeps only the outcomes of those under way.
+# The cluster must remember each random id for minutes. A client that writes often therefore opens a
+# session and numbers its writes sequentially. The cluster then only needs to remember the outcomes
+# of the writes that are still in flight.
 
-# Writes with a random id before a session is opened. A short program needs none.
+# The number of writes that use random ids first, so that short-lived clients never open a session.
 WRITES_BEFORE_SESSION = 16
 
-# Numbers from the oldest write under way to the newest: half of what the cluster allows.
+# The maximum gap between the sequence numbers of the oldest and newest writes in flight. It is half
+# of the cluster's limit.
 SPAN_MAX = 4096
 
-# An idle session is not used again: half the time for which the cluster keeps it.
+# A session is abandoned after this idle time, which is half of the cluster's session timeout.
 IDLE_SECONDS_MAX = 300
 
 
@@ -595,7 +613,7 @@ def random_id() -> str:
 
 
 class Session:
-    """Number 0 opens it. A client replaces one that is over."""
+    """A write session, opened by write number 0. The client replaces it once `is_over` is set."""
 
     def __init__(self) -> None:
         self.is_over = False
@@ -606,8 +624,9 @@ class Session:
         self._numbering = threading.Lock()
 
     def begin(self) -> tuple[int, str] | None:
-        """The number and the id of the next write; None if that needs a random id."""
-        # It never waits, for a signal handler may write while its thread is here.
+        """Returns the next sequence number and request id, or None if a random id must be used."""
+        # Never block on the lock: a signal handler may start a write while its own thread holds the
+        # lock.
         if not self._numbering.acquire(False):
             return None
         try:
@@ -628,22 +647,23 @@ class Session:
 
 
 # ---- _process.py ----
-# What happens at a fork, and at the end of the interpreter.
+# Cleans up the client's connections and threads after a fork and at interpreter exit.
 
-# Held while descriptors are opened, so that a child of a fork knows all that it inherits.
+# Blocks forks while file descriptors are being opened and registered, so that a forked child can
+# close all the descriptors that it inherits.
 FORK_LOCK = threading.RLock()
 EXITING = threading.Event()
 
 
 class ProcessBound:
-    """Has connections or threads, which belong to the process that made them."""
+    """The base class for objects whose connections or threads belong to the creating process."""
 
     def _bind(self) -> None:
         with FORK_LOCK:
             BOUND.add(self)
 
     def _after_fork(self) -> None:
-        """Runs in the child. It must leave alone what the parent goes on using."""
+        """Runs in the child after a fork. It must not disturb resources that the parent uses."""
 
     def _at_exit(self) -> None:
         pass
@@ -672,28 +692,28 @@ atexit.register(at_exit)
 
 
 # ---- _config.py ----
-# Finds the nodes in an ssh_config. How to reach them is left to ssh; see ssh_config(5).
+# Finds the cluster's nodes in an ssh_config(5) file. ssh itself handles connecting to them.
 
-INCLUDE_DEPTH_MAX = 16  # As in ssh, which reports a deeper one.
+INCLUDE_DEPTH_MAX = 16  # The same limit as in ssh, which reports deeper nesting as an error.
 CONFIG_LINE = re.compile(r'\s*"?(\w+)"?(?:\s*=\s*|\s+)(.*)')
 CONFIG_WORD = re.compile(r"""#.*|((?:"[^"]*"|'[^']*'|\\.|\S)+)""")
 CONFIG_QUOTES = re.compile(r""""([^"]*)"|'([^']*)'|\\(["'\\ ])""")
 # The name on a node's host certificate: NODE.CLUSTER.paxos.
 NODE_ALIAS = re.compile(r".+\.([^.]+)\.paxos")
 
-# The patterns of a `Host`. None stands for a `Match`, which only ssh can decide.
+# The patterns of a `Host` line, or None for a `Match` line, which only ssh can evaluate.
 Condition = Optional[Sequence[str]]
 
 
 class Setting(NamedTuple):
     keyword: str
     value: str
-    # Of its block, and of the blocks around each Include that led to it.
+    # The conditions of the setting's own block, and of the blocks that include its file.
     conditions: Sequence[Condition]
 
 
 class SshConfig:
-    """One reading of the file, and of those that it includes."""
+    """The parsed contents of an ssh_config and of the files that it includes."""
 
     def __init__(self, path: str) -> None:
         self.path = path
@@ -715,7 +735,7 @@ class SshConfig:
         return [os.path.expanduser(path.replace("%d", "~").replace("%%", "%")) for path in paths]
 
     def address(self, node: str) -> tuple[str, int] | None:
-        """Where ssh connects to, if the way is direct and the file says so plainly."""
+        """Returns the node's host and port, if both are given literally and there is no proxy."""
         host, port = self._first(node, "hostname"), self._first(node, "port")
         if node in self.indirect or not host or "%" in host.value:
             return None
@@ -746,7 +766,7 @@ class SshConfig:
     def _include(self, pattern: str, outer: Sequence[Condition], parents: Sequence[str]) -> None:
         pattern = os.path.join(os.path.expanduser("~/.ssh"), os.path.expanduser(pattern))
         folder = os.path.dirname(pattern)
-        self._stamps[folder] = file_stamp(folder)  # It changes when a file is added.
+        self._stamps[folder] = file_stamp(folder)  # Detects files added to the directory.
         for path in sorted(glob.glob(pattern)):
             if path not in parents and len(parents) <= INCLUDE_DEPTH_MAX:
                 with contextlib.suppress(OSError):
@@ -765,7 +785,7 @@ class SshConfig:
         return found[1] if found else None
 
     def _hops(self, name: str) -> set[str]:
-        """The words that may name a host on the way to this one; none if the way is direct."""
+        """Returns the possible jump host names in a host's ProxyJump or ProxyCommand."""
         words: set[str] = set()
         for proxy in self._of(name, "proxyjump", "proxycommand"):
             if proxy.value.lower() != "none":
@@ -777,7 +797,8 @@ class SshConfig:
 
     def _jumps(self, names: Sequence[str]) -> set[str]:
         jumps = {hop for name in names for hop in self._hops(name) if hop != name} & set(names)
-        # In `Host bastion gate`, with one address, both names are the jump.
+        # Also count the aliases of a jump host: if `Host bastion gate` sets a fixed HostName, both
+        # names refer to the same machine.
         addresses = [self._first(jump, "hostname") for jump in jumps]
         fixed = [one for one in addresses if one and "%" not in one.value
                  and one.conditions and "*" not in "".join(one.conditions[-1] or "")]
@@ -787,13 +808,15 @@ class SshConfig:
         cluster = {name: self._cluster(name) for name in self._own + self._included}
         jumps = self._jumps(list(cluster))
         names = [name for name in cluster if cluster[name] or name not in jumps]
-        # An included file may be a person's own, with hosts and clusters of all kinds.
+        # Prefer the hosts of the main file. An included file may be a user's personal
+        # configuration, with unrelated hosts and clusters.
         chosen = [name for name in names if name in self._own] or names
         plain = [name for name in chosen if name in self._plain]
         ours = next(filter(None, map(cluster.get, plain + chosen)), None)
         if not ours:
             return chosen
-        # A plain `Host NAME` may be a node that is reached through its host's own sshd.
+        # Also keep each `Host NAME` of the main file. Even without the cluster's HostKeyAlias, it
+        # may be a node that is reached through the system's sshd.
         return [name for name in names if cluster[name] == ours or name in self._plain]
 
 
@@ -819,9 +842,10 @@ def file_stamp(path: str) -> object:
 
 
 # ---- _certificate.py ----
-# Explains a refused login by the dates of a certificate, which ssh does not mention.
+# Checks a certificate's validity period after a failed login, because ssh does not report it.
 
-# The strings of each kind of public key, as in OpenSSH's PROTOCOL.certkeys and PROTOCOL.u2f.
+# The number of length-prefixed fields in each type of public key. See OpenSSH's PROTOCOL.certkeys
+# and PROTOCOL.u2f.
 KEY_STRINGS = {b"ssh-ed25519": 1, b"ssh-rsa": 2, b"ecdsa-sha2": 2, b"sk-ssh": 2, b"sk-ecdsa": 3}
 
 
@@ -833,13 +857,16 @@ def certificate_dates(text: bytes) -> tuple[int, ...]:
 
     kind, _nonce = strings(2)
     strings(KEY_STRINGS[b"-".join(kind.split(b"-")[:2])])
-    data.read(12)  # The serial number and the type.
-    strings(2)  # The id and the principals.
+    data.read(12)  # Skip the serial number and the type.
+    strings(2)  # Skip the key id and the principals.
     return struct.unpack(">QQ", data.read(16))
 
 
 def certificate_fault(path: str) -> str | None:
-    """With a hint. None if the certificate is valid now, or cannot be read."""
+    """Returns an explanation if the certificate has expired or is not valid yet.
+
+    Returns None if the certificate is currently valid or cannot be read.
+    """
     try:
         with open(path, "rb") as file:
             begins, ends = certificate_dates(file.readline())
@@ -854,19 +881,20 @@ def certificate_fault(path: str) -> str | None:
 
 
 # ---- _channel.py ----
-# One command at a node, and the lines of its output: by an ssh, or by a local socket.
+# Runs one command on a node, through ssh or a local socket, and reads its output line by line.
 
-# What ssh says when it did not get as far as sending the command.
+# Matches the ssh errors that occur before the command is sent.
 NOT_SENT = "connect to host|resolve hostname|banner exchange|verification failed"
-# What it says when a connection breaks, and when this machine is at fault.
+# SSH_CUT matches the ssh errors for a broken connection. SSH_LOCAL matches the errors caused by a
+# problem on the local machine.
 SSH_CUT = ("(?i)connection (closed|reset|timed out|refused)|closed by remote host|broken pipe|"
            "not responding|disconnect|kex_exchange|request failed|open failed")
 SSH_LOCAL = ("Can't open user config|[Bb]ad configuration|Bad owner or permissions|"
              "No user exists|host key is known|Too many open files|error while loading shared")
-# The exit statuses of an ssh that crashed, or of a script in its place that could not start it.
+# The exit statuses which mean that ssh crashed, or that a wrapper script could not start it.
 SSH_BROKEN = (1, 126, 127, -signal.SIGABRT, -signal.SIGBUS, -signal.SIGILL, -signal.SIGSEGV)
 
-# The first value of an option counts, so these hold whatever the ssh_config says.
+# ssh uses the first value given for an option, so these override the ssh_config.
 SSH_OPTIONS = ["-T", "-o", "ControlPath=none", "-o", "ServerAliveInterval=2",
                "-o", "LogLevel=INFO"]
 
@@ -874,7 +902,7 @@ SEND_FLAGS = getattr(socket, "MSG_NOSIGNAL", 0)
 READ_BYTES = 1 << 16
 ERROR_BYTES = 4096
 
-# A piece on a local socket, as in src/wire/local.rs: its kind, its length, its bytes.
+# A frame ("piece") on a local socket has a type, a length and a payload. See src/wire/local.rs.
 PIECE_HEADER = struct.Struct(">BI")
 PIECE_BYTES_MAX = 1 << 20
 COMMAND, STDIN, STDIN_END, STDOUT, STDERR, EXIT = 1, 2, 3, 17, 18, 19
@@ -882,7 +910,7 @@ SOCKET_PATH_MAX = 107
 
 
 class Channel(ProcessBound):
-    """Only its reader calls `close`. Any thread may call `stop`."""
+    """A running command. Only the thread that reads it may call `close`; any thread may `stop`."""
 
     stream: socket.socket
 
@@ -894,7 +922,7 @@ class Channel(ProcessBound):
         self._partial = bytearray()
 
     async def next_line(self, waiting: Waiting, deadline: float) -> bytes | None:
-        """None at the deadline, and when it has `ended`."""
+        """Returns the next output line, or None at the deadline or at the end of the output."""
         while not self.lines:
             left = deadline - time.monotonic()
             if self.ended or left <= 0:
@@ -916,16 +944,19 @@ class Channel(ProcessBound):
             self.ended = True
 
     async def succeeded(self, waiting: Waiting) -> bool:
-        """Whether the command, which has ended, exited with 0."""
+        """Returns whether the command exited with status 0. Call this after its output ends."""
         raise NotImplementedError
 
     def failure(self, lost: type[Error], unsent: bool = False) -> Error:
-        """Why it ended without an answer; `lost` if the node may have got the command."""
+        """Returns the exception for a command that finished without a response.
+
+        `lost` is the exception class to use if the node may have received the command.
+        """
         reason = self.errors.decode(errors="replace").strip() or "the connection was closed"
         return lost(f"{self.node} gave no answer: {reason}")
 
     def stop(self) -> None:
-        """Ends the command and wakes the reader. It takes no lock, so finalizers may call it."""
+        """Aborts the command and wakes the reader. It takes no lock, so finalizers may call it."""
         with contextlib.suppress(OSError):
             self.stream.shutdown(socket.SHUT_RDWR)
 
@@ -953,7 +984,7 @@ class Channel(ProcessBound):
 
 
 class SshChannel(Channel):
-    """Without `stdin`, what is sent to `stream` is the command's input."""
+    """A command run by an ssh subprocess. If `stdin` is None, write its input to `stream`."""
 
     def __init__(self, node: str, options: Sequence[str], folder: str | None, command: bytes,
                  stdin: bytes | None, certificates: Sequence[str]) -> None:
@@ -965,7 +996,8 @@ class SshChannel(Channel):
                 self.stream, output = socket_pair(ours, theirs)
                 self._stderr, stderr = socket_pair(ours, theirs)
                 given = output if stdin is None else theirs.enter_context(input_file(stdin))
-                # In a session of its own it outlives a Ctrl-C, so locks can still be released.
+                # A separate process session shields ssh from Ctrl-C, so that the application can
+                # still release its locks.
                 self._ssh = subprocess.Popen(
                     ["ssh", *SSH_OPTIONS, *options, node, command], stdin=given.fileno(),
                     stdout=output.fileno(), stderr=stderr.fileno(), start_new_session=True,
@@ -992,7 +1024,8 @@ class SshChannel(Channel):
         while self._ssh.poll() is None and time.monotonic() < deadline:
             await waiting.sleep(0.002)
         self.receive()
-        # Every status reads as 0 in a program that reaps all children itself.
+        # Also check stderr, because `returncode` is always 0 if the application reaps its child
+        # processes itself.
         return self._ssh.returncode == 0 and not re.search(SSH_CUT.encode(), self.errors)
 
     def failure(self, lost: type[Error], unsent: bool = False) -> Error:
@@ -1026,14 +1059,18 @@ class SshChannel(Channel):
 
     def _after_fork(self) -> None:
         super()._after_fork()
-        self._ssh.returncode = 255  # It is not a child of this process.
+        self._ssh.returncode = 255  # The ssh process belongs to the parent, so treat it as exited.
 
     def _at_exit(self) -> None:
         self.stop()
 
 
 class SocketChannel(Channel):
-    """The end of the input is a piece of its own, so a cut is never taken for it."""
+    """A command sent over a Unix socket.
+
+    An explicit frame marks the end of the input, so the server cannot mistake a broken connection
+    for complete input.
+    """
 
     def __init__(self, path: str, command: bytes, stdin: bytes) -> None:
         super().__init__(path)
@@ -1073,7 +1110,8 @@ class SocketChannel(Channel):
             except BlockingIOError:
                 pass
             except OSError:
-                self._unsent = memoryview(b"")  # A refusal may wait to be read.
+                # Stop sending, but keep reading: the server may have sent an error.
+                self._unsent = memoryview(b"")
         await waiting.ready(self.stream, seconds, to_write=bool(self._unsent))
 
     def _take(self, data: bytes) -> None:
@@ -1095,7 +1133,10 @@ class SocketChannel(Channel):
 
 def socket_pair(ours: contextlib.ExitStack,
                 theirs: contextlib.ExitStack) -> Sequence[socket.socket]:
-    """Our end never blocks. MSG_DONTWAIT would not do: gevent and eventlet wait in spite of it."""
+    """Returns a socket pair: a non-blocking end for this process and a blocking end for ssh.
+
+    MSG_DONTWAIT is not sufficient, because gevent and eventlet block even with that flag.
+    """
     near, far = socket.socketpair()
     ours.enter_context(near).setblocking(False)
     os.set_blocking(theirs.enter_context(far).fileno(), True)
@@ -1103,7 +1144,11 @@ def socket_pair(ours: contextlib.ExitStack,
 
 
 def input_file(data: bytes) -> IO[bytes]:
-    """Not a pipe: if this process died while it wrote, the node would take a part for the whole."""
+    """Returns a file that contains `data`, for use as the standard input of ssh.
+
+    A pipe would be unsafe: if this process died while writing, the node would treat the truncated
+    input as complete.
+    """
     if not data:
         return open(os.devnull, "rb")
     file: IO[bytes]
@@ -1117,9 +1162,10 @@ def input_file(data: bytes) -> IO[bytes]:
 
 
 def kill_at_hangup(end: socket.socket, group: int) -> None:
-    """Has Linux kill a process group when the other end closes, as it does at any death of ours.
+    """Makes Linux kill process group `group` when the peer of the socket `end` is closed.
 
-    Nothing is ever sent to this end, so the hangup is the only event that it reports.
+    This process holds the peer, so the group is killed however this process exits. No data is ever
+    sent to `end`, so only the hangup can trigger the signal.
     """
     if sys.platform == "linux":
         with contextlib.suppress(OSError):
@@ -1140,20 +1186,20 @@ def connect_unix(stream: socket.socket, path: str) -> None:
 
 
 # ---- _link.py ----
-# A long-lived `paxos batch`, on which the calls of all threads are pipelined.
+# A long-lived `paxos batch` connection, on which the requests of all threads are pipelined.
 
 BATCH_COMMAND = b"paxos batch --raw --window=1024"
 BATCH_LINE_MAX = (2 << 20) + (60 << 10)
 ID_PREFIX = b'{"id":"'
 
-# How much longer than its own timeout a node may take to answer.
+# The extra time to wait for a response after the request's timeout has expired on the node.
 GRACE_SECONDS = 0.5
 
 
 class Link:
-    """Callers write their own lines, and one thread reads the answers.
+    """A shared connection. Each caller writes its own request, and one thread reads all responses.
 
-    No caller waits for a lock here, so a signal handler or a finalizer cannot deadlock.
+    Callers never block on a mutex, so a call from a signal handler or a finalizer cannot deadlock.
     """
 
     def __init__(self, channel: Channel) -> None:
@@ -1168,7 +1214,8 @@ class Link:
         self._unsent: collections.deque[bytes] = collections.deque()
         self._writing = threading.Lock()
         try:
-            # No call is sent before this is answered: until then a failure has a known outcome.
+            # Requests are held back until the node responds to this handshake. If connecting fails,
+            # it is therefore certain that no write was applied.
             self._send(b"@0 version\n")
             start_thread("answers", self._read)
         except BaseException:
@@ -1177,7 +1224,11 @@ class Link:
 
     async def ask(self, waiting: Waiting, line: bytes, limit: float, deadline: float,
                   lost: type[Error]) -> Fields:
-        """Waits until the node was silent for `limit`, at most until the deadline."""
+        """Sends a request and waits for its response.
+
+        Times out once the connection has been idle for `limit` seconds. Other traffic on the
+        connection extends the wait, but not beyond `deadline`.
+        """
         name, started, is_sent = b"%d" % next(self._ids), time.monotonic(), False
         try:
             while True:
@@ -1204,7 +1255,7 @@ class Link:
                 self.retire()
 
     def retire(self) -> None:
-        """Takes no more calls, and ends when those in flight have."""
+        """Stops accepting requests, and closes the connection once pending requests finish."""
         self.is_usable = False
         if not self._callers:
             self.channel.stop()
@@ -1214,7 +1265,7 @@ class Link:
         try:
             self._flush()
         except BaseException as error:
-            # A part of a line may be out, and nothing must follow it.
+            # A partial line may have been sent, so the connection must not be used again.
             self.is_usable = False
             self.channel.stop()
             if not isinstance(error, (OSError, Error)):
@@ -1251,7 +1302,7 @@ class Link:
         channel, start = self.channel, len(ID_PREFIX)
         try:
             while not channel.ended:
-                with contextlib.suppress(OSError):  # Under eventlet, in the child of a fork.
+                with contextlib.suppress(OSError):  # eventlet raises this in a forked child.
                     wait_until_ready(channel.stream, 60)
                 channel.receive()
                 self._active = time.monotonic()
@@ -1268,7 +1319,7 @@ class Link:
         finally:
             self.is_usable = False
             channel.stop()
-            # A sender must not find its descriptor reused.
+            # Wait for any active sender, so that it cannot write to a reused file descriptor.
             self._writing.acquire(True, 0.1)
             channel.close()
             self._has_ended = True
@@ -1288,24 +1339,30 @@ class Link:
 
 
 # ---- _probe.py ----
-# Finds the hosts that drop this client's packets. ssh would wait for them for whole seconds.
+# TCP probes that quickly detect unreachable hosts, for which ssh would wait several seconds.
 
-# After this time without an answer the next node is preferred. A kernel accepts a connection
-# however busy the node is.
+# If a host does not respond within this time, the next node is preferred. A busy node still passes
+# the probe, because the kernel accepts the connection.
 SILENT_SECONDS = 0.2
-# Its probe begins earlier, so that the answer is there by then.
+# The delay before the next node is probed. It is shorter than SILENT_SECONDS, so that the result is
+# ready when it is needed.
 NEXT_PROBE_SECONDS = 0.04
-# A node that has failed before waits for the others this long: they may only be far away.
+# Replaces SILENT_SECONDS if the responding node has failed before. The silent nodes get more time,
+# because they may only have high latency.
 DISTANT_SECONDS = 0.6
 PROBE_SECONDS_MAX = 2
 PROBE_POLL_SECONDS = 0.005
 
-# A probe's thread would import it, and the child of a fork at that moment could look up no name.
+# Import this codec now. If the process forked while a probe thread was importing it, the child
+# could not resolve host names.
 codecs.lookup("idna")
 
 
 class Probe:
-    """One attempt to connect. All but silence counts as an answer, which ssh can then report."""
+    """One TCP connection attempt.
+
+    Any result except a timeout counts as a response. Reporting connection errors is left to ssh.
+    """
 
     def __init__(self, address: tuple[str, int] | None) -> None:
         self.has_answer = address is None
@@ -1330,28 +1387,32 @@ class Probe:
 
 
 # ---- _cluster.py ----
-# The state of a client: its nodes, its connections, and what `close` has to end.
+# The state of a client: its list of nodes, its connections and its leases.
+#
+# A "link" is a long-lived connection that many requests share. A "lane" is a class of requests that
+# has its own link. A node is "indirect" if ssh reaches it through ProxyJump or ProxyCommand.
 
 FilePath = Union[str, "os.PathLike[str]"]
 
-# Renewals have a connection of their own, so they never wait behind other calls.
+# The two lanes. Lease renewals have their own link, so that they never queue behind other calls.
 CALLS, RENEWALS = "calls", "renewals"
 
-# Calls that take a connection each, at a time. More would use up the descriptors of this process.
+# The maximum number of concurrent calls with a dedicated connection. It keeps the process from
+# running out of file descriptors.
 OWN_CONNECTIONS_MAX = 64
 
-# The least time for which one node is tried.
+# The minimum timeout for an attempt on one node.
 NODE_SECONDS_MIN = 2
-# The least time to connect through a jump or a program, which includes a login there.
+# The minimum connect timeout for an indirect node. It includes logging in to the jump host.
 INDIRECT_SECONDS_MIN = 10
 
 
 class BaseClient(ProcessBound):
-    """What the clients for threads and for asyncio share."""
+    """The base class of the blocking client and the asyncio client."""
 
     def __init__(self, ssh_config: FilePath | None = None, timeout: float = 5, *,
                  socket: FilePath | None = None) -> None:
-        """Takes an ssh_config or the socket of a sidecar. The first call connects."""
+        """Creates a client from an ssh_config or a sidecar's socket. It connects on first use."""
         self._closing = self._closed = False
         self._forget_all()
         try:
@@ -1370,12 +1431,13 @@ class BaseClient(ProcessBound):
             self.options = ["-F", self._config.path, "-o", "BatchMode=yes"]
         else:
             raise TypeError("a client takes either an ssh_config or a socket")
-        self.timeout = min(timeout, 60)  # The cluster keeps request ids for two minutes.
+        # Retries must finish within the two minutes for which the cluster remembers request ids.
+        self.timeout = min(timeout, 60)
         self._bind()
 
     @functools.cached_property
     def sockets(self) -> tempfile.TemporaryDirectory[str]:
-        """A temporary folder, for programs that use this attribute. The client needs none."""
+        """A temporary directory, kept for backward compatibility. The client does not use it."""
         return tempfile.TemporaryDirectory(prefix="paxos-")
 
     def __del__(self) -> None:
@@ -1408,7 +1470,10 @@ class BaseClient(ProcessBound):
         return self.nodes[0]
 
     def _reachable_node(self) -> str | None:
-        """The first node whose host answers, or the first of all. None while that is open."""
+        """Returns the first node whose host responds to a TCP probe.
+
+        Returns None while probes are pending. If no host responds, returns the first node.
+        """
         first = self._first_node()
         if first == self._chosen or not self._config or len(self.nodes) == 1:
             return first
@@ -1423,7 +1488,7 @@ class BaseClient(ProcessBound):
                         return None
                     self.nodes.rotate(-place)
                     break
-                # All may be far away, so the last one gets more time.
+                # Wait longer for the last node, because all nodes may have high latency.
                 patience = 2 * SILENT_SECONDS if node == nodes[-1] else NEXT_PROBE_SECONDS
                 if probes[node].age() < patience:
                     return None
@@ -1431,7 +1496,7 @@ class BaseClient(ProcessBound):
             return self._chosen
 
     def _follow_config(self) -> None:
-        """Adds and removes what the file did, and so keeps the order that `nodes` has."""
+        """Reloads the ssh_config if it has changed, preserving the current order of `nodes`."""
         if not self._config or not self._config.is_stale():
             return
         with self._mutex, contextlib.suppress(OSError):  # ssh reports an unreadable file.
@@ -1450,11 +1515,12 @@ class BaseClient(ProcessBound):
     def _seconds_to_connect(self, node: str) -> int:
         if self._is_indirect(node):
             return math.ceil(max(self.timeout, INDIRECT_SECONDS_MIN))
-        # A dead node is left soon. If all were, the way may be slow.
+        # Use a short timeout at first, to fail over quickly from a dead node. Allow more time when
+        # retrying a node, because the network may just be slow.
         return math.ceil(self._seconds_per_node()) if node in self._left else NODE_SECONDS_MIN
 
     def _leave(self, node: str) -> None:
-        """Moves on from a node that failed: once, however many threads saw it fail."""
+        """Fails over from `node` to the next node, only once even if many threads saw it fail."""
         with self._mutex:
             if self.nodes and self.nodes[0] == node:
                 self.nodes.rotate(-1)
@@ -1471,13 +1537,16 @@ class BaseClient(ProcessBound):
                 channel = SshChannel(node, options, self._folder, command, stdin,
                                      self._config.certificates(node))
             else:
-                # ssh would look the name up in the DNS.
+                # Do not run ssh, which would try to resolve the unknown alias through DNS.
                 raise NoHost(f"the ssh_config no longer has {node}", "write the file again")
             self._channels.add(channel)
             return channel
 
     def _link(self, lane: str, node: str) -> Link | None:
-        """None where each call takes a channel: a socket's are cheap, and need no thread."""
+        """Returns the lane's link to `node`, or None if each call must open its own channel.
+
+        Local sockets use no links, because their channels are cheap and need no reader thread.
+        """
         if self._is_local or EXITING.is_set():
             return None
         link = self._links.get((lane, node))
@@ -1494,15 +1563,20 @@ class BaseClient(ProcessBound):
             return self._links.get((lane, node))
 
     def _is_awaited(self, link: Link, node: str) -> bool:
-        """A slow way goes on connecting while the next node is tried, and for the next call."""
+        """Returns whether to keep `link` while the client tries `node`.
+
+        An unused link to an indirect node may be slow to open. It is allowed to keep connecting in
+        the background, so that this call or a later call can use it.
+        """
         if link.was_asked or not self._is_indirect(link.node):
             return link.node == node
-        # ssh limits the time until the node's first word. The login gets as much again.
+        # ConnectTimeout covers the time until the node first responds. Allow the same time again
+        # for authentication.
         limit = 2 * self._seconds_to_connect(link.node)
         return link.is_open or time.monotonic() < link.started + limit
 
     def _first_open(self, lane: str) -> Link | None:
-        """Settles on the connection that was made first, and gives up the others."""
+        """Returns the lane's first link that has finished connecting, and closes the others."""
         with self._mutex:
             for (its_lane, node), link in self._links.copy().items():
                 if its_lane == lane and link.is_open and link.is_usable and node in self.nodes:
@@ -1526,34 +1600,39 @@ class BaseClient(ProcessBound):
 
 
 # ---- _requests.py ----
-# Sends a request to one node after the other, until one has an answer or the time is up.
+# Sends requests, failing over from node to node until a node responds or the timeout expires.
+#
+# A request is sent either as one line on a shared `paxos batch` connection (a "link"), or as a
+# standalone command. The `lane` argument selects the link: ordinary calls and lease renewals each
+# have their own.
 
-# After these, another node or a later attempt may succeed.
+# The errors after which another node or a later attempt may succeed.
 RETRIED = (NoQuorum, Busy, UnknownOutcome, SshError, NoListener, NoHost)
 
-# A longer last operand goes to the standard input of a command of its own.
+# A standalone command receives data larger than this on standard input instead of as an argument.
 OPERAND_BYTES_MAX = 8192
 
 
 class Request:
-    """The words of a command. `data` is a last operand that may also be standard input."""
+    """A command and its arguments. `data` is a final operand that may be sent on stdin instead."""
 
     def __init__(self, verb: str, operands: Sequence[Text], flags: Sequence[Text] = (),
                  data: bytes | None = None) -> None:
         self.verb = verb.encode()
-        # Operands come last, so a line that was cut between two words lacks one.
+        # Put the operands last. A line that is truncated between two arguments then lacks an
+        # operand, so the node rejects it.
         self.words = b" ".join([*map(enclosed, flags), b"--", *map(enclosed, operands)])
         self.data = data
 
     def line(self, timeout: float) -> bytes | None:
-        """As a line of a batch, if it can be one."""
+        """Formats the request as a batch line. Returns None if it needs a standalone command."""
         line = b"%b --timeout=%.2f %b" % (self.verb, timeout, self.words)
         if self.data is not None:
             line += b" " + enclosed(self.data)
         return None if b"\n" in line or len(line) > BATCH_LINE_MAX or self.data == b"-" else line
 
     def open(self, client: BaseClient, node: str, timeout: float, stdin: bytes = b"") -> Channel:
-        """Starts it as a command of its own."""
+        """Starts the request as a standalone command."""
         command = b"paxos %b -ojson --timeout=%.2f %b" % (self.verb, timeout, self.words)
         if self.data is not None:
             if len(self.data) > OPERAND_BYTES_MAX or b"\0" in self.data or self.data == b"-":
@@ -1571,7 +1650,7 @@ class Failover:
         self._ssh_errors = 0
 
     def leave(self, node: str, error: Error) -> bool:
-        """Moves on to the next node. False once ssh could not be run for any of them."""
+        """Fails over to the next node. Returns False once ssh has failed locally for all nodes."""
         self._client._leave(node)
         self._ssh_errors = self._ssh_errors + 1 if isinstance(error, SshError) else 0
         return self._ssh_errors < len(self._client.nodes)
@@ -1583,7 +1662,7 @@ class Requests:
         self.waiting = waiting
 
     async def node(self, lane: str | None = None) -> str:
-        """The node to ask. The connection of the lane is begun while its host is probed."""
+        """Selects the node to use. Starts opening the lane's link while the hosts are probed."""
         if node := self.client._reachable_node():
             return node
         if lane:
@@ -1594,7 +1673,7 @@ class Requests:
 
     async def write(self, verb: str, operands: Sequence[Text], request_id: str | None,
                     flags: Sequence[Text] = (), data: bytes | None = None) -> Fields:
-        """Gives the write a request id: with it, it may be sent again and is applied once."""
+        """Sends a write with a request id, so that it is applied only once even if retried."""
         session = self.client._session
         if session.is_over:
             session = self.client._session = Session()
@@ -1607,10 +1686,11 @@ class Requests:
             except SessionExpired:
                 pass
             except (ConditionFailed, NotFound):
-                goes_on = True  # The store has applied it, and so opened the session.
+                goes_on = True  # The store processed the request, so the session is open.
                 raise
             except Error as error:
-                # A later write would let the cluster forget the outcome that a repeat needs.
+                # Abandon the session after an unknown outcome. A later write in the session would
+                # let the cluster discard the stored outcome that a retry needs.
                 goes_on = number > 0 and not isinstance(error, UnknownOutcome)
                 raise
             finally:
@@ -1631,7 +1711,7 @@ class Requests:
 
     async def call(self, request: Request, lost: type[Error] = NoQuorum,
                    lane: str | None = CALLS) -> Fields:
-        """Raises `lost` if the request was sent and no answer came."""
+        """Sends a request with retries. Raises `lost` if it was sent but got no response."""
         client = self.client
         now = time.monotonic()
         deadline = now + client.timeout
@@ -1658,7 +1738,7 @@ class Requests:
 
     async def ask(self, node: str, request: Request, limit: float, deadline: float,
                   lost: type[Error], lane: str | None) -> Fields:
-        """One attempt: on the connection of the lane if possible, else on one of its own."""
+        """Makes one attempt, on the lane's link if possible, or else as a standalone command."""
         line = None if self.client._is_local else request.line(limit)
         link = self.client._link(lane, node) if lane and line else None
         if lane and link and line:
@@ -1680,7 +1760,7 @@ class Requests:
             gate.leave()
 
     async def _connected(self, lane: str, link: Link, limit: float) -> Link:
-        """This link when it is open or has failed, or one that overtakes it."""
+        """Waits for `link` to open or fail, and returns it, unless another link opens first."""
         deadline = time.monotonic() + limit
         while not (first := self.client._first_open(lane)) and link.is_usable:
             if time.monotonic() > deadline:
@@ -1708,7 +1788,7 @@ class Requests:
 
     async def all_lines(self, node: str, request: Request, stdin: bytes = b"",
                         cancel: Flag | None = None) -> list[Fields]:
-        """Runs a command to its end, however long that takes."""
+        """Runs a command to completion, with no time limit, and returns its parsed output."""
         channel = request.open(self.client, node, self.client.timeout, stdin)
         try:
             lines, step = [], math.inf if cancel is None else FLAG_SECONDS
@@ -1724,7 +1804,7 @@ class Requests:
             channel.close()
 
     async def at_any_node(self, request: Request, stdin: bytes = b"") -> list[Fields]:
-        """All lines of a command that does no harm twice. Each node is tried once."""
+        """Runs an idempotent command and returns its parsed output. Each node is tried once."""
         unknown, tries = None, len(self.client.nodes)
         while True:
             node, tries = "", tries - 1
@@ -1742,7 +1822,9 @@ class Requests:
 
 
 # ---- _calls.py ----
-# The calls about keys, written once for threads and for asyncio.
+# The key-value operations, shared by the blocking client and the asyncio client.
+#
+# Requests normally travel as single lines over a shared `paxos batch` connection.
 
 
 class Calls(Requests):
@@ -1756,7 +1838,8 @@ class Calls(Requests):
     async def listing(self, prefix: Text) -> Fields:
         request = Request("list", [prefix])
         answer = await self.call(request)
-        # A batch answers with one page. A command has all keys, at one revision.
+        # The batch connection returns only one page. If there are more keys, run a standalone
+        # command, which returns all of them at one revision.
         return await self.call(request, lane=None) if answer["more"] else answer
 
     async def count(self, prefix: Text) -> int:
@@ -1765,7 +1848,7 @@ class Calls(Requests):
     async def put(self, key: Text, value: Text, request_id: str | None, flags: Sequence[str] = (),
                   revision: int | None = None, lease: LeaseOrId | None = None,
                   ttl: float | None = None) -> int:
-        """`revision`, `lease` and `ttl` say the same as the flags."""
+        """Writes a key. `revision`, `lease` and `ttl` must match the options in `flags`."""
         key, value = as_bytes(key), as_bytes(value)
         fits_line = not (b"\n" in value or b"\n" in key or value == b"-"
                          or len(value) > BATCH_LINE_MAX // 4)
@@ -1774,14 +1857,15 @@ class Calls(Requests):
                 put = Op.put(key, value, lease=lease, ttl=ttl)
                 return await self._put_by_txn(put, revision, request_id)
             except Error as error:
-                # Below cluster version 4 there are no transactions. And the id may be that of a
-                # plain put, by another program.
+                # A usage error means that the cluster has no transactions (before cluster version
+                # 4), or that another client used this request id for a plain put. In both cases,
+                # fall back to a plain put.
                 if error.code != "usage":
                     raise
         return int((await self.write("put", [key], request_id, flags, value))["revision"])
 
     async def _put_by_txn(self, put: Fields, revision: int | None, request_id: str | None) -> int:
-        """The JSON of a transaction carries any bytes in one line of a batch."""
+        """Writes a key with a transaction, whose JSON encodes any bytes in a single batch line."""
         key = put["key"]
         if revision is None:
             return int((await self.txn([], [put], [], request_id))["revision"])
@@ -1795,7 +1879,8 @@ class Calls(Requests):
 
     async def cas(self, key: Text, revision: int, value: Text, request_id: str | None) -> int:
         if revision is None:
-            revision = -1  # Refused by the node; None would make the write unconditional.
+            # Let the node reject the request. Passing None on would make the write unconditional.
+            revision = -1
         return await self.put(key, value, request_id, [f"--if-revision={revision}"], revision)
 
     async def put_with(self, key: Text, value: Text, lease: LeaseOrId | None, ttl: float | None,
@@ -1844,13 +1929,13 @@ class Calls(Requests):
 
 
 # ---- _watch.py ----
-# Streams that go on at another node: the changes of keys, and the leaders of an election.
+# Watches for key changes and election leaders, which resume on another node after a failure.
 
 RECONNECT_SECONDS = 0.2
 
 
 class Cursor(Generic[T]):
-    """The position in a stream, which outlives its connections."""
+    """Tracks the position in a stream, so that the stream can resume on a new connection."""
 
     gives_none = False
 
@@ -1858,10 +1943,10 @@ class Cursor(Generic[T]):
         raise NotImplementedError
 
     def disconnected(self) -> None:
-        """The connection failed, and another will be tried."""
+        """Called after the connection has failed, before reconnecting."""
 
     def advance(self, line: Fields) -> tuple[T] | None:
-        """What the line says, if that is new."""
+        """Processes a response line. Returns its item in a 1-tuple, or None if nothing is new."""
         raise NotImplementedError
 
 
@@ -1869,7 +1954,8 @@ class EventCursor(Cursor[Event]):
     def __init__(self, key: Text, prefix: bool, start: int, initial: bool, previous: bool) -> None:
         self._key, self._start, self._initial = key, start, initial
         self._flags = ["--progress", *["--prefix"] * prefix, *["--prev"] * previous]
-        # Keys whose events were given: of the first keys, or of revision `start`.
+        # The keys already delivered from the initial listing or from revision `_start`. They are
+        # skipped if the node sends them again after a reconnect.
         self._given: set[bytes] = set()
 
     def request(self) -> Request:
@@ -1908,7 +1994,7 @@ class LeaderCursor(Cursor[Optional[Entry]]):
 
 
 class BaseWatch(ProcessBound, Generic[T]):
-    """What the watches for threads and for asyncio share."""
+    """The base class of the blocking watch and the asyncio watch."""
 
     def __init__(self, client: BaseClient, cursor: Cursor[T]) -> None:
         self._client, self._cursor = client, cursor
@@ -1920,11 +2006,11 @@ class BaseWatch(ProcessBound, Generic[T]):
 
     @property
     def closed(self) -> bool:
-        """Whether it has ended: by `close`, by an error, or with its client."""
+        """True if the watch or its client has been closed, or if the watch has failed."""
         return self._cancelled or self._client._closed
 
     def close(self) -> None:
-        """Ends it. Any thread may call this, and a loop that waits for an event then ends."""
+        """Closes the watch and stops any loop that iterates over it. Any thread may call this."""
         self._cancelled = True
         channel = self._channel
         if channel:
@@ -1971,7 +2057,7 @@ class BaseWatch(ProcessBound, Generic[T]):
                 self._cancelled = True
                 raise
         except KeyboardInterrupt:
-            self._hang_up()  # Bytes may have been read and dropped.
+            self._hang_up()  # The interrupt may have discarded received data, so force a reconnect.
             raise
         finally:
             if self.closed:
@@ -2005,16 +2091,23 @@ class BaseWatch(ProcessBound, Generic[T]):
 
 
 # ---- _view.py ----
-# A copy of the keys under a prefix, which a thread changes by whole revisions.
+# Views: local copies of the keys under a prefix, updated by a background thread.
+#
+# All changes of one revision become visible together.
 
-# A node reports its progress every 10 s while nothing changes.
+# A view counts as disconnected after this much silence. On an idle watch, a node sends a progress
+# message every 10 seconds.
 SILENCE_SECONDS_MAX = 15
-# Older nodes do not mark the last event of a revision. After this pause the keys are listed.
+# Older nodes do not mark the last event of a revision. If no further event arrives within this
+# time, the view lists all keys to get a consistent state.
 UNMARKED_SECONDS = 0.05
 
 
 class Snapshot(NamedTuple):
-    """All keys of a view at one revision, in order. With `is_cut_off` they may be out of date."""
+    """The entries of a view at one revision, in key order.
+
+    If `is_cut_off` is true, the view is disconnected and the entries may be stale.
+    """
 
     items: Mapping[bytes, Entry]
     revision: int
@@ -2022,14 +2115,17 @@ class Snapshot(NamedTuple):
 
 
 class ViewState:
-    """It changes under the lock of forks, so a child inherits no part of a revision."""
+    """The contents of a view.
+
+    Updates hold FORK_LOCK, so that a forked child never inherits a partially applied revision.
+    """
 
     def __init__(self) -> None:
         self.revision: int | None = None
         self.is_cut_off = False
         self.waiters = Waiters()
         self._items: dict[bytes, Entry] = {}
-        # Made on demand, so a change costs no copy of all keys.
+        # The snapshot is built lazily, to avoid copying all keys on every change.
         self._snapshot: Snapshot | None = None
 
     def snapshot(self) -> Snapshot | None:
@@ -2063,11 +2159,11 @@ class ViewState:
 
 
 class ViewCursor(Cursor[None]):
-    """Holds events back until their revision is complete."""
+    """Buffers watch events until their revision is complete, and then applies them to the view."""
 
     def __init__(self, prefix: bytes, state: ViewState) -> None:
         self._prefix, self._state = prefix, state
-        self.reached = state.revision  # None while all keys are loaded.
+        self.reached = state.revision  # None while a full load is in progress.
         self.heard = time.monotonic()
         self._held: dict[bytes, Entry | None] = {}
         self._held_revision = 0
@@ -2112,7 +2208,7 @@ class ViewCursor(Cursor[None]):
 
 
 class BaseView(ProcessBound):
-    """What the views for threads and for asyncio share."""
+    """The base class of the blocking view and the asyncio view."""
 
     def __init__(self, client: BaseClient, prefix: Text) -> None:
         client._first_node()
@@ -2127,26 +2223,26 @@ class BaseView(ProcessBound):
 
     @property
     def closed(self) -> bool:
-        """Whether it has ended: by `close`, by an error, or with its client."""
+        """True if the view or its client has been closed, or if the view has failed."""
         return self._ended or self._client._closed
 
     def snapshot(self) -> Snapshot | None:
-        """The newest state, without a wait. None until it is loaded."""
+        """Returns the latest state without waiting, or None before the initial load finishes."""
         self._start()
         return self._state.snapshot()
 
     def is_loaded(self) -> bool:
-        """Whether it has had all keys once. An empty prefix is loaded too."""
+        """Returns whether the initial load has finished, even if it found no keys."""
         self._start()
         return self._state.revision is not None
 
     def is_cut_off(self) -> bool:
-        """Whether it has lost the cluster, or has ended. It keeps its last state."""
+        """Returns whether the view is disconnected or closed. Its last state remains readable."""
         self._start()
         return self._state.is_cut_off
 
     def close(self) -> None:
-        """Ends it. Any thread may call this, and a loop that waits for a change then ends."""
+        """Closes the view and stops any loop that iterates over it. Any thread may call this."""
         self._ended = True
         if self._watch:
             self._watch.close()
@@ -2164,7 +2260,7 @@ class BaseView(ProcessBound):
 
     def _after_fork(self) -> None:
         if self._watch:
-            self._watch._cancelled = True  # A green thread lives on.
+            self._watch._cancelled = True  # Green threads survive a fork, so stop the watch.
         self._cursor = self._watch = None
         self._state.waiters = Waiters()
         self._state.cut_off()
@@ -2173,7 +2269,7 @@ class BaseView(ProcessBound):
         self._ended = True
 
     def _start(self) -> None:
-        """Also in the child of a fork, at its first use."""
+        """Starts the background thread if needed. A forked child restarts it on first use."""
         if self._cursor or self.closed:
             return
         with FORK_LOCK:
@@ -2214,31 +2310,33 @@ class BaseView(ProcessBound):
                 if overdue > 0:
                     self._state.cut_off()
                     if overdue > client.timeout and (channel := watch._channel):
-                        channel.stop()  # The watch goes on at the next node.
+                        channel.stop()  # Makes the watch fail over to the next node.
                 elif cursor.is_unsure():
                     with contextlib.suppress(*RETRIED):
                         cursor.replace(run_blocking(Calls(client, BLOCKING).listing(self._prefix)))
 
 
 # ---- _lease.py ----
-# Leases and locks: their grant, their renewals, and the moment at which a holder must stop.
+# Acquires and renews leases and locks, and detects when they are lost.
 
 NOTE_BYTES_MAX = 200
-# The lease of a lock has a random id, far above those that the cluster picks.
+# The client picks a random id for a lock's lease. These ids start far above the ids that the
+# cluster assigns.
 OWN_IDS_FROM = 1 << 62
 RETRY_SECONDS = 0.2
-# Timers stand still while a machine is suspended, so the clocks are read at least this often.
+# The maximum interval between expiry checks. One long sleep would be unsafe, because timers stop
+# while the machine is suspended.
 CHECK_SECONDS = 0.5
 
 
 def clocks() -> Sequence[float]:
-    """One that time daemons do not slow, and one that runs while the machine is suspended."""
+    """Reads two clocks: one that NTP cannot slow down, and one that keeps running in suspend."""
     names = "CLOCK_MONOTONIC_RAW", "CLOCK_BOOTTIME"
     return [time.clock_gettime(getattr(time, name, time.CLOCK_MONOTONIC)) for name in names]
 
 
 def holder_note() -> str:
-    """Names this process to those who ask who holds a lock."""
+    """Returns the description of this process that other clients see in `lock_info`."""
     program = os.path.basename((getattr(sys, "argv", None) or [""])[0]) or "python"
     place = f", pid {os.getpid()} on {socket.gethostname()}"
     room = max(NOTE_BYTES_MAX - len(place.encode(errors="replace")), 0)
@@ -2252,10 +2350,10 @@ def closed_in_wait() -> Closed:
 
 
 class BaseLease(HasLeaseId, ProcessBound):
-    """What the leases for threads and for asyncio share.
+    """The base class of the blocking lease and the asyncio lease.
 
-    One thread keeps the time and never waits for a node. Each renewal runs in another, so a slow
-    one can still succeed while the next node is asked.
+    A timer thread tracks expiry and never waits for the network. Each renewal runs on its own
+    thread, so a slow renewal can still succeed while the next node is being tried.
     """
 
     ttl: int
@@ -2273,12 +2371,16 @@ class BaseLease(HasLeaseId, ProcessBound):
         self._asked: str | None = None
 
     def is_lost(self) -> bool:
-        """Whether its holder must stop: a fifth of the TTL before it can end, at most 5 s."""
+        """Returns whether the holder must stop relying on the lease.
+
+        As a safety margin, this becomes true before the lease can expire in the cluster. The margin
+        is a fifth of the TTL (at most 5 seconds), plus 1% of the TTL.
+        """
         with self._mutex:
             return self._ended or self._seconds_left() < 0
 
     def is_held(self) -> Fields:
-        """A compare that lets a transaction write only while this lock is held."""
+        """Returns a transaction condition that is true only while this lock is held."""
         if self.key is None or self.token is None:
             raise ValueError("this lease holds no lock")
         return Compare.create_revision(self.key, "=", self.token)
@@ -2294,7 +2396,7 @@ class BaseLease(HasLeaseId, ProcessBound):
         self._mutex, self._changed = threading.RLock(), threading.Event()
 
     def _show_lost(self, is_lost: bool) -> None:
-        """Sets or clears the event of the subclass."""
+        """Sets or clears `lost_event`. Subclasses override this method."""
 
     def _listen(self, listener: Callable[[], object]) -> None:
         with self._mutex:
@@ -2325,17 +2427,21 @@ class BaseLease(HasLeaseId, ProcessBound):
         except Error as error:
             if error.code != "usage":
                 raise
-            granted = await calls.write("lease", operands, None)  # An older node has no notes.
+            granted = await calls.write("lease", operands, None)  # Older nodes reject --note.
         self._start(granted)
 
     async def _contend(self, calls: Calls, ttl: float, operands: Sequence[Text],
                        holders: int | None) -> Fields | None:
-        """The grant and the place in the queue in one write. None below cluster version 6."""
+        """Grants the lease and joins the lock's queue in a single write.
+
+        Returns None if the cluster does not support this, which is the case before version 6.
+        """
         self.id = f"{int.from_bytes(os.urandom(8), 'big') >> 2 | OWN_IDS_FROM:016x}"
         flags: list[Text] = [f"--id={self.id}", f"--note={holder_note()}"]
         flags += [flag + as_bytes(it) for flag, it in zip([b"--lock=", b"--value="], operands)]
         flags += [] if holders is None else [f"--holders={holders}"]
-        self._client._leases.add(self)  # So `close` revokes it before the answer has come, too.
+        # Register the lease now, so that `close` revokes it even if the response is still pending.
+        self._client._leases.add(self)
         try:
             joined = await calls.write("lease", ["grant", str(ttl)], None, flags)
             self._start(joined)
@@ -2347,7 +2453,7 @@ class BaseLease(HasLeaseId, ProcessBound):
             if self._released and isinstance(error, Error):
                 raise closed_in_wait() from None
             if not isinstance(error, Error) or isinstance(error, (UnknownOutcome, LocalError)):
-                await self._release(calls)  # Its key may be in the queue.
+                await self._release(calls)  # The write may have added us to the lock's queue.
             elif error.code in ("usage", "condition_failed"):
                 return None
             raise
@@ -2365,7 +2471,10 @@ class BaseLease(HasLeaseId, ProcessBound):
             raise
 
     async def _release(self, calls: Calls | None) -> bool:
-        """Without `calls` it only stops the renewals. False if no node answered."""
+        """Stops renewing the lease, and also revokes it if `calls` is given.
+
+        Returns False if the revocation failed, for example because no node responded.
+        """
         self._released = True
         self._end()
         self._report()
@@ -2379,7 +2488,7 @@ class BaseLease(HasLeaseId, ProcessBound):
 
     async def _hold(self, calls: Calls, verb: str, operands: Sequence[Text], holders: int | None,
                     ttl: float, deadline: float | None, cancel: Flag | None) -> None:
-        """Gets this lease and waits for a lock under it. It is released if that fails."""
+        """Grants this lease and acquires a lock with it. Releases the lease on failure."""
         check_cancel(cancel)
         joined = await self._contend(calls, ttl, operands, holders)
         if not joined:
@@ -2389,7 +2498,8 @@ class BaseLease(HasLeaseId, ProcessBound):
         try:
             check_cancel(cancel)
             if joined:
-                # After a slow answer the first renewal gets the time of another look.
+                # After a slow response, the lease may already count as lost. Querying the lock
+                # again then gives the first renewal time to complete.
                 held = joined if "token" in joined and not self.is_lost() else None
             else:
                 held = await take_free_lock(calls, verb, operands, flags, holders or 1)
@@ -2411,10 +2521,11 @@ class BaseLease(HasLeaseId, ProcessBound):
     def _keep(self) -> None:
         while True:
             if not self._is_ours:
-                return  # A green thread lives on in the child of a fork.
+                return  # Green threads survive a fork, but the child must not renew the lease.
             self._changed.clear()
             with self._mutex:
-                # The holder of a lock that was told to stop stays so. A plain lease may recover.
+                # A lost lock stays lost, because its holder may already have stopped. A plain lease
+                # can recover if a later renewal succeeds.
                 if self._ended or (self.key and self.is_lost()):
                     break
             self._report()
@@ -2438,7 +2549,8 @@ class BaseLease(HasLeaseId, ProcessBound):
         except Closed:
             self._end()
         except LocalError:
-            # Python 3.12 starts no thread once the main one has ended.
+            # Renew on this thread. Python 3.12 cannot start threads after the main thread has
+            # exited.
             if self._asked:
                 self._renew(self._asked)
 
@@ -2461,7 +2573,7 @@ class BaseLease(HasLeaseId, ProcessBound):
                 self._changed.set()
             return
         with self._mutex:
-            # The lease runs from when the renewal was sent, however long that took.
+            # Count the TTL from when the renewal was sent, not from when the response arrived.
             if not (self.key and self.is_lost()):
                 self._sent = max(sent, self._sent, key=lambda times: times[0])
             self._asked, self._retry_at = None, 0.0
@@ -2482,7 +2594,10 @@ class BaseLease(HasLeaseId, ProcessBound):
 
 async def take_free_lock(calls: Calls, verb: str, operands: Sequence[Text], flags: Sequence[str],
                          holders: int) -> Fields | None:
-    """Takes a lock on the shared connection, where no call may wait for another holder."""
+    """Tries to acquire a lock without waiting, and returns None if that fails.
+
+    This attempt uses the shared connection, on which requests must not wait for a lock.
+    """
     name = operands[0]
     with contextlib.suppress(NotAcquired, *RETRIED):
         if await calls.count(name + "/" if isinstance(name, str) else name + b"/") < holders:
@@ -2511,34 +2626,38 @@ async def wait_for_lock(calls: Calls, verb: str, operands: Sequence[Text], flags
 
 
 async def close_client(calls: Calls) -> None:
-    calls.client._closing = True  # So no registration takes a new lease.
+    calls.client._closing = True  # Prevents registrations from acquiring new leases.
     leases = calls.client._leases.copy()
     try:
         for lease in leases:
             await lease._release(None)
         for lease in leases:
             if not await lease._release(calls):
-                break  # The others end by their TTL, too.
+                break  # The cluster is unavailable, so let the remaining leases expire.
     finally:
         calls.client._disconnect()
 
 
 # ---- _register.py ----
-# Keeps the key of an instance in the cluster while that instance runs.
+# Service registration: maintains a key in the cluster while a service instance is running.
+#
+# The first write takes the key over by overwriting it. After that, the key is only recreated if it
+# is missing, so that an old instance never overwrites the key of its successor.
 
-# The longest pause between failed attempts, and so about how late a key returns after an outage.
+# The maximum delay between retries, and thus roughly the time to restore the key after an outage.
 BACKOFF_SECONDS_MAX = 2
-# A bastion shuts out an address whose logins it has to refuse more often.
+# The retry delay after a `Denied` error. A bastion may ban an address whose logins fail more often.
 DENIED_SECONDS = 10
 
-# These do not keep a service from starting.
+# Transient errors. `register` does not raise them, so that a service can start during an outage.
 PASSING = (NoQuorum, Busy, UnknownOutcome, NoListener, NotFound)
 
 
 class BaseRegistration(ProcessBound):
-    """What the registrations for threads and for asyncio share.
+    """The base class of the blocking registration and the asyncio registration.
 
-    One thread keeps the key. Another runs the check, so one that hangs is noticed.
+    One thread maintains the key. The health check runs on a second thread, so that the first thread
+    can remove the key if the check hangs.
     """
 
     def __init__(self, client: BaseClient, key: Text, value: Text, ttl: float) -> None:
@@ -2551,18 +2670,22 @@ class BaseRegistration(ProcessBound):
         self._waiters = Waiters()
         self._healthy_until = math.inf
         self._takes_over = True
-        self._unanswered: str | None = None  # The request id of a takeover of unknown outcome.
+        # The request id of the first write, if its outcome is unknown.
+        self._unanswered: str | None = None
         self._has_key = self._has_tried = self._released = False
         self._bind()
 
     def is_registered(self) -> bool:
-        """Whether the key was under its lease when last seen, and that lease is not lost."""
+        """Returns whether this registration owned the key when last checked, with a live lease."""
         lease = self._lease
         return self._has_key and lease is not None and not lease.is_lost()
 
     async def _start(self, waiting: Waiting, check: Callable[[], object] | None,
                      interval: float) -> None:
-        """Without a check it waits for the first attempt, and raises what no retry would mend."""
+        """Starts the background threads.
+
+        Without a health check, also waits for the first write, and raises any permanent error.
+        """
         if not interval > 0:
             raise ValueError("the interval of a check must be above 0")
         try:
@@ -2636,7 +2759,10 @@ class BaseRegistration(ProcessBound):
             await self._put(calls)
 
     async def _put(self, calls: Calls) -> int:
-        """Returns a revision at which the key exists, as ours or as a successor's."""
+        """Ensures that the key exists, and returns a revision at which it does.
+
+        The key may belong to this registration or to a successor.
+        """
         if not (lease := self._lease):
             lease = BaseLease(self._client)
             await lease._grant(calls, self._ttl)
@@ -2666,7 +2792,9 @@ class BaseRegistration(ProcessBound):
         self._stop_watching()
         self._has_key = False
         if self._unanswered:
-            self._takes_over = False  # It may have happened, and a successor may have come since.
+            # Do not overwrite the key again. The first write may have been applied, and a successor
+            # may have taken over since.
+            self._takes_over = False
         if self._lease:
             await self._lease._release(calls)
             self._lease = None
@@ -2678,14 +2806,16 @@ class BaseRegistration(ProcessBound):
 
 
 # ---- _client.py ----
-# The client for threads.
+# The blocking, thread-safe client.
 
 
 class Client(BaseClient):
-    """A cluster, reached by the ssh_config that `paxos-ctl deploy` writes, or by a sidecar.
+    """A blocking client for a cluster.
 
-    Any number of threads may share a client, and it goes on working on both sides of a fork.
-    Each call tries the nodes for `timeout` seconds, beginning with `nodes[0]`.
+    It connects either over SSH, using the ssh_config that `paxos-ctl deploy` writes, or through a
+    sidecar's Unix socket. Any number of threads may share a client, and after a fork it works in
+    both the parent and the child. Each call tries the nodes in order, starting with `nodes[0]`, for
+    up to `timeout` seconds.
     """
 
     @property
@@ -2701,66 +2831,82 @@ class Client(BaseClient):
         return run_blocking(self._calls.get(key, f"--revision={revision}"))
 
     def list(self, prefix: Text = "") -> List[Entry]:
-        """All keys that start with the prefix, in order, at one revision."""
+        """Returns all entries whose keys start with `prefix`, in key order and at one revision."""
         return [entry(item) for item in run_blocking(self._calls.list(prefix))]
 
     def count(self, prefix: Text = "") -> int:
-        """How many keys start with the prefix."""
+        """Returns the number of keys that start with `prefix`."""
         return run_blocking(self._calls.count(prefix))
 
     def put(self, key: Text, value: Text, request_id: str | None = None) -> int:
-        """Writes a key, whatever it holds. Returns its new revision, as all writes do."""
+        """Writes a key unconditionally, and returns the revision of the write."""
         return run_blocking(self._calls.put(key, value, request_id))
 
     def cas(self, key: Text, revision: int, value: Text, request_id: str | None = None) -> int:
-        """Writes a key only if it still has this revision; with 0, only if it does not exist."""
+        """Writes a key only if its current revision is `revision`, and returns the new revision.
+
+        Pass 0 to require that the key does not exist. Raises `ConditionFailed` on a mismatch.
+        """
         return run_blocking(self._calls.cas(key, revision, value, request_id))
 
     def put_with(self, key: Text, value: Text, lease: LeaseOrId | None = None,
                  ttl: float | None = None, request_id: str | None = None) -> int:
-        """Writes a key that ends with this lease, or after `ttl` seconds."""
+        """Writes a key that expires with `lease` or after `ttl` seconds. Returns the revision."""
         return run_blocking(self._calls.put_with(key, value, lease, ttl, request_id))
 
     def delete(self, key: Text, request_id: str | None = None) -> int:
-        """Removes a key. Raises `NotFound` if it does not exist."""
+        """Deletes a key and returns the new revision. Raises `NotFound` if the key is missing."""
         return run_blocking(self._calls.delete(key, request_id))
 
     def delete_prefix(self, prefix: Text, request_id: str | None = None) -> int:
-        """Removes all keys that start with the prefix, in one revision."""
+        """Atomically deletes all keys that start with `prefix`, and returns the revision."""
         return run_blocking(self._calls.delete(prefix, request_id, "--prefix"))
 
     def compact(self, revision: int) -> None:
-        """Drops the history before a revision."""
+        """Discards the change history before `revision`."""
         run_blocking(self._calls.compact(revision))
 
     def txn(self, compares: Sequence[Fields] = (), then: Sequence[Fields] = (),
             otherwise: Sequence[Fields] = (), request_id: str | None = None) -> Fields:
-        """Takes and returns the objects of the JSON form, which `Compare` and `Op` build."""
+        """Atomically runs `then` if all `compares` hold, and `otherwise` if they do not.
+
+        Build the arguments with `Compare` and `Op`. Returns the JSON response as a dict, in which
+        "succeeded" is true if all comparisons held.
+        """
         return run_blocking(self._calls.txn(compares, then, otherwise, request_id))
 
     def export(self, prefix: Text = "") -> bytes:
-        """The keys under the prefix as lines of JSON, all at one revision."""
+        """Returns the keys and values under `prefix` as JSON Lines, all read at one revision."""
         return run_blocking(self._calls.export(prefix))
 
     def history(self, key: Text, prefix: bool = False, *, since: float | None = None,
                 from_revision: int | None = None, user: str | None = None,
                 values: bool = False, limit: int | None = None) -> History:
-        """Who changed the key or the keys under it, and when. `since` is in seconds."""
+        """Returns the past changes to a key, with the user and age of each change.
+
+        If `prefix` is true, `key` is treated as a prefix. `since` is the maximum age in seconds.
+        """
         asking = self._calls.history(key, prefix, since, from_revision, user, values, limit)
         return run_blocking(asking)
 
     def import_lines(self, lines: bytes) -> int:
-        """Writes the keys of an export, and returns how many. It does no harm twice."""
+        """Imports the output of `export`, and returns the number of keys. It is safe to retry."""
         return run_blocking(self._calls.import_lines(lines))
 
     def watch(self, key: Text, prefix: bool = False, from_revision: int | None = None,
               initial: bool = False, previous: bool = False) -> Watch[Event]:
-        """Every change from this call on, or from a revision. Waits while the cluster is down."""
+        """Watches a key or prefix for changes, starting now or at `from_revision`.
+
+        During an outage, the watch waits and then resumes without missing a change.
+        """
         start = from_revision or run_blocking(self._calls.revision()) + 1
         return Watch(self, EventCursor(key, prefix, start, initial, previous))
 
     def view(self, prefix: Text) -> View:
-        """All keys under the prefix, kept current by whole revisions. It loads in a thread."""
+        """Returns a local copy of the keys under `prefix`, which stays up to date.
+
+        A background thread loads the keys and then applies each revision atomically.
+        """
         return View(self, prefix)
 
     @overload
@@ -2770,7 +2916,11 @@ class Client(BaseClient):
     def observe(self, name: Text, *, vacancies: bool) -> Watch[Entry | None]: ...
 
     def observe(self, name: Text, *, vacancies: bool = False) -> Watch[Any]:
-        """Each leader of an election; `revision` is its token. A vacancy is None, if asked for."""
+        """Returns a watch that yields each successive leader of an election.
+
+        An entry's `revision` is the leader's fencing token. If `vacancies` is true, the watch also
+        yields None when there is no leader.
+        """
         return Watch(self, LeaderCursor(name, vacancies))
 
     def lease(self, ttl: float, *, on_lost: Callable[[Lease], object] | None = None) -> Lease:
@@ -2780,7 +2930,11 @@ class Client(BaseClient):
     def register(self, key: Text, value: Text, ttl: float = 15, *,
                  check: Callable[[], object] | None = None,
                  check_interval: float = 5) -> Registration:
-        """Writes a key under a lease, and again whenever it is absent, while `check()` is true."""
+        """Registers a service by writing a key under a lease, and recreates the key if deleted.
+
+        If `check` is given, it is called every `check_interval` seconds, and the key is removed for
+        as long as the check fails.
+        """
         registration = Registration(self, key, value, ttl)
         run_blocking(registration._start(BLOCKING, check, check_interval))
         return registration
@@ -2788,21 +2942,28 @@ class Client(BaseClient):
     def lock(self, name: Text, ttl: float = 15, wait: float | None = None, holders: int = 1, *,
              on_lost: Callable[[Lease], object] | None = None,
              cancel: Flag | None = None) -> Lease:
-        """Waits for a lock, at most `wait` seconds. The lease that it returns has its `token`."""
+        """Acquires a lock, and returns a lease whose `token` is the fencing token.
+
+        Raises `NotAcquired` if the lock is still taken after `wait` seconds. By default there is no
+        time limit.
+        """
         return self._hold("lock", [name], holders, ttl, wait, cancel)._notifying(on_lost)
 
     def elect(self, name: Text, value: Text, ttl: float = 15, wait: float | None = None, *,
               on_lost: Callable[[Lease], object] | None = None,
               cancel: Flag | None = None) -> Lease:
-        """Waits to become the leader: a lock with a value that `observe` shows."""
+        """Waits to become the leader of an election, and returns the leader's lease.
+
+        This works like `lock`, but also publishes `value` to clients that call `observe`.
+        """
         return self._hold("elect", [name, value], None, ttl, wait, cancel)._notifying(on_lost)
 
     def lock_info(self, name: Text) -> LockInfo:
-        """Who holds a lock or leads an election, and who waits."""
+        """Returns the holders and waiters of a lock or an election."""
         return run_blocking(self._calls.lock_info(name))
 
     def close(self) -> None:
-        """Releases its leases and locks, and ends its watches and connections."""
+        """Releases the client's leases and locks, and closes its watches and connections."""
         run_blocking(close_client(self._calls))
 
     def __enter__(self) -> Client:
@@ -2814,19 +2975,21 @@ class Client(BaseClient):
     def _hold(self, verb: str, operands: Sequence[Text], holders: int | None, ttl: float,
               wait: float | None, cancel: Flag | None) -> Lease:
         deadline = None if wait is None else time.monotonic() + wait
-        lease = Lease.__new__(Lease)  # Its constructor would ask for a grant alone.
+        # Bypass the constructor, which would grant a plain lease in a separate request.
+        lease = Lease.__new__(Lease)
         lease._prepare(self)
         run_blocking(lease._hold(self._calls, verb, operands, holders, ttl, deadline, cancel))
         return lease
 
 
 class Watch(BaseWatch[T], Iterator[T]):
-    """An iterator of events or of leaders. It ends when it is closed."""
+    """An iterator over key changes or election leaders. Closing the watch stops the iteration."""
 
     def poll(self, timeout: float | None = None) -> T | None:
-        """The next one; None after `timeout` seconds, or if the watch is closed.
+        """Returns the next item, or None if `timeout` seconds pass or the watch is closed.
 
-        Where None is a vacancy, it raises `TimeoutError` or `Closed` instead.
+        For a watch from `observe(vacancies=True)`, None means that there is no leader. Such a watch
+        raises `TimeoutError` on a timeout, and `Closed` if it is closed.
         """
         return run_blocking(self._poll(BLOCKING, timeout))
 
@@ -2844,10 +3007,13 @@ class Watch(BaseWatch[T], Iterator[T]):
 
 
 class View(BaseView, Iterator[Snapshot]):
-    """The keys under a prefix, kept current. It yields the newest state after changes."""
+    """A live copy of the keys under a prefix. Iterating yields the latest state after changes."""
 
     def changed(self, timeout: float | None = None) -> Snapshot | None:
-        """Waits for a state that it has not returned yet. None at the timeout, or if closed."""
+        """Waits until the view has changed since the last call, and returns the latest snapshot.
+
+        Returns None if `timeout` seconds pass or the view is closed.
+        """
         return run_blocking(self._changed(BLOCKING, timeout))
 
     def __next__(self) -> Snapshot:
@@ -2864,10 +3030,13 @@ class View(BaseView, Iterator[Snapshot]):
 
 
 class Registration(BaseRegistration):
-    """A key that is kept until `release`. `error` is the last failure since the key was seen."""
+    """A service's key, which is maintained in the background until `release` is called.
+
+    `error` holds the most recent failure. It is reset once the key is confirmed to exist.
+    """
 
     def release(self) -> None:
-        """Revokes its own lease, so the key of a successor stays."""
+        """Deletes the key by revoking its lease. A key that another instance took over is kept."""
         run_blocking(self._release(Calls(self._client, BLOCKING)))
 
     def __enter__(self) -> Registration:
@@ -2878,10 +3047,10 @@ class Registration(BaseRegistration):
 
 
 class Lease(BaseLease):
-    """A lease that a thread renews until `release`, or the end of its `with` block.
+    """A lease that a background thread renews until `release` is called or its `with` block exits.
 
-    That of a lock has the fencing `token`, and the lock's `key`. `lost_event` is set when it is
-    lost or released.
+    If the lease holds a lock, `token` is the fencing token and `key` is the lock's key.
+    `lost_event` is set when the lease is lost or released.
     """
 
     def __init__(self, client: Client, ttl: float) -> None:
@@ -2894,7 +3063,7 @@ class Lease(BaseLease):
         self.lost_event = threading.Event()
 
     def lost(self, timeout: float | None = None) -> bool:
-        """Waits until it is lost or released. False if `timeout` seconds passed first."""
+        """Waits until the lease is lost or released. Returns False after `timeout` seconds."""
         deadline = None if timeout is None else time.monotonic() + timeout
         while not self.is_lost():
             if deadline is not None and time.monotonic() >= deadline:
@@ -2903,7 +3072,10 @@ class Lease(BaseLease):
         return True
 
     def on_lost(self, callback: Callable[[Lease], object]) -> None:
-        """Has a thread call `callback(lease)` when it is lost, or now if it is; not at release."""
+        """Registers `callback(lease)` to run on a new thread when the lease is lost.
+
+        If the lease is already lost, the callback runs immediately. `release` does not trigger it.
+        """
         def notify() -> None:
             try:
                 start_thread("lost", callback, self)
@@ -2912,7 +3084,10 @@ class Lease(BaseLease):
         self._listen(notify)
 
     def release(self) -> None:
-        """Revokes it. If no node answers, it ends by its TTL. A child of a fork revokes nothing."""
+        """Revokes the lease. If no node responds, the lease expires after its TTL instead.
+
+        In a forked child process, this does not revoke a lease inherited from the parent.
+        """
         run_blocking(self._release(self.client._calls))
 
     def __enter__(self) -> Lease:
@@ -2931,7 +3106,8 @@ class Lease(BaseLease):
 
     def _after_fork(self) -> None:
         super()._after_fork()
-        # No thread is left to set it, and this process does not see the parent's renewals.
+        # The child has no renewal thread and cannot see the parent's renewals, so nothing would
+        # update the inherited event.
         self.lost_event = threading.Event()
 
 

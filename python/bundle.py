@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""Writes examples/paxos.py, the client as one file, from the package beside this script.
+"""Generates examples/paxos.py, the single-file client, from the package in python/paxos.
 
-With --check it only compares, and exits with 1 if the file is out of date.
+With --check, writes nothing and exits with status 1 if the file is out of date.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from pathlib import Path
 PACKAGE = Path(__file__).resolve().parent / "paxos"
 TARGET = PACKAGE.parent.parent / "examples" / "paxos.py"
 
-# Each after those that it imports.
+# In dependency order: each module comes after the modules that it imports.
 MODULES = ["_errors", "_values", "_txn", "_waiting", "_session", "_process", "_config",
            "_certificate", "_channel", "_link", "_probe", "_cluster", "_requests", "_calls",
            "_watch", "_view", "_lease", "_register", "_client", "__init__"]

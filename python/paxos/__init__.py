@@ -1,9 +1,9 @@
-"""A client for programs in Python: the standard library and the stock ssh, nothing else.
+"""The Python client for Paxos over SSH. It needs only the standard library and OpenSSH's `ssh`.
 
     with paxos.Client("keys/local/ssh_config") as client:
         client.put("greeting", "hello")
 
-`paxos.aio` has the same for asyncio. docs/use/python.md is the manual.
+`paxos.aio` provides the same API for asyncio. The manual is docs/use/python.md.
 """
 
 from ._channel import NOT_SENT

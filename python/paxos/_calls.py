@@ -1,4 +1,7 @@
-"""The calls about keys, written once for threads and for asyncio."""
+"""The key-value operations, shared by the blocking client and the asyncio client.
+
+Requests normally travel as single lines over a shared `paxos batch` connection.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +27,8 @@ class Calls(Requests):
     async def listing(self, prefix: Text) -> Fields:
         request = Request("list", [prefix])
         answer = await self.call(request)
-        # A batch answers with one page. A command has all keys, at one revision.
+        # The batch connection returns only one page. If there are more keys, run a standalone
+        # command, which returns all of them at one revision.
         return await self.call(request, lane=None) if answer["more"] else answer
 
     async def count(self, prefix: Text) -> int:
@@ -33,7 +37,7 @@ class Calls(Requests):
     async def put(self, key: Text, value: Text, request_id: str | None, flags: Sequence[str] = (),
                   revision: int | None = None, lease: LeaseOrId | None = None,
                   ttl: float | None = None) -> int:
-        """`revision`, `lease` and `ttl` say the same as the flags."""
+        """Writes a key. `revision`, `lease` and `ttl` must match the options in `flags`."""
         key, value = as_bytes(key), as_bytes(value)
         fits_line = not (b"\n" in value or b"\n" in key or value == b"-"
                          or len(value) > BATCH_LINE_MAX // 4)
@@ -42,14 +46,15 @@ class Calls(Requests):
                 put = Op.put(key, value, lease=lease, ttl=ttl)
                 return await self._put_by_txn(put, revision, request_id)
             except Error as error:
-                # Below cluster version 4 there are no transactions. And the id may be that of a
-                # plain put, by another program.
+                # A usage error means that the cluster has no transactions (before cluster version
+                # 4), or that another client used this request id for a plain put. In both cases,
+                # fall back to a plain put.
                 if error.code != "usage":
                     raise
         return int((await self.write("put", [key], request_id, flags, value))["revision"])
 
     async def _put_by_txn(self, put: Fields, revision: int | None, request_id: str | None) -> int:
-        """The JSON of a transaction carries any bytes in one line of a batch."""
+        """Writes a key with a transaction, whose JSON encodes any bytes in a single batch line."""
         key = put["key"]
         if revision is None:
             return int((await self.txn([], [put], [], request_id))["revision"])
@@ -63,7 +68,8 @@ class Calls(Requests):
 
     async def cas(self, key: Text, revision: int, value: Text, request_id: str | None) -> int:
         if revision is None:
-            revision = -1  # Refused by the node; None would make the write unconditional.
+            # Let the node reject the request. Passing None on would make the write unconditional.
+            revision = -1
         return await self.put(key, value, request_id, [f"--if-revision={revision}"], revision)
 
     async def put_with(self, key: Text, value: Text, lease: LeaseOrId | None, ttl: float | None,

@@ -1,4 +1,4 @@
-"""Explains a refused login by the dates of a certificate, which ssh does not mention."""
+"""Checks a certificate's validity period after a failed login, because ssh does not report it."""
 
 from __future__ import annotations
 
@@ -7,7 +7,8 @@ import io
 import struct
 import time
 
-# The strings of each kind of public key, as in OpenSSH's PROTOCOL.certkeys and PROTOCOL.u2f.
+# The number of length-prefixed fields in each type of public key. See OpenSSH's PROTOCOL.certkeys
+# and PROTOCOL.u2f.
 KEY_STRINGS = {b"ssh-ed25519": 1, b"ssh-rsa": 2, b"ecdsa-sha2": 2, b"sk-ssh": 2, b"sk-ecdsa": 3}
 
 
@@ -19,13 +20,16 @@ def certificate_dates(text: bytes) -> tuple[int, ...]:
 
     kind, _nonce = strings(2)
     strings(KEY_STRINGS[b"-".join(kind.split(b"-")[:2])])
-    data.read(12)  # The serial number and the type.
-    strings(2)  # The id and the principals.
+    data.read(12)  # Skip the serial number and the type.
+    strings(2)  # Skip the key id and the principals.
     return struct.unpack(">QQ", data.read(16))
 
 
 def certificate_fault(path: str) -> str | None:
-    """With a hint. None if the certificate is valid now, or cannot be read."""
+    """Returns an explanation if the certificate has expired or is not valid yet.
+
+    Returns None if the certificate is currently valid or cannot be read.
+    """
     try:
         with open(path, "rb") as file:
             begins, ends = certificate_dates(file.readline())

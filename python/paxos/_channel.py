@@ -1,4 +1,4 @@
-"""One command at a node, and the lines of its output: by an ssh, or by a local socket."""
+"""Runs one command on a node, through ssh or a local socket, and reads its output line by line."""
 
 from __future__ import annotations
 
@@ -22,17 +22,18 @@ from ._errors import Busy, Denied, Error, NoListener, NoProgram, NoQuorum, SshEr
 from ._process import FORK_LOCK, ProcessBound
 from ._waiting import Waiting
 
-# What ssh says when it did not get as far as sending the command.
+# Matches the ssh errors that occur before the command is sent.
 NOT_SENT = "connect to host|resolve hostname|banner exchange|verification failed"
-# What it says when a connection breaks, and when this machine is at fault.
+# SSH_CUT matches the ssh errors for a broken connection. SSH_LOCAL matches the errors caused by a
+# problem on the local machine.
 SSH_CUT = ("(?i)connection (closed|reset|timed out|refused)|closed by remote host|broken pipe|"
            "not responding|disconnect|kex_exchange|request failed|open failed")
 SSH_LOCAL = ("Can't open user config|[Bb]ad configuration|Bad owner or permissions|"
              "No user exists|host key is known|Too many open files|error while loading shared")
-# The exit statuses of an ssh that crashed, or of a script in its place that could not start it.
+# The exit statuses which mean that ssh crashed, or that a wrapper script could not start it.
 SSH_BROKEN = (1, 126, 127, -signal.SIGABRT, -signal.SIGBUS, -signal.SIGILL, -signal.SIGSEGV)
 
-# The first value of an option counts, so these hold whatever the ssh_config says.
+# ssh uses the first value given for an option, so these override the ssh_config.
 SSH_OPTIONS = ["-T", "-o", "ControlPath=none", "-o", "ServerAliveInterval=2",
                "-o", "LogLevel=INFO"]
 
@@ -40,7 +41,7 @@ SEND_FLAGS = getattr(socket, "MSG_NOSIGNAL", 0)
 READ_BYTES = 1 << 16
 ERROR_BYTES = 4096
 
-# A piece on a local socket, as in src/wire/local.rs: its kind, its length, its bytes.
+# A frame ("piece") on a local socket has a type, a length and a payload. See src/wire/local.rs.
 PIECE_HEADER = struct.Struct(">BI")
 PIECE_BYTES_MAX = 1 << 20
 COMMAND, STDIN, STDIN_END, STDOUT, STDERR, EXIT = 1, 2, 3, 17, 18, 19
@@ -48,7 +49,7 @@ SOCKET_PATH_MAX = 107
 
 
 class Channel(ProcessBound):
-    """Only its reader calls `close`. Any thread may call `stop`."""
+    """A running command. Only the thread that reads it may call `close`; any thread may `stop`."""
 
     stream: socket.socket
 
@@ -60,7 +61,7 @@ class Channel(ProcessBound):
         self._partial = bytearray()
 
     async def next_line(self, waiting: Waiting, deadline: float) -> bytes | None:
-        """None at the deadline, and when it has `ended`."""
+        """Returns the next output line, or None at the deadline or at the end of the output."""
         while not self.lines:
             left = deadline - time.monotonic()
             if self.ended or left <= 0:
@@ -82,16 +83,19 @@ class Channel(ProcessBound):
             self.ended = True
 
     async def succeeded(self, waiting: Waiting) -> bool:
-        """Whether the command, which has ended, exited with 0."""
+        """Returns whether the command exited with status 0. Call this after its output ends."""
         raise NotImplementedError
 
     def failure(self, lost: type[Error], unsent: bool = False) -> Error:
-        """Why it ended without an answer; `lost` if the node may have got the command."""
+        """Returns the exception for a command that finished without a response.
+
+        `lost` is the exception class to use if the node may have received the command.
+        """
         reason = self.errors.decode(errors="replace").strip() or "the connection was closed"
         return lost(f"{self.node} gave no answer: {reason}")
 
     def stop(self) -> None:
-        """Ends the command and wakes the reader. It takes no lock, so finalizers may call it."""
+        """Aborts the command and wakes the reader. It takes no lock, so finalizers may call it."""
         with contextlib.suppress(OSError):
             self.stream.shutdown(socket.SHUT_RDWR)
 
@@ -119,7 +123,7 @@ class Channel(ProcessBound):
 
 
 class SshChannel(Channel):
-    """Without `stdin`, what is sent to `stream` is the command's input."""
+    """A command run by an ssh subprocess. If `stdin` is None, write its input to `stream`."""
 
     def __init__(self, node: str, options: Sequence[str], folder: str | None, command: bytes,
                  stdin: bytes | None, certificates: Sequence[str]) -> None:
@@ -131,7 +135,8 @@ class SshChannel(Channel):
                 self.stream, output = socket_pair(ours, theirs)
                 self._stderr, stderr = socket_pair(ours, theirs)
                 given = output if stdin is None else theirs.enter_context(input_file(stdin))
-                # In a session of its own it outlives a Ctrl-C, so locks can still be released.
+                # A separate process session shields ssh from Ctrl-C, so that the application can
+                # still release its locks.
                 self._ssh = subprocess.Popen(
                     ["ssh", *SSH_OPTIONS, *options, node, command], stdin=given.fileno(),
                     stdout=output.fileno(), stderr=stderr.fileno(), start_new_session=True,
@@ -158,7 +163,8 @@ class SshChannel(Channel):
         while self._ssh.poll() is None and time.monotonic() < deadline:
             await waiting.sleep(0.002)
         self.receive()
-        # Every status reads as 0 in a program that reaps all children itself.
+        # Also check stderr, because `returncode` is always 0 if the application reaps its child
+        # processes itself.
         return self._ssh.returncode == 0 and not re.search(SSH_CUT.encode(), self.errors)
 
     def failure(self, lost: type[Error], unsent: bool = False) -> Error:
@@ -192,14 +198,18 @@ class SshChannel(Channel):
 
     def _after_fork(self) -> None:
         super()._after_fork()
-        self._ssh.returncode = 255  # It is not a child of this process.
+        self._ssh.returncode = 255  # The ssh process belongs to the parent, so treat it as exited.
 
     def _at_exit(self) -> None:
         self.stop()
 
 
 class SocketChannel(Channel):
-    """The end of the input is a piece of its own, so a cut is never taken for it."""
+    """A command sent over a Unix socket.
+
+    An explicit frame marks the end of the input, so the server cannot mistake a broken connection
+    for complete input.
+    """
 
     def __init__(self, path: str, command: bytes, stdin: bytes) -> None:
         super().__init__(path)
@@ -239,7 +249,8 @@ class SocketChannel(Channel):
             except BlockingIOError:
                 pass
             except OSError:
-                self._unsent = memoryview(b"")  # A refusal may wait to be read.
+                # Stop sending, but keep reading: the server may have sent an error.
+                self._unsent = memoryview(b"")
         await waiting.ready(self.stream, seconds, to_write=bool(self._unsent))
 
     def _take(self, data: bytes) -> None:
@@ -261,7 +272,10 @@ class SocketChannel(Channel):
 
 def socket_pair(ours: contextlib.ExitStack,
                 theirs: contextlib.ExitStack) -> Sequence[socket.socket]:
-    """Our end never blocks. MSG_DONTWAIT would not do: gevent and eventlet wait in spite of it."""
+    """Returns a socket pair: a non-blocking end for this process and a blocking end for ssh.
+
+    MSG_DONTWAIT is not sufficient, because gevent and eventlet block even with that flag.
+    """
     near, far = socket.socketpair()
     ours.enter_context(near).setblocking(False)
     os.set_blocking(theirs.enter_context(far).fileno(), True)
@@ -269,7 +283,11 @@ def socket_pair(ours: contextlib.ExitStack,
 
 
 def input_file(data: bytes) -> IO[bytes]:
-    """Not a pipe: if this process died while it wrote, the node would take a part for the whole."""
+    """Returns a file that contains `data`, for use as the standard input of ssh.
+
+    A pipe would be unsafe: if this process died while writing, the node would treat the truncated
+    input as complete.
+    """
     if not data:
         return open(os.devnull, "rb")
     file: IO[bytes]
@@ -283,9 +301,10 @@ def input_file(data: bytes) -> IO[bytes]:
 
 
 def kill_at_hangup(end: socket.socket, group: int) -> None:
-    """Has Linux kill a process group when the other end closes, as it does at any death of ours.
+    """Makes Linux kill process group `group` when the peer of the socket `end` is closed.
 
-    Nothing is ever sent to this end, so the hangup is the only event that it reports.
+    This process holds the peer, so the group is killed however this process exits. No data is ever
+    sent to `end`, so only the hangup can trigger the signal.
     """
     if sys.platform == "linux":
         with contextlib.suppress(OSError):

@@ -1,4 +1,4 @@
-"""The client for threads."""
+"""The blocking, thread-safe client."""
 
 from __future__ import annotations
 
@@ -18,10 +18,12 @@ from ._watch import BaseWatch, EventCursor, LeaderCursor
 
 
 class Client(BaseClient):
-    """A cluster, reached by the ssh_config that `paxos-ctl deploy` writes, or by a sidecar.
+    """A blocking client for a cluster.
 
-    Any number of threads may share a client, and it goes on working on both sides of a fork.
-    Each call tries the nodes for `timeout` seconds, beginning with `nodes[0]`.
+    It connects either over SSH, using the ssh_config that `paxos-ctl deploy` writes, or through a
+    sidecar's Unix socket. Any number of threads may share a client, and after a fork it works in
+    both the parent and the child. Each call tries the nodes in order, starting with `nodes[0]`, for
+    up to `timeout` seconds.
     """
 
     @property
@@ -37,66 +39,82 @@ class Client(BaseClient):
         return run_blocking(self._calls.get(key, f"--revision={revision}"))
 
     def list(self, prefix: Text = "") -> List[Entry]:
-        """All keys that start with the prefix, in order, at one revision."""
+        """Returns all entries whose keys start with `prefix`, in key order and at one revision."""
         return [entry(item) for item in run_blocking(self._calls.list(prefix))]
 
     def count(self, prefix: Text = "") -> int:
-        """How many keys start with the prefix."""
+        """Returns the number of keys that start with `prefix`."""
         return run_blocking(self._calls.count(prefix))
 
     def put(self, key: Text, value: Text, request_id: str | None = None) -> int:
-        """Writes a key, whatever it holds. Returns its new revision, as all writes do."""
+        """Writes a key unconditionally, and returns the revision of the write."""
         return run_blocking(self._calls.put(key, value, request_id))
 
     def cas(self, key: Text, revision: int, value: Text, request_id: str | None = None) -> int:
-        """Writes a key only if it still has this revision; with 0, only if it does not exist."""
+        """Writes a key only if its current revision is `revision`, and returns the new revision.
+
+        Pass 0 to require that the key does not exist. Raises `ConditionFailed` on a mismatch.
+        """
         return run_blocking(self._calls.cas(key, revision, value, request_id))
 
     def put_with(self, key: Text, value: Text, lease: LeaseOrId | None = None,
                  ttl: float | None = None, request_id: str | None = None) -> int:
-        """Writes a key that ends with this lease, or after `ttl` seconds."""
+        """Writes a key that expires with `lease` or after `ttl` seconds. Returns the revision."""
         return run_blocking(self._calls.put_with(key, value, lease, ttl, request_id))
 
     def delete(self, key: Text, request_id: str | None = None) -> int:
-        """Removes a key. Raises `NotFound` if it does not exist."""
+        """Deletes a key and returns the new revision. Raises `NotFound` if the key is missing."""
         return run_blocking(self._calls.delete(key, request_id))
 
     def delete_prefix(self, prefix: Text, request_id: str | None = None) -> int:
-        """Removes all keys that start with the prefix, in one revision."""
+        """Atomically deletes all keys that start with `prefix`, and returns the revision."""
         return run_blocking(self._calls.delete(prefix, request_id, "--prefix"))
 
     def compact(self, revision: int) -> None:
-        """Drops the history before a revision."""
+        """Discards the change history before `revision`."""
         run_blocking(self._calls.compact(revision))
 
     def txn(self, compares: Sequence[Fields] = (), then: Sequence[Fields] = (),
             otherwise: Sequence[Fields] = (), request_id: str | None = None) -> Fields:
-        """Takes and returns the objects of the JSON form, which `Compare` and `Op` build."""
+        """Atomically runs `then` if all `compares` hold, and `otherwise` if they do not.
+
+        Build the arguments with `Compare` and `Op`. Returns the JSON response as a dict, in which
+        "succeeded" is true if all comparisons held.
+        """
         return run_blocking(self._calls.txn(compares, then, otherwise, request_id))
 
     def export(self, prefix: Text = "") -> bytes:
-        """The keys under the prefix as lines of JSON, all at one revision."""
+        """Returns the keys and values under `prefix` as JSON Lines, all read at one revision."""
         return run_blocking(self._calls.export(prefix))
 
     def history(self, key: Text, prefix: bool = False, *, since: float | None = None,
                 from_revision: int | None = None, user: str | None = None,
                 values: bool = False, limit: int | None = None) -> History:
-        """Who changed the key or the keys under it, and when. `since` is in seconds."""
+        """Returns the past changes to a key, with the user and age of each change.
+
+        If `prefix` is true, `key` is treated as a prefix. `since` is the maximum age in seconds.
+        """
         asking = self._calls.history(key, prefix, since, from_revision, user, values, limit)
         return run_blocking(asking)
 
     def import_lines(self, lines: bytes) -> int:
-        """Writes the keys of an export, and returns how many. It does no harm twice."""
+        """Imports the output of `export`, and returns the number of keys. It is safe to retry."""
         return run_blocking(self._calls.import_lines(lines))
 
     def watch(self, key: Text, prefix: bool = False, from_revision: int | None = None,
               initial: bool = False, previous: bool = False) -> Watch[Event]:
-        """Every change from this call on, or from a revision. Waits while the cluster is down."""
+        """Watches a key or prefix for changes, starting now or at `from_revision`.
+
+        During an outage, the watch waits and then resumes without missing a change.
+        """
         start = from_revision or run_blocking(self._calls.revision()) + 1
         return Watch(self, EventCursor(key, prefix, start, initial, previous))
 
     def view(self, prefix: Text) -> View:
-        """All keys under the prefix, kept current by whole revisions. It loads in a thread."""
+        """Returns a local copy of the keys under `prefix`, which stays up to date.
+
+        A background thread loads the keys and then applies each revision atomically.
+        """
         return View(self, prefix)
 
     @overload
@@ -106,7 +124,11 @@ class Client(BaseClient):
     def observe(self, name: Text, *, vacancies: bool) -> Watch[Entry | None]: ...
 
     def observe(self, name: Text, *, vacancies: bool = False) -> Watch[Any]:
-        """Each leader of an election; `revision` is its token. A vacancy is None, if asked for."""
+        """Returns a watch that yields each successive leader of an election.
+
+        An entry's `revision` is the leader's fencing token. If `vacancies` is true, the watch also
+        yields None when there is no leader.
+        """
         return Watch(self, LeaderCursor(name, vacancies))
 
     def lease(self, ttl: float, *, on_lost: Callable[[Lease], object] | None = None) -> Lease:
@@ -116,7 +138,11 @@ class Client(BaseClient):
     def register(self, key: Text, value: Text, ttl: float = 15, *,
                  check: Callable[[], object] | None = None,
                  check_interval: float = 5) -> Registration:
-        """Writes a key under a lease, and again whenever it is absent, while `check()` is true."""
+        """Registers a service by writing a key under a lease, and recreates the key if deleted.
+
+        If `check` is given, it is called every `check_interval` seconds, and the key is removed for
+        as long as the check fails.
+        """
         registration = Registration(self, key, value, ttl)
         run_blocking(registration._start(BLOCKING, check, check_interval))
         return registration
@@ -124,21 +150,28 @@ class Client(BaseClient):
     def lock(self, name: Text, ttl: float = 15, wait: float | None = None, holders: int = 1, *,
              on_lost: Callable[[Lease], object] | None = None,
              cancel: Flag | None = None) -> Lease:
-        """Waits for a lock, at most `wait` seconds. The lease that it returns has its `token`."""
+        """Acquires a lock, and returns a lease whose `token` is the fencing token.
+
+        Raises `NotAcquired` if the lock is still taken after `wait` seconds. By default there is no
+        time limit.
+        """
         return self._hold("lock", [name], holders, ttl, wait, cancel)._notifying(on_lost)
 
     def elect(self, name: Text, value: Text, ttl: float = 15, wait: float | None = None, *,
               on_lost: Callable[[Lease], object] | None = None,
               cancel: Flag | None = None) -> Lease:
-        """Waits to become the leader: a lock with a value that `observe` shows."""
+        """Waits to become the leader of an election, and returns the leader's lease.
+
+        This works like `lock`, but also publishes `value` to clients that call `observe`.
+        """
         return self._hold("elect", [name, value], None, ttl, wait, cancel)._notifying(on_lost)
 
     def lock_info(self, name: Text) -> LockInfo:
-        """Who holds a lock or leads an election, and who waits."""
+        """Returns the holders and waiters of a lock or an election."""
         return run_blocking(self._calls.lock_info(name))
 
     def close(self) -> None:
-        """Releases its leases and locks, and ends its watches and connections."""
+        """Releases the client's leases and locks, and closes its watches and connections."""
         run_blocking(close_client(self._calls))
 
     def __enter__(self) -> Client:
@@ -150,19 +183,21 @@ class Client(BaseClient):
     def _hold(self, verb: str, operands: Sequence[Text], holders: int | None, ttl: float,
               wait: float | None, cancel: Flag | None) -> Lease:
         deadline = None if wait is None else time.monotonic() + wait
-        lease = Lease.__new__(Lease)  # Its constructor would ask for a grant alone.
+        # Bypass the constructor, which would grant a plain lease in a separate request.
+        lease = Lease.__new__(Lease)
         lease._prepare(self)
         run_blocking(lease._hold(self._calls, verb, operands, holders, ttl, deadline, cancel))
         return lease
 
 
 class Watch(BaseWatch[T], Iterator[T]):
-    """An iterator of events or of leaders. It ends when it is closed."""
+    """An iterator over key changes or election leaders. Closing the watch stops the iteration."""
 
     def poll(self, timeout: float | None = None) -> T | None:
-        """The next one; None after `timeout` seconds, or if the watch is closed.
+        """Returns the next item, or None if `timeout` seconds pass or the watch is closed.
 
-        Where None is a vacancy, it raises `TimeoutError` or `Closed` instead.
+        For a watch from `observe(vacancies=True)`, None means that there is no leader. Such a watch
+        raises `TimeoutError` on a timeout, and `Closed` if it is closed.
         """
         return run_blocking(self._poll(BLOCKING, timeout))
 
@@ -180,10 +215,13 @@ class Watch(BaseWatch[T], Iterator[T]):
 
 
 class View(BaseView, Iterator[Snapshot]):
-    """The keys under a prefix, kept current. It yields the newest state after changes."""
+    """A live copy of the keys under a prefix. Iterating yields the latest state after changes."""
 
     def changed(self, timeout: float | None = None) -> Snapshot | None:
-        """Waits for a state that it has not returned yet. None at the timeout, or if closed."""
+        """Waits until the view has changed since the last call, and returns the latest snapshot.
+
+        Returns None if `timeout` seconds pass or the view is closed.
+        """
         return run_blocking(self._changed(BLOCKING, timeout))
 
     def __next__(self) -> Snapshot:
@@ -200,10 +238,13 @@ class View(BaseView, Iterator[Snapshot]):
 
 
 class Registration(BaseRegistration):
-    """A key that is kept until `release`. `error` is the last failure since the key was seen."""
+    """A service's key, which is maintained in the background until `release` is called.
+
+    `error` holds the most recent failure. It is reset once the key is confirmed to exist.
+    """
 
     def release(self) -> None:
-        """Revokes its own lease, so the key of a successor stays."""
+        """Deletes the key by revoking its lease. A key that another instance took over is kept."""
         run_blocking(self._release(Calls(self._client, BLOCKING)))
 
     def __enter__(self) -> Registration:
@@ -214,10 +255,10 @@ class Registration(BaseRegistration):
 
 
 class Lease(BaseLease):
-    """A lease that a thread renews until `release`, or the end of its `with` block.
+    """A lease that a background thread renews until `release` is called or its `with` block exits.
 
-    That of a lock has the fencing `token`, and the lock's `key`. `lost_event` is set when it is
-    lost or released.
+    If the lease holds a lock, `token` is the fencing token and `key` is the lock's key.
+    `lost_event` is set when the lease is lost or released.
     """
 
     def __init__(self, client: Client, ttl: float) -> None:
@@ -230,7 +271,7 @@ class Lease(BaseLease):
         self.lost_event = threading.Event()
 
     def lost(self, timeout: float | None = None) -> bool:
-        """Waits until it is lost or released. False if `timeout` seconds passed first."""
+        """Waits until the lease is lost or released. Returns False after `timeout` seconds."""
         deadline = None if timeout is None else time.monotonic() + timeout
         while not self.is_lost():
             if deadline is not None and time.monotonic() >= deadline:
@@ -239,7 +280,10 @@ class Lease(BaseLease):
         return True
 
     def on_lost(self, callback: Callable[[Lease], object]) -> None:
-        """Has a thread call `callback(lease)` when it is lost, or now if it is; not at release."""
+        """Registers `callback(lease)` to run on a new thread when the lease is lost.
+
+        If the lease is already lost, the callback runs immediately. `release` does not trigger it.
+        """
         def notify() -> None:
             try:
                 start_thread("lost", callback, self)
@@ -248,7 +292,10 @@ class Lease(BaseLease):
         self._listen(notify)
 
     def release(self) -> None:
-        """Revokes it. If no node answers, it ends by its TTL. A child of a fork revokes nothing."""
+        """Revokes the lease. If no node responds, the lease expires after its TTL instead.
+
+        In a forked child process, this does not revoke a lease inherited from the parent.
+        """
         run_blocking(self._release(self.client._calls))
 
     def __enter__(self) -> Lease:
@@ -267,5 +314,6 @@ class Lease(BaseLease):
 
     def _after_fork(self) -> None:
         super()._after_fork()
-        # No thread is left to set it, and this process does not see the parent's renewals.
+        # The child has no renewal thread and cannot see the parent's renewals, so nothing would
+        # update the inherited event.
         self.lost_event = threading.Event()

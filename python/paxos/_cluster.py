@@ -1,4 +1,8 @@
-"""The state of a client: its nodes, its connections, and what `close` has to end."""
+"""The state of a client: its list of nodes, its connections and its leases.
+
+A "link" is a long-lived connection that many requests share. A "lane" is a class of requests that
+has its own link. A node is "indirect" if ssh reaches it through ProxyJump or ProxyCommand.
+"""
 
 from __future__ import annotations
 
@@ -27,24 +31,25 @@ if TYPE_CHECKING:
 
 FilePath = Union[str, "os.PathLike[str]"]
 
-# Renewals have a connection of their own, so they never wait behind other calls.
+# The two lanes. Lease renewals have their own link, so that they never queue behind other calls.
 CALLS, RENEWALS = "calls", "renewals"
 
-# Calls that take a connection each, at a time. More would use up the descriptors of this process.
+# The maximum number of concurrent calls with a dedicated connection. It keeps the process from
+# running out of file descriptors.
 OWN_CONNECTIONS_MAX = 64
 
-# The least time for which one node is tried.
+# The minimum timeout for an attempt on one node.
 NODE_SECONDS_MIN = 2
-# The least time to connect through a jump or a program, which includes a login there.
+# The minimum connect timeout for an indirect node. It includes logging in to the jump host.
 INDIRECT_SECONDS_MIN = 10
 
 
 class BaseClient(ProcessBound):
-    """What the clients for threads and for asyncio share."""
+    """The base class of the blocking client and the asyncio client."""
 
     def __init__(self, ssh_config: FilePath | None = None, timeout: float = 5, *,
                  socket: FilePath | None = None) -> None:
-        """Takes an ssh_config or the socket of a sidecar. The first call connects."""
+        """Creates a client from an ssh_config or a sidecar's socket. It connects on first use."""
         self._closing = self._closed = False
         self._forget_all()
         try:
@@ -63,12 +68,13 @@ class BaseClient(ProcessBound):
             self.options = ["-F", self._config.path, "-o", "BatchMode=yes"]
         else:
             raise TypeError("a client takes either an ssh_config or a socket")
-        self.timeout = min(timeout, 60)  # The cluster keeps request ids for two minutes.
+        # Retries must finish within the two minutes for which the cluster remembers request ids.
+        self.timeout = min(timeout, 60)
         self._bind()
 
     @functools.cached_property
     def sockets(self) -> tempfile.TemporaryDirectory[str]:
-        """A temporary folder, for programs that use this attribute. The client needs none."""
+        """A temporary directory, kept for backward compatibility. The client does not use it."""
         return tempfile.TemporaryDirectory(prefix="paxos-")
 
     def __del__(self) -> None:
@@ -101,7 +107,10 @@ class BaseClient(ProcessBound):
         return self.nodes[0]
 
     def _reachable_node(self) -> str | None:
-        """The first node whose host answers, or the first of all. None while that is open."""
+        """Returns the first node whose host responds to a TCP probe.
+
+        Returns None while probes are pending. If no host responds, returns the first node.
+        """
         first = self._first_node()
         if first == self._chosen or not self._config or len(self.nodes) == 1:
             return first
@@ -116,7 +125,7 @@ class BaseClient(ProcessBound):
                         return None
                     self.nodes.rotate(-place)
                     break
-                # All may be far away, so the last one gets more time.
+                # Wait longer for the last node, because all nodes may have high latency.
                 patience = 2 * SILENT_SECONDS if node == nodes[-1] else NEXT_PROBE_SECONDS
                 if probes[node].age() < patience:
                     return None
@@ -124,7 +133,7 @@ class BaseClient(ProcessBound):
             return self._chosen
 
     def _follow_config(self) -> None:
-        """Adds and removes what the file did, and so keeps the order that `nodes` has."""
+        """Reloads the ssh_config if it has changed, preserving the current order of `nodes`."""
         if not self._config or not self._config.is_stale():
             return
         with self._mutex, contextlib.suppress(OSError):  # ssh reports an unreadable file.
@@ -143,11 +152,12 @@ class BaseClient(ProcessBound):
     def _seconds_to_connect(self, node: str) -> int:
         if self._is_indirect(node):
             return math.ceil(max(self.timeout, INDIRECT_SECONDS_MIN))
-        # A dead node is left soon. If all were, the way may be slow.
+        # Use a short timeout at first, to fail over quickly from a dead node. Allow more time when
+        # retrying a node, because the network may just be slow.
         return math.ceil(self._seconds_per_node()) if node in self._left else NODE_SECONDS_MIN
 
     def _leave(self, node: str) -> None:
-        """Moves on from a node that failed: once, however many threads saw it fail."""
+        """Fails over from `node` to the next node, only once even if many threads saw it fail."""
         with self._mutex:
             if self.nodes and self.nodes[0] == node:
                 self.nodes.rotate(-1)
@@ -164,13 +174,16 @@ class BaseClient(ProcessBound):
                 channel = SshChannel(node, options, self._folder, command, stdin,
                                      self._config.certificates(node))
             else:
-                # ssh would look the name up in the DNS.
+                # Do not run ssh, which would try to resolve the unknown alias through DNS.
                 raise NoHost(f"the ssh_config no longer has {node}", "write the file again")
             self._channels.add(channel)
             return channel
 
     def _link(self, lane: str, node: str) -> Link | None:
-        """None where each call takes a channel: a socket's are cheap, and need no thread."""
+        """Returns the lane's link to `node`, or None if each call must open its own channel.
+
+        Local sockets use no links, because their channels are cheap and need no reader thread.
+        """
         if self._is_local or EXITING.is_set():
             return None
         link = self._links.get((lane, node))
@@ -187,15 +200,20 @@ class BaseClient(ProcessBound):
             return self._links.get((lane, node))
 
     def _is_awaited(self, link: Link, node: str) -> bool:
-        """A slow way goes on connecting while the next node is tried, and for the next call."""
+        """Returns whether to keep `link` while the client tries `node`.
+
+        An unused link to an indirect node may be slow to open. It is allowed to keep connecting in
+        the background, so that this call or a later call can use it.
+        """
         if link.was_asked or not self._is_indirect(link.node):
             return link.node == node
-        # ssh limits the time until the node's first word. The login gets as much again.
+        # ConnectTimeout covers the time until the node first responds. Allow the same time again
+        # for authentication.
         limit = 2 * self._seconds_to_connect(link.node)
         return link.is_open or time.monotonic() < link.started + limit
 
     def _first_open(self, lane: str) -> Link | None:
-        """Settles on the connection that was made first, and gives up the others."""
+        """Returns the lane's first link that has finished connecting, and closes the others."""
         with self._mutex:
             for (its_lane, node), link in self._links.copy().items():
                 if its_lane == lane and link.is_open and link.is_usable and node in self.nodes:

@@ -1,4 +1,4 @@
-"""Finds the nodes in an ssh_config. How to reach them is left to ssh; see ssh_config(5)."""
+"""Finds the cluster's nodes in an ssh_config(5) file. ssh itself handles connecting to them."""
 
 from __future__ import annotations
 
@@ -9,26 +9,26 @@ import os
 import re
 from typing import NamedTuple, Optional, Sequence
 
-INCLUDE_DEPTH_MAX = 16  # As in ssh, which reports a deeper one.
+INCLUDE_DEPTH_MAX = 16  # The same limit as in ssh, which reports deeper nesting as an error.
 CONFIG_LINE = re.compile(r'\s*"?(\w+)"?(?:\s*=\s*|\s+)(.*)')
 CONFIG_WORD = re.compile(r"""#.*|((?:"[^"]*"|'[^']*'|\\.|\S)+)""")
 CONFIG_QUOTES = re.compile(r""""([^"]*)"|'([^']*)'|\\(["'\\ ])""")
 # The name on a node's host certificate: NODE.CLUSTER.paxos.
 NODE_ALIAS = re.compile(r".+\.([^.]+)\.paxos")
 
-# The patterns of a `Host`. None stands for a `Match`, which only ssh can decide.
+# The patterns of a `Host` line, or None for a `Match` line, which only ssh can evaluate.
 Condition = Optional[Sequence[str]]
 
 
 class Setting(NamedTuple):
     keyword: str
     value: str
-    # Of its block, and of the blocks around each Include that led to it.
+    # The conditions of the setting's own block, and of the blocks that include its file.
     conditions: Sequence[Condition]
 
 
 class SshConfig:
-    """One reading of the file, and of those that it includes."""
+    """The parsed contents of an ssh_config and of the files that it includes."""
 
     def __init__(self, path: str) -> None:
         self.path = path
@@ -50,7 +50,7 @@ class SshConfig:
         return [os.path.expanduser(path.replace("%d", "~").replace("%%", "%")) for path in paths]
 
     def address(self, node: str) -> tuple[str, int] | None:
-        """Where ssh connects to, if the way is direct and the file says so plainly."""
+        """Returns the node's host and port, if both are given literally and there is no proxy."""
         host, port = self._first(node, "hostname"), self._first(node, "port")
         if node in self.indirect or not host or "%" in host.value:
             return None
@@ -81,7 +81,7 @@ class SshConfig:
     def _include(self, pattern: str, outer: Sequence[Condition], parents: Sequence[str]) -> None:
         pattern = os.path.join(os.path.expanduser("~/.ssh"), os.path.expanduser(pattern))
         folder = os.path.dirname(pattern)
-        self._stamps[folder] = file_stamp(folder)  # It changes when a file is added.
+        self._stamps[folder] = file_stamp(folder)  # Detects files added to the directory.
         for path in sorted(glob.glob(pattern)):
             if path not in parents and len(parents) <= INCLUDE_DEPTH_MAX:
                 with contextlib.suppress(OSError):
@@ -100,7 +100,7 @@ class SshConfig:
         return found[1] if found else None
 
     def _hops(self, name: str) -> set[str]:
-        """The words that may name a host on the way to this one; none if the way is direct."""
+        """Returns the possible jump host names in a host's ProxyJump or ProxyCommand."""
         words: set[str] = set()
         for proxy in self._of(name, "proxyjump", "proxycommand"):
             if proxy.value.lower() != "none":
@@ -112,7 +112,8 @@ class SshConfig:
 
     def _jumps(self, names: Sequence[str]) -> set[str]:
         jumps = {hop for name in names for hop in self._hops(name) if hop != name} & set(names)
-        # In `Host bastion gate`, with one address, both names are the jump.
+        # Also count the aliases of a jump host: if `Host bastion gate` sets a fixed HostName, both
+        # names refer to the same machine.
         addresses = [self._first(jump, "hostname") for jump in jumps]
         fixed = [one for one in addresses if one and "%" not in one.value
                  and one.conditions and "*" not in "".join(one.conditions[-1] or "")]
@@ -122,13 +123,15 @@ class SshConfig:
         cluster = {name: self._cluster(name) for name in self._own + self._included}
         jumps = self._jumps(list(cluster))
         names = [name for name in cluster if cluster[name] or name not in jumps]
-        # An included file may be a person's own, with hosts and clusters of all kinds.
+        # Prefer the hosts of the main file. An included file may be a user's personal
+        # configuration, with unrelated hosts and clusters.
         chosen = [name for name in names if name in self._own] or names
         plain = [name for name in chosen if name in self._plain]
         ours = next(filter(None, map(cluster.get, plain + chosen)), None)
         if not ours:
             return chosen
-        # A plain `Host NAME` may be a node that is reached through its host's own sshd.
+        # Also keep each `Host NAME` of the main file. Even without the cluster's HostKeyAlias, it
+        # may be a node that is reached through the system's sshd.
         return [name for name in names if cluster[name] == ours or name in self._plain]
 
 

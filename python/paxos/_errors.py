@@ -1,11 +1,12 @@
-"""The exceptions, and the one for each error code of a node."""
+"""The client's exceptions, and the mapping from a node's error codes to them."""
 
 from __future__ import annotations
 
 import re
 from typing import Any
 
-# A node's hints are for the command line. These patterns turn them into hints for this client.
+# The hints in a node's errors refer to the command line. These substitutions rewrite them for the
+# Python API.
 HINT_WORDS = [
     (r'["`]paxos list --keys-only["`]', "list(prefix)"),
     (r'["`]paxos watch --initial["`]', "watch(key, initial=True), or view(prefix)"),
@@ -21,7 +22,11 @@ HINT_WORDS = [
 
 
 class Error(Exception):
-    """A failed call. `code` is in docs/reference/cli.md, or "local", "closed" or "cancelled"."""
+    """The base class of the client's exceptions.
+
+    `code` is an error code from docs/reference/cli.md, or one of the client-side codes "local",
+    "closed" and "cancelled".
+    """
 
     code = "internal"
 
@@ -37,7 +42,10 @@ class NotFound(Error):
 
 
 class ConditionFailed(Error):
-    """Another write was first. `revision` is that of the key now, None if it does not exist."""
+    """The condition of a write did not hold.
+
+    `revision` is the key's current revision, or None if the key does not exist.
+    """
     code = "condition_failed"
 
 
@@ -47,43 +55,46 @@ class NoQuorum(Error):
 
 
 class Busy(Error):
-    """The cluster has too much to do. Nothing was written."""
+    """The cluster is overloaded. Nothing was written."""
     code = "busy"
 
 
 class NoSpace(Error):
-    """There is no space for more data. Nothing was written; deletions work."""
+    """There is no space for more data. Nothing was written. Deletes still work."""
     code = "no_space"
 
 
 class Denied(Error):
-    """The SSH key is refused, or has no right to do this. Nothing was written."""
+    """The SSH key was rejected or lacks permission for the request. Nothing was written."""
     code = "denied"
 
 
 class UnknownOutcome(Error):
-    """The write may have been applied, or may still be. Repeat it with `request_id`."""
+    """The write may have been applied, or may be applied later.
+
+    To retry safely, repeat the call with this exception's `request_id`.
+    """
     code = "unknown_outcome"
     request_id: str
 
 
 class Compacted(Error):
-    """The history no longer has the revision. `revision` is the oldest that would work."""
+    """The requested revision has been compacted. `revision` is the oldest available revision."""
     code = "compacted"
 
 
 class NotAcquired(Error):
-    """Another holds the lock, and the wait is over."""
+    """The wait for a lock timed out while another client held the lock."""
     code = "not_acquired"
 
 
 class Cancelled(NotAcquired):
-    """The wait for a lock was ended by its `cancel`."""
+    """The wait for a lock was aborted because its `cancel` event was set."""
     code = "cancelled"
 
 
 class Lost(Error):
-    """The lease ended while it waited for a lock."""
+    """The lease expired or was revoked while the client was waiting for a lock."""
     code = "lost"
 
 
@@ -93,16 +104,16 @@ class Closed(Error):
 
 
 class LocalError(Error, OSError):
-    """A failure on this machine, which says nothing about the cluster. Nothing was written."""
+    """A failure on the local machine. The cluster may be healthy. Nothing was written."""
     code = "local"
 
 
 class NoProgram(LocalError, FileNotFoundError):
-    """There is no ssh."""
+    """The `ssh` executable was not found."""
 
 
 class SshError(LocalError):
-    """ssh gave up before it reached a node. Its settings for another node may work."""
+    """ssh failed before it reached the node. Connecting to another node may still work."""
 
 
 class NoListener(LocalError):
@@ -110,11 +121,11 @@ class NoListener(LocalError):
 
 
 class NoHost(LocalError):
-    """The ssh_config does not have the node. It may be half written."""
+    """The node is missing from the ssh_config, possibly because the file is being rewritten."""
 
 
 class SessionExpired(NoQuorum):
-    """The cluster has dropped the session of the write. Nothing was written."""
+    """The client's write session has expired. Nothing was written."""
 
 
 def python_hint(hint: str) -> str:
@@ -124,7 +135,7 @@ def python_hint(hint: str) -> str:
 
 
 def failure(code: str, *details: Any) -> Error:
-    """The exception for a code. One without a class of its own is an `Error` with that code."""
+    """Returns the exception for an error code, or a plain `Error` if the code has no subclass."""
     if code == "session_expired":
         return SessionExpired(*details)
     kinds = {kind.code: kind for kind in Error.__subclasses__()}

@@ -1,4 +1,4 @@
-"""Leases and locks: their grant, their renewals, and the moment at which a holder must stop."""
+"""Acquires and renews leases and locks, and detects when they are lost."""
 
 from __future__ import annotations
 
@@ -21,21 +21,23 @@ from ._values import Fields, HasLeaseId, Text, as_bytes, field
 from ._waiting import BLOCKING, Flag, check_cancel, run_blocking, start_thread
 
 NOTE_BYTES_MAX = 200
-# The lease of a lock has a random id, far above those that the cluster picks.
+# The client picks a random id for a lock's lease. These ids start far above the ids that the
+# cluster assigns.
 OWN_IDS_FROM = 1 << 62
 RETRY_SECONDS = 0.2
-# Timers stand still while a machine is suspended, so the clocks are read at least this often.
+# The maximum interval between expiry checks. One long sleep would be unsafe, because timers stop
+# while the machine is suspended.
 CHECK_SECONDS = 0.5
 
 
 def clocks() -> Sequence[float]:
-    """One that time daemons do not slow, and one that runs while the machine is suspended."""
+    """Reads two clocks: one that NTP cannot slow down, and one that keeps running in suspend."""
     names = "CLOCK_MONOTONIC_RAW", "CLOCK_BOOTTIME"
     return [time.clock_gettime(getattr(time, name, time.CLOCK_MONOTONIC)) for name in names]
 
 
 def holder_note() -> str:
-    """Names this process to those who ask who holds a lock."""
+    """Returns the description of this process that other clients see in `lock_info`."""
     program = os.path.basename((getattr(sys, "argv", None) or [""])[0]) or "python"
     place = f", pid {os.getpid()} on {socket.gethostname()}"
     room = max(NOTE_BYTES_MAX - len(place.encode(errors="replace")), 0)
@@ -49,10 +51,10 @@ def closed_in_wait() -> Closed:
 
 
 class BaseLease(HasLeaseId, ProcessBound):
-    """What the leases for threads and for asyncio share.
+    """The base class of the blocking lease and the asyncio lease.
 
-    One thread keeps the time and never waits for a node. Each renewal runs in another, so a slow
-    one can still succeed while the next node is asked.
+    A timer thread tracks expiry and never waits for the network. Each renewal runs on its own
+    thread, so a slow renewal can still succeed while the next node is being tried.
     """
 
     ttl: int
@@ -70,12 +72,16 @@ class BaseLease(HasLeaseId, ProcessBound):
         self._asked: str | None = None
 
     def is_lost(self) -> bool:
-        """Whether its holder must stop: a fifth of the TTL before it can end, at most 5 s."""
+        """Returns whether the holder must stop relying on the lease.
+
+        As a safety margin, this becomes true before the lease can expire in the cluster. The margin
+        is a fifth of the TTL (at most 5 seconds), plus 1% of the TTL.
+        """
         with self._mutex:
             return self._ended or self._seconds_left() < 0
 
     def is_held(self) -> Fields:
-        """A compare that lets a transaction write only while this lock is held."""
+        """Returns a transaction condition that is true only while this lock is held."""
         if self.key is None or self.token is None:
             raise ValueError("this lease holds no lock")
         return Compare.create_revision(self.key, "=", self.token)
@@ -91,7 +97,7 @@ class BaseLease(HasLeaseId, ProcessBound):
         self._mutex, self._changed = threading.RLock(), threading.Event()
 
     def _show_lost(self, is_lost: bool) -> None:
-        """Sets or clears the event of the subclass."""
+        """Sets or clears `lost_event`. Subclasses override this method."""
 
     def _listen(self, listener: Callable[[], object]) -> None:
         with self._mutex:
@@ -122,17 +128,21 @@ class BaseLease(HasLeaseId, ProcessBound):
         except Error as error:
             if error.code != "usage":
                 raise
-            granted = await calls.write("lease", operands, None)  # An older node has no notes.
+            granted = await calls.write("lease", operands, None)  # Older nodes reject --note.
         self._start(granted)
 
     async def _contend(self, calls: Calls, ttl: float, operands: Sequence[Text],
                        holders: int | None) -> Fields | None:
-        """The grant and the place in the queue in one write. None below cluster version 6."""
+        """Grants the lease and joins the lock's queue in a single write.
+
+        Returns None if the cluster does not support this, which is the case before version 6.
+        """
         self.id = f"{int.from_bytes(os.urandom(8), 'big') >> 2 | OWN_IDS_FROM:016x}"
         flags: list[Text] = [f"--id={self.id}", f"--note={holder_note()}"]
         flags += [flag + as_bytes(it) for flag, it in zip([b"--lock=", b"--value="], operands)]
         flags += [] if holders is None else [f"--holders={holders}"]
-        self._client._leases.add(self)  # So `close` revokes it before the answer has come, too.
+        # Register the lease now, so that `close` revokes it even if the response is still pending.
+        self._client._leases.add(self)
         try:
             joined = await calls.write("lease", ["grant", str(ttl)], None, flags)
             self._start(joined)
@@ -144,7 +154,7 @@ class BaseLease(HasLeaseId, ProcessBound):
             if self._released and isinstance(error, Error):
                 raise closed_in_wait() from None
             if not isinstance(error, Error) or isinstance(error, (UnknownOutcome, LocalError)):
-                await self._release(calls)  # Its key may be in the queue.
+                await self._release(calls)  # The write may have added us to the lock's queue.
             elif error.code in ("usage", "condition_failed"):
                 return None
             raise
@@ -162,7 +172,10 @@ class BaseLease(HasLeaseId, ProcessBound):
             raise
 
     async def _release(self, calls: Calls | None) -> bool:
-        """Without `calls` it only stops the renewals. False if no node answered."""
+        """Stops renewing the lease, and also revokes it if `calls` is given.
+
+        Returns False if the revocation failed, for example because no node responded.
+        """
         self._released = True
         self._end()
         self._report()
@@ -176,7 +189,7 @@ class BaseLease(HasLeaseId, ProcessBound):
 
     async def _hold(self, calls: Calls, verb: str, operands: Sequence[Text], holders: int | None,
                     ttl: float, deadline: float | None, cancel: Flag | None) -> None:
-        """Gets this lease and waits for a lock under it. It is released if that fails."""
+        """Grants this lease and acquires a lock with it. Releases the lease on failure."""
         check_cancel(cancel)
         joined = await self._contend(calls, ttl, operands, holders)
         if not joined:
@@ -186,7 +199,8 @@ class BaseLease(HasLeaseId, ProcessBound):
         try:
             check_cancel(cancel)
             if joined:
-                # After a slow answer the first renewal gets the time of another look.
+                # After a slow response, the lease may already count as lost. Querying the lock
+                # again then gives the first renewal time to complete.
                 held = joined if "token" in joined and not self.is_lost() else None
             else:
                 held = await take_free_lock(calls, verb, operands, flags, holders or 1)
@@ -208,10 +222,11 @@ class BaseLease(HasLeaseId, ProcessBound):
     def _keep(self) -> None:
         while True:
             if not self._is_ours:
-                return  # A green thread lives on in the child of a fork.
+                return  # Green threads survive a fork, but the child must not renew the lease.
             self._changed.clear()
             with self._mutex:
-                # The holder of a lock that was told to stop stays so. A plain lease may recover.
+                # A lost lock stays lost, because its holder may already have stopped. A plain lease
+                # can recover if a later renewal succeeds.
                 if self._ended or (self.key and self.is_lost()):
                     break
             self._report()
@@ -235,7 +250,8 @@ class BaseLease(HasLeaseId, ProcessBound):
         except Closed:
             self._end()
         except LocalError:
-            # Python 3.12 starts no thread once the main one has ended.
+            # Renew on this thread. Python 3.12 cannot start threads after the main thread has
+            # exited.
             if self._asked:
                 self._renew(self._asked)
 
@@ -258,7 +274,7 @@ class BaseLease(HasLeaseId, ProcessBound):
                 self._changed.set()
             return
         with self._mutex:
-            # The lease runs from when the renewal was sent, however long that took.
+            # Count the TTL from when the renewal was sent, not from when the response arrived.
             if not (self.key and self.is_lost()):
                 self._sent = max(sent, self._sent, key=lambda times: times[0])
             self._asked, self._retry_at = None, 0.0
@@ -279,7 +295,10 @@ class BaseLease(HasLeaseId, ProcessBound):
 
 async def take_free_lock(calls: Calls, verb: str, operands: Sequence[Text], flags: Sequence[str],
                          holders: int) -> Fields | None:
-    """Takes a lock on the shared connection, where no call may wait for another holder."""
+    """Tries to acquire a lock without waiting, and returns None if that fails.
+
+    This attempt uses the shared connection, on which requests must not wait for a lock.
+    """
     name = operands[0]
     with contextlib.suppress(NotAcquired, *RETRIED):
         if await calls.count(name + "/" if isinstance(name, str) else name + b"/") < holders:
@@ -308,13 +327,13 @@ async def wait_for_lock(calls: Calls, verb: str, operands: Sequence[Text], flags
 
 
 async def close_client(calls: Calls) -> None:
-    calls.client._closing = True  # So no registration takes a new lease.
+    calls.client._closing = True  # Prevents registrations from acquiring new leases.
     leases = calls.client._leases.copy()
     try:
         for lease in leases:
             await lease._release(None)
         for lease in leases:
             if not await lease._release(calls):
-                break  # The others end by their TTL, too.
+                break  # The cluster is unavailable, so let the remaining leases expire.
     finally:
         calls.client._disconnect()

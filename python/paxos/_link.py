@@ -1,4 +1,4 @@
-"""A long-lived `paxos batch`, on which the calls of all threads are pipelined."""
+"""A long-lived `paxos batch` connection, on which the requests of all threads are pipelined."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ BATCH_COMMAND = b"paxos batch --raw --window=1024"
 BATCH_LINE_MAX = (2 << 20) + (60 << 10)
 ID_PREFIX = b'{"id":"'
 
-# How much longer than its own timeout a node may take to answer.
+# The extra time to wait for a response after the request's timeout has expired on the node.
 GRACE_SECONDS = 0.5
 
 
 class Link:
-    """Callers write their own lines, and one thread reads the answers.
+    """A shared connection. Each caller writes its own request, and one thread reads all responses.
 
-    No caller waits for a lock here, so a signal handler or a finalizer cannot deadlock.
+    Callers never block on a mutex, so a call from a signal handler or a finalizer cannot deadlock.
     """
 
     def __init__(self, channel: Channel) -> None:
@@ -39,7 +39,8 @@ class Link:
         self._unsent: collections.deque[bytes] = collections.deque()
         self._writing = threading.Lock()
         try:
-            # No call is sent before this is answered: until then a failure has a known outcome.
+            # Requests are held back until the node responds to this handshake. If connecting fails,
+            # it is therefore certain that no write was applied.
             self._send(b"@0 version\n")
             start_thread("answers", self._read)
         except BaseException:
@@ -48,7 +49,11 @@ class Link:
 
     async def ask(self, waiting: Waiting, line: bytes, limit: float, deadline: float,
                   lost: type[Error]) -> Fields:
-        """Waits until the node was silent for `limit`, at most until the deadline."""
+        """Sends a request and waits for its response.
+
+        Times out once the connection has been idle for `limit` seconds. Other traffic on the
+        connection extends the wait, but not beyond `deadline`.
+        """
         name, started, is_sent = b"%d" % next(self._ids), time.monotonic(), False
         try:
             while True:
@@ -75,7 +80,7 @@ class Link:
                 self.retire()
 
     def retire(self) -> None:
-        """Takes no more calls, and ends when those in flight have."""
+        """Stops accepting requests, and closes the connection once pending requests finish."""
         self.is_usable = False
         if not self._callers:
             self.channel.stop()
@@ -85,7 +90,7 @@ class Link:
         try:
             self._flush()
         except BaseException as error:
-            # A part of a line may be out, and nothing must follow it.
+            # A partial line may have been sent, so the connection must not be used again.
             self.is_usable = False
             self.channel.stop()
             if not isinstance(error, (OSError, Error)):
@@ -122,7 +127,7 @@ class Link:
         channel, start = self.channel, len(ID_PREFIX)
         try:
             while not channel.ended:
-                with contextlib.suppress(OSError):  # Under eventlet, in the child of a fork.
+                with contextlib.suppress(OSError):  # eventlet raises this in a forked child.
                     wait_until_ready(channel.stream, 60)
                 channel.receive()
                 self._active = time.monotonic()
@@ -139,7 +144,7 @@ class Link:
         finally:
             self.is_usable = False
             channel.stop()
-            # A sender must not find its descriptor reused.
+            # Wait for any active sender, so that it cannot write to a reused file descriptor.
             self._writing.acquire(True, 0.1)
             channel.close()
             self._has_ended = True

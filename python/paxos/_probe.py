@@ -1,4 +1,4 @@
-"""Finds the hosts that drop this client's packets. ssh would wait for them for whole seconds."""
+"""TCP probes that quickly detect unreachable hosts, for which ssh would wait several seconds."""
 
 from __future__ import annotations
 
@@ -9,22 +9,28 @@ import time
 from ._errors import LocalError
 from ._waiting import start_thread
 
-# After this time without an answer the next node is preferred. A kernel accepts a connection
-# however busy the node is.
+# If a host does not respond within this time, the next node is preferred. A busy node still passes
+# the probe, because the kernel accepts the connection.
 SILENT_SECONDS = 0.2
-# Its probe begins earlier, so that the answer is there by then.
+# The delay before the next node is probed. It is shorter than SILENT_SECONDS, so that the result is
+# ready when it is needed.
 NEXT_PROBE_SECONDS = 0.04
-# A node that has failed before waits for the others this long: they may only be far away.
+# Replaces SILENT_SECONDS if the responding node has failed before. The silent nodes get more time,
+# because they may only have high latency.
 DISTANT_SECONDS = 0.6
 PROBE_SECONDS_MAX = 2
 PROBE_POLL_SECONDS = 0.005
 
-# A probe's thread would import it, and the child of a fork at that moment could look up no name.
+# Import this codec now. If the process forked while a probe thread was importing it, the child
+# could not resolve host names.
 codecs.lookup("idna")
 
 
 class Probe:
-    """One attempt to connect. All but silence counts as an answer, which ssh can then report."""
+    """One TCP connection attempt.
+
+    Any result except a timeout counts as a response. Reporting connection errors is left to ssh.
+    """
 
     def __init__(self, address: tuple[str, int] | None) -> None:
         self.has_answer = address is None

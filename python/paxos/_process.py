@@ -1,4 +1,4 @@
-"""What happens at a fork, and at the end of the interpreter."""
+"""Cleans up the client's connections and threads after a fork and at interpreter exit."""
 
 from __future__ import annotations
 
@@ -7,20 +7,21 @@ import os
 import threading
 import weakref
 
-# Held while descriptors are opened, so that a child of a fork knows all that it inherits.
+# Blocks forks while file descriptors are being opened and registered, so that a forked child can
+# close all the descriptors that it inherits.
 FORK_LOCK = threading.RLock()
 EXITING = threading.Event()
 
 
 class ProcessBound:
-    """Has connections or threads, which belong to the process that made them."""
+    """The base class for objects whose connections or threads belong to the creating process."""
 
     def _bind(self) -> None:
         with FORK_LOCK:
             BOUND.add(self)
 
     def _after_fork(self) -> None:
-        """Runs in the child. It must leave alone what the parent goes on using."""
+        """Runs in the child after a fork. It must not disturb resources that the parent uses."""
 
     def _at_exit(self) -> None:
         pass

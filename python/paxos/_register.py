@@ -1,4 +1,8 @@
-"""Keeps the key of an instance in the cluster while that instance runs."""
+"""Service registration: maintains a key in the cluster while a service instance is running.
+
+The first write takes the key over by overwriting it. After that, the key is only recreated if it
+is missing, so that an old instance never overwrites the key of its successor.
+"""
 
 from __future__ import annotations
 
@@ -16,19 +20,20 @@ from ._values import Event, Text, as_bytes
 from ._waiting import BLOCKING, FLAG_SECONDS, Waiters, Waiting, run_blocking, start_thread
 from ._watch import BaseWatch, EventCursor
 
-# The longest pause between failed attempts, and so about how late a key returns after an outage.
+# The maximum delay between retries, and thus roughly the time to restore the key after an outage.
 BACKOFF_SECONDS_MAX = 2
-# A bastion shuts out an address whose logins it has to refuse more often.
+# The retry delay after a `Denied` error. A bastion may ban an address whose logins fail more often.
 DENIED_SECONDS = 10
 
-# These do not keep a service from starting.
+# Transient errors. `register` does not raise them, so that a service can start during an outage.
 PASSING = (NoQuorum, Busy, UnknownOutcome, NoListener, NotFound)
 
 
 class BaseRegistration(ProcessBound):
-    """What the registrations for threads and for asyncio share.
+    """The base class of the blocking registration and the asyncio registration.
 
-    One thread keeps the key. Another runs the check, so one that hangs is noticed.
+    One thread maintains the key. The health check runs on a second thread, so that the first thread
+    can remove the key if the check hangs.
     """
 
     def __init__(self, client: BaseClient, key: Text, value: Text, ttl: float) -> None:
@@ -41,18 +46,22 @@ class BaseRegistration(ProcessBound):
         self._waiters = Waiters()
         self._healthy_until = math.inf
         self._takes_over = True
-        self._unanswered: str | None = None  # The request id of a takeover of unknown outcome.
+        # The request id of the first write, if its outcome is unknown.
+        self._unanswered: str | None = None
         self._has_key = self._has_tried = self._released = False
         self._bind()
 
     def is_registered(self) -> bool:
-        """Whether the key was under its lease when last seen, and that lease is not lost."""
+        """Returns whether this registration owned the key when last checked, with a live lease."""
         lease = self._lease
         return self._has_key and lease is not None and not lease.is_lost()
 
     async def _start(self, waiting: Waiting, check: Callable[[], object] | None,
                      interval: float) -> None:
-        """Without a check it waits for the first attempt, and raises what no retry would mend."""
+        """Starts the background threads.
+
+        Without a health check, also waits for the first write, and raises any permanent error.
+        """
         if not interval > 0:
             raise ValueError("the interval of a check must be above 0")
         try:
@@ -126,7 +135,10 @@ class BaseRegistration(ProcessBound):
             await self._put(calls)
 
     async def _put(self, calls: Calls) -> int:
-        """Returns a revision at which the key exists, as ours or as a successor's."""
+        """Ensures that the key exists, and returns a revision at which it does.
+
+        The key may belong to this registration or to a successor.
+        """
         if not (lease := self._lease):
             lease = BaseLease(self._client)
             await lease._grant(calls, self._ttl)
@@ -156,7 +168,9 @@ class BaseRegistration(ProcessBound):
         self._stop_watching()
         self._has_key = False
         if self._unanswered:
-            self._takes_over = False  # It may have happened, and a successor may have come since.
+            # Do not overwrite the key again. The first write may have been applied, and a successor
+            # may have taken over since.
+            self._takes_over = False
         if self._lease:
             await self._lease._release(calls)
             self._lease = None

@@ -1,4 +1,9 @@
-"""Sends a request to one node after the other, until one has an answer or the time is up."""
+"""Sends requests, failing over from node to node until a node responds or the timeout expires.
+
+A request is sent either as one line on a shared `paxos batch` connection (a "link"), or as a
+standalone command. The `lane` argument selects the link: ordinary calls and lease renewals each
+have their own.
+"""
 
 from __future__ import annotations
 
@@ -16,32 +21,33 @@ from ._session import Session, random_id
 from ._values import Fields, Text, enclosed, parse_answer
 from ._waiting import FLAG_SECONDS, Flag, Waiting, check_cancel
 
-# After these, another node or a later attempt may succeed.
+# The errors after which another node or a later attempt may succeed.
 RETRIED = (NoQuorum, Busy, UnknownOutcome, SshError, NoListener, NoHost)
 
-# A longer last operand goes to the standard input of a command of its own.
+# A standalone command receives data larger than this on standard input instead of as an argument.
 OPERAND_BYTES_MAX = 8192
 
 
 class Request:
-    """The words of a command. `data` is a last operand that may also be standard input."""
+    """A command and its arguments. `data` is a final operand that may be sent on stdin instead."""
 
     def __init__(self, verb: str, operands: Sequence[Text], flags: Sequence[Text] = (),
                  data: bytes | None = None) -> None:
         self.verb = verb.encode()
-        # Operands come last, so a line that was cut between two words lacks one.
+        # Put the operands last. A line that is truncated between two arguments then lacks an
+        # operand, so the node rejects it.
         self.words = b" ".join([*map(enclosed, flags), b"--", *map(enclosed, operands)])
         self.data = data
 
     def line(self, timeout: float) -> bytes | None:
-        """As a line of a batch, if it can be one."""
+        """Formats the request as a batch line. Returns None if it needs a standalone command."""
         line = b"%b --timeout=%.2f %b" % (self.verb, timeout, self.words)
         if self.data is not None:
             line += b" " + enclosed(self.data)
         return None if b"\n" in line or len(line) > BATCH_LINE_MAX or self.data == b"-" else line
 
     def open(self, client: BaseClient, node: str, timeout: float, stdin: bytes = b"") -> Channel:
-        """Starts it as a command of its own."""
+        """Starts the request as a standalone command."""
         command = b"paxos %b -ojson --timeout=%.2f %b" % (self.verb, timeout, self.words)
         if self.data is not None:
             if len(self.data) > OPERAND_BYTES_MAX or b"\0" in self.data or self.data == b"-":
@@ -59,7 +65,7 @@ class Failover:
         self._ssh_errors = 0
 
     def leave(self, node: str, error: Error) -> bool:
-        """Moves on to the next node. False once ssh could not be run for any of them."""
+        """Fails over to the next node. Returns False once ssh has failed locally for all nodes."""
         self._client._leave(node)
         self._ssh_errors = self._ssh_errors + 1 if isinstance(error, SshError) else 0
         return self._ssh_errors < len(self._client.nodes)
@@ -71,7 +77,7 @@ class Requests:
         self.waiting = waiting
 
     async def node(self, lane: str | None = None) -> str:
-        """The node to ask. The connection of the lane is begun while its host is probed."""
+        """Selects the node to use. Starts opening the lane's link while the hosts are probed."""
         if node := self.client._reachable_node():
             return node
         if lane:
@@ -82,7 +88,7 @@ class Requests:
 
     async def write(self, verb: str, operands: Sequence[Text], request_id: str | None,
                     flags: Sequence[Text] = (), data: bytes | None = None) -> Fields:
-        """Gives the write a request id: with it, it may be sent again and is applied once."""
+        """Sends a write with a request id, so that it is applied only once even if retried."""
         session = self.client._session
         if session.is_over:
             session = self.client._session = Session()
@@ -95,10 +101,11 @@ class Requests:
             except SessionExpired:
                 pass
             except (ConditionFailed, NotFound):
-                goes_on = True  # The store has applied it, and so opened the session.
+                goes_on = True  # The store processed the request, so the session is open.
                 raise
             except Error as error:
-                # A later write would let the cluster forget the outcome that a repeat needs.
+                # Abandon the session after an unknown outcome. A later write in the session would
+                # let the cluster discard the stored outcome that a retry needs.
                 goes_on = number > 0 and not isinstance(error, UnknownOutcome)
                 raise
             finally:
@@ -119,7 +126,7 @@ class Requests:
 
     async def call(self, request: Request, lost: type[Error] = NoQuorum,
                    lane: str | None = CALLS) -> Fields:
-        """Raises `lost` if the request was sent and no answer came."""
+        """Sends a request with retries. Raises `lost` if it was sent but got no response."""
         client = self.client
         now = time.monotonic()
         deadline = now + client.timeout
@@ -146,7 +153,7 @@ class Requests:
 
     async def ask(self, node: str, request: Request, limit: float, deadline: float,
                   lost: type[Error], lane: str | None) -> Fields:
-        """One attempt: on the connection of the lane if possible, else on one of its own."""
+        """Makes one attempt, on the lane's link if possible, or else as a standalone command."""
         line = None if self.client._is_local else request.line(limit)
         link = self.client._link(lane, node) if lane and line else None
         if lane and link and line:
@@ -168,7 +175,7 @@ class Requests:
             gate.leave()
 
     async def _connected(self, lane: str, link: Link, limit: float) -> Link:
-        """This link when it is open or has failed, or one that overtakes it."""
+        """Waits for `link` to open or fail, and returns it, unless another link opens first."""
         deadline = time.monotonic() + limit
         while not (first := self.client._first_open(lane)) and link.is_usable:
             if time.monotonic() > deadline:
@@ -196,7 +203,7 @@ class Requests:
 
     async def all_lines(self, node: str, request: Request, stdin: bytes = b"",
                         cancel: Flag | None = None) -> list[Fields]:
-        """Runs a command to its end, however long that takes."""
+        """Runs a command to completion, with no time limit, and returns its parsed output."""
         channel = request.open(self.client, node, self.client.timeout, stdin)
         try:
             lines, step = [], math.inf if cancel is None else FLAG_SECONDS
@@ -212,7 +219,7 @@ class Requests:
             channel.close()
 
     async def at_any_node(self, request: Request, stdin: bytes = b"") -> list[Fields]:
-        """All lines of a command that does no harm twice. Each node is tried once."""
+        """Runs an idempotent command and returns its parsed output. Each node is tried once."""
         unknown, tries = None, len(self.client.nodes)
         while True:
             node, tries = "", tries - 1

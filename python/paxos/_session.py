@@ -1,7 +1,8 @@
-"""The request ids of a client's writes.
+"""Generates the request ids with which the cluster deduplicates retried writes.
 
-The cluster keeps a random id for minutes. So a client that writes often opens a session, and
-numbers its writes in it: the cluster then keeps only the outcomes of those under way.
+The cluster must remember each random id for minutes. A client that writes often therefore opens a
+session and numbers its writes sequentially. The cluster then only needs to remember the outcomes
+of the writes that are still in flight.
 """
 
 from __future__ import annotations
@@ -10,13 +11,14 @@ import os
 import threading
 import time
 
-# Writes with a random id before a session is opened. A short program needs none.
+# The number of writes that use random ids first, so that short-lived clients never open a session.
 WRITES_BEFORE_SESSION = 16
 
-# Numbers from the oldest write under way to the newest: half of what the cluster allows.
+# The maximum gap between the sequence numbers of the oldest and newest writes in flight. It is half
+# of the cluster's limit.
 SPAN_MAX = 4096
 
-# An idle session is not used again: half the time for which the cluster keeps it.
+# A session is abandoned after this idle time, which is half of the cluster's session timeout.
 IDLE_SECONDS_MAX = 300
 
 
@@ -25,7 +27,7 @@ def random_id() -> str:
 
 
 class Session:
-    """Number 0 opens it. A client replaces one that is over."""
+    """A write session, opened by write number 0. The client replaces it once `is_over` is set."""
 
     def __init__(self) -> None:
         self.is_over = False
@@ -36,8 +38,9 @@ class Session:
         self._numbering = threading.Lock()
 
     def begin(self) -> tuple[int, str] | None:
-        """The number and the id of the next write; None if that needs a random id."""
-        # It never waits, for a signal handler may write while its thread is here.
+        """Returns the next sequence number and request id, or None if a random id must be used."""
+        # Never block on the lock: a signal handler may start a write while its own thread holds the
+        # lock.
         if not self._numbering.acquire(False):
             return None
         try:

@@ -1,4 +1,4 @@
-"""Builds the objects of a transaction's JSON form."""
+"""Builders for the conditions and operations of a transaction, as JSON-style dicts."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ class Compare:
 
     @staticmethod
     def absent(key: Text) -> Fields:
-        """The key does not exist."""
+        """Requires that the key does not exist."""
         return {"key": key, "absent": True}
 
     @staticmethod
     def exists(key: Text) -> Fields:
-        """The key exists."""
+        """Requires that the key exists."""
         return {"key": key, "absent": False}
 
     @staticmethod
@@ -47,24 +47,24 @@ class Compare:
 
     @staticmethod
     def lease(key: Text, relation: str, lease: LeaseOrId) -> Fields:
-        """Compares the key's lease; "0" stands for none."""
+        """Compares the key's lease id. The id "0" means that the key has no lease."""
         return {"key": key, "is": relation, "lease": lease_id(lease)}
 
 
 class Op:
-    """The operations of a transaction. With `previous`, a result has what the keys held."""
+    """The operations of a transaction. With `previous=True`, a result includes the old values."""
 
     @staticmethod
     def put(key: Text, value: Text, *, lease: LeaseOrId | None = None, ttl: float | None = None,
             previous: bool = False) -> Fields:
-        """Writes a key, which may end with a lease or after `ttl` seconds."""
+        """Writes a key, which optionally expires with `lease` or after `ttl` seconds."""
         return given_fields(op="put", key=key, value=value, prev=previous,
                             lease=None if lease is None else lease_id(lease),
                             ttl_seconds=None if ttl is None else math.ceil(ttl))
 
     @staticmethod
     def get(key: Text) -> Fields:
-        """Reads a key. `items` of the result is empty if it does not exist."""
+        """Reads a key. If the key does not exist, the result's `items` list is empty."""
         return {"op": "get", "key": key}
 
     @staticmethod
@@ -90,5 +90,5 @@ class Op:
     @staticmethod
     def txn(compares: Sequence[Fields] = (), then: Sequence[Fields] = (),
             otherwise: Sequence[Fields] = ()) -> Fields:
-        """A transaction inside of another."""
+        """Runs a nested transaction."""
         return {"op": "txn", "if": compares, "then": then, "else": otherwise}

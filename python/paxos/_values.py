@@ -1,4 +1,4 @@
-"""What calls take and return, and its form in commands and in JSON."""
+"""The client's argument and result types, and their command-line and JSON encodings."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ Fields = Dict[str, Any]
 
 
 class HasLeaseId:
-    """A lease object. It is accepted wherever the id of a lease is."""
+    """The base class of lease objects, which can be passed wherever a lease id is expected."""
 
     id: str
 
@@ -31,7 +31,7 @@ class Entry(NamedTuple):
 
 
 class Event(NamedTuple):
-    """A change. `type` is "put" or "delete"; `value` and `previous` may be None."""
+    """A watch event. `type` is "put" or "delete". `value` and `previous` may be None."""
 
     type: str
     key: bytes
@@ -41,9 +41,10 @@ class Event(NamedTuple):
 
 
 class Change(NamedTuple):
-    """A past change. `login` is what a program on a node's host has claimed, and is unverified.
+    """A past change to a key, as returned by `history`.
 
-    `value` and `previous` are None unless values were asked for.
+    `login` is the unverified login name reported by a client on a node's host. `value` and
+    `previous` are None unless `history` was called with `values=True`.
     """
 
     type: str
@@ -57,7 +58,7 @@ class Change(NamedTuple):
 
 
 class History(NamedTuple):
-    """Changes, the oldest first. Nothing is known of those before `first_revision`."""
+    """A list of changes, oldest first. Changes before `first_revision` are not available."""
 
     changes: List[Change]
     first_revision: int
@@ -66,9 +67,10 @@ class History(NamedTuple):
 
 
 class Claim(NamedTuple):
-    """A holder of a lock, or a waiter. What the cluster does not know or show is None.
+    """A holder of a lock, or a waiter. A field is None if it is unknown or hidden from the client.
 
-    `foreign` marks another key under `NAME/`: it blocks the lock although it does not ask for it.
+    `foreign` is true for an unrelated key under the lock's `NAME/` prefix. Such a key blocks the
+    lock even though it was not created by a lock request.
     """
 
     key: bytes
@@ -82,9 +84,9 @@ class Claim(NamedTuple):
 
 
 class LockInfo(NamedTuple):
-    """The holders of a lock, and its waiters in their order. A free lock has neither.
+    """The holders of a lock, and its waiters in queue order. Both are empty if the lock is free.
 
-    The lists have the first 100 of them, and `total` counts all.
+    Only the first 100 holders and waiters are listed. `total` counts all of them.
     """
 
     holders: List[Claim]
@@ -93,7 +95,7 @@ class LockInfo(NamedTuple):
 
 
 def field(item: Fields, name: str) -> bytes | None:
-    """A key or a value in an answer. What is not UTF-8 comes as base64."""
+    """Returns a key or value from a response. Data that is not UTF-8 arrives as `NAME_base64`."""
     if name in item:
         text: str = item[name]
         return text.encode()
@@ -102,7 +104,7 @@ def field(item: Fields, name: str) -> bytes | None:
 
 
 def entry(item: Fields) -> Entry:
-    """A key in an answer."""
+    """Converts an item of a response to an `Entry`."""
     return Entry(field(item, "key") or b"", field(item, "value") or b"", item["revision"])
 
 
@@ -119,7 +121,7 @@ def claim(item: Fields) -> Claim:
 
 
 def parse_answer(line: bytes) -> Fields:
-    """The object in a line of a node. Raises the error that it reports."""
+    """Parses a JSON response line. Raises the matching exception if the line reports an error."""
     answer: Fields = json.loads(line.decode())
     if "error" in answer:
         error = answer["error"]
@@ -133,7 +135,7 @@ def lease_id(lease: LeaseOrId) -> str:
 
 
 def with_base64(value: Any) -> Any:
-    """The same objects, with bytes in base64 under the name that says so, and leases as ids."""
+    """Prepares a value for JSON: bytes become `NAME_base64` fields, and leases become their ids."""
     if isinstance(value, (list, tuple)):
         return [with_base64(one) for one in value]
     if not isinstance(value, dict):
@@ -143,20 +145,20 @@ def with_base64(value: Any) -> Any:
 
 
 def as_bytes(text: Text) -> bytes:
-    """Text as UTF-8, and bytes as they are."""
+    """Encodes a str as UTF-8, and returns bytes unchanged."""
     if not isinstance(text, (str, bytes, bytearray)):
         raise TypeError(f"a key, value or name is str or bytes, not {type(text).__name__}")
     return text.encode() if isinstance(text, str) else text
 
 
 def quoted(word: Text) -> bytes:
-    """A word of a command line. Its bytes need not be text."""
+    """Shell-quotes a command-line argument, which may contain arbitrary bytes."""
     text = as_bytes(word).decode(errors="surrogateescape")
     return shlex.quote(text).encode(errors="surrogateescape")
 
 
 def enclosed(word: Text) -> bytes:
-    """A word in one pair of quotes. A node refuses a line that was cut off inside of it."""
+    """Wraps an argument in a single pair of quotes, so that a node can detect truncation."""
     data = word.encode() if isinstance(word, str) else word
     if b"'" not in data:
         return b"'%b'" % data

@@ -1,4 +1,7 @@
-"""A copy of the keys under a prefix, which a thread changes by whole revisions."""
+"""Views: local copies of the keys under a prefix, updated by a background thread.
+
+All changes of one revision become visible together.
+"""
 
 from __future__ import annotations
 
@@ -16,14 +19,19 @@ from ._values import Entry, Fields, Text, as_bytes, entry
 from ._waiting import BLOCKING, Waiters, Waiting, run_blocking, start_thread
 from ._watch import RECONNECT_SECONDS, BaseWatch, Cursor
 
-# A node reports its progress every 10 s while nothing changes.
+# A view counts as disconnected after this much silence. On an idle watch, a node sends a progress
+# message every 10 seconds.
 SILENCE_SECONDS_MAX = 15
-# Older nodes do not mark the last event of a revision. After this pause the keys are listed.
+# Older nodes do not mark the last event of a revision. If no further event arrives within this
+# time, the view lists all keys to get a consistent state.
 UNMARKED_SECONDS = 0.05
 
 
 class Snapshot(NamedTuple):
-    """All keys of a view at one revision, in order. With `is_cut_off` they may be out of date."""
+    """The entries of a view at one revision, in key order.
+
+    If `is_cut_off` is true, the view is disconnected and the entries may be stale.
+    """
 
     items: Mapping[bytes, Entry]
     revision: int
@@ -31,14 +39,17 @@ class Snapshot(NamedTuple):
 
 
 class ViewState:
-    """It changes under the lock of forks, so a child inherits no part of a revision."""
+    """The contents of a view.
+
+    Updates hold FORK_LOCK, so that a forked child never inherits a partially applied revision.
+    """
 
     def __init__(self) -> None:
         self.revision: int | None = None
         self.is_cut_off = False
         self.waiters = Waiters()
         self._items: dict[bytes, Entry] = {}
-        # Made on demand, so a change costs no copy of all keys.
+        # The snapshot is built lazily, to avoid copying all keys on every change.
         self._snapshot: Snapshot | None = None
 
     def snapshot(self) -> Snapshot | None:
@@ -72,11 +83,11 @@ class ViewState:
 
 
 class ViewCursor(Cursor[None]):
-    """Holds events back until their revision is complete."""
+    """Buffers watch events until their revision is complete, and then applies them to the view."""
 
     def __init__(self, prefix: bytes, state: ViewState) -> None:
         self._prefix, self._state = prefix, state
-        self.reached = state.revision  # None while all keys are loaded.
+        self.reached = state.revision  # None while a full load is in progress.
         self.heard = time.monotonic()
         self._held: dict[bytes, Entry | None] = {}
         self._held_revision = 0
@@ -121,7 +132,7 @@ class ViewCursor(Cursor[None]):
 
 
 class BaseView(ProcessBound):
-    """What the views for threads and for asyncio share."""
+    """The base class of the blocking view and the asyncio view."""
 
     def __init__(self, client: BaseClient, prefix: Text) -> None:
         client._first_node()
@@ -136,26 +147,26 @@ class BaseView(ProcessBound):
 
     @property
     def closed(self) -> bool:
-        """Whether it has ended: by `close`, by an error, or with its client."""
+        """True if the view or its client has been closed, or if the view has failed."""
         return self._ended or self._client._closed
 
     def snapshot(self) -> Snapshot | None:
-        """The newest state, without a wait. None until it is loaded."""
+        """Returns the latest state without waiting, or None before the initial load finishes."""
         self._start()
         return self._state.snapshot()
 
     def is_loaded(self) -> bool:
-        """Whether it has had all keys once. An empty prefix is loaded too."""
+        """Returns whether the initial load has finished, even if it found no keys."""
         self._start()
         return self._state.revision is not None
 
     def is_cut_off(self) -> bool:
-        """Whether it has lost the cluster, or has ended. It keeps its last state."""
+        """Returns whether the view is disconnected or closed. Its last state remains readable."""
         self._start()
         return self._state.is_cut_off
 
     def close(self) -> None:
-        """Ends it. Any thread may call this, and a loop that waits for a change then ends."""
+        """Closes the view and stops any loop that iterates over it. Any thread may call this."""
         self._ended = True
         if self._watch:
             self._watch.close()
@@ -173,7 +184,7 @@ class BaseView(ProcessBound):
 
     def _after_fork(self) -> None:
         if self._watch:
-            self._watch._cancelled = True  # A green thread lives on.
+            self._watch._cancelled = True  # Green threads survive a fork, so stop the watch.
         self._cursor = self._watch = None
         self._state.waiters = Waiters()
         self._state.cut_off()
@@ -182,7 +193,7 @@ class BaseView(ProcessBound):
         self._ended = True
 
     def _start(self) -> None:
-        """Also in the child of a fork, at its first use."""
+        """Starts the background thread if needed. A forked child restarts it on first use."""
         if self._cursor or self.closed:
             return
         with FORK_LOCK:
@@ -223,7 +234,7 @@ class BaseView(ProcessBound):
                 if overdue > 0:
                     self._state.cut_off()
                     if overdue > client.timeout and (channel := watch._channel):
-                        channel.stop()  # The watch goes on at the next node.
+                        channel.stop()  # Makes the watch fail over to the next node.
                 elif cursor.is_unsure():
                     with contextlib.suppress(*RETRIED):
                         cursor.replace(run_blocking(Calls(client, BLOCKING).listing(self._prefix)))

@@ -1,7 +1,8 @@
-"""The only part that differs between threads and asyncio: how to wait.
+"""Waiting primitives, which are the only difference between the blocking and asyncio clients.
 
-All calls are coroutines that wait through a `Waiting`. This one blocks its thread and never
-suspends, so `run_blocking` needs no event loop.
+Every operation is written once, as a coroutine that waits through a `Waiting` object. The
+implementation in this module blocks the thread and never suspends the coroutine, so
+`run_blocking` needs no event loop.
 """
 
 from __future__ import annotations
@@ -19,12 +20,12 @@ from ._errors import Cancelled, local_error
 
 T = TypeVar("T")
 
-# An event cannot be waited for together with a socket, so it is read this often.
+# The polling interval for cancellation events, which cannot be waited on together with a socket.
 FLAG_SECONDS = 0.1
 
 
 class Flag(Protocol):
-    """An `Event` of threading, asyncio or multiprocessing."""
+    """An `Event` from the threading, asyncio or multiprocessing module."""
 
     def is_set(self) -> bool: ...
 
@@ -35,7 +36,7 @@ def check_cancel(cancel: Flag | None) -> None:
 
 
 class Wakeup:
-    """Any thread sets it, and one caller waits for it."""
+    """A one-shot notification for a single waiter. Any thread may set it."""
 
     def __init__(self) -> None:
         self._unset = threading.Lock()
@@ -45,7 +46,7 @@ class Wakeup:
         try:
             self._unset.release()
         except RuntimeError:
-            pass  # It was set before.
+            pass  # Already set.
 
     async def wait(self, seconds: float) -> None:
         self._unset.acquire(True, seconds)
@@ -66,7 +67,7 @@ BLOCKING = Waiting()
 
 
 class Waiters:
-    """Threads and tasks that wait for a state which another thread changes."""
+    """A set of threads and tasks that wait for another thread to change some state."""
 
     def __init__(self) -> None:
         self._wakeups: set[Wakeup] = set()
@@ -77,7 +78,7 @@ class Waiters:
 
     async def until(self, waiting: Waiting, holds: Callable[[], bool],
                     timeout: float | None) -> bool:
-        """False if `timeout` seconds passed first."""
+        """Waits until `holds()` is true. Returns False if `timeout` seconds pass first."""
         deadline = math.inf if timeout is None else time.monotonic() + timeout
         while True:
             self._wakeups.add(wakeup := waiting.wakeup())
@@ -99,7 +100,7 @@ class Gate:
         self._queue: collections.OrderedDict[Wakeup, bool] = collections.OrderedDict()
 
     async def enter(self, waiting: Waiting, seconds: float) -> bool:
-        """False if no place became free in time."""
+        """Acquires a permit. Returns False if no permit becomes free within `seconds`."""
         wakeup = waiting.wakeup()
         self._queue[wakeup] = True
         try:
@@ -122,7 +123,7 @@ class Gate:
                 self._free.pop()
                 self._queue.popitem(last=False)[0].set()
             except IndexError:
-                pass  # Another thread took the place.
+                pass  # Another thread took the permit.
             except KeyError:
                 self._free.append(None)
 
@@ -133,7 +134,8 @@ def wait_until_ready(stream: socket.socket, seconds: float, to_write: bool = Fal
         poll.register(stream, select.POLLOUT if to_write else select.POLLIN)
         poll.poll(seconds * 1000)
     else:
-        # eventlet removes poll. Its select, unlike the system's, takes descriptors above 1023.
+        # eventlet removes `poll`. Unlike the system's `select`, eventlet's version supports file
+        # descriptors above 1023.
         select.select([] if to_write else [stream], [stream] if to_write else [], [], seconds)
 
 
@@ -151,7 +153,8 @@ def start_thread(name: str, target: Callable[..., object], *args: object) -> Non
         try:
             target(*args)
         finally:
-            # A green thread lives on in the child of a fork, where its end prints a traceback.
+            # A green thread survives a fork, and would print a traceback if it exited in the child.
+            # Block it forever instead.
             if os.getpid() != parent and thread not in threading.enumerate():
                 threading.Event().wait()
 

@@ -1,4 +1,4 @@
-"""Streams that go on at another node: the changes of keys, and the leaders of an election."""
+"""Watches for key changes and election leaders, which resume on another node after a failure."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ RECONNECT_SECONDS = 0.2
 
 
 class Cursor(Generic[T]):
-    """The position in a stream, which outlives its connections."""
+    """Tracks the position in a stream, so that the stream can resume on a new connection."""
 
     gives_none = False
 
@@ -28,10 +28,10 @@ class Cursor(Generic[T]):
         raise NotImplementedError
 
     def disconnected(self) -> None:
-        """The connection failed, and another will be tried."""
+        """Called after the connection has failed, before reconnecting."""
 
     def advance(self, line: Fields) -> tuple[T] | None:
-        """What the line says, if that is new."""
+        """Processes a response line. Returns its item in a 1-tuple, or None if nothing is new."""
         raise NotImplementedError
 
 
@@ -39,7 +39,8 @@ class EventCursor(Cursor[Event]):
     def __init__(self, key: Text, prefix: bool, start: int, initial: bool, previous: bool) -> None:
         self._key, self._start, self._initial = key, start, initial
         self._flags = ["--progress", *["--prefix"] * prefix, *["--prev"] * previous]
-        # Keys whose events were given: of the first keys, or of revision `start`.
+        # The keys already delivered from the initial listing or from revision `_start`. They are
+        # skipped if the node sends them again after a reconnect.
         self._given: set[bytes] = set()
 
     def request(self) -> Request:
@@ -78,7 +79,7 @@ class LeaderCursor(Cursor[Optional[Entry]]):
 
 
 class BaseWatch(ProcessBound, Generic[T]):
-    """What the watches for threads and for asyncio share."""
+    """The base class of the blocking watch and the asyncio watch."""
 
     def __init__(self, client: BaseClient, cursor: Cursor[T]) -> None:
         self._client, self._cursor = client, cursor
@@ -90,11 +91,11 @@ class BaseWatch(ProcessBound, Generic[T]):
 
     @property
     def closed(self) -> bool:
-        """Whether it has ended: by `close`, by an error, or with its client."""
+        """True if the watch or its client has been closed, or if the watch has failed."""
         return self._cancelled or self._client._closed
 
     def close(self) -> None:
-        """Ends it. Any thread may call this, and a loop that waits for an event then ends."""
+        """Closes the watch and stops any loop that iterates over it. Any thread may call this."""
         self._cancelled = True
         channel = self._channel
         if channel:
@@ -141,7 +142,7 @@ class BaseWatch(ProcessBound, Generic[T]):
                 self._cancelled = True
                 raise
         except KeyboardInterrupt:
-            self._hang_up()  # Bytes may have been read and dropped.
+            self._hang_up()  # The interrupt may have discarded received data, so force a reconnect.
             raise
         finally:
             if self.closed:

@@ -1,4 +1,4 @@
-"""The client for asyncio. It has the calls of `paxos.Client`, and raises the same exceptions.
+"""The asyncio client. It has the same methods and exceptions as `paxos.Client`.
 
     async with paxos.aio.Client("keys/local/ssh_config") as client:
         await client.put("greeting", "hello")
@@ -27,7 +27,7 @@ __all__ = ["Client", "Lease", "Opening", "Registration", "View", "Watch"]
 
 Resource = TypeVar("Resource", bound=AsyncContextManager[Any])
 
-# The loop keeps only weak references to the tasks of callbacks.
+# Keeps callback tasks alive, because the event loop holds only weak references to tasks.
 _CALLBACKS: set[asyncio.Future[Any]] = set()
 
 
@@ -37,7 +37,7 @@ def _call_soon(loop: asyncio.AbstractEventLoop, callback: Callable[[], object]) 
 
 
 def _for_thread(check: Callable[[], object], seconds: float) -> Callable[[], object]:
-    """Lets a thread run the check in this loop."""
+    """Wraps `check` so that another thread can run it in the current event loop."""
     async def run() -> object:
         result = check()
         return await asyncio.wait_for(result, seconds) if inspect.isawaitable(result) else result
@@ -85,7 +85,7 @@ _IN_LOOP = _LoopWaiting()
 
 
 class Opening(Coroutine[Any, Any, Resource]):
-    """A lease, a watch or the like to come: use it with `await` or with `async with`."""
+    """A pending lease, watch, view or registration. Use it with `await` or `async with`."""
 
     def __init__(self, call: Coroutine[Any, Any, Resource]) -> None:
         self._call = call
@@ -111,9 +111,9 @@ class Opening(Coroutine[Any, Any, Resource]):
 
 
 class Client(BaseClient):
-    """A cluster, reached by an ssh_config or by a sidecar. Any number of tasks may share it.
+    """An asyncio client that connects to a cluster over SSH or through a sidecar's Unix socket.
 
-    A write whose task is cancelled may still be applied.
+    Any number of tasks may share a client. A write whose task is cancelled may still be applied.
     """
 
     @property
@@ -129,69 +129,82 @@ class Client(BaseClient):
         return await self._calls.get(key, f"--revision={revision}")
 
     async def list(self, prefix: Text = "") -> List[Entry]:
-        """All keys that start with the prefix, in order, at one revision."""
+        """Returns all entries whose keys start with `prefix`, in key order and at one revision."""
         return [entry(item) for item in await self._calls.list(prefix)]
 
     async def count(self, prefix: Text = "") -> int:
-        """How many keys start with the prefix."""
+        """Returns the number of keys that start with `prefix`."""
         return await self._calls.count(prefix)
 
     async def put(self, key: Text, value: Text, request_id: str | None = None) -> int:
-        """Writes a key, whatever it holds. Returns its new revision, as all writes do."""
+        """Writes a key unconditionally, and returns the revision of the write."""
         return await self._calls.put(key, value, request_id)
 
     async def cas(self, key: Text, revision: int, value: Text,
                   request_id: str | None = None) -> int:
-        """Writes a key only if it still has this revision; with 0, only if it does not exist."""
+        """Writes a key only if its current revision is `revision`, and returns the new revision.
+
+        Pass 0 to require that the key does not exist. Raises `ConditionFailed` on a mismatch.
+        """
         return await self._calls.cas(key, revision, value, request_id)
 
     async def put_with(self, key: Text, value: Text, lease: LeaseOrId | None = None,
                        ttl: float | None = None, request_id: str | None = None) -> int:
-        """Writes a key that ends with this lease, or after `ttl` seconds."""
+        """Writes a key that expires with `lease` or after `ttl` seconds. Returns the revision."""
         return await self._calls.put_with(key, value, lease, ttl, request_id)
 
     async def delete(self, key: Text, request_id: str | None = None) -> int:
-        """Removes a key. Raises `NotFound` if it does not exist."""
+        """Deletes a key and returns the new revision. Raises `NotFound` if the key is missing."""
         return await self._calls.delete(key, request_id)
 
     async def delete_prefix(self, prefix: Text, request_id: str | None = None) -> int:
-        """Removes all keys that start with the prefix, in one revision."""
+        """Atomically deletes all keys that start with `prefix`, and returns the revision."""
         return await self._calls.delete(prefix, request_id, "--prefix")
 
     async def compact(self, revision: int) -> None:
-        """Drops the history before a revision."""
+        """Discards the change history before `revision`."""
         await self._calls.compact(revision)
 
     async def txn(self, compares: Sequence[Fields] = (), then: Sequence[Fields] = (),
                   otherwise: Sequence[Fields] = (), request_id: str | None = None) -> Fields:
-        """Takes and returns the objects of the JSON form, which `Compare` and `Op` build."""
+        """Atomically runs `then` if all `compares` hold, and `otherwise` if they do not.
+
+        Build the arguments with `Compare` and `Op`. Returns the JSON response as a dict, in which
+        "succeeded" is true if all comparisons held.
+        """
         return await self._calls.txn(compares, then, otherwise, request_id)
 
     async def export(self, prefix: Text = "") -> bytes:
-        """The keys under the prefix as lines of JSON, all at one revision."""
+        """Returns the keys and values under `prefix` as JSON Lines, all read at one revision."""
         return await self._calls.export(prefix)
 
     async def history(self, key: Text, prefix: bool = False, *, since: float | None = None,
                       from_revision: int | None = None, user: str | None = None,
                       values: bool = False, limit: int | None = None) -> History:
-        """Who changed the key or the keys under it, and when. `since` is in seconds."""
+        """Returns the past changes to a key, with the user and age of each change.
+
+        If `prefix` is true, `key` is treated as a prefix. `since` is the maximum age in seconds.
+        """
         asking = self._calls.history(key, prefix, since, from_revision, user, values, limit)
         return await asking
 
     async def import_lines(self, lines: bytes) -> int:
-        """Writes the keys of an export, and returns how many. It does no harm twice."""
+        """Imports the output of `export`, and returns the number of keys. It is safe to retry."""
         return await self._calls.import_lines(lines)
 
     def watch(self, key: Text, prefix: bool = False, from_revision: int | None = None,
               initial: bool = False, previous: bool = False) -> Opening[Watch[Event]]:
-        """Every change from when it is awaited, or from a revision."""
+        """Watches a key or prefix for changes, starting when awaited or at `from_revision`."""
         async def begin() -> Watch[Event]:
             start = from_revision or await self._calls.revision() + 1
             return Watch(self, EventCursor(key, prefix, start, initial, previous))
         return Opening(begin())
 
     def view(self, prefix: Text) -> Opening[View]:
-        """All keys under the prefix, kept current by whole revisions. It loads in a thread."""
+        """Returns a local copy of the keys under `prefix`, which stays up to date.
+
+        A background thread loads the keys and then applies each revision atomically.
+        """
         async def begin() -> View:
             return View(self, prefix)
         return Opening(begin())
@@ -203,7 +216,11 @@ class Client(BaseClient):
     def observe(self, name: Text, *, vacancies: bool) -> Opening[Watch[Entry | None]]: ...
 
     def observe(self, name: Text, *, vacancies: bool = False) -> Opening[Watch[Any]]:
-        """Each leader of an election; `revision` is its token. A vacancy is None, if asked for."""
+        """Returns a watch that yields each successive leader of an election.
+
+        An entry's `revision` is the leader's fencing token. If `vacancies` is true, the watch also
+        yields None when there is no leader.
+        """
         async def begin() -> Watch[Entry | None]:
             return Watch(self, LeaderCursor(name, vacancies))
         return Opening(begin())
@@ -216,7 +233,11 @@ class Client(BaseClient):
     def register(self, key: Text, value: Text, ttl: float = 15, *,
                  check: Callable[[], object] | None = None,
                  check_interval: float = 5) -> Opening[Registration]:
-        """Writes a key under a lease, and again whenever it is absent, while `check()` is true."""
+        """Registers a service by writing a key under a lease, and recreates the key if deleted.
+
+        If `check` is given, it is called every `check_interval` seconds, and the key is removed for
+        as long as the check fails.
+        """
         async def begin() -> Registration:
             registration = Registration(self, key, value, ttl)
             await registration._start(_IN_LOOP, check and _for_thread(check, ttl), check_interval)
@@ -226,21 +247,28 @@ class Client(BaseClient):
     def lock(self, name: Text, ttl: float = 15, wait: float | None = None, holders: int = 1, *,
              on_lost: Callable[[Lease], object] | None = None,
              cancel: Flag | None = None) -> Opening[Lease]:
-        """Waits for a lock, at most `wait` seconds. A cancelled wait leaves the queue."""
+        """Acquires a lock, and returns a lease whose `token` is the fencing token.
+
+        Raises `NotAcquired` if the lock is still taken after `wait` seconds. Cancelling the task
+        removes it from the lock's queue.
+        """
         return Opening(self._hold("lock", [name], holders, ttl, wait, on_lost, cancel))
 
     def elect(self, name: Text, value: Text, ttl: float = 15, wait: float | None = None, *,
               on_lost: Callable[[Lease], object] | None = None,
               cancel: Flag | None = None) -> Opening[Lease]:
-        """Waits to become the leader: a lock with a value that `observe` shows."""
+        """Waits to become the leader of an election, and returns the leader's lease.
+
+        This works like `lock`, but also publishes `value` to clients that call `observe`.
+        """
         return Opening(self._hold("elect", [name, value], None, ttl, wait, on_lost, cancel))
 
     async def lock_info(self, name: Text) -> LockInfo:
-        """Who holds a lock or leads an election, and who waits."""
+        """Returns the holders and waiters of a lock or an election."""
         return await self._calls.lock_info(name)
 
     async def close(self) -> None:
-        """Releases its leases and locks, and ends its watches and connections."""
+        """Releases the client's leases and locks, and closes its watches and connections."""
         await close_client(self._calls)
 
     async def __aenter__(self) -> Client:
@@ -264,12 +292,13 @@ class Client(BaseClient):
 
 
 class Watch(BaseWatch[T], AsyncIterator[T]):
-    """Events or leaders, for `async for`. A wait that is cancelled loses none of them."""
+    """An async iterator over key changes or election leaders. Cancelling a wait loses no items."""
 
     async def poll(self, timeout: float | None = None) -> T | None:
-        """The next one; None after `timeout` seconds, or if the watch is closed.
+        """Returns the next item, or None if `timeout` seconds pass or the watch is closed.
 
-        Where None is a vacancy, it raises `TimeoutError` or `Closed` instead.
+        For a watch from `observe(vacancies=True)`, None means that there is no leader. Such a watch
+        raises `TimeoutError` on a timeout, and `Closed` if it is closed.
         """
         return await self._poll(_IN_LOOP, timeout)
 
@@ -291,10 +320,13 @@ class Watch(BaseWatch[T], AsyncIterator[T]):
 
 
 class View(BaseView, AsyncIterator[Snapshot]):
-    """The keys under a prefix, kept current. It yields the newest state after changes."""
+    """A live copy of the keys under a prefix. Iterating yields the latest state after changes."""
 
     async def changed(self, timeout: float | None = None) -> Snapshot | None:
-        """Waits for a state that it has not returned yet. None at the timeout, or if closed."""
+        """Waits until the view has changed since the last call, and returns the latest snapshot.
+
+        Returns None if `timeout` seconds pass or the view is closed.
+        """
         return await self._changed(_IN_LOOP, timeout)
 
     async def __anext__(self) -> Snapshot:
@@ -311,10 +343,13 @@ class View(BaseView, AsyncIterator[Snapshot]):
 
 
 class Registration(BaseRegistration):
-    """A key that is kept until `release`. `error` is the last failure since the key was seen."""
+    """A service's key, which is maintained in the background until `release` is called.
+
+    `error` holds the most recent failure. It is reset once the key is confirmed to exist.
+    """
 
     async def release(self) -> None:
-        """Revokes its own lease, so the key of a successor stays."""
+        """Deletes the key by revoking its lease. A key that another instance took over is kept."""
         await self._release(Calls(self._client, _IN_LOOP))
 
     async def __aenter__(self) -> Registration:
@@ -325,10 +360,11 @@ class Registration(BaseRegistration):
 
 
 class Lease(BaseLease):
-    """A lease from `Client.lease`, `lock` or `elect`. A thread renews it, also if the loop is busy.
+    """A lease returned by `Client.lease`, `lock` or `elect`.
 
-    That of a lock has the fencing `token`, and the lock's `key`. `lost_event` is set when it is
-    lost or released.
+    A background thread renews the lease, even while the event loop is busy. If the lease holds a
+    lock, `token` is the fencing token and `key` is the lock's key. `lost_event` is set when the
+    lease is lost or released.
     """
 
     def __init__(self, client: Client) -> None:
@@ -338,14 +374,17 @@ class Lease(BaseLease):
         self._loop = asyncio.get_running_loop()
 
     async def lost(self, timeout: float | None = None) -> bool:
-        """Waits until it is lost or released. False if `timeout` seconds passed first."""
+        """Waits until the lease is lost or released. Returns False after `timeout` seconds."""
         try:
             return self.is_lost() or await asyncio.wait_for(self.lost_event.wait(), timeout)
         except asyncio.TimeoutError:
             return False
 
     def on_lost(self, callback: Callable[[Lease], object]) -> None:
-        """Has the loop call `callback(lease)` when it is lost; not at release. It may be async."""
+        """Registers `callback(lease)` to run in the event loop when the lease is lost.
+
+        The callback may be async. `release` does not trigger it.
+        """
         def notify() -> None:
             result = callback(self)
             if inspect.isawaitable(result):
@@ -355,7 +394,10 @@ class Lease(BaseLease):
         self._listen(lambda: _call_soon(self._loop, notify))
 
     async def release(self) -> None:
-        """Revokes it. If no node answers, it ends by its TTL. A child of a fork revokes nothing."""
+        """Revokes the lease. If no node responds, the lease expires after its TTL instead.
+
+        In a forked child process, this does not revoke a lease inherited from the parent.
+        """
         await self._release(self.client._calls)
 
     async def __aenter__(self) -> Lease:

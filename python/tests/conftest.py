@@ -14,7 +14,7 @@ import paxos
 
 @pytest.fixture(scope="session")
 def cluster() -> Iterator[Cluster]:
-    """Three nodes for all tests. A test that harms them repairs them."""
+    """A three-node cluster shared by all tests. A test that injects a fault must undo it."""
     folder = Path(tempfile.mkdtemp(prefix="paxos-test-"))
     cluster = Cluster(folder, 3)
     try:
@@ -39,7 +39,7 @@ def client(cluster: Cluster) -> Iterator[paxos.Client]:
 
 @pytest.fixture(params=["ssh", "socket"])
 def either(request: pytest.FixtureRequest, cluster: Cluster) -> Iterator[paxos.Client]:
-    """A client over ssh, and one through a sidecar."""
+    """Runs a test twice: with a client that uses ssh, and with a client that uses a sidecar."""
     socket = request.getfixturevalue("sidecar") if request.param == "socket" else None
     with paxos.Client(None if socket else cluster.config, 20, socket=socket) as client:
         yield client

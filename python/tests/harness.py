@@ -1,4 +1,4 @@
-"""Local clusters and sidecars, and programs that use them."""
+"""Test helpers that run local clusters, sidecars and client processes."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ ROOT = Path(__file__).resolve().parents[2]
 PAXOS = Path(os.environ.get("PAXOS", ROOT / "target/release/paxos")).resolve()
 PAXOS_CTL = Path(os.environ.get("PAXOS_CTL", ROOT / "target/release/paxos-ctl")).resolve()
 
-# For anything that should take a moment.
+# A generous timeout, in seconds, for operations that should finish quickly.
 PATIENCE = 60
 
 
@@ -33,7 +33,7 @@ def until(condition: Callable[[], T | None]) -> T:
 
 
 def free_ports(count: int) -> list[int]:
-    """Random ones, below those that the kernel gives to outgoing connections."""
+    """Returns random free ports below the kernel's ephemeral port range."""
     ports: set[int] = set()
     while len(ports) < count:
         port = random.SystemRandom().randrange(10000, 20000)
@@ -44,7 +44,7 @@ def free_ports(count: int) -> list[int]:
 
 
 def process_table() -> dict[int, tuple[str, str, int]]:
-    """The name, state and parent of each process."""
+    """Returns the name, state and parent pid of every process, keyed by pid."""
     table = {}
     for path in Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError, ValueError):
@@ -117,7 +117,7 @@ class Cluster:
 
     @contextlib.contextmanager
     def program(self, source: str, first: str = "", **env: str) -> Iterator[subprocess.Popen[str]]:
-        """Runs Python with examples/paxos.py, a `client`, and its own process group."""
+        """Runs `source` in a new process group, with a `client` from examples/paxos.py."""
         head = (f"{first}\nimport os, signal, sys, threading, time, paxos\n"
                 "client = paxos.Client('keys/test/ssh_config', timeout=20)\n")
         env = {**self.env, "PYTHONPATH": str(ROOT / "examples"), **env}
@@ -133,7 +133,7 @@ class Cluster:
                     os.killpg(process.pid, signal.SIGKILL)
 
     def run(self, source: str, first: str = "", **env: str) -> str:
-        """The output of a program that must succeed without a word on standard error."""
+        """Runs `source` and returns its output. Asserts that it succeeds with empty stderr."""
         with self.program(source, first, **env) as process:
             output, errors = process.communicate(timeout=2 * PATIENCE)
         assert (process.returncode, errors) == (0, ""), errors

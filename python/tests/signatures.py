@@ -1,10 +1,11 @@
 #!/usr/bin/env python3
 """Checks that the Python client still accepts every call that a released client accepted.
 
-Each file in released/ lists the public interface of one release, one fact a line. The package and
-examples/paxos.py must both keep all of them. Additions pass. No cluster is needed.
+Each file in released/ lists the public interface of one release. Each line is a "fact", such as a
+function signature or a base class. Every fact must still hold for both the package and
+examples/paxos.py. Additions to the interface are allowed. No cluster is needed.
 
-Never edit the list of a release. For a new release, write its list with --print.
+Never edit the list of a past release. Generate the list for a new release with --print.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ HERE = Path(__file__).resolve().parent
 PACKAGE = HERE.parent / "paxos" / "__init__.py"
 BUNDLE = HERE.parent.parent / "examples" / "paxos.py"
 
-# Only a client creates these, so their constructors are private.
+# Only the client instantiates these classes, so their constructors are not public API.
 CREATED_BY_CLIENT = {"Watch", "aio.Lease", "aio.Opening", "aio.Watch"}
 
 # The special methods that `with`, `for` and `await` call.
@@ -44,7 +45,7 @@ def load(name: str, path: Path) -> ModuleType:
 
 
 def interface(path: Path) -> list[str]:
-    """The facts about a client: a package's __init__.py, or a single file."""
+    """Returns the facts for the client at `path`, a package's __init__.py or a single file."""
     is_package = path.name == "__init__.py"
     root = load("paxos_package" if is_package else "paxos_file", path)
     modules = {"": root}
@@ -83,7 +84,7 @@ def value_facts(kind: str, name: str, value: object) -> Iterator[str]:
 
 
 def is_prose(parameter: Parameter) -> bool:
-    """The default hint of an error is a text for people, and may be reworded."""
+    """Returns whether this is an error's default hint, which may be reworded between releases."""
     return parameter.name == "hint" and isinstance(parameter.default, str)
 
 
@@ -127,7 +128,7 @@ def member_facts(name: str, value: Any) -> Iterator[str]:
 
 
 def instance_attributes(cls: type) -> Iterator[str]:
-    """Those that the class declares or assigns to `self`. An instance would need a cluster."""
+    """Finds instance attributes in the source code, because instantiating would need a cluster."""
     for node in syntax(sys.modules[cls.__module__]).body:
         if isinstance(node, ast.ClassDef) and node.name == cls.__name__:
             for line in node.body:
@@ -145,7 +146,7 @@ def parameters_of(fact: str) -> list[Parameter]:
 
 
 def accepts_calls(old: list[Parameter], new: list[Parameter]) -> bool:
-    """Whether each call that fits `old` fits `new`, and means the same there."""
+    """Returns whether every valid call to `old` is valid for `new`, with the same meaning."""
     unmatched = list(new)
     for index, was in enumerate(old):
         if was.kind in VARIADIC:
@@ -165,7 +166,7 @@ def accepts_calls(old: list[Parameter], new: list[Parameter]) -> bool:
 
 
 def broken(released: list[str], today: list[str]) -> Iterator[str]:
-    """A message for each released fact that no longer holds."""
+    """Yields a message for each released fact that no longer holds."""
     functions = {fact.partition("(")[0]: fact for fact in today if "def " in fact}
     for fact in released:
         if fact in today or fact.replace("read-only ", "", 1) in today:
@@ -184,7 +185,7 @@ def check() -> list[str]:
     for client in PACKAGE, BUNDLE:
         today = interface(client)
         for path in lists:
-            # The single file has no client for asyncio.
+            # The single-file version does not include the asyncio client.
             released = [line for line in path.read_text(encoding="utf-8").splitlines()
                         if not line.startswith("#") and (client == PACKAGE or " aio." not in line)]
             problems += [f"{client.relative_to(HERE.parent.parent)} breaks {path.stem}: {problem}"

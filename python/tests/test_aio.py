@@ -1,4 +1,4 @@
-"""The client for asyncio."""
+"""Tests the asyncio client."""
 
 from __future__ import annotations
 

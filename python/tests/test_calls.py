@@ -1,4 +1,4 @@
-"""Keys and transactions, over ssh and through a sidecar."""
+"""Tests key-value operations and transactions, over ssh and through a sidecar."""
 
 from __future__ import annotations
 

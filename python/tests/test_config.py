@@ -1,4 +1,4 @@
-"""Which hosts of an ssh_config are nodes, files that change, and slow ways."""
+"""Tests finding the nodes in an ssh_config, reloading the file, and slow connections."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ NAMES = ["n1", "n2", "n3", "n4", "gate", "door", "web"]
 
 
 def generate(dice: random.Random, folder: Path) -> Path:
-    """A file in which nodes, and only they, have the port 7000."""
+    """Generates a random ssh_config in which exactly the cluster's nodes use port 7000."""
     def line(keyword: str, *words: str) -> str:
         if not keyword.startswith("Proxy"):
             words = (*(dice.choice(["%s", "%s", '"%s"']) % word for word in words),
@@ -128,7 +128,7 @@ def test_slow_and_dead_ways(cluster: Cluster, tmp_path: Path, key: str,
     ways = [f"Host {node}\nProxyCommand {sys.executable} {tmp_path}/relay.py %p {delay}\n"
             for node, delay in zip(cluster.nodes, delays)]
     (tmp_path / "config").write_text("".join(ways) + cluster.config.read_text())
-    # Each node gets 4 s, which is less than the way takes.
+    # The timeout per node is 4 s, which is shorter than the delay of a slow relay.
     with Client(tmp_path / "config", 12) as client:
         revision = client.put(key, "v")
         assert client.watch(key, from_revision=revision).poll(PATIENCE)

@@ -1,4 +1,4 @@
-"""Watches, leases and locks while the cluster is healthy."""
+"""Tests watches, leases and locks on a healthy cluster."""
 
 from __future__ import annotations
 

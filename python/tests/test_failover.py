@@ -1,4 +1,4 @@
-"""Nodes that hang or die, connections that break, and a sidecar that restarts."""
+"""Tests failover when nodes hang or die, connections break, or a sidecar restarts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What programs do: fork, change their folder, run out of something, end."""
+"""Tests the client in processes that fork, change directory, run out of resources or exit."""
 
 from __future__ import annotations
 
@@ -96,10 +96,10 @@ def test_no_ssh_outlives_its_program(cluster: Cluster, key: str, end: str) -> No
         {end}
     """) as program:
         next_line(program)
-        # The waiter starts its ssh after its key is in the queue.
+        # The lock waiter starts its ssh process only after it has joined the queue.
         until(lambda: len(ssh_children(program.pid)) >= 4)
         its = ssh_children(program.pid)
-        # Stopped, they can notice nothing by themselves.
+        # Suspend the ssh processes, so that they cannot notice the parent's exit by themselves.
         for pid in its:
             os.kill(pid, signal.SIGSTOP)
         try:

@@ -1,4 +1,4 @@
-"""A registration keeps its key, and leaves that of a successor alone."""
+"""Tests that a registration maintains its key, but not after another instance takes it over."""
 
 from __future__ import annotations
 

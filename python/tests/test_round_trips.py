@@ -1,4 +1,4 @@
-"""What costs time on a long line: the number of requests, and hosts that drop packets."""
+"""Tests sources of latency: the number of round trips, and hosts that drop packets."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def test_a_free_lock_is_one_request_and_so_is_its_release(
 @pytest.mark.parametrize("flag", [b"--unknown=", b"--id="])
 def test_a_lock_is_taken_in_steps_if_the_single_write_is_refused(
         client: paxos.Client, key: str, flag: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
-    """An older node answers as to an unknown flag, an older cluster as to an id in use."""
+    """An unknown flag simulates an older node. A duplicate lease id simulates an older cluster."""
     write, used = Requests.write, client.lease(600).id
 
     def spoiled(self: Requests, verb: str, operands: Any, request_id: Any, flags: Any) -> Any:
@@ -47,7 +47,7 @@ def test_a_lock_is_taken_in_steps_if_the_single_write_is_refused(
 
 
 def test_a_host_that_drops_packets_costs_no_attempt(cluster: Cluster, tmp_path: Path) -> None:
-    # Linux drops the packets for a listener whose queue is full.
+    # Linux drops incoming connection attempts when a listener's backlog is full.
     with socket.create_server(("127.0.0.1", 0), backlog=0) as full:
         config = tmp_path / "config"
         config.write_text(f"Host n1\nPort {full.getsockname()[1]}\n{cluster.config.read_text()}")

@@ -1,4 +1,4 @@
-"""A client that writes often numbers its writes in a session."""
+"""Tests that a client that writes often switches from random request ids to a session."""
 # mypy: allow-untyped-defs, allow-untyped-calls, no-check-untyped-defs
 
 import os
@@ -12,7 +12,7 @@ from paxos._session import SPAN_MAX, WRITES_BEFORE_SESSION, Session
 
 @pytest.fixture
 def ids(monkeypatch):
-    """The request ids that are sent."""
+    """Records the request ids that the client sends."""
     sent, write = [], Requests._write
 
     def noting(self, verb, operands, request_id, *more):

@@ -1,4 +1,4 @@
-"""The check of released signatures passes additions, and reports what would break a program."""
+"""Tests that the API compatibility check allows additions and reports breaking changes."""
 
 from __future__ import annotations
 

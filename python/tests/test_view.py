@@ -1,4 +1,4 @@
-"""Views show whole revisions, and end equal to the store."""
+"""Tests that views never show a partial revision, and that they converge to the store's state."""
 
 from __future__ import annotations
 
@@ -57,7 +57,9 @@ def test_it_loads_again_when_the_history_does_not_fit(either: Client, key: str) 
     first = either.put(key, "1")
     either.put(key, "2")
     either.compact(last := either.put(key, "3"))
-    for revision in first - 1, last + 1000:  # The second as after the restore of a backup.
+    # Try a compacted revision, and a future revision such as a client has after a backup is
+    # restored.
+    for revision in first - 1, last + 1000:
         stale = ViewState()
         stale.apply({b"gone": paxos.Entry(b"gone", b"", 1)}, revision, is_all=True)
         with mock.patch("paxos._view.ViewState", return_value=stale), either.view(key) as view:

@@ -146,7 +146,7 @@ class Evidence:
         piece.seconds = time.monotonic() - began
         piece.profile, piece.hardware = part.profile(), hardware()
         self.require_unchanged(ALL_BUT_PAGES)
-        if status == CANNOT_RUN or status in KILLED:
+        if (status == CANNOT_RUN and part.may_skip) or status in KILLED:
             raise subprocess.CalledProcessError(status, command[0])
         try:
             piece.figures = part.read(status, log.read_text(errors="replace"))

@@ -57,6 +57,8 @@ class Part:
     # Each must match, and its matches are added up. `summary` uses their names.
     patterns: dict[str, str]
     summary: str
+    # Whether exit status 69 of the command means that it cannot run on this machine.
+    may_skip = True
 
     def __init__(self, options: Namespace, first_seed: int, goal: int) -> None:
         self.options, self.first_seed, self.goal = options, first_seed, goal
@@ -334,6 +336,8 @@ class WithOldRelease(Part):
     """Runs the script of the part's name once for each release."""
 
     piece_size = 1
+    # These scripts pass on the exit status of `paxos`, where 69 means that there is no quorum.
+    may_skip = False
 
     def prepare(self) -> None:
         super().prepare()

@@ -99,6 +99,10 @@ class EvidenceTest(unittest.TestCase):
         self.assertEqual(self.page_after("upgrade", 69).count("not run"), ROWS)
         self.assertIn("cargo build", self.calls)
 
+    def test_a_lost_quorum_is_a_failure_and_not_a_skipped_run(self) -> None:
+        for script in "upgrade", "mixed-programs", "mixed-controllers":
+            self.assertIn("exit status 69", self.page_after(script, 1, script, "exit 69"))
+
     def test_a_failure_shows_its_release(self) -> None:
         page = self.page_after("upgrade", 1, "upgrade", '[ "$(cat "$1")" != x ] || exit 1')
         self.assertIn(f"1 run FAILED**: `{RELEASES[0]}` exit status 1. The other", page)

@@ -490,6 +490,9 @@ fn rollback_is_possible_until_the_version_is_raised() {
     cluster.ssh("node2", "paxos put k before").expect(0);
     let upgrade = ["upgrade", "--binary", second.to_str().unwrap(), "--yes"];
     ctl_now(&cluster, &keys, &upgrade).expect(0);
+    ctl_now(&cluster, &keys, &["rollback", "--yes"]).expect(0);
+    is_settled(&cluster, &keys, env!("CARGO_PKG_VERSION"));
+    ctl_now(&cluster, &keys, &upgrade).expect(0);
     ctl_now(&cluster, &keys, &raise).expect(0);
     for node in NODES {
         poll_until("the version is raised", || {

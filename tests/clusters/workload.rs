@@ -104,7 +104,7 @@ impl Workload {
     }
 
     /// The writes that ended so far.
-    fn ended(&self) -> Vec<Write> {
+    pub fn ended(&self) -> Vec<Write> {
         self.history.lock().expect("no writer panics").clone()
     }
 

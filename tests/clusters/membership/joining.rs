@@ -162,7 +162,6 @@ fn deployments_that_were_killed_are_continued_and_nodes_move() {
 }
 
 #[test]
-#[ignore = "long, so .ci/run runs it; see the test of a copied directory"]
 fn a_wiped_node_begins_with_an_empty_log() {
     let _share = beside_others();
     let cluster = Cluster::found();

@@ -1,6 +1,6 @@
 //! A cluster is wholly replaced, shrunk, grown, and loses a disk, while clients write and read.
 //!
-//! `cargo test --release --test clusters replaced:: -- --ignored --nocapture`
+//! `PAXOS_TEST_TIME_LIMITS=1 cargo test --release --test clusters replaced:: -- --ignored`
 
 use crate::alone;
 use crate::harness::{Cluster, free_port};
@@ -92,5 +92,5 @@ fn five_nodes_are_replaced_shrunk_to_three_grown_to_seven_and_lose_a_disk() {
     check(&cluster, &writes);
     assert!(events.iter().all(|event| event.ended.is_some()), "an outcome is unknown");
     assert_eq!(unexplained(&events), Vec::<&str>::new());
-    assert!(pause < PAUSE_MAX, "writers waited {pause:?}");
+    crate::time_limits::check("the longest pause of the writers", pause, PAUSE_MAX);
 }

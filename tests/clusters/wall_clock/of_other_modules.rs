@@ -23,8 +23,7 @@ measuring! {
 }
 
 #[test]
-#[ignore = "long, so .ci/run runs it; see the tests of a bastion"]
 fn a_cluster_lives_on_hosts_over_their_own_sshd() {
-    let _alone = crate::alone();
+    let _share = crate::alone_if_timed();
     hosts::a_cluster_lives_on_hosts_over_their_own_sshd();
 }

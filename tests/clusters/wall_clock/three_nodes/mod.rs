@@ -55,11 +55,13 @@ fn a_leader_may_die_hang_or_resign() {
     repeat("leader frozen", 1, &mut freezes, faults::freeze_leader);
     repeat("leader stopped", 1, &mut stops, faults::stop_leader);
     repeat("leadership transferred", 3, &mut transfers, faults::transfer);
+    poll_until("a hundred writes per kill have succeeded", || {
+        (workload::count(&work.ended()).0 > 100 * times as usize).then_some(())
+    });
     let history = work.finish();
     let (done, unknown, not_applied) = workload::count(&history);
     println!("writes: {done} done, {unknown} unknown, {not_applied} not applied");
     workload::check(&cluster, &history);
-    assert!(done > 100 * usize::try_from(times).expect("a small number"), "{done} writes");
     let all = [("killed", kills), ("frozen", freezes), ("stopped", stops), ("moved", transfers)];
     for (what, pauses) in all {
         time_limits::check(what, pauses.longest(), PAUSE_MAX);

@@ -1,13 +1,13 @@
 //! Compares executables by checksum, and checks which CPU architecture they were built for.
 
+use super::checksum::Checksums;
 use super::found::FileState;
 use super::protocol::Digest;
 use super::ps;
 use crate::wire::build::Build;
-use aws_lc_rs::digest::{self, Context, SHA256};
 use std::collections::HashMap;
-use std::fs::{self, File};
-use std::io::{self, Read};
+use std::fs;
+use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{LazyLock, Mutex};
@@ -36,26 +36,15 @@ pub(crate) fn checked(path: &Path) -> io::Result<Checked> {
     }
     let bytes = crate::files::bounded::read_program(path)?;
     let version = Build::of(&bytes).map(|build| build.version);
-    let checked = (bytes_of(digest::digest(&SHA256, &bytes)), version);
+    let checked = (sha256(path)?, version);
     cache.insert(path.to_owned(), (length, modified, checked.clone()));
     Ok(checked)
 }
 
-fn bytes_of(digest: digest::Digest) -> Digest {
-    digest.as_ref().try_into().expect("SHA-256 has 32 bytes")
-}
-
 /// Returns the SHA-256 checksum of a file.
 pub fn sha256(path: &Path) -> io::Result<Digest> {
-    let mut file = File::open(path)?;
-    let mut hash = Context::new(&SHA256);
-    let mut buffer = vec![0; PIECE_BYTES];
-    loop {
-        match file.read(&mut buffer)? {
-            0 => return Ok(bytes_of(hash.finish())),
-            read => hash.update(&buffer[..read]),
-        }
-    }
+    static CHECKSUMS: Checksums = Checksums::new();
+    CHECKSUMS.of(path, SystemTime::now())
 }
 
 /// Compares both the `installed` file and the executable of the `running` process with the `wanted`

@@ -35,6 +35,7 @@
 //! * [`child`] starts child processes that survive Ctrl-C, and `pipe` reads their output.
 
 pub mod agent;
+mod checksum;
 pub mod connection;
 pub(crate) mod error;
 pub(crate) mod examine;

@@ -4,7 +4,7 @@ use crate::beside_others;
 use crate::coordination::shell;
 use crate::harness::{ALL_ROLES, Cluster, Guarded, Quorums, poll_until};
 use crate::skip::skip;
-use std::io::Read;
+use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, Stdio};
 
 /// A store of 40 MiB: views may keep one such store, but not two.
@@ -47,6 +47,12 @@ fn the_oldest_slow_readers_end_with_an_error_and_the_newest_gets_everything() {
     assert_eq!(newest.stdout.iter().filter(|byte| **byte == b'\n').count(), VALUES);
 }
 
+/// Returns how many bytes this process has read from all of its files and sockets.
+fn bytes_read(process: &Guarded) -> u64 {
+    let counts = std::fs::read_to_string(format!("/proc/{}/io", process.0.id())).unwrap();
+    counts.lines().find_map(|line| line.strip_prefix("rchar: ")).unwrap().parse().unwrap()
+}
+
 /// Waits until the window of this `ssh` is used up, and the node has probed it so many times. A
 /// probe is a packet with one byte, and shows in the bytes that the process has read.
 fn wait_for_probes(ssh: &Guarded, wanted: usize) {
@@ -56,8 +62,7 @@ fn wait_for_probes(ssh: &Guarded, wanted: usize) {
     const PROBE_BYTES_MAX: u64 = 500;
     let (mut before, mut probes) = (0, 0);
     poll_until("the node probes the client", || {
-        let counts = std::fs::read_to_string(format!("/proc/{}/io", ssh.0.id())).unwrap();
-        let read: u64 = counts.lines().next()?.strip_prefix("rchar: ")?.parse().ok()?;
+        let read = bytes_read(ssh);
         match read - std::mem::replace(&mut before, read) {
             0 => {}
             1..=PROBE_BYTES_MAX if read > FILLED_BYTES => probes += 1,
@@ -96,4 +101,34 @@ fn ssh_ends_when_its_pager_quits_and_goes_on_when_it_only_pauses() {
     let reader = std::thread::spawn(|| std::io::read_to_string(output).unwrap().lines().count());
     assert_eq!((exit(ssh), reader.join().unwrap()), (Some(0), VALUES));
     assert_eq!(std::fs::read_to_string(cluster.path("errors")).unwrap(), "");
+}
+
+/// OpenSSH never returns the window of the output that it held when its reader quit. All further
+/// output has to pass through the small part of the window that is left.
+#[test]
+fn ssh_exits_when_its_pager_quits_before_the_window_is_full() {
+    /// With this many values unread, less than two packets of the 2 MiB window are left.
+    const UNREAD: u64 = 210;
+    const BYTES: u64 = 10_000;
+    if !std::fs::exists("/proc/self/io").unwrap() {
+        return skip("the kernel does not count what a process reads");
+    }
+    let _beside = beside_others();
+    let cluster = Cluster::found_with(&[("node1", ALL_ROLES)], Quorums::Majority);
+    let put = format!("put key {}\n", "v".repeat(BYTES as usize));
+    cluster.ssh_input("node1", "paxos batch", put.as_bytes()).expect(0);
+    let mut ssh = shell(&cluster, "exec ssh -F ssh_config node1 paxos batch");
+    let mut ssh = Guarded(ssh.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());
+    let mut input = ssh.0.stdin.take().unwrap();
+    let mut get = |count: u64| input.write_all(&b"get key\n".repeat(count as usize)).unwrap();
+    get(1);
+    BufReader::new(ssh.0.stdout.as_mut().unwrap()).skip_until(b'\n').unwrap();
+    let filled = bytes_read(&ssh) + UNREAD * BYTES;
+    get(UNREAD);
+    poll_until("ssh holds the responses", || (bytes_read(&ssh) >= filled).then_some(()));
+    drop(ssh.0.stdout.take());
+    get(1000);
+    drop(input);
+    let exit = poll_until("ssh exits", || ssh.0.try_wait().unwrap());
+    assert!(matches!(exit.code(), Some(0 | 141)), "{exit}");
 }

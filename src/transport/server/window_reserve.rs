@@ -21,6 +21,11 @@ use tokio::time::{Instant, timeout_at};
 /// the session is closed.
 const PROBE_EVERY: Duration = Duration::from_millis(500);
 
+/// How long the writer waits for more window before it sends one byte ahead of the probes. A client
+/// whose reader has exited returns window only when another packet arrives. Without this byte, it
+/// would accept only one window of output per probe.
+const PROMPT_AFTER: Duration = Duration::from_millis(10);
+
 /// The number of probes after which the window is compared with its earlier size. An unchanged
 /// window means that the reader has exited. A reader that had resumed would have enlarged the
 /// window by at least one pipe page.
@@ -43,11 +48,13 @@ pub(super) struct WindowReserve {
     packet: usize,
     /// The window size before the current series of probes, and the number of probes sent since.
     probed: Option<(usize, u32)>,
+    /// Whether the byte of `PROMPT_AFTER` has been sent since the window ran out.
+    has_prompted: bool,
 }
 
 impl WindowReserve {
     pub(super) fn new(granted: Arc<Notify>) -> WindowReserve {
-        WindowReserve { granted, packet: 0, probed: None }
+        WindowReserve { granted, packet: 0, probed: None, has_prompted: false }
     }
 
     /// Returns whether a series of probes is in progress. No other writer may use the window during
@@ -59,16 +66,24 @@ impl WindowReserve {
     /// Waits until output may be sent, and returns the allowed number of bytes. Returns `None` if
     /// the reader has exited or the reserve is used up.
     pub(super) async fn room(&mut self, write: &ChannelWriteHalf<Msg>) -> Option<usize> {
-        let probe_at = Instant::now() + PROBE_EVERY;
+        let mut probe_at =
+            Instant::now() + if self.has_prompted { PROBE_EVERY } else { PROMPT_AFTER };
         loop {
             // russh reports the available window capped at the maximum packet size.
             let window = write.writable_packet_size().await;
             self.packet = self.packet.max(window);
             if window == self.packet {
-                self.probed = None;
+                (self.probed, self.has_prompted) = (None, false);
                 return Some((window / 2).max(1));
             }
             if timeout_at(probe_at, self.granted.notified()).await.is_err() {
+                if !std::mem::replace(&mut self.has_prompted, true) {
+                    if window > 0 {
+                        return Some(1);
+                    }
+                    probe_at += PROBE_EVERY;
+                    continue;
+                }
                 let (before, sent) = self.probed.unwrap_or((window, 0));
                 let is_due = sent == PROBES_COMPARED;
                 self.probed = Some(if is_due { (window, 1) } else { (before, sent + 1) });

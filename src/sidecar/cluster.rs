@@ -227,7 +227,7 @@ impl Cluster {
         user.map_or_else(|| self.client(), for_user)
     }
 
-    /// Like [`ask`], but limits how many queries run concurrently on behalf of clients. Waiting for
+    /// Like [`ask_node`], but limits how many queries run concurrently for clients. Waiting for
     /// a permit counts against `timeout`, and fails with `busy` after half of that time.
     pub(super) async fn ask_in_turn(
         &self,
@@ -354,6 +354,10 @@ impl Cluster {
             Ok(_) => None,
             Err(failure) => Some(failure.message.clone()),
         };
+        // etcd's API may need the cluster's id, so it is fetched before `/readyz` succeeds.
+        if trouble.is_none() && self.floor().cluster.get().is_none() {
+            Box::pin(self.learn_cluster()).await;
+        }
         self.metrics.connected.set(asked.is_ok().into());
         self.metrics.cluster_serves.set(trouble.is_none().into());
         let mut state = self.lock();

@@ -9,8 +9,10 @@ use super::certificates::{self, connect, flags, openssl};
 use super::services::one_node;
 use super::{Server, Stream, all_keys, block_on, put, soon, until};
 use crate::beside_others;
-use crate::harness::{Cluster, free_port, run};
+use crate::harness::{Cluster, PATIENCE, free_port, poll_until, run};
+use rustix::process::Signal;
 use std::collections::VecDeque;
+use std::io::{Read, Write};
 use std::process::Command;
 
 async fn gets_in(cluster: &Cluster, at: &Server, name: &str) -> bool {
@@ -256,4 +258,34 @@ fn a_revocation_or_the_end_of_a_ca_closes_only_its_connections() {
             assert!(reads(at + 1).await);
         }
     });
+}
+
+/// Such a sidecar refuses all calls until it knows the cluster's id.
+#[test]
+fn a_sidecar_that_advertises_serves_calls_as_soon_as_it_is_ready() {
+    let _others = beside_others();
+    let cluster = one_node();
+    let succeeds = |port: u16, request: &str| {
+        let ask = || {
+            let mut stream = std::net::TcpStream::connect(("127.0.0.1", port))?;
+            let rest = "HTTP/1.1\r\nhost: localhost\r\ncontent-length: 0\r\n\r\n";
+            stream.write_all(format!("{request} {rest}").as_bytes())?;
+            stream.set_read_timeout(Some(PATIENCE))?;
+            let mut status = [0; 12];
+            stream.read_exact(&mut status).map(|()| status)
+        };
+        ask().is_ok_and(|status| status.ends_with(b" 200"))
+    };
+    for _ in 0..20 {
+        let (etcd, probes) = (free_port(), free_port());
+        let advertise = format!("--etcd-advertise=http://127.0.0.1:{etcd}");
+        let flags = ["--etcd-auth=none", &advertise, &format!("--http=127.0.0.1:{probes}")];
+        cluster.signal("node1", Signal::STOP);
+        let _sidecar = Server::sidecar_at(&cluster, format!("127.0.0.1:{etcd}"), &flags);
+        cluster.signal("node1", Signal::CONT);
+        // The probes follow each other without a pause, to catch the first moment of readiness.
+        let mut is_ready = (0..).map(|_| succeeds(probes, "GET /readyz"));
+        poll_until("the sidecar is ready", || is_ready.by_ref().take(100).find(|ready| *ready));
+        assert!(succeeds(etcd, "POST /v3/cluster/member/list"));
+    }
 }

@@ -6,6 +6,7 @@
 use super::CHANGE_OVERHEAD;
 use super::lookback::{Change, Changes, Lookback};
 use crate::store::events::Position;
+use crate::store::parts::PART_BYTES;
 use crate::store::range::{Detail, Item, KeyRange, RangeRead};
 use crate::store::request::TXN_BYTES_MAX;
 use crate::store::txn::{Attach, Compare, Op, OpResult, TXN_OPERATIONS_MAX, Txn};
@@ -173,8 +174,9 @@ impl Undo {
     pub fn parts(&self) -> Vec<Part> {
         let (mut parts, mut bytes) = (Vec::<Part>::new(), 0);
         for (key, step) in self.writes() {
-            // The key appears in the comparison and in both branches, and a put counts it twice.
-            let more = 4 * key.len() + step.wanted.as_ref().map_or(0, |it| it.value.len());
+            // The key appears in the comparison and in both branches. A fourth copy is a margin.
+            let value = step.wanted.as_ref().map_or(0, |it| it.value.len());
+            let more = 4 * (PART_BYTES + key.len()) + value;
             let fits = |it: &Part| it.0.len() < TXN_OPERATIONS_MAX && bytes + more <= TXN_BYTES_MAX;
             if !parts.last().is_some_and(fits) {
                 parts.push(Part(Vec::new()));

@@ -227,3 +227,18 @@ fn many_keys_come_back_although_the_command_and_the_leader_are_killed() {
     assert!(at_the_kill < KEYS && second.exit() == Some(0));
     assert!(listed() == before, "the keys differ");
 }
+
+#[test]
+fn undo_splits_its_work_into_transactions_that_fit() {
+    const TRANSACTION_BYTES: usize = 1600 << 10;
+    let _share = beside_others();
+    let cluster = one_node();
+    // A hundred values fill a transaction, except for this many bytes for each key.
+    for spare in (0..=96).step_by(16) {
+        let prefix = format!("{spare}/");
+        fill(&cluster, &prefix, 101, TRANSACTION_BYTES / 100 - spare);
+        let deleted = revision(&cluster, &format!("delete --prefix {prefix}"));
+        let undone = sh(&cluster, &format!("paxos undo {deleted} --yes --json")).expect(0).json();
+        assert_eq!(undone["restored"], 101);
+    }
+}

@@ -43,7 +43,7 @@ pub(crate) fn silent(name: &str, leader: &Node<impl World>) -> Failure {
     let message = format!("{name} does not answer the leader, {}", leader.name(leader.id()));
     let hint =
         format!("start {name}, or correct its address: `paxos members address {name} HOST:PORT`");
-    refused(message, format!("{hint} HOST:PORT"))
+    refused(message, hint)
 }
 
 /// If a node is too far behind, returns its lag and the allowed lag, both in entries.

@@ -1,10 +1,10 @@
-//! Every node and every message that was ever met, each kept once and known by a number; and what
-//! came of each input to each node, worked out once.
+//! Interning tables for the model checker. Each distinct node state and message is stored once and
+//! identified by a number. The result of each input to each node state is cached.
 //!
-//! States of the whole number millions, states of single nodes only thousands. A state of the whole
-//! is a handful of numbers from here, so it costs a hundred bytes, and a transition is a look-up.
-//! Numbers are handed out in the order of discovery: they mean something within one run only, and
-//! two runs may number differently, but the states that exist are the same.
+//! There are millions of cluster states, but only thousands of node states. A cluster state is a
+//! few of these numbers, so it takes about a hundred bytes, and a transition is a table lookup.
+//! Numbers are assigned in order of discovery. Two runs may therefore assign different numbers, but
+//! they find the same states.
 
 use super::node::{Envelope, Fault, Input, Node, Outcome, Value};
 use super::turn::{Ground, Move};
@@ -14,13 +14,13 @@ use std::collections::HashMap;
 use std::hash::Hash;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-/// Names a node in one of its states.
+/// Identifies one state of a node.
 pub type NodeNumber = u32;
 
-/// Names an envelope.
+/// Identifies an envelope: a message with its sender and recipients.
 pub type EnvelopeNumber = u32;
 
-/// An input by numbers.
+/// A compact form of `Input`, which refers to a message by its number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Cause {
     Hear(EnvelopeNumber),
@@ -31,18 +31,18 @@ pub enum Cause {
     Crash(usize),
 }
 
-/// What came of it.
+/// The cached result of an input.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Known {
     pub node: NodeNumber,
-    /// Nothing, most of the time.
+    /// `None` if the input only changed the node's own state, which is the usual case.
     pub more: Option<Arc<More>>,
 }
 
-/// The part of an outcome that others can see.
+/// The effects of an input that are visible outside the node.
 #[derive(Debug, PartialEq, Eq)]
 pub struct More {
-    /// In the order in which it was said.
+    /// The messages that the node sent, in order.
     pub said: Vec<EnvelopeNumber>,
     pub learned: Vec<(Slot, Value)>,
     pub fault: Option<Fault>,
@@ -72,13 +72,14 @@ impl<T> Default for Numbered<T> {
     }
 }
 
-/// Moves of one node, shared by every state of the whole that offers them.
+/// The transitions that one node can make. Cluster states that allow the same transitions share the
+/// list.
 pub type Moves = Arc<[Arc<Move>]>;
 
-/// See the module's documentation.
+/// The interning tables and caches of one run.
 #[derive(Default)]
 pub struct Atlas {
-    /// What [`Cause::Change`] proposes.
+    /// The configuration that [`Cause::Change`] proposes.
     next: Option<Configuration>,
     nodes: RwLock<Numbered<Node>>,
     envelopes: RwLock<Numbered<Envelope>>,
@@ -86,7 +87,7 @@ pub struct Atlas {
     moves: RwLock<HashMap<Ground, Moves>>,
 }
 
-/// A table stays usable whatever became of another thread: entries are only ever added.
+/// Locks a table for reading. Poisoning is ignored, because entries are only ever added.
 fn read<T>(table: &RwLock<T>) -> RwLockReadGuard<'_, T> {
     table.read().unwrap_or_else(PoisonError::into_inner)
 }
@@ -96,7 +97,7 @@ fn write<T>(table: &RwLock<T>) -> RwLockWriteGuard<'_, T> {
 }
 
 impl Atlas {
-    /// Of a model in which these members may be proposed.
+    /// Creates empty tables. `next` is the configuration that a membership change proposes.
     pub fn new(next: Option<Configuration>) -> Atlas {
         Atlas { next, ..Atlas::default() }
     }
@@ -113,7 +114,7 @@ impl Atlas {
         Arc::clone(&read(&self.envelopes).things[number as usize])
     }
 
-    /// Looks at many envelopes at once.
+    /// Calls `look` for each of the given envelopes, taking the lock only once.
     pub fn for_each(&self, numbers: &[EnvelopeNumber], mut look: impl FnMut(u32, &Envelope)) {
         let envelopes = read(&self.envelopes);
         numbers.iter().for_each(|number| look(*number, &envelopes.things[*number as usize]));
@@ -123,13 +124,13 @@ impl Atlas {
         write(&self.nodes).number(node)
     }
 
-    /// How many states of nodes, and how many messages, there are so far.
+    /// Returns the numbers of distinct node states and messages found so far.
     pub fn sizes(&self) -> [usize; 2] {
         [read(&self.nodes).things.len(), read(&self.envelopes).things.len()]
     }
 
-    /// What becomes of a node. `work` is asked only the first time, and `travels` says which
-    /// messages are not lost.
+    /// Returns the result of an input to a node, calling `work` only on a cache miss. Outgoing
+    /// messages for which `travels` returns false are dropped.
     pub fn outcome(
         &self,
         (node, cause, swift): (NodeNumber, Cause, bool),
@@ -165,7 +166,7 @@ impl Atlas {
         Known { node, more }
     }
 
-    /// The moves of a node. `work` is asked only the first time.
+    /// Returns the transitions that a node can make, calling `work` only on a cache miss.
     pub fn moves(&self, ground: Ground, work: impl FnOnce(&Ground) -> Vec<Move>) -> Moves {
         if let Some(moves) = read(&self.moves).get(&ground) {
             return Arc::clone(moves);

@@ -1,4 +1,5 @@
-//! Invariants, and the events that must occur for a run to have checked anything.
+//! The properties that the model checker verifies: safety invariants, and events that must be
+//! reachable so that a run does not pass vacuously.
 
 use super::atlas::EnvelopeNumber;
 use super::node::{Fault, Value};
@@ -11,14 +12,15 @@ use paxos_ssh::paxos::configuration::Configuration;
 use paxos_ssh::paxos::message::{Message, Payload, Statement};
 use stateright::Property;
 
-/// What the messages that were sent so far amount to.
+/// The events that have occurred, derived from the messages sent so far.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct Seen {
-    /// Whether some value of each proposer is chosen.
+    /// For each proposer, whether one of its values is chosen.
     pub chosen: [bool; PROPOSERS as usize],
-    /// Whether a proposer took up another one's value.
+    /// Whether a proposer has adopted another proposer's value.
     pub taken_up: bool,
-    /// Whether the next members are chosen, and have chosen something.
+    /// Whether the new configuration is chosen. `goes_on` is set once a value is chosen under that
+    /// configuration.
     pub changed: bool,
     pub goes_on: bool,
     /// Whether a follower has learned a slot before any leader.
@@ -29,7 +31,7 @@ pub const FOLLOWER_FIRST: &str = "a follower learns first";
 
 type Law = fn(&Fault) -> bool;
 
-/// Which faults break which law.
+/// The name of each invariant, and a predicate for the faults that violate it.
 const LAWS: [(&str, Law); 8] = [
     ("agreement", |fault| matches!(fault, Fault::Disagreement(_))),
     ("validity", |fault| matches!(fault, Fault::Invalid(..))),
@@ -49,8 +51,8 @@ macro_rules! law {
     };
 }
 
-/// For the checker. `rivals` says whether both proposers campaign, `crashes` whether acceptors may,
-/// `changes` whether the members do.
+/// Returns the properties to check. Set `rivals` if both proposers campaign, `crashes` if acceptors
+/// may crash, and `changes` if the membership changes.
 pub fn properties(rivals: bool, crashes: bool, changes: bool) -> Vec<Property<Cluster>> {
     let mut properties =
         vec![law!(0), law!(1), law!(2), law!(3), law!(4), law!(5), law!(6), law!(7)];
@@ -81,7 +83,8 @@ pub fn properties(rivals: bool, crashes: bool, changes: bool) -> Vec<Property<Cl
     properties
 }
 
-/// What all votes together must agree on, and what they amount to. Commands go up to `last`.
+/// Checks the invariants that span all votes. Returns the events that have occurred and the first
+/// violation. The valid commands are `1..=last`.
 fn count(
     votes: &Votes,
     (quorums, next): (&Quorums, Option<&Configuration>),
@@ -117,8 +120,8 @@ fn count(
 }
 
 impl Cluster {
-    /// What is wrong after a move, in the light of all that was sent before and all that is sent
-    /// now. `seen` is brought up to date.
+    /// Checks a node's transition, updates `seen`, and returns the first violation. `before` and
+    /// `now` hold all messages ever sent, before and after the transition.
     pub fn judge(
         &self,
         (node, made): (NodeId, &Move),
@@ -132,7 +135,8 @@ impl Cluster {
         });
         let mut highest = pledges;
         self.atlas().for_each(&made.said, |_, said| {
-            // What is said at once may be said in any order.
+            // Messages of one transition may be sent in any order, so each is compared only with
+            // those of earlier transitions.
             let Some(ballot) = pledged(said, node) else { return };
             if ballot < pledges {
                 fault.get_or_insert(Fault::Pledged(ballot, pledges));
@@ -151,7 +155,8 @@ impl Cluster {
         fault.or_else(|| self.learned_falsely(now, &made.learned))
     }
 
-    /// Whether a node that never campaigned learns a slot that no leader has called chosen.
+    /// Returns whether a node that never campaigned learns a slot that no leader has announced as
+    /// chosen.
     pub fn learns_first(&self, (node, made): (NodeId, &Move), sent: &[EnvelopeNumber]) -> bool {
         let Some((slot, _)) = made.learned.last() else { return false };
         let mut is_first = true;
@@ -165,7 +170,7 @@ impl Cluster {
         is_first
     }
 
-    /// What a node took for chosen, when there are no votes for it.
+    /// Returns a fault if a node learned a value that no quorum has voted for.
     pub fn learned_falsely(
         &self,
         sent: &[EnvelopeNumber],

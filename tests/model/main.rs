@@ -1,11 +1,13 @@
-//! Model checking: the core that production runs, in every order of events within stated bounds.
+//! Model checking: runs the production Paxos core through every order of events within given
+//! bounds.
 //!
-//! Three acceptors, two proposers with a value each, and a network that loses, repeats and reorders
-//! as it likes. In some runs the members change. Each run visits every state within its [`Bounds`],
-//! and prints how many there are.
-//! The ignored test `deep` takes minutes, and gigabytes of memory.
+//! The model has three acceptors, two proposers with one value each, and a network that may lose,
+//! duplicate and reorder any message. Some runs also change the membership. Each run visits every
+//! state within its [`Bounds`], unless it has a transition limit, and prints the number of states.
+//! The ignored test `deep` takes minutes and needs gigabytes of memory.
 //!
-//! With the feature `planted`, which makes the core wrong, `planted` is the only test.
+//! The `planted` feature compiles deliberate bugs into the core. With that feature, only the test
+//! in the `planted` module runs.
 
 #![cfg_attr(
     feature = "planted",
@@ -29,13 +31,14 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 use world::{Bounds, Cluster};
 
-/// As many as the smallest machine that runs this has cores.
+/// The number of cores of the smallest machine that runs these tests.
 const THREADS: usize = 2;
 
-/// One run at a time: each takes all cores, and its time is printed.
+/// Serializes the runs, because each run uses all cores and prints its duration.
 static ALONE: Mutex<()> = Mutex::new(());
 
-/// One campaign each on nodes that have all roles, with majorities.
+/// The base case: the proposers are also acceptors and learners, each campaigns once, and quorums
+/// are majorities.
 const TOGETHER: Bounds = Bounds {
     layout: Layout::Together,
     quorums: (2, 2),
@@ -50,17 +53,18 @@ const TOGETHER: Bounds = Bounds {
     long_lines: false,
 };
 
-/// The same on nodes that vote and others that propose, of which none finds out what is chosen.
+/// Acceptors and proposers are separate nodes, and no node learns the chosen values.
 const APART: Bounds = Bounds { layout: Layout::Apart, learning: false, refusals: true, ..TOGETHER };
 
-/// All roles on each node, and proposers that may go above each other, but learn of nothing.
+/// Like `TOGETHER`, but either proposer may preempt the other, and no node learns the chosen
+/// values.
 const DEAF: Bounds = Bounds { counter: 1, learning: false, ..TOGETHER };
 
-/// A proposer that keeps nothing, and campaigns again in another life.
+/// A proposer without durable state crashes, and campaigns again after its restart.
 const FORGETFUL: Bounds = Bounds { campaigns: [2, 1], crashes: (0, 1), refusals: false, ..APART };
 
-/// The members change while a rival campaigns. Slot 2 may hold the change, and slot 3 is decided by
-/// the next members then.
+/// The membership changes while a second proposer campaigns. If the change is chosen in slot 2, the
+/// new members decide slot 3.
 const CHANGING: Bounds = Bounds {
     layout: Layout::Spare,
     counter: 1,
@@ -69,15 +73,15 @@ const CHANGING: Bounds = Bounds {
     ..TOGETHER
 };
 
-/// What came of all states within some bounds.
+/// The result of one run.
 struct Explored {
-    /// For people.
+    /// A human-readable summary.
     line: String,
-    /// What was broken, and the moves that broke it; or what was never seen.
+    /// The violated invariant with a counterexample, or the expected event that never occurred.
     finding: Option<String>,
 }
 
-/// Visits everything, or so many transitions at most.
+/// Explores all states within `bounds`, stopping after `most` transitions if a limit is given.
 fn explore(name: &str, bounds: Bounds, most: Option<usize>) -> Explored {
     let started = Instant::now();
     let mut checker = Cluster::new(bounds).checker().threads(THREADS);
@@ -95,7 +99,7 @@ fn explore(name: &str, bounds: Bounds, most: Option<usize>) -> Explored {
         started.elapsed().as_secs_f64(),
     );
     let properties = checker.model().properties();
-    // What is broken comes first: it ends the search, and much is not seen for that alone.
+    // Report a violation first. It stops the search early, so expected events may be missing too.
     let broken = properties.iter().find_map(|property| {
         let path = checker.discovery(property.name)?;
         property.expectation.discovery_is_failure().then_some((property.name, path))
@@ -111,7 +115,8 @@ fn explore(name: &str, bounds: Bounds, most: Option<usize>) -> Explored {
         }
         return Explored { line, finding: Some(finding) };
     }
-    // Of a search that was cut short that says nothing, unless it is what the run is for.
+    // A truncated search may miss expected events, which is not a failure. The exception is
+    // `FOLLOWER_FIRST`, because reaching that event is the purpose of the runs that expect it.
     let complete = most.is_none_or(|most| checker.state_count() < most);
     let unseen = properties.iter().filter(|it| complete || it.name == laws::FOLLOWER_FIRST).find(
         |property| {
@@ -123,7 +128,7 @@ fn explore(name: &str, bounds: Bounds, most: Option<usize>) -> Explored {
     Explored { line, finding }
 }
 
-/// Goes through these runs, each whole or up to so many transitions.
+/// Performs each run, with an optional limit on transitions, and panics if a run fails.
 fn check(runs: &[(&str, Bounds)], most: Option<usize>) {
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
     for (name, bounds) in runs {
@@ -144,13 +149,13 @@ const MAJORITIES: &[(&str, Bounds)] = &[
 /// Runs with a crash, with majorities.
 const CRASHES: &[(&str, Bounds)] = &[
     ("a crash", Bounds { crashes: (1, 0), ..DEAF }),
-    // One slot would be too few for a value: the first holds the leader's no-op.
+    // This needs two slots, because the first slot holds the leader's no-op.
     ("learning, one proposer, a crash", Bounds { crashes: (1, 0), campaigns: [1, 0], ..TOGETHER }),
     ("roles apart, a crash", Bounds { crashes: (1, 0), refusals: false, ..APART }),
     ("roles apart, the only proposer starts over", Bounds { campaigns: [2, 0], ..FORGETFUL }),
 ];
 
-/// Runs with other quorums.
+/// Runs with quorums other than majorities.
 const FLEXIBLE: &[(&str, Bounds)] = &[
     ("quorums of 3 and 1, a crash", Bounds { quorums: (3, 1), crashes: (1, 0), ..TOGETHER }),
     (
@@ -159,17 +164,19 @@ const FLEXIBLE: &[(&str, Bounds)] = &[
     ),
 ];
 
-/// Runs in which the members change. The shortest schedules come first.
+/// Runs with a membership change. The search is partial and tries the shortest executions first.
 const CHANGES: &[(&str, Bounds)] = &[
     ("an acceptor is replaced", CHANGING),
     ("quorum sizes change", Bounds { change: Some(Change::Quorums), ..CHANGING }),
 ];
 
-/// Followers count the leader's votes and their own.
+/// The mode for high-latency links: a follower learns a value by counting the leader's vote and its
+/// own.
 const FAR: Bounds = Bounds { long_lines: true, ..TOGETHER };
 const FAR_CHANGING: Bounds = Bounds { long_lines: true, ..CHANGING };
 
-/// Runs in which a follower may learn a slot before the leader. The shortest schedules come first.
+/// Runs in which a follower may learn a slot before the leader does. The search is partial and
+/// tries the shortest executions first.
 const LONG_LINES: &[(&str, Bounds)] = &[
     ("long lines, the leader changes", FAR),
     ("long lines, a crash", Bounds { crashes: (1, 0), campaigns: [1, 0], ..FAR }),
@@ -185,7 +192,7 @@ const LONG_LINES: &[(&str, Bounds)] = &[
     ),
 ];
 
-/// Transitions of each of these, which take some seconds; `deep` goes further.
+/// The transition limit of a partial search, which takes a few seconds. `deep` has a higher limit.
 const TRANSITIONS_MAX: usize = 1_000_000;
 
 /// Runs that take minutes.
@@ -198,13 +205,14 @@ const DEEP: &[(&str, Bounds)] = &[
     ("roles apart, higher ballots", Bounds { counter: 1, ..APART }),
 ];
 
-/// Runs of which only a part is visited, the shortest schedules first.
+/// Larger runs with a membership change. The search is partial and tries the shortest executions
+/// first.
 const DEEP_CHANGES: &[(&str, Bounds)] = &[
     ("an acceptor is replaced, four slots", Bounds { slots: 4, ..CHANGING }),
     ("an acceptor is replaced, refusals", Bounds { refusals: true, ..CHANGING }),
 ];
 
-/// Transitions of each of these, which take minutes.
+/// The transition limit of each partial search in `deep`. Such a search takes minutes.
 const DEEP_TRANSITIONS_MAX: usize = 20_000_000;
 
 #[cfg_attr(not(feature = "planted"), test)]

@@ -1,9 +1,11 @@
-//! One node of the model: the replica that production runs, over a disk that forgets in a crash
-//! what was not synced.
+//! One node of the model: the production replica, on a disk that may lose unsynced records in a
+//! crash.
 //!
-//! A node is a value: an input makes another node of it and says what came out. That the same node
-//! answers the same input in the same way is what everything else here rests on, so nothing in
-//! this file may keep anything between two inputs.
+//! A node is an immutable value. Applying an input returns a new node and its outputs. The model
+//! checker caches these results, so they must be deterministic, and no code in this file may keep
+//! other state between inputs.
+//!
+//! A *pledge* is a promise or a vote. A node may send a pledge only after it is durable.
 
 use paxos_ssh::paxos::ballot::{Ballot, Incarnation, NodeId, Slot};
 use paxos_ssh::paxos::configuration::{Configuration, Genesis};
@@ -16,61 +18,62 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-/// Never reached: no tick passes in the model.
+/// These timeouts never fire, because the model has no clock ticks.
 const TIMING: Timing = Timing { heartbeat: 1, election: 2, request: 1 };
 
-/// Jitter starts over with it after each input, so that nodes which differ in nothing but future
-/// waits are one.
+/// The seed for timeout jitter. It is reset after each input, so that nodes do not differ merely in
+/// their future random timeouts.
 const SEED: u64 = 0;
 
-/// What a slot holds.
+/// The value of a slot.
 pub type Value = Arc<Entry<u64>>;
 
-/// Something said, and everybody who may hear it.
+/// A message with its sender and recipients.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Envelope {
     pub from: NodeId,
-    /// Empty for a node's own acceptance of its own proposal, which counts but does not travel.
+    /// Empty for a node's vote for its own proposal, which counts towards a quorum but is not sent.
     pub to: Vec<NodeId>,
     pub message: Message<u64>,
 }
 
-/// What may happen to a node.
+/// An event that a node processes.
 #[derive(Debug, Clone)]
 pub enum Input {
     Hear(Arc<Envelope>),
-    /// It tries to lead, and may have something to propose once it does.
+    /// Starts a campaign, optionally with a command to propose once the node is the leader.
     Campaign(Option<u64>),
     Propose(u64),
-    /// It asks for a read index under this token, without a round where it can.
+    /// Requests a read index under this token, skipping the heartbeat round if possible.
     Read(u64),
-    /// It is to have other members chosen.
+    /// Proposes a new configuration.
     Change(Configuration),
-    /// The disk takes everything that was handed to it.
+    /// Makes all appended records durable.
     Sync,
-    /// The process ends; so many of its records that were not synced survive nevertheless. It
-    /// starts again at once: a node that is down cannot be told from one that hears nothing.
+    /// Crashes the process. The first `kept` unsynced records survive. The node restarts
+    /// immediately, because downtime is indistinguishable from message loss.
     Crash {
         kept: usize,
     },
 }
 
-/// What a node must never do.
+/// A safety violation.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Fault {
     /// An assertion of the core failed.
     Panicked(String),
-    /// Its log contradicts itself.
+    /// The node's log is inconsistent and cannot be replayed.
     Log(String),
-    /// It took for chosen what no quorum voted for.
+    /// The node learned a value that no quorum voted for.
     Learned(Slot, Value),
-    /// It pledged less than it had pledged before.
+    /// The node sent a pledge for the first ballot after it had pledged the second, higher ballot.
     Pledged(Ballot, Ballot),
-    /// It pledged so much, and stands below.
+    /// The node sent a pledge for this ballot, but its current promise is lower.
     Forgot(Ballot),
     /// Two values were proposed under one ballot.
     Contradiction,
-    /// This ballot proposed in a slot of another configuration than the one that elected it.
+    /// The leader of this ballot proposed in a slot that belongs to a configuration that did not
+    /// elect it.
     Elsewhere(Ballot, Slot),
     /// Quorums voted for two values of one slot.
     Disagreement(Slot),
@@ -78,32 +81,34 @@ pub enum Fault {
     Invalid(Slot, Value),
 }
 
-/// What came of an input.
+/// The new state and the outputs of a node after an input.
 pub struct Outcome {
     pub node: Node,
     pub said: Vec<Envelope>,
-    /// Handed to the state machine, or found chosen in the log at a start.
+    /// The values passed to the state machine, or recovered as chosen from the log at startup.
     pub learned: Vec<(Slot, Value)>,
     pub confirmed: Vec<ConfirmedRead>,
     pub fault: Option<Fault>,
 }
 
-/// See the module's documentation.
+/// A replica with its simulated log.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Node {
     id: NodeId,
     replica: Replica<u64>,
-    /// After the genesis, which every log starts with.
+    /// The synced records, excluding the genesis record with which every log starts.
     durable: Vec<Record<u64>>,
     unsynced: Vec<Record<u64>>,
     held: Vec<PendingPledge<u64>>,
-    /// Processes that this node was so far; counted only where an incarnation matters.
+    /// How many times the node has started. Only proposers count, because only ballots contain an
+    /// incarnation.
     lives: u64,
-    /// Whether it shares and counts votes as on long lines.
+    /// Enables the mode for high-latency links, in which the leader sends its own votes to the
+    /// followers and they count them.
     long_lines: bool,
 }
 
-/// What one input brought about so far.
+/// The outputs collected while processing one input.
 struct Turn {
     effects: Effects<u64>,
     said: Vec<Envelope>,
@@ -111,7 +116,7 @@ struct Turn {
 }
 
 impl Node {
-    /// A node that never ran.
+    /// Creates a node that starts for the first time.
     pub fn new(id: NodeId, genesis: &Genesis, long_lines: bool) -> Node {
         let recovered = replay(id, genesis, &[]).expect("a genesis alone is no contradiction");
         let replica = start(id, 1, recovered, long_lines);
@@ -119,33 +124,34 @@ impl Node {
         Node { id, replica, durable, unsynced, held: Vec::new(), lives: 1, long_lines }
     }
 
-    /// The highest ballot that it promised, durable or not, if it votes.
+    /// Returns the highest ballot that the node has promised as an acceptor, durably or not.
     pub fn promised(&self) -> Ballot {
         self.replica.status().promised
     }
 
-    /// The highest ballot that it knows; its own, once it campaigns.
+    /// Returns the highest ballot that the node knows. During a campaign, this is its own ballot.
     pub fn ballot(&self) -> Ballot {
         self.replica.status().ballot
     }
 
-    /// Whether it has a use for something to propose.
+    /// Returns whether the node is a leader or a candidate.
     pub fn is_active(&self) -> bool {
         let status = self.replica.status();
         status.leading.is_some() || status.campaigning
     }
 
-    /// Records that a crash may take.
+    /// Returns the number of records that a crash could lose.
     pub fn unsynced(&self) -> usize {
         self.unsynced.len()
     }
 
-    /// Records in its log, durable or not.
+    /// Returns the number of records in the log, durable or not.
     pub fn records(&self) -> usize {
         self.durable.len() + self.unsynced.len()
     }
 
-    /// What this node becomes by an input. On a `swift` disk everything is durable at once.
+    /// Applies an input to a copy of this node. If `swift` is set, records become durable
+    /// immediately.
     pub fn after(&self, input: &Input, genesis: &Genesis, swift: bool) -> Outcome {
         let acted = catch_unwind(AssertUnwindSafe(|| self.act(input, genesis, swift)));
         acted.unwrap_or_else(|panic| {
@@ -182,7 +188,8 @@ impl Node {
                 replica.read(Token(*token), effects);
             }
             Input::Change(next) => {
-                // A refusal changes nothing, so that this is no move.
+                // A rejected proposal leaves the node unchanged, so the checker ignores the
+                // transition.
                 let _is_proposed = replica.propose_configuration(next.clone(), effects);
             }
             Input::Sync => syncs = true,
@@ -193,7 +200,7 @@ impl Node {
         Outcome { node, said: turn.said, learned: turn.learned, confirmed, fault: None }
     }
 
-    /// Does what the effects ask for, until nothing is left but what waits for the disk.
+    /// Performs the requested effects until all remaining work is waiting for a disk sync.
     fn carry_out(&mut self, syncs: bool, swift: bool, turn: &mut Turn) {
         let mut syncs = syncs;
         loop {
@@ -208,7 +215,8 @@ impl Node {
                 turn.said.extend(self.release());
             }
             if !self.unsynced.is_empty() {
-                // This is old information; a node that took it for new would be detected.
+                // Report the old durable position again, to catch a replica that mistakes the
+                // report for a new sync.
                 self.replica.persisted(durable, &mut turn.effects);
                 self.replica.reseed(SEED);
                 self.collect(turn);
@@ -224,7 +232,7 @@ impl Node {
         }
     }
 
-    /// Says what waited for the disk.
+    /// Returns the pledges that were held back until a disk sync.
     fn release(&mut self) -> impl Iterator<Item = Envelope> + use<> {
         let from = self.id;
         let held = std::mem::take(&mut self.held).into_iter();
@@ -259,7 +267,8 @@ impl Node {
         }
     }
 
-    /// What the driver answers when a peer lags further than memory reaches.
+    /// Serves a lagging peer from the log, as the production driver does for entries that are no
+    /// longer in memory.
     fn read_log(&self, read: LogRead) -> Option<Envelope> {
         let values = chosen_in(self.durable.iter().chain(&self.unsynced));
         let entries: Vec<Value> = values.range(read.first..).map(|(_, v)| Arc::clone(v)).collect();
@@ -289,7 +298,8 @@ impl Node {
     }
 }
 
-/// Whether this wrong variant is in force: one of the driver's, whose part is played here.
+/// Returns whether the named deliberate bug is enabled. This file replaces the production driver,
+/// so it must also implement the driver's deliberate bugs.
 #[cfg(feature = "planted")]
 fn is_wrong(name: &str) -> bool {
     use paxos_ssh::planted::{Bug, in_force};
@@ -321,7 +331,7 @@ fn start(id: NodeId, life: u64, recovered: Recovered<u64>, long_lines: bool) -> 
     replica
 }
 
-/// The value of each slot that these records say is chosen.
+/// Returns the value of each slot that the records mark as chosen.
 fn chosen_in<'a>(records: impl IntoIterator<Item = &'a Record<u64>>) -> BTreeMap<Slot, Value> {
     let mut values = BTreeMap::new();
     let mut end = Slot(0);

@@ -1,20 +1,21 @@
-//! Planted bugs: which wrong variants of the core (`src/planted`) the small runs find.
+//! Checks that the model checker finds the planted bugs: deliberate bugs in the Paxos core
+//! (`src/planted`).
 //!
-//! A blind model would find none of them. What it cannot find is named as well, with the reason, so
-//! that nobody counts on it; a bug that changes sides fails the test. Before all, the sound core
-//! goes through the same runs and must pass them: what fails there too would be no finding.
+//! `FOUND` lists the bugs that the small runs find. `MISSED` lists those that they cannot find,
+//! with the reason, to document the model's limits. The test fails if a bug is in the wrong list.
+//! As a control, the same runs must first pass with no bug enabled.
 //!
-//! It costs all small runs once, and as much again for each bug that is missed. `MODEL_PLANTED`
-//! names the bugs to hunt, with commas between them; all are hunted without it.
+//! The control and each missed bug cost one pass over all small runs. To test only some bugs, set
+//! `MODEL_PLANTED` to a comma-separated list of names.
 
 use super::{CHANGES, CRASHES, Explored, FLEXIBLE, LONG_LINES, MAJORITIES, explore};
 use paxos_ssh::planted::{Bug, plant};
 
-/// A wrong core may have no end of states. The largest small run of the sound one has 1.3 million
-/// transitions.
+/// Limits each run, because a buggy core may have infinitely many states. The largest small run of
+/// the correct core has 1.3 million transitions.
 const TRANSITIONS_MAX: usize = 2_000_000;
 
-/// What the model has words for, and finds.
+/// The bugs that the model checker finds.
 const FOUND: &[Bug] = &[
     Bug::PromiseNotLogged,
     Bug::PromiseLowered,
@@ -41,13 +42,14 @@ const FOUND: &[Bug] = &[
     Bug::DirectReadAtLearnedEnd,
 ];
 
-/// What it has words for, and misses within these bounds; the simulator finds all of them.
+/// The bugs that the model can express but does not find within its bounds. The simulator finds all
+/// of them.
 const MISSED: &[(Bug, &str)] = &[
     (Bug::GapsClosed, "slots are filled together, so none stays empty below another"),
     (Bug::LearnedNotLogged, "whoever learns a value has voted for it; only a fetch is otherwise"),
 ];
 
-/// The first run that finds something, and what.
+/// Performs the runs until one fails, and returns a description of that failure.
 fn finding() -> Option<String> {
     let runs = LONG_LINES.iter().chain(CHANGES).chain(MAJORITIES).chain(CRASHES);
     let found = runs.chain(FLEXIBLE).find_map(|(name, bounds)| {
@@ -63,7 +65,8 @@ fn finding() -> Option<String> {
 
 #[test]
 fn planted_bugs_of_the_core_are_found() {
-    // Assertions of the core are findings here, and told in one line each.
+    // Silence panic output. Assertions in the core are expected to fail here, and each failure is
+    // reported below in one line.
     std::panic::set_hook(Box::new(|_| {}));
     plant(None);
     let sound = finding();

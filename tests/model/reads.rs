@@ -1,12 +1,14 @@
-//! A model of reads that need no round of heartbeats.
+//! Model-checks linearizable reads that skip the heartbeat round. Such a read is confirmed by the
+//! promised ballots of the leader and of the follower that reads.
 //!
-//! Node 1 leads, and its first no-op is chosen. Then node 2 may campaign, node 3 may crash once,
-//! and one follower reads, all at any time. Any message ever sent may come at any time, again or
-//! never. Rounds never end here, so only the two promises can confirm the read. Its index must
-//! reach every slot that a node had learned when it began.
+//! Initially, node 1 is the leader and its first no-op is chosen. Then, in any order, node 2 may
+//! campaign, node 3 may crash once, and one follower reads. Any message may be delayed, duplicated
+//! or lost. Heartbeat rounds never complete in this model, so they cannot confirm the read. The
+//! read index must cover every slot that any node had learned when the read began.
 //!
-//! On long lines node 1 may also propose a value, which its followers can learn before it does.
-//! No node campaigns or crashes there, for that would take millions of states.
+//! In the mode for high-latency links (`long_lines`), node 1 may also propose a value, which the
+//! followers can learn before node 1 does. That mode has no campaigns or crashes, because they
+//! would need millions of states.
 
 use super::node::{Envelope, Input, Node};
 use super::roles::{ACCEPTORS, Layout};
@@ -26,16 +28,16 @@ const TOKEN: u64 = 1;
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct World {
     nodes: Vec<Arc<Node>>,
-    /// By their hashes, which gives them one order.
+    /// All messages sent so far, keyed by hash to give them a canonical order.
     sent: BTreeMap<u64, Arc<Envelope>>,
     has_campaigned: bool,
     has_crashed: bool,
     has_proposed: bool,
     /// The highest slot that any node has learned.
     learned: Slot,
-    /// The same when the read began.
+    /// The value of `learned` when the read began.
     needed: Option<Slot>,
-    /// The lowest index that the read got.
+    /// The lowest read index that the reader received.
     index: Option<Slot>,
 }
 
@@ -51,7 +53,7 @@ enum Action {
 struct Reads {
     genesis: Genesis,
     reader: NodeId,
-    /// The network erases the promise in questions.
+    /// Whether the network erases the follower's promised ballot from read index requests.
     hides_promise: bool,
     long_lines: bool,
 }
@@ -67,7 +69,7 @@ impl Reads {
         }
     }
 
-    /// The message as it arrives; none if it is lost.
+    /// Returns the message as it is delivered, or `None` if the network drops it.
     fn carry(&self, mut envelope: Envelope) -> Option<Envelope> {
         let Message::Statement(statement) = &mut envelope.message else { return Some(envelope) };
         let travels = match statement {
@@ -114,7 +116,8 @@ impl Model for Reads {
             heard.push(first);
         }
         assert_eq!(world.learned, Slot(1));
-        // Only its heartbeat may come again, and have a node follow it that knows better.
+        // Keep only the leader's heartbeat for redelivery. It can make a node follow the old leader
+        // even though the node knows a higher ballot.
         let is_heartbeat =
             |said: &Message<u64>| matches!(said, Message::Statement(Statement::Heartbeat { .. }));
         world.sent.retain(|_, envelope| is_heartbeat(&envelope.message));
@@ -156,7 +159,8 @@ impl Model for Reads {
             }
         };
         let place = id.0 as usize - 1;
-        // A repeated question would add a reader that waits for a round, without end.
+        // Discard the state change caused by a read index request. Otherwise each duplicate would
+        // add a waiting reader, and the state space would be infinite.
         let is_question = matches!(&input, Input::Hear(envelope) if matches!(
             envelope.message,
             Message::Statement(Statement::HeartbeatAck { .. } | Statement::ReadIndexRequest { .. })
@@ -201,7 +205,8 @@ fn without_the_followers_promise_a_read_is_stale() {
     Reads::new((2, 2), 3, true).checker().spawn_bfs().join().assert_any_discovery(IS_CURRENT);
 }
 
-/// Whether some read on long lines misses a slot that a follower has learned.
+/// Returns whether, in the mode for high-latency links, a read can miss a slot that a follower has
+/// learned.
 pub fn is_stale_on_long_lines() -> bool {
     [2, 3].into_iter().any(|reader| {
         let model = Reads { long_lines: true, ..Reads::new((2, 2), reader, false) };

@@ -1,13 +1,13 @@
-//! Who takes part in a model, and who may do what.
+//! The nodes of the model, their roles, and the membership changes that can be checked.
 
 use paxos_ssh::paxos::ballot::{ClusterId, NodeId, ProposerId, VoterGeneration};
 use paxos_ssh::paxos::configuration::{Configuration, ConfigurationNumber, Genesis, Member, Roles};
 use paxos_ssh::paxos::quorum::QuorumSystem;
 
-/// Acceptors of every model.
+/// The number of acceptors.
 pub const ACCEPTORS: u64 = 3;
 
-/// Proposers of every model; as many values, for each proposes one of its own.
+/// The number of proposers. Each proposes a different value.
 pub const PROPOSERS: u64 = 2;
 
 /// How roles are spread over nodes.
@@ -17,23 +17,24 @@ pub enum Layout {
     Apart,
     /// Nodes 1 to 3 vote and learn; nodes 1 and 2 propose as well.
     Together,
-    /// The same, and node 4 has no role yet.
+    /// Like `Together`, plus node 4, which initially has no role.
     Spare,
 }
 
 /// How the members change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Change {
-    /// Node 4 votes in place of node 3, which goes on learning.
+    /// Node 4 replaces node 3 as an acceptor. Node 3 remains a learner.
     Acceptor,
-    /// Phase 1 takes one acceptor, and phase 2 all three.
+    /// The quorum sizes become 1 for phase 1 and 3 for phase 2.
     Quorums,
-    /// Another life of this node's log is to vote, and the present one runs on.
+    /// The configuration lists this node with a new voter generation, as if its log had been
+    /// replaced. The node keeps running with its old log.
     Generation(u64),
 }
 
 impl Change {
-    /// The configuration that follows the first one.
+    /// Returns the configuration after the change.
     pub fn next(self, genesis: &Genesis) -> Configuration {
         let mut members = genesis.configuration.members().clone();
         let mut quorums = genesis.configuration.quorums();
@@ -66,7 +67,8 @@ impl Layout {
         }
     }
 
-    /// The first log of everybody. `window` bounds how many slots are open at once.
+    /// Returns the initial state of every node's log. `window` limits the number of slots in
+    /// flight.
     pub fn genesis(self, quorums: QuorumSystem, window: u32) -> Genesis {
         let nodes = match self {
             Layout::Apart => ACCEPTORS + PROPOSERS,
@@ -88,13 +90,14 @@ impl Layout {
     }
 }
 
-/// The only life of an acceptor's log: crashes lose what was not synced, never the disk.
+/// Returns an acceptor's voter generation, which identifies its log. The generation is constant,
+/// because crashes in the model never lose a whole disk.
 pub fn generation(id: NodeId) -> VoterGeneration {
     VoterGeneration(id.0)
 }
 
-/// Which voter a node's log is. That of a node without roles is one already, which no configuration
-/// names yet.
+/// Returns the voter generation to record in a node's log. A node without roles also gets a
+/// generation, so that a later configuration can make it an acceptor.
 pub fn voter(genesis: &Genesis, id: NodeId) -> Option<VoterGeneration> {
     let roles = genesis.configuration.member(id)?.roles;
     roles.acceptor.or_else(|| roles.is_client().then(|| generation(id)))

@@ -1,73 +1,76 @@
-//! What one node can do next, as others see it.
+//! Computes the transitions of one node, with a partial-order reduction.
 //!
-//! Most inputs change the node that they reach and nothing else: it counts a promise or a vote, or
-//! appends a record, and says nothing yet. Such a *quiet* input commutes with everything that
-//! happens on other nodes, for messages stay where they are. So every run of the whole can be put
-//! in an order in which the quiet inputs of a node come right before its next input that is not
-//! quiet, and nothing that was ever sent is different. A [`Move`] is such a group: any number of
-//! quiet inputs, then one that shows. Only moves are steps of the model; each possible one is.
+//! Most inputs only change the state of the receiving node: it counts a promise or a vote, or
+//! appends a record, but sends nothing. Such an input is called *quiet*, and any other input is
+//! *visible*. A quiet input commutes with all events on other nodes, because delivering a message
+//! does not remove it from the network. Every execution can therefore be reordered, without
+//! changing the messages sent, so that a node's quiet inputs come directly before its next visible
+//! input. A [`Move`] is such a group: any number of quiet inputs followed by one visible input. The
+//! transitions of the model are exactly the possible moves.
 //!
-//! Of two moves that differ in a quiet input which might as well come later, only the shorter one
-//! is kept. Whether it might is not reasoned but tried: the node is given both inputs in both
-//! orders, and must end as the same node, having said and learned the same.
+//! If two moves differ only in a quiet input that could be postponed, only the shorter move is
+//! kept. To test this, the node is given the two inputs in both orders. It must reach the same
+//! state, send the same messages and learn the same values.
 
 use super::atlas::{Cause, EnvelopeNumber, Known, NodeNumber};
 use super::node::{Fault, Value};
 use paxos_ssh::paxos::ballot::Slot;
 use std::collections::{HashMap, HashSet};
 
-/// All that a node's moves depend on.
+/// Everything that determines a node's possible moves.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Ground {
     pub node: NodeNumber,
-    /// Sent to it or by it so far, in rising order.
+    /// The messages sent to or by the node so far, in ascending order.
     pub sent: Vec<EnvelopeNumber>,
-    /// What it may try to lead with; nothing if it may not try.
+    /// `Some` if the node may campaign. The inner value is the command to propose with the
+    /// campaign.
     pub campaign: Option<Option<u64>>,
-    /// What may be proposed, once it leads or tries to.
+    /// The command that the node may propose once it is a leader or a candidate.
     pub propose: Option<u64>,
-    /// Whether it may propose other members.
+    /// Whether the node may propose a membership change.
     pub may_change: bool,
     pub may_crash: bool,
-    /// Whether its records are durable at once.
+    /// Whether the node's records become durable immediately.
     pub swift: bool,
 }
 
-/// Some quiet inputs, and one that shows.
+/// Any number of quiet inputs followed by one visible input.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Move {
-    /// With the state in which each finds the node. The last one shows.
+    /// Each input, with the node's state before that input. The last input is the visible one.
     pub causes: Vec<(NodeNumber, Cause)>,
-    /// What the node becomes.
+    /// The node's state after the move.
     pub node: NodeNumber,
-    /// What was never said before.
+    /// The messages that this move sends for the first time.
     pub said: Vec<EnvelopeNumber>,
     pub learned: Vec<(Slot, Value)>,
     pub fault: Option<Fault>,
 }
 
 impl Move {
-    /// The input that shows.
+    /// Returns the visible input.
     pub fn cause(&self) -> Cause {
         self.causes.last().expect("something happened").1
     }
 }
 
-/// A state that quiet inputs lead to.
+/// A node state that is reachable by quiet inputs alone.
 struct Place {
     node: NodeNumber,
-    /// Quiet inputs that it takes at least.
+    /// The smallest number of quiet inputs that reach this state.
     depth: usize,
-    /// Whence, and by what. The first came first, so it is on a shortest way.
+    /// The predecessor states, each with the input that leads here. The search is breadth-first, so
+    /// the first predecessor is on a shortest path.
     before: Vec<(usize, Cause)>,
 }
 
 /// Works out the moves of one node.
 pub struct Turn<'a, Outcome, Causes> {
     pub ground: &'a Ground,
-    /// What comes of an input.
+    /// Computes the result of an input.
     pub outcome: Outcome,
-    /// What may happen to the node in this state.
+    /// Lists the inputs that are possible in a given node state.
     pub causes: Causes,
 }
 
@@ -120,7 +123,8 @@ where
         said.filter(|said| self.ground.sent.binary_search(said).is_err())
     }
 
-    /// Whether an input changes nothing but the node. `said` was said a moment ago.
+    /// Returns whether an input only changes the node's own state. The messages in `said` count as
+    /// already sent.
     fn is_quiet(&self, cause: Cause, known: &Known, said: &[EnvelopeNumber]) -> bool {
         let harmless =
             known.more.as_ref().is_none_or(|more| more.learned.is_empty() && more.fault.is_none());
@@ -129,10 +133,10 @@ where
             && self.news(known).all(|news| said.contains(&news))
     }
 
-    /// Whether the last quiet input before `cause` might as well follow it.
+    /// Returns whether swapping `cause` with the quiet input before it gives the same result.
     fn may_come_later(&self, places: &[Place], at: usize, cause: Cause, known: &Known) -> bool {
         if matches!(cause, Cause::Crash(_)) {
-            // What comes later may find another disk.
+            // A crash may change the disk's contents, so an input cannot be moved past it.
             return false;
         }
         let said: Vec<EnvelopeNumber> = self.news(known).collect();

@@ -1,8 +1,9 @@
-//! What quorums voted for, read off the messages that were ever sent.
+//! Determines the chosen values from the set of all messages ever sent.
 //!
-//! An acceptance that left an acceptor is a vote for good, whether anybody heard it or not, for it
-//! left only once it was durable. So the set of messages says what is chosen, whatever became of
-//! the nodes since ("Paxos Made Simple" §2.2: a value is chosen once a majority has accepted it).
+//! An acceptor sends a vote only after the vote is durable, so the vote counts permanently even if
+//! no node receives it. The messages alone therefore determine which values are chosen, regardless
+//! of the nodes' later states ("Paxos Made Simple" §2.2: a value is chosen once a majority has
+//! accepted it).
 
 use super::node::{Envelope, Value};
 use super::roles::generation;
@@ -10,7 +11,7 @@ use paxos_ssh::paxos::ballot::{Ballot, NodeId, Slot};
 use paxos_ssh::paxos::configuration::{Configuration, Genesis};
 use paxos_ssh::paxos::message::{Message, Payload, Pledge, Statement};
 
-/// The votes that decide on a slot.
+/// The acceptors and the phase-2 quorum size of one configuration.
 #[derive(Debug, Clone, Copy)]
 struct Quorum {
     /// One bit for each acceptor.
@@ -30,8 +31,8 @@ impl Quorum {
     }
 }
 
-/// Whose votes decide: those of the first members, and of the next ones from α slots behind their
-/// own slot on.
+/// The quorums before and after a membership change. A change chosen in slot `i` takes effect at
+/// slot `i + window`.
 #[derive(Debug, Clone, Copy)]
 pub struct Quorums {
     first: Quorum,
@@ -46,11 +47,11 @@ impl Quorums {
     }
 }
 
-/// Slots and ballots for which there are votes, or a proposal.
+/// The proposals and votes seen so far, with one row per slot and ballot.
 #[derive(Default)]
 pub struct Votes {
     rows: Vec<Row>,
-    /// From which slot on each candidate asked for promises.
+    /// The ballot and the first slot of each `Prepare`.
     asked: Vec<(Ballot, Slot)>,
 }
 
@@ -60,7 +61,7 @@ struct Row {
     /// One bit for each acceptor.
     voters: u64,
     value: Option<Value>,
-    /// There is another proposal in this ballot.
+    /// Whether two different values were proposed for this slot and ballot.
     contradicted: bool,
 }
 
@@ -75,7 +76,7 @@ impl Votes {
         &mut self.rows[at]
     }
 
-    /// Takes in a message that was sent.
+    /// Records a message that was sent.
     pub fn count(&mut self, envelope: &Envelope) {
         match &envelope.message {
             Message::Pledge(Pledge::Accepted { ballot, first, last, .. }) => {
@@ -99,7 +100,7 @@ impl Votes {
         }
     }
 
-    /// The first slot that the next members govern, once they are chosen.
+    /// Returns the first slot that uses the new configuration, if that configuration is chosen.
     pub fn changed(&self, quorums: &Quorums) -> Option<Slot> {
         quorums.next?;
         let is_change = |row: &&Row| {
@@ -110,7 +111,8 @@ impl Votes {
         chosen.find(is_change).map(|row| Slot(row.slot.0 + quorums.window))
     }
 
-    /// Everything that a quorum voted for; more than one value for a slot, if it comes to that.
+    /// Returns every value that a quorum voted for. If agreement is violated, a slot appears with
+    /// several values.
     pub fn chosen(&self, quorums: &Quorums) -> impl Iterator<Item = (Slot, Ballot, &Value)> {
         let (first, changed) = (quorums.first, self.changed(quorums).zip(quorums.next));
         let enough = move |row: &&Row| match changed {
@@ -121,7 +123,8 @@ impl Votes {
         rows.filter_map(|row| Some((row.slot, row.ballot, row.value.as_ref()?)))
     }
 
-    /// A proposal for a slot of the next members, under a ballot that the first ones elected.
+    /// Finds a proposal for a slot of the new configuration from a leader that the old
+    /// configuration elected.
     pub fn elsewhere(&self, quorums: &Quorums) -> Option<(Ballot, Slot)> {
         let from = self.changed(quorums)?;
         let is_older =
@@ -135,7 +138,7 @@ impl Votes {
         self.rows.iter().any(|row| row.contradicted)
     }
 
-    /// Whether some proposer proposed again, under a higher ballot, another one's command.
+    /// Returns whether a proposer has re-proposed another proposer's command under a higher ballot.
     pub fn takes_up(&self) -> bool {
         let commands = || {
             let is_command = |value: &&Value| matches!(value.payload, Payload::Command(_));
@@ -155,7 +158,7 @@ impl Votes {
     }
 }
 
-/// The ballot that this message pledges, if it is a pledge of that node.
+/// Returns the message's ballot if the message is a promise or a vote from `node`.
 pub fn pledged(envelope: &Envelope, node: NodeId) -> Option<Ballot> {
     match &envelope.message {
         Message::Pledge(Pledge::Promise { ballot, .. } | Pledge::Accepted { ballot, .. }) => {

@@ -1,16 +1,17 @@
-//! Everything that can happen to a few nodes within some bounds, as a model for the checker.
+//! The `stateright` model of a small cluster: its states and transitions within given bounds.
 //!
-//! The network is the set of all messages ever sent. Any of them may be delivered at any time, any
-//! number of times, or never: that is loss, delay, duplication and reordering in one. Disks sync
-//! when they like, and processes crash when they like, with as many of their unsynced records
-//! surviving as they like.
+//! The network is the set of all messages ever sent. Each message may be delivered at any time and
+//! any number of times, or never, which covers loss, delay, duplication and reordering. Disks may
+//! sync at any time. Processes may crash at any time, and any prefix of their unsynced records may
+//! survive.
 //!
-//! Where the members may change, the first proposer leads already, and its first no-op is chosen:
-//! no change is proposed sooner. Disks are quick there.
+//! Runs with a membership change start with the first proposer elected and its first no-op chosen,
+//! because a leader never proposes a change earlier. In these runs, records become durable
+//! immediately.
 //!
-//! What this leaves out: ticks (a campaign is an action of its own, at any time), hence resending,
-//! which duplication covers; heartbeats, which are always lost, and reads, which `reads` checks. A
-//! message about slots or ballots beyond the bounds is lost as well.
+//! The model has no clock ticks: a campaign can start at any time, and duplication covers
+//! retransmission. Heartbeats are always dropped, as are messages about slots or ballots beyond the
+//! bounds. The `reads` module checks reads.
 
 use super::atlas::{Atlas, Cause, EnvelopeNumber, Known, Moves, NodeNumber};
 use super::laws::{self, Seen};
@@ -25,42 +26,44 @@ use paxos_ssh::paxos::quorum::QuorumSystem;
 use stateright::{Model, Property};
 use std::sync::Arc;
 
-/// A wrong core may add to its log whenever it hears the same again, and have no end of states.
-/// What comes after so many records is left out then. A sound one has an end, and no such limit.
+/// The log length beyond which a node gets no more inputs, in builds with deliberate bugs. A buggy
+/// core may append a record for every duplicate message, which makes the state space infinite. The
+/// correct core needs no such limit.
 const RECORDS_MAX: usize = 10;
 
-/// The same where the members change, and ballots with them.
+/// Replaces `RECORDS_MAX` in runs with a membership change, which need more ballots.
 const CHANGING_RECORDS_MAX: usize = 24;
 
-/// How far a run goes.
+/// The limits and options of a run.
 #[derive(Debug, Clone, Copy)]
 pub struct Bounds {
     pub layout: Layout,
-    /// Votes that phase 1 and phase 2 take.
+    /// The quorum sizes of phase 1 and phase 2.
     pub quorums: (u16, u16),
     /// Campaigns that each proposer may start.
     pub campaigns: [u8; PROPOSERS as usize],
-    /// Proposal numbers have a counter up to this one.
+    /// The highest counter allowed in a proposal number.
     pub counter: u64,
-    /// Crashes of acceptors, and of proposers that do not vote.
+    /// The number of crashes allowed for acceptors, and for proposers that are not acceptors.
     pub crashes: (u8, u8),
-    /// Messages about later slots are lost.
+    /// The highest slot. Messages about later slots are dropped.
     pub slots: u64,
-    /// Values are proposed at any time after the campaign, so that slots fill one by one; otherwise
-    /// with the campaign, and travel in one run with what it found.
+    /// If set, a value is proposed at any time after the campaign starts, so slots fill one by one.
+    /// Otherwise it is queued with the campaign, and sent in one batch with the values recovered in
+    /// phase 1.
     pub late: bool,
     /// Whether votes reach learners. If not, values are chosen but never learned.
     pub learning: bool,
-    /// Whether proposers hear that acceptors promised more; otherwise such answers are lost.
+    /// Whether `Refused` messages are delivered. They inform a proposer of a higher promise.
     pub refusals: bool,
-    /// What the first proposer may change of the members, once. A configuration then governs from
-    /// the next slot on, and only proposers count votes.
+    /// The membership change that the first proposer may propose once. If this is set, a
+    /// configuration takes effect in the slot after it is chosen, and only proposers receive votes.
     pub change: Option<Change>,
     /// Whether followers count the leader's votes and their own.
     pub long_lines: bool,
 }
 
-/// What was used up of the bounds.
+/// How many of the bounded events have already occurred.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 struct Spent {
     campaigns: [u8; PROPOSERS as usize],
@@ -69,11 +72,11 @@ struct Spent {
     crashes: (u8, u8),
 }
 
-/// The nodes, what was ever said, and what is left of the bounds.
+/// One state of the cluster: the nodes, all messages ever sent, and the counts of bounded events.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct World {
     nodes: Vec<NodeNumber>,
-    /// In rising order.
+    /// The numbers of all messages ever sent, in ascending order.
     sent: Vec<EnvelopeNumber>,
     spent: Spent,
     seen: Seen,
@@ -94,14 +97,14 @@ impl World {
     }
 }
 
-/// One node and what it does.
+/// A transition of one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Action {
     node: usize,
     made: Arc<Move>,
 }
 
-/// See the module's documentation.
+/// The model that the checker explores.
 pub struct Cluster {
     bounds: Bounds,
     genesis: Genesis,
@@ -129,7 +132,7 @@ impl Cluster {
         &self.quorums
     }
 
-    /// The highest command that anybody may propose.
+    /// Returns the highest command that any node may propose.
     pub fn last_command(&self) -> u64 {
         let campaigns = self.bounds.campaigns.iter().copied().max().unwrap_or_default();
         PROPOSERS * u64::from(campaigns + u8::from(self.bounds.late))
@@ -183,7 +186,7 @@ impl Cluster {
         }
     }
 
-    /// Whether it is any use to deliver this to that node.
+    /// Returns whether the model delivers this message to node `by`.
     fn is_heard(&self, envelope: &Envelope, by: NodeId) -> bool {
         let vote = matches!(envelope.message, Message::Pledge(Pledge::Accepted { .. }));
         let counts = self.bounds.learning
@@ -202,7 +205,8 @@ impl Cluster {
         let proposer = self.proposer(node);
         let spent = world.spent;
         let late = self.bounds.late;
-        // Another value each time, so that two lives of a proposer cannot agree by chance.
+        // Each campaign uses a new value, so that a restarted proposer cannot hide a bug by
+        // proposing the same value again.
         let own = proposer.map(|p| p as u64 + 1 + PROPOSERS * u64::from(spent.campaigns[p]));
         let campaign = proposer.filter(|p| spent.campaigns[*p] < self.bounds.campaigns[*p]);
         let propose = proposer.filter(|p| late && spent.proposals[*p] == 0);
@@ -215,13 +219,13 @@ impl Cluster {
             propose: propose.and(own),
             may_change: may_change && proposer == Some(0),
             may_crash,
-            // Nobody could tell a slow disk of a node that only votes from a slow network, unless
-            // it crashes.
+            // Unless a pure acceptor crashes, its slow disk is indistinguishable from a slow
+            // network, so sync delays need not be explored.
             swift: self.bounds.layout != Layout::Together && !may_crash,
         }
     }
 
-    /// What may happen to this node in one of its states.
+    /// Returns the inputs that are possible in this node state.
     fn causes(&self, ground: &Ground, node: NodeNumber, id: NodeId) -> Vec<Cause> {
         let mut causes = Vec::new();
         self.atlas.for_each(&ground.sent, |number, envelope| {
@@ -254,8 +258,8 @@ impl Cluster {
         )
     }
 
-    /// The first proposer campaigns, and talks with node 2 until both fall silent. What they said
-    /// may still reach the others.
+    /// Elects the first proposer: it campaigns, and exchanges messages with node 2 until none are
+    /// left. These messages can still be delivered to the other nodes later.
     fn elect(&self, world: &mut World) {
         world.spent.campaigns[0] = 1;
         let mut heard = Vec::new();
@@ -282,7 +286,7 @@ impl Cluster {
             let outcome = |node, cause| self.outcome(node, cause, ground.swift);
             let causes = |node| self.causes(ground, node, id);
             let mut moves = Turn { ground, outcome, causes }.moves();
-            // A campaign beyond the bounds is none.
+            // Discard campaigns whose ballot exceeds the bounds.
             moves.retain(|made| {
                 let campaigns = matches!(made.cause(), Cause::Campaign(_));
                 !campaigns || self.is_near(self.atlas.node(made.node).ballot())
@@ -291,7 +295,7 @@ impl Cluster {
         })
     }
 
-    /// Whether a move leaves a trace. A crash may leave none.
+    /// Returns whether a transition has any effect. A crash, for example, may change nothing.
     fn matters(&self, world: &World, node: usize, made: &Move) -> bool {
         made.node != world.nodes[node]
             || !made.said.is_empty()
@@ -299,7 +303,7 @@ impl Cluster {
             || self.learned_falsely(&world.sent, &made.learned).is_some()
     }
 
-    /// A move in words.
+    /// Describes a transition for a counterexample.
     pub fn tell(&self, action: &Action) -> String {
         let node = action.node + 1;
         let inputs = action.made.causes.iter().map(|(state, cause)| match *cause {

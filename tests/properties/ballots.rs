@@ -1,4 +1,5 @@
-//! Ballots against pairs of numbers, and the ballots that processes issue against each other.
+//! Property tests of ballots: they are ordered like pairs of numbers, and no ballot is issued
+//! twice.
 
 use super::replicas::{Process, configuration};
 use paxos_ssh::paxos::ballot::*;
@@ -9,15 +10,15 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 
-/// Nodes that may propose.
+/// The number of proposers.
 const NODES: u64 = 4;
 
-/// Numbers that are often equal, next to each other, or at the end.
+/// Generates numbers that are often equal, adjacent, or close to `u64::MAX`.
 fn raw() -> impl Strategy<Value = u64> {
     prop_oneof![0..500u64, any::<u64>(), (0..500u64).prop_map(|below| u64::MAX - below)]
 }
 
-/// How far ahead a counter is; often just as far as it may be.
+/// Generates an increase of the ballot counter, often close to the largest allowed jump.
 fn step() -> impl Strategy<Value = u64> {
     prop_oneof![raw(), COUNTER_JUMP_MAX - 2..=COUNTER_JUMP_MAX + 2]
 }
@@ -30,15 +31,16 @@ fn ballot((number, incarnation): (u64, u64)) -> Ballot {
     Ballot { number: ProposalNumber::from_raw(number), incarnation: Incarnation(incarnation) }
 }
 
-/// One thing that happens among the processes.
+/// One step of a generated test.
 #[derive(Debug, Clone)]
 enum Deed {
     Campaign(u64),
-    /// The newest ballot of the first is heard by the second.
+    /// The second node receives the latest ballot that the first node issued.
     Hears(u64, u64),
-    /// One proposer learns of another proposer's ballot.
+    /// The second node receives a made-up ballot from the first node. The third field is its
+    /// counter.
     Told(u64, u64, u64),
-    /// The process ends, and one with an empty log takes its place.
+    /// The process restarts with an empty log.
     Restart(u64),
 }
 
@@ -96,8 +98,8 @@ proptest! {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(512))]
 
-    /// However often they hear each other, forget everything and start anew: no ballot is issued
-    /// twice, and each is above all that its process had seen.
+    /// For any sequence of campaigns, messages and restarts with an empty log, each new ballot is
+    /// unique and higher than every ballot that its process has seen.
     #[test]
     fn no_ballot_is_issued_twice(deeds in vec(deed(), 1..60)) {
         let nodes: Vec<u64> = (1..=NODES).collect();

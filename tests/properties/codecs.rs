@@ -1,5 +1,5 @@
-//! Codecs that the tests beside `src/wire` leave out: what is put in comes out, and a first part of
-//! it is not taken for the whole.
+//! Property tests of the codecs that the unit tests in `src/wire` do not cover: values survive a
+//! round trip, and truncated input is rejected.
 
 use bytes::Bytes;
 use paxos_ssh::paxos::ballot::*;
@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
-/// Texts that YAML, JSON and shells all have something to say about.
+/// Generates strings, including some that have a special meaning in YAML, JSON or shells.
 fn text() -> impl Strategy<Value = String> {
     let odd =
         ["", "~", "null", "no", "1e3", "0x10", " a", "a: b", "#a", "'", "\"", "\\", "é\u{85}"];
@@ -76,12 +76,12 @@ fn written(write: impl FnOnce(&mut Vec<u8>)) -> Bytes {
     Bytes::from(out)
 }
 
-/// No first part of the whole decodes.
+/// Returns whether `decode` rejects every proper prefix of `whole`.
 fn refuses_parts<T, E>(whole: &Bytes, decode: impl Fn(&Bytes) -> Result<T, E>) -> bool {
     (0..whole.len()).all(|end| decode(&whole.slice(..end)).is_err())
 }
 
-/// Whether the first `bits` bits of two addresses of one kind are the same, bit by bit.
+/// Returns whether two addresses of the same family share their first `bits` bits.
 fn same_start(a: &[u8], b: &[u8], bits: usize) -> bool {
     (0..bits).all(|bit| (a[bit / 8] ^ b[bit / 8]) >> (7 - bit % 8) & 1 == 0)
 }
@@ -161,7 +161,7 @@ proptest! {
             false => IpAddr::V6(Ipv6Addr::from(<[u8; 16]>::try_from(bytes).unwrap())),
         };
         let (network, near) = (address(bytes), address(&other));
-        // An address in the clothes of another kind is judged as that kind.
+        // Skip IPv4-mapped IPv6 addresses, because they are matched as IPv4 addresses.
         prop_assume!(network.to_canonical() == network && near.to_canonical() == near);
         let list: AddressList = format!("{network}/{bits}").parse().unwrap();
         prop_assert!(list.contains(network));

@@ -1,6 +1,8 @@
-//! Nodes of different releases compare their digests, which cover every change of a row and its
-//! order. So the digests of long runs are fixed, for an engine that writes in place and for one
-//! that takes a batch for each slot.
+//! Pins the store's digest after long command sequences.
+//!
+//! The digest covers every row change and the order of the changes. Nodes of different releases
+//! compare digests, so the digests must never change. The tests cover a storage engine that writes
+//! in place and an engine that commits one batch per slot.
 
 use bytes::Bytes;
 use paxos_ssh::disk::engine::MemoryEngine;
@@ -13,7 +15,7 @@ use paxos_ssh::store::outcome::Outcome;
 use paxos_ssh::store::sessions::{REQUEST_IDS_MAX, SESSION_TTL, SESSIONS_MAX};
 use std::ops::Bound;
 
-/// Has only the methods that the first release asked of an engine.
+/// An engine that implements only the trait methods that the first release required.
 #[derive(Clone, Default)]
 struct Batched(MemoryEngine);
 
@@ -62,7 +64,8 @@ impl Engine for Batched {
     }
 }
 
-/// Draws commands by a generator of its own, which no update of a library changes.
+/// Applies random commands to a store. It has its own random generator, so that a dependency update
+/// cannot change the commands.
 struct Run<E> {
     store: Store<E>,
     random: u64,
@@ -124,7 +127,7 @@ impl<E: Engine> Run<E> {
             0 => None,
             1 => Some(format!("user\n{}", self.below(1000))),
             2 => {
-                // Number 0 opens the session, and each hundred have a session of their own.
+                // Each session handles 100 requests, and its request number 0 opens it.
                 let (nonce, number) = (self.client / 100, self.client % 100);
                 self.client += 1;
                 Some(format!("user\nsession-{nonce:032x}-{number}-{}", number / 3 * 3))
@@ -142,7 +145,8 @@ impl<E: Engine> Run<E> {
     }
 }
 
-/// Goes beyond the limits of request ids and of sessions. Returns the digest and the size.
+/// Applies enough commands to exceed the limits on request ids and sessions. Returns the store's
+/// digest and size.
 fn run(engine: impl Engine, version: u16) -> (u64, u64) {
     let (store, sessions) = (Store::new(engine), [(SessionId::NONE, 0); 4]);
     let mut run = Run { store, random: version.into(), now: 0, sessions, client: 0 };

@@ -1,9 +1,9 @@
-//! The log against a list of records: whatever is appended, however far the writer gets, and
-//! whenever the process is killed or the power goes, what comes back is a first part of the list
-//! that holds at least what was reported as durable.
+//! Tests the write-ahead log against a model, which is a plain list of records. After any sequence
+//! of appends, writer steps, kills and power cuts, recovery must return a prefix of the list that
+//! includes every record reported as durable.
 //!
-//! The list is never truncated. The log is, and its old segments are deleted, but for values that
-//! snapshots hold it must say the same.
+//! The real log is compacted and its old segments are deleted, while the list is never compacted.
+//! The two must still agree, except for values that a snapshot covers.
 
 use super::power_disk::PowerDisk;
 use super::replicas;
@@ -25,27 +25,27 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The smallest there are, so that histories cross them.
+/// The smallest allowed segment size, so that the tests often cross segment boundaries.
 const SETTINGS: LogSettings = LogSettings { segment_bytes: 8 * 1024 };
 
-/// What happens to a log.
+/// One step of a generated test.
 #[derive(Debug, Clone)]
 enum Deed {
-    /// Records are handed over, made of these draws.
+    /// Appends records that are built from these random numbers.
     Append(Vec<(u8, u8, usize)>),
-    /// The writer takes so many steps.
+    /// Runs the writer for this many steps.
     Steps(u8),
-    /// The writer gets everything done.
+    /// Runs the writer until it is idle.
     Settle,
-    /// A new segment is prepared beforehand, if it is time for that.
+    /// Prepares the next segment, if the writer requests that.
     Prepare,
-    /// Up to so many old segments are deleted.
+    /// Deletes up to this many old segments.
     Delete(u8),
     /// The process is killed; the files stay as they are.
     Kill,
-    /// The power goes; these draws say what arrived.
+    /// Cuts the power. The random numbers decide which unsynced writes survive.
     PowerCut(Vec<u16>),
-    /// Everything that can be read is read.
+    /// Reads all chosen entries and compares them with the model.
     Read,
 }
 
@@ -63,11 +63,11 @@ fn deed() -> impl Strategy<Value = Deed> {
     ]
 }
 
-/// The list, and how far it is known to be safe.
+/// The list of records, and how many of them are known to be durable.
 #[derive(Default)]
 struct Model {
     records: Vec<Record<Bytes>>,
-    /// What they amount to.
+    /// The state that results from replaying `records`.
     state: Recovered<Bytes>,
     durable: usize,
 }
@@ -78,7 +78,7 @@ impl Model {
         self.records.push(record);
     }
 
-    /// Only so many records came back.
+    /// Truncates the model to the `count` records that recovery found.
     fn keep(&mut self, count: usize) {
         self.records.truncate(count);
         self.durable = count;
@@ -95,7 +95,7 @@ impl Model {
         configuration
     }
 
-    /// A record that follows from those before it.
+    /// Builds a record that is valid after the existing records.
     fn next(&self, (kind, number, bytes): (u8, u8, usize)) -> Record<Bytes> {
         let (state, draw) = (&self.state, u64::from(number));
         if state.genesis.is_none() {
@@ -104,8 +104,9 @@ impl Model {
             return Record::Genesis { genesis, generation: Some(replicas::generation(1)) };
         }
         let slot = Slot((state.chosen.0 + draw % 5).max(1));
-        // The core repeats what it learned before it calls the slot chosen, so a configuration that
-        // was accepted later is not the last word.
+        // Generate no configuration for a slot that already has a learned value. The real Paxos
+        // core logs the learned value again before it marks the slot as chosen, so such a
+        // configuration is never the slot's last record.
         let is_command = !number.is_multiple_of(8) || state.learned.contains_key(&slot);
         let payload = match is_command {
             true => Payload::Command(Bytes::from(vec![number; bytes])),
@@ -138,8 +139,8 @@ impl Model {
         }
     }
 
-    /// The chosen values that no snapshot holds: what was learned, else what was accepted last,
-    /// before the slot was chosen.
+    /// Returns the chosen values that no snapshot covers. A slot's value is its learned value or,
+    /// failing that, the last value accepted before the slot was marked as chosen.
     fn chosen(&self) -> BTreeMap<Slot, Arc<Entry<Bytes>>> {
         let (mut votes, mut learned) = (BTreeMap::new(), BTreeMap::new());
         let (mut chosen, mut end) = (BTreeMap::new(), Slot(0));
@@ -166,7 +167,7 @@ impl Model {
     }
 }
 
-/// Without what only a log with a cut beginning says.
+/// Clears the fields that are set only if old segments were deleted.
 fn uncut(recovered: &Recovered<Bytes>) -> Recovered<Bytes> {
     Recovered { is_cut: false, missing: None, ..recovered.clone() }
 }
@@ -179,7 +180,7 @@ fn open(disk: &PowerDisk) -> (DiskLog, Writer, Recovered<Bytes>) {
         .unwrap_or_else(|error| panic!("nothing was damaged: {error}"))
 }
 
-/// Takes a step; says whether there was something to do.
+/// Runs the writer for one step. Returns false if the writer was idle.
 fn step(writer: &mut Writer, model: &mut Model) -> bool {
     match writer.step().unwrap() {
         Step::Idle => return false,
@@ -207,13 +208,13 @@ fn check_reads(log: &mut DiskLog, model: &Model) -> Result<(), TestCaseError> {
     Ok(())
 }
 
-/// A process starts after a crash: what comes back is a first part of the list.
+/// Reopens the log after a crash, and checks that it holds a prefix of the model's records.
 fn reopen(disk: &PowerDisk, model: &mut Model) -> Result<(DiskLog, Writer), TestCaseError> {
     let (mut log, writer, recovered) = open(disk);
     let count = recovered.end.0 as usize;
     prop_assert!(model.durable <= count, "{} of {}", count, model.durable);
     prop_assert!(count <= model.records.len());
-    // What was read once will not go away any more.
+    // From now on, all recovered records count as durable.
     model.keep(count);
     prop_assert_eq!(uncut(&recovered), model.state.clone());
     check_reads(&mut log, model)?;
@@ -280,8 +281,8 @@ proptest! {
     }
 }
 
-/// The lives of one log, each of which ends one step later than another: of the writer, or of a
-/// deletion.
+/// How often the log is crashed and reopened. The crash point advances by one write or deletion
+/// step each time.
 const LIVES: u64 = 300;
 
 #[test]

@@ -1,7 +1,7 @@
-//! Property tests: modules of the library against models that are too simple to be wrong.
+//! Property tests that compare library modules with simple reference models.
 //!
-//! A program of its own, because generated strategies take longer to compile than all other tests
-//! of the library together.
+//! These tests have their own binary, because their proptest strategies take longer to compile than
+//! all other library tests together.
 
 mod ballots;
 mod codecs;

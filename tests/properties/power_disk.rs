@@ -1,9 +1,8 @@
-//! Files in memory that can lose what was not synced: of each write since the last sync a power
-//! cut leaves all, nothing, a first part, or some sectors, and of the names a first part of the
-//! changes.
+//! An in-memory disk that simulates power cuts. Each unsynced write may survive completely, not at
+//! all, as a prefix, or in some sectors only. A prefix of the unsynced directory changes survives.
 //!
-//! Less than the simulator's disk (`tests/sim/world/disk.rs`), which also lies, fails and fills up;
-//! here the draws are proptest's, so that what fails shrinks.
+//! The simulator's disk (`tests/sim/world/disk.rs`) can also fake syncs, return errors and fill up.
+//! This simpler disk takes its random numbers from proptest, so that failing cases can be shrunk.
 
 use paxos_ssh::disk::files::{Handle, Storage};
 use std::collections::BTreeMap;
@@ -14,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 const SECTOR_BYTES: usize = 512;
 
-/// See the module's documentation. Clones are handles of one disk.
+/// A handle to the in-memory disk. Clones share the same disk.
 #[derive(Clone, Default)]
 pub(crate) struct PowerDisk(Arc<Mutex<State>>);
 
@@ -23,7 +22,7 @@ struct State {
     files: Vec<File>,
     names: BTreeMap<OsString, usize>,
     durable_names: BTreeMap<OsString, usize>,
-    /// Names as they were after each change since the last sync of the directory.
+    /// The directory's contents after each change since the directory was last synced.
     changes: Vec<BTreeMap<OsString, usize>>,
     seeds: u64,
 }
@@ -58,7 +57,7 @@ impl PowerDisk {
         self.state().names.len()
     }
 
-    /// The power goes and comes back; `draw` decides what arrived.
+    /// Simulates a power cut. Random numbers from `draw` decide which unsynced changes survive.
     pub(crate) fn cut_power(&self, mut draw: impl FnMut() -> u16) {
         let mut state = self.state();
         let kept = usize::from(draw()) % (state.changes.len() + 1);
@@ -155,7 +154,7 @@ impl Handle for Open {
     }
 
     fn allocate(&self, bytes: u64) -> io::Result<()> {
-        // A length is durable at once: no test here is about it.
+        // The new length is durable immediately, because no test here covers losing it.
         let file = &mut self.disk.state().files[self.index];
         file.content.resize(bytes as usize, 0);
         file.durable.resize(bytes as usize, 0);

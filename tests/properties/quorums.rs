@@ -1,5 +1,5 @@
-//! What counts as a quorum: the sizes that may be configured, and what the proposer and the learner
-//! make of who promised and who accepted.
+//! Property tests of quorums: which sizes can be configured, and how the proposer and the learner
+//! count promises and votes.
 
 use super::replicas::{Process, configuration, generation};
 use paxos_ssh::paxos::ballot::*;
@@ -9,17 +9,18 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 
-/// The node that proposes, has no vote, and is asked.
+/// The node under test. It is a proposer and a learner, but not an acceptor.
 const PROPOSER: u64 = 1;
 
-/// Acceptors of the exhaustive test; each one more doubles the subsets.
+/// The largest number of acceptors in the exhaustive test. Each extra acceptor doubles the number
+/// of subsets.
 const SUBSETS_OF_MAX: u16 = 6;
 
 fn acceptors(count: u16) -> Vec<u64> {
     (2..2 + u64::from(count)).collect()
 }
 
-/// Every system over so many acceptors.
+/// Returns every valid quorum system for `count` acceptors.
 fn systems(count: u16) -> impl Iterator<Item = QuorumSystem> {
     let sizes = (1..=count).flat_map(move |phase1| (1..=count).map(move |phase2| (phase1, phase2)));
     sizes.filter_map(move |(phase1, phase2)| QuorumSystem::flexible(count, phase1, phase2).ok())
@@ -41,13 +42,13 @@ fn accepted(ballot: Ballot, generation: VoterGeneration) -> Pledge<u64> {
     Pledge::Accepted { ballot, generation, first: Slot(1), last: Slot(1) }
 }
 
-/// Those acceptors whose bit is set.
+/// Returns the acceptors whose bit is set in `subset`.
 fn members(acceptors: &[u64], subset: u32) -> impl Iterator<Item = u64> + '_ {
     let bits = acceptors.iter().enumerate();
     bits.filter(move |(bit, _)| subset >> bit & 1 == 1).map(|(_, id)| *id)
 }
 
-/// Who leads with exactly these promises.
+/// Returns whether promises from exactly this subset of acceptors elect the candidate.
 fn leads(system: QuorumSystem, subset: u32) -> bool {
     let mut process = candidate(system);
     let ballot = process.ballot();
@@ -57,7 +58,7 @@ fn leads(system: QuorumSystem, subset: u32) -> bool {
     process.leads()
 }
 
-/// Whether exactly these votes choose what the leader proposes first.
+/// Returns whether votes from exactly this subset of acceptors choose the leader's first proposal.
 fn chooses(system: QuorumSystem, subset: u32) -> bool {
     let acceptors = acceptors(system.acceptors() as u16);
     let mut process = candidate(system);
@@ -105,7 +106,8 @@ fn every_subset_is_counted_and_quorums_meet() {
     }
 }
 
-/// A word of an acceptor that may be another's, twice, of another life or under another ballot.
+/// Generates an acceptor's response: the sender's index, whether its voter generation is the
+/// configured one, and a ballot selector for `nearby`. Senders may repeat.
 fn word() -> impl Strategy<Value = (usize, bool, u8)> {
     (
         0..9usize,
@@ -121,7 +123,7 @@ fn any_system() -> impl Strategy<Value = QuorumSystem> {
     })
 }
 
-/// Ballots below, at and above the candidate's own.
+/// Returns a ballot below, equal to or above `own`, when `which` is 0, 1 or 2.
 fn nearby(own: Ballot, which: u8) -> Ballot {
     let number = own.number.value() + u64::from(which) * 100 - 100;
     Ballot { number: ProposalNumber::from_raw(number), ..own }
@@ -136,7 +138,7 @@ proptest! {
     ) {
         let acceptors = acceptors(system.acceptors() as u16);
         let mut process = candidate(system);
-        // Above the first round, so that there are ballots below it.
+        // Campaign a second time, so that lower ballots exist.
         let above = promise(process.ballot(), generation(0));
         process.hear(0, above);
         process.campaign();
@@ -165,8 +167,8 @@ proptest! {
             process.hear(*id, promise(own, generation(*id)));
         }
         prop_assert!(process.leads());
-        // Votes under the highest ballot that anybody voted under; of a ballot above its own the
-        // learner has no proposal.
+        // Only the votes under the highest ballot seen count. If that ballot is above the node's
+        // own, the node does not know the proposed value and cannot learn it.
         let (mut highest, mut voters, mut chosen) = (Ballot::ZERO, BTreeSet::new(), false);
         for (who, same_life, which) in words {
             let Some(id) = acceptors.get(who) else { continue };
@@ -193,7 +195,7 @@ proptest! {
                 prop_assert_eq!(system.phase1(), usize::from(a));
                 prop_assert_eq!(system.phase2(), usize::from(b));
                 prop_assert_eq!(system.campaign(), usize::from(a.max(b)));
-                // The fewest that no phase-1 quorum avoids.
+                // A confirmation quorum is the smallest set that intersects every phase-1 quorum.
                 prop_assert_eq!(system.confirmation() + system.phase1(), system.acceptors() + 1);
             }
             Err(QuorumError::NoAcceptors) => prop_assert_eq!(count, 0),

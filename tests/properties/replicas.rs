@@ -1,5 +1,5 @@
-//! Replicas over logs that are durable at once, for tests that ask one node what it makes of what
-//! it hears.
+//! A test harness that feeds messages to a single replica. Its log records become durable
+//! immediately.
 
 use paxos_ssh::paxos::ballot::*;
 use paxos_ssh::paxos::configuration::*;
@@ -13,12 +13,12 @@ use std::collections::BTreeMap;
 
 const TIMING: Timing = Timing { heartbeat: 5, election: 25, request: 12 };
 
-/// The generation of each acceptor's log.
+/// Returns the voter generation of an acceptor, which identifies the acceptor's log.
 pub(crate) fn generation(id: u64) -> VoterGeneration {
     VoterGeneration(1000 + id)
 }
 
-/// Node `n` proposes as `n` if it is among the proposers, and votes if it is among the acceptors.
+/// Builds a configuration with the given proposers and acceptors. Proposer ids equal node ids.
 pub(crate) fn configuration(
     proposers: &[u64],
     acceptors: &[u64],
@@ -38,12 +38,12 @@ pub(crate) fn configuration(
 pub(crate) struct Process {
     replica: Replica<u64>,
     effects: Effects<u64>,
-    /// The ballots that it asked promises for.
+    /// The ballots for which this process has sent `Prepare`.
     pub(crate) issued: Vec<Ballot>,
 }
 
 impl Process {
-    /// A process over an empty log.
+    /// Starts a process with an empty log.
     pub(crate) fn start(id: u64, incarnation: u64, configuration: &Configuration) -> Process {
         let configuration = configuration.clone();
         let genesis = Genesis { cluster: ClusterId(1), window: 64, configuration };
@@ -94,7 +94,7 @@ impl Process {
         self.replica.status().chosen
     }
 
-    /// The highest ballot it knows.
+    /// Returns the highest ballot that the process knows.
     pub(crate) fn ballot(&self) -> Ballot {
         self.replica.status().ballot
     }

@@ -1,4 +1,4 @@
-//! Snapshots on a disk that loses what was not synced.
+//! Checks that a snapshot that was reported as complete survives kills and power cuts.
 
 use crate::power_disk::PowerDisk;
 use bytes::Bytes;
@@ -22,18 +22,18 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What a test does next.
+/// One step of a generated test.
 #[derive(Debug, Clone)]
 enum Deed {
-    /// Changes the store, and has a snapshot taken.
+    /// Changes the store and requests a snapshot.
     Take,
-    /// The worker takes so many steps.
+    /// Runs the snapshot worker for this many steps.
     Steps(usize),
-    /// The log needs the newest snapshot that was reported, and no older one.
+    /// Allows the deletion of snapshots older than the last one reported as complete.
     Keep,
-    /// The process ends, and starts again.
+    /// Kills and restarts the process.
     Kill,
-    /// The power goes and comes back; the draws decide what arrived.
+    /// Cuts the power. The random numbers decide which unsynced writes survive.
     PowerCut(Vec<u16>),
 }
 
@@ -113,7 +113,7 @@ proptest! {
     fn a_snapshot_that_was_reported_is_there_after_a_crash(deeds in vec(deed(), 1..60)) {
         let disk = PowerDisk::default();
         let mut client = Client::new();
-        // The digests of the stores of which snapshots were taken.
+        // The store's digest at each slot where a snapshot was requested.
         let mut digests = BTreeMap::new();
         let mut reported = Slot(0);
         let (mut snapshots, mut worker) = open(&disk);

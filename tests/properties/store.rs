@@ -1,4 +1,4 @@
-//! The store against a dumb model, and its rules one by one.
+//! Tests the rules of the store individually, and compares the store with a naive model.
 
 use bytes::Bytes;
 use paxos_ssh::disk::engine::MemoryEngine;
@@ -20,7 +20,7 @@ use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-/// A store that is fed slot after slot.
+/// A store and a clock, with helpers that apply commands in consecutive slots.
 struct Fed {
     store: Store<MemoryEngine>,
     now: u64,
@@ -40,7 +40,7 @@ impl Fed {
         self.apply(Some(command)).expect("a command has an outcome")
     }
 
-    /// Raises the cluster version to the one at which request ids are kept by time.
+    /// Raises the cluster version to the first version in which request ids expire by age.
     fn raise(&mut self, session: SessionId, sequence: u64) {
         let raise = alice(session, sequence, Operation::RaiseVersion { to: TIMED_IDS_VERSION });
         assert_eq!(self.run(&raise), Outcome::ClusterVersion(TIMED_IDS_VERSION));
@@ -300,7 +300,7 @@ fn refusals_are_not_remembered_under_a_request_id() {
     assert_eq!(fed.run(&acknowledging), Outcome::Written { revision: 1 });
 }
 
-/// A write under the request id of this number, for a client that saw all outcomes before it.
+/// Builds a write with request id `number` that acknowledges all earlier sequence numbers.
 fn numbered(session: SessionId, number: u64, sequence: u64) -> Command {
     Command {
         request_id: Some(number.to_string()),
@@ -348,7 +348,7 @@ fn a_request_id_is_kept_for_minutes_however_many_come_behind_it() {
     };
     fed.now = used + REQUEST_ID_KEPT_MIN;
     assert_eq!(retry(&mut fed, 0), Outcome::Written { revision: 1 }, "it is not older than that");
-    // From now on they go, a few with each slot, until only the youngest are left.
+    // The ids now expire, a few per slot, until only the newest `REQUEST_IDS_MAX` remain.
     fed.now += 1;
     for _ in 0..100 {
         fed.apply(None);
@@ -386,7 +386,7 @@ fn ids_from_before_the_version_was_raised_are_kept_as_if_they_came_then() {
     assert_eq!(next(&mut fed, 20), Outcome::Written { revision: 21 }, "it is among the youngest");
 }
 
-/// The row of a store that keeps so many request ids, as one that applied no slot would have it.
+/// Builds an empty store whose metadata row claims that it holds `count` request ids.
 fn store_with_request_ids(count: u64) -> Store<MemoryEngine> {
     const ROWS_VERSION: u8 = 1;
     let [applied, time, revision, digest, keys, sessions] = [0_u64; 6];
@@ -417,8 +417,8 @@ fn a_full_table_of_request_ids_takes_no_new_one_and_executes_nothing() {
         Outcome::Written { revision: 2 },
         "has no id"
     );
-    // The first id grows old and makes room. The client was told that its write was not executed,
-    // so no copy of that command may be.
+    // The first id expires, which frees capacity. A duplicate of the rejected command must still be
+    // rejected, because the client was told that the write had not been executed.
     fed.now = REQUEST_ID_KEPT_MIN + 1;
     fed.apply(None);
     assert_eq!(fed.run(&refused), Outcome::RequestIdsFull);
@@ -436,7 +436,7 @@ fn sessions_end_by_replicated_time_unless_used() {
     fed.apply(None);
     assert_eq!(fed.store.view().sessions(), 2);
     fed.now = SESSION_TTL;
-    // The session ends before the command that comes at this very time is looked at.
+    // The session expires first, before a command with exactly this timestamp is executed.
     assert_eq!(fed.run(&alice(idle, 1, put("k", "v"))), Outcome::SessionUnknown);
     assert_eq!(fed.run(&alice(used, 1, put("k", "v"))), Outcome::Written { revision: 3 });
     assert_eq!(fed.store.view().sessions(), 1);
@@ -553,8 +553,8 @@ fn a_gap_between_slots_is_a_fault() {
     apply(&mut Store::new(MemoryEngine::new()), Slot(2), ClusterTime(0), None);
 }
 
-/// Nodes of different versions compare digests, and snapshots carry rows: neither may change by
-/// accident.
+/// Guards against accidental changes to the digest or the row format. Nodes of different versions
+/// compare digests and exchange rows in snapshots.
 #[test]
 fn the_digest_of_a_fixed_history_is_fixed() {
     let mut fed = Fed::new();
@@ -567,8 +567,8 @@ fn the_digest_of_a_fixed_history_is_fixed() {
     assert_eq!(fed.store.digest(), 8_531_294_432_610_368_526);
 }
 
-/// Programs that know only cluster version 1 run beside newer ones until it is raised, and compare
-/// digests with them. These are the digests that the first release has.
+/// Until the cluster version is raised above 1, nodes of the first release may run alongside newer
+/// nodes and compare digests with them. The expected digests come from the first release.
 #[test]
 fn at_version_1_every_row_is_as_it_always_was() {
     let mut fed = Fed::new();
@@ -595,7 +595,7 @@ fn at_version_1_every_row_is_as_it_always_was() {
             4 => Operation::RaiseVersion { to: [0, 1, 3][draw(3) as usize] },
             _ => put_if(&key, &value, condition),
         };
-        // Nearly every write has an id of its own, so that many are dropped.
+        // Nearly every write has a unique request id, so that many ids are evicted.
         let number = if draw(50) == 0 { draw(sequence + 1) } else { sequence };
         fed.run(&Command {
             acknowledged_below: sequence.saturating_sub(draw(20)),
@@ -624,7 +624,7 @@ fn at_version_1_every_row_is_as_it_always_was() {
     assert_eq!(digests, first_release);
 }
 
-// What follows is the model: written for being obviously right, not for being quick.
+// The reference model follows. It favours obvious correctness over speed.
 
 #[derive(Default)]
 struct Model {
@@ -642,8 +642,8 @@ struct Model {
 struct ModelSession {
     principal: String,
     nonce: u128,
-    /// When it ends. The store renews in steps, so the test uses a session either often or not for
-    /// long.
+    /// When the session was last renewed. It expires `SESSION_TTL` later. Like the store, the model
+    /// renews a session at most once per eighth of the TTL.
     used: u64,
     acknowledged_below: u64,
     outcomes: BTreeMap<u64, Outcome>,
@@ -797,7 +797,8 @@ fn operation() -> impl Strategy<Value = Operation> {
 }
 
 prop_compose! {
-    /// Sessions are named after slots, so small numbers hit; sequences repeat often.
+    /// Generates a command. A session's id is the slot that opened it, so small ids often exist.
+    /// Sequence numbers often repeat.
     fn any_command()(
         session in 0u64..12,
         sequence in prop_oneof![9 => 0u64..12, 1 => 8190u64..8210],

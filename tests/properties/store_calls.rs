@@ -1,5 +1,6 @@
-//! The messages between nodes without a store and nodes with one: their layouts are fixed, and no
-//! input causes a panic. The round trips are in `src/wire/properties`.
+//! Tests the messages with which a node that stores no data queries a node that does: their
+//! encoding must not change, and no input may cause a panic. The round-trip tests are in
+//! `src/wire/properties`.
 
 use bytes::Bytes;
 use paxos_ssh::internal::store::outcome_code;

@@ -1,5 +1,5 @@
-//! The layouts of messages, records and commands byte by byte, and their decoders against hostile
-//! input. The round trips are in `src/wire/properties`.
+//! Pins the exact encoding of messages, log records and commands, and tests their decoders with
+//! malformed input. The round-trip tests are in `src/wire/properties`.
 
 use bytes::Bytes;
 use paxos_ssh::internal::store::{Command, Operation};
@@ -69,7 +69,7 @@ fn nesting_bombs_are_refused() {
     }
 }
 
-/// Lists that claim four billion items must not reserve room for them.
+/// The decoder must not allocate memory for a list just because it claims four billion items.
 #[test]
 fn claimed_lengths_are_not_trusted() {
     let mut input = vec![1, 15, 0x94, 1, 0xdd, 0xff, 0xff, 0xff, 0xff];
@@ -78,7 +78,8 @@ fn claimed_lengths_are_not_trusted() {
     assert!(decode_message(&Bytes::from(input)).is_err());
 }
 
-/// Every layout byte by byte. A change here is a new version of that layout, never an edit.
+/// Compares every encoding with its expected bytes. Never edit those bytes: a change of encoding
+/// needs a new format version.
 #[test]
 fn layouts_are_fixed() {
     for (name, encoded, golden) in golden_cases() {

@@ -1,10 +1,11 @@
-//! Acknowledged: a write whose success a client was told is never lost, a read that starts
-//! afterwards is not older than it, and a write that a client was told is not applied is not.
+//! Checks responses to clients: an acknowledged write is never lost, later reads see it, and a
+//! write that was reported as not applied never takes effect.
 //!
-//! Source: durability, as the service promises it (`docs/internals/protocol.md`, "What is agreed
-//! on"); the order of a read behind an acknowledged write is the real-time order of Herlihy and
-//! Wing, "Linearizability" (1990), §2. Revisions make this cheap to check for every key at once;
-//! values of a few keys are searched in `linearizable.rs`.
+//! Comparing revisions makes this cheap to check for all keys. `linearizable.rs` does a full
+//! linearizability search for a few shared keys.
+//!
+//! Sources: the durability guarantee in `docs/internals/protocol.md`, "What is agreed on", and the
+//! real-time order of Herlihy and Wing, "Linearizability" (1990), §2.
 
 use super::violated;
 use bytes::Bytes;
@@ -14,16 +15,16 @@ use paxos_ssh::wire::show::answer::Record;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-/// See the module's documentation.
+/// The responses that clients have received.
 #[derive(Default)]
 pub struct Acknowledged {
-    /// Key, value and revision of each write to a key of its own.
+    /// The value and revision of each acknowledged write to a key that is written only once.
     writes: BTreeMap<Vec<u8>, (Bytes, u64)>,
-    /// The highest revision that a client was told.
+    /// The highest revision acknowledged to any client.
     revision: u64,
-    /// Keys whose one write was said to be certainly not applied.
+    /// The write-once keys whose write was reported as definitely not applied.
     refused: BTreeSet<Vec<u8>>,
-    /// Everything acknowledged, registers included.
+    /// The number of acknowledged writes, including writes to shared keys.
     count: u64,
     reads: u64,
 }
@@ -37,18 +38,18 @@ impl Acknowledged {
         self.reads
     }
 
-    /// The revision that a read starting now must not fall short of.
+    /// Returns the lowest revision that a read starting now may see.
     pub fn revision(&self) -> u64 {
         self.revision
     }
 
-    /// A client was told that a change happened at this revision.
+    /// Records that a change was acknowledged at this revision.
     pub fn changed(&mut self, revision: u64) {
         self.revision = self.revision.max(revision);
         self.count += 1;
     }
 
-    /// A client was told that its write to a key of its own succeeded.
+    /// Records an acknowledged write to a write-once key.
     pub fn wrote(&mut self, key: &[u8], value: Bytes, revision: u64) {
         self.changed(revision);
         if self.writes.insert(key.to_vec(), (value, revision)).is_some() {
@@ -56,12 +57,13 @@ impl Acknowledged {
         }
     }
 
-    /// A client was told that its write to a key of its own was certainly not applied.
+    /// Records that the write to a write-once key was reported as definitely not applied.
     pub fn refused(&mut self, key: &[u8]) {
         self.refused.insert(key.to_vec());
     }
 
-    /// A client was told that it may read, having asked when `floor` was the newest revision known.
+    /// Checks a read that saw revision `seen`. `floor` was the highest acknowledged revision when
+    /// the read began.
     pub fn read(&mut self, floor: u64, seen: u64) {
         self.reads += 1;
         if seen < floor {
@@ -71,8 +73,8 @@ impl Acknowledged {
         }
     }
 
-    /// A list of keys that are written once, of what follows `after`: in order, and with every
-    /// acknowledged write that its revision includes.
+    /// Checks a listing of the write-once keys that follow `after`. It must be sorted, and must
+    /// contain every acknowledged write up to its revision.
     pub fn listed(&self, after: &[u8], found: &Found) {
         let mut last = after;
         for record in &found.records {
@@ -99,7 +101,7 @@ impl Acknowledged {
         }
     }
 
-    /// Each acknowledged write is there, and what was refused is not.
+    /// Checks that the final store contains every acknowledged write and no rejected write.
     pub fn complete(&self, view: &StoreView) {
         for (key, (value, revision)) in &self.writes {
             let name = String::from_utf8_lossy(key);

@@ -1,12 +1,12 @@
-//! Agreement: no two nodes learn different entries for one slot, and each learns every slot once,
-//! in order.
+//! Checks agreement: no two nodes learn different entries for a slot, and each node learns every
+//! slot once, in order.
+//!
+//! The learned entries are derived from the records that a node appends. A `Chosen` record applies
+//! to the values that the log holds at that point. The check therefore compares the value of every
+//! slot, not just the resulting stores.
 //!
 //! Source: Lamport, "Paxos Made Simple" (2001), §2.1: only a single value is chosen, and a process
 //! never learns that a value has been chosen unless it has been; §2.3 on learners.
-//!
-//! A node's entries are read off the records that it appends: "chosen up to here" is about the
-//! values that its log holds by then. So this compares values, slot by slot, and not only what
-//! became of stores.
 
 use super::{EntryDigest, Machine, violated};
 use bytes::Bytes;
@@ -17,10 +17,10 @@ use std::sync::Arc;
 
 type Held = (EntryDigest, Arc<Entry<Bytes>>);
 
-/// See the module's documentation.
+/// The entries that each node holds and has learned.
 #[derive(Default)]
 pub struct Agreement {
-    /// What the first node that learned a slot learned, and which node that was.
+    /// For each slot, the entry that was learned first and the node that learned it.
     learned: BTreeMap<Slot, (EntryDigest, Machine)>,
     nodes: BTreeMap<Machine, Node>,
 }
@@ -34,13 +34,13 @@ struct Node {
 
 #[derive(Default, Clone)]
 struct Values {
-    /// The last value that the log was given for a slot not known chosen.
+    /// The last value logged for each slot that is not yet known to be chosen.
     holds: BTreeMap<Slot, Held>,
     chosen: Slot,
 }
 
 impl Values {
-    /// Everything up to `up_to` is chosen: answers what is new of it.
+    /// Marks all slots up to `up_to` as chosen, and returns the newly chosen entries.
     fn choose(&mut self, up_to: Slot) -> BTreeMap<Slot, Held> {
         self.chosen = self.chosen.max(up_to);
         let above = self.holds.split_off(&up_to.next());
@@ -49,7 +49,7 @@ impl Values {
 }
 
 impl Agreement {
-    /// The process starts anew, from what is durable.
+    /// Resets the machine to its durable state after a restart.
     pub fn started(&mut self, machine: Machine) {
         let node = self.nodes.entry(machine).or_default();
         node.live = node.durable.clone();
@@ -60,12 +60,12 @@ impl Agreement {
         self.nodes.get(&machine).map_or(Slot(0), |node| node.live.chosen)
     }
 
-    /// The machine's disk forgot.
+    /// Discards the machine's state after its disk has lost data.
     pub fn forgot(&mut self, machine: Machine) {
         self.nodes.remove(&machine);
     }
 
-    /// A record of the machine's log gives `slot` this value.
+    /// Records that the machine appended a value for `slot` to its log.
     pub fn holds(
         &mut self,
         machine: Machine,
@@ -79,7 +79,7 @@ impl Agreement {
         }
     }
 
-    /// That record is durable.
+    /// Records that the machine's value for `slot` became durable.
     pub fn holds_durably(&mut self, machine: Machine, slot: Slot, entry: &Arc<Entry<Bytes>>) {
         let durable = &mut self.nodes.entry(machine).or_default().durable;
         if slot > durable.chosen {
@@ -87,12 +87,13 @@ impl Agreement {
         }
     }
 
-    /// What the machine says is chosen is durable.
+    /// Records that the machine durably marked all slots up to `up_to` as chosen.
     pub fn learned_durably(&mut self, machine: Machine, up_to: Slot) {
         self.nodes.entry(machine).or_default().durable.choose(up_to);
     }
 
-    /// The machine goes on from a snapshot of everything up to this slot, which must be chosen.
+    /// Checks the installation of a snapshot: `slot` must be chosen, and must be ahead of the
+    /// machine's log.
     pub fn installed(&mut self, machine: Machine, slot: Slot) {
         let known = self.learned.last_key_value().map_or(Slot(0), |(last, _)| *last);
         if slot > known {
@@ -108,7 +109,8 @@ impl Agreement {
         live.choose(slot);
     }
 
-    /// The machine says that everything up to `up_to` is chosen. Answers what is new of it.
+    /// Checks a machine's claim that all slots up to `up_to` are chosen. Returns the entries that
+    /// are new to the machine.
     pub fn learned(
         &mut self,
         machine: Machine,

@@ -1,14 +1,14 @@
-//! Ballots: each is issued once, one process leads under it, and it proposes one value for a slot.
+//! Checks that each ballot is issued once, has at most one leader, and proposes at most one value
+//! per slot.
 //!
 //! Source: Lamport, "Paxos Made Simple" (2001), §2.2: different proposers choose their numbers from
-//! disjoint sets, so two never issue the same one. Everything that P2c proves about "the proposal
-//! numbered n" needs it to be one proposal.
+//! disjoint sets. The paper's invariant P2c relies on each number identifying a single proposal.
 
 use super::{EntryDigest, Machine, violated};
 use paxos_ssh::paxos::ballot::{Ballot, Slot};
 use std::collections::BTreeMap;
 
-/// See the module's documentation.
+/// The issuer, the leader and the proposals of each ballot.
 #[derive(Default)]
 pub struct Ballots {
     issued: BTreeMap<Ballot, (Machine, u64)>,
@@ -18,7 +18,8 @@ pub struct Ballots {
 }
 
 impl Ballots {
-    /// A process, in its `life`-th life, starts phase 1.
+    /// Checks a ballot for which a process starts phase 1. `life` counts the machine's process
+    /// starts.
     pub fn issued(&mut self, ballot: Ballot, machine: Machine, life: u64) {
         if let Some((other, _)) = self.issued.insert(ballot, (machine, life)) {
             violated("ballots", &format!("{ballot} was issued by {other} and now by {machine}"));
@@ -30,7 +31,7 @@ impl Ballots {
         }
     }
 
-    /// A process leads.
+    /// Checks that a new leader issued its ballot itself, and is the only leader of that ballot.
     pub fn leads(&mut self, ballot: Ballot, machine: Machine, life: u64) {
         if self.issued.get(&ballot) != Some(&(machine, life)) {
             violated("ballots", &format!("{machine} leads under {ballot}, which it never issued"));
@@ -40,7 +41,7 @@ impl Ballots {
         }
     }
 
-    /// A proposal under this ballot was seen, on its way or in a log.
+    /// Checks a proposal that was seen in a message or in a log.
     pub fn proposed(&mut self, ballot: Ballot, slot: Slot, entry: EntryDigest) {
         let known = *self.proposals.entry((ballot, slot)).or_insert(entry);
         if known != entry {

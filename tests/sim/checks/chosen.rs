@@ -1,13 +1,13 @@
-//! Chosen is for ever: a slot never has two chosen values, nobody proposes another value under a
-//! higher ballot, and nothing is learned unless a quorum chose it.
+//! Checks that a chosen value is final: a slot never has two chosen values, no higher ballot
+//! proposes a different value, and nodes only learn values that a quorum chose.
+//!
+//! The check does not rely on what nodes believe. It counts the votes that become durable in the
+//! acceptors' logs, and treats a value as chosen once a phase-2 quorum has voted for it in one
+//! ballot.
 //!
 //! Source: Lamport, "Paxos Made Simple" (2001), §2.2 (P2b: if a proposal with value v is chosen,
-//! then every higher-numbered proposal issued by any proposer has value v); the size of a quorum
-//! after Howard, Malkhi, Spiegelman, "Flexible Paxos" (2016), §4.
-//!
-//! A vote is a durable record in the log of an acceptor, seen on its way to the disk: no node is
-//! asked what it thinks is chosen. A value is chosen when a phase-2 quorum voted for it in one
-//! ballot.
+//! then every higher-numbered proposal issued by any proposer has value v). Quorum sizes follow
+//! Howard, Malkhi, Spiegelman, "Flexible Paxos" (2016), §4.
 
 use super::members::Voter;
 use super::{EntryDigest, Machine, violated};
@@ -24,7 +24,7 @@ fn check_proposal(slot: Slot, (value, chosen): Proposal, (proposed, ballot): Pro
     }
 }
 
-/// See the module's documentation.
+/// The proposals, the durable votes and the chosen value of each slot.
 #[derive(Default)]
 pub struct Chosen {
     votes: BTreeMap<(Slot, Ballot), BTreeSet<Voter>>,
@@ -33,7 +33,7 @@ pub struct Chosen {
 }
 
 impl Chosen {
-    /// An acceptor's vote became durable.
+    /// Counts a vote that became durable. `governing` is the configuration in effect for the slot.
     pub fn voted(
         &mut self,
         voter: Voter,
@@ -58,12 +58,12 @@ impl Chosen {
         }
     }
 
-    /// The highest slot that a quorum has voted for, whether or not any node knows.
+    /// Returns the highest chosen slot, even if no node has learned it yet.
     pub fn highest(&self) -> Slot {
         self.values.last_key_value().map_or(Slot(0), |(slot, _)| *slot)
     }
 
-    /// A proposal was seen, on its way or in a log.
+    /// Checks a proposal that was seen in a message or in a log.
     pub fn proposed(&mut self, slot: Slot, ballot: Ballot, entry: EntryDigest) {
         self.proposals.entry(slot).or_default().insert(ballot, entry);
         if let Some(chosen) = self.values.get(&slot) {
@@ -71,7 +71,7 @@ impl Chosen {
         }
     }
 
-    /// A node learned that the slot holds this.
+    /// Checks that the entry that a node learned is the chosen entry.
     pub fn learned(&self, machine: Machine, slot: Slot, entry: EntryDigest) {
         match self.values.get(&slot) {
             None => violated("chosen", &format!("{machine} learned slot {slot}; nobody chose it")),

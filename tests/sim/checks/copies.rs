@@ -1,14 +1,20 @@
-//! Copies: no acknowledged write rests on fewer disks than the rules allow.
+//! Checks that every acknowledged write is stored on enough disks.
 //!
-//! A chosen entry is in the logs of a phase-2 quorum until those drop it. Nodes without a store may
-//! do so once min(Q2, learners) hold a durable snapshot of it, or one does and a disk was full. A
-//! learner may leave once min(Q2, learners that stay) have durably applied all that was dropped;
-//! one is enough if a store is damaged. Below cluster version 4, where learners do not report that,
-//! their store or their durable log will do. A disk that was lost later still counts here: it is
-//! one of the losses that the copies are for.
+//! A chosen entry starts out in the logs of a phase-2 quorum, whose size is Q2. Learners apply the
+//! entry to their stores, while witnesses only keep a log. The rules are:
 //!
-//! Source: ours, after Lamport and Massa, "Cheap Paxos" (2004), §3, where auxiliary processors
-//! forget what the main ones have learned.
+//! * Witnesses may drop an entry once min(Q2, learners) learners have a durable snapshot that
+//!   covers it. One snapshot is enough if a disk has been full.
+//! * A learner may be removed once min(Q2, remaining learners) of the remaining learners have
+//!   durably applied all dropped entries. One learner is enough if a store is damaged. Below
+//!   cluster version 4, learners do not report durable progress, so an entry may be in either their
+//!   store or their durable log.
+//!
+//! A copy still counts if its disk is lost later, because the redundancy exists to survive such
+//! losses.
+//!
+//! The rules are adapted from Lamport and Massa, "Cheap Paxos" (2004), §3, where auxiliary
+//! processors forget what the main processors have learned.
 
 use super::members::Members;
 use super::{Machine, violated};
@@ -25,25 +31,25 @@ const REPORTS_VERSION: u16 = 4;
 /// The highest slots that a machine ever reached.
 #[derive(Default, Clone, Copy)]
 struct Reached {
-    /// With a durable snapshot that has rows.
+    /// The slot of the newest durable snapshot that contains the store's data.
     snapshot: Slot,
-    /// With its store.
+    /// The highest slot applied to the store.
     applied: Slot,
-    /// With its store and the slots that wait for it.
+    /// The highest slot that is applied or waiting to be applied.
     learned: Slot,
-    /// With the durable part of its log.
+    /// The highest slot that the log durably marks as chosen.
     logged: Slot,
 }
 
-/// See the module's documentation.
+/// The progress of each machine, and how far logs may be truncated.
 #[derive(Default)]
 pub struct Copies {
     machines: BTreeMap<Machine, Reached>,
     /// The last slot that was checked.
     checked: Slot,
-    /// Up to here the log lets nodes without a store drop entries.
+    /// Witnesses may drop entries up to this slot, according to a chosen truncation point.
     droppable: Slot,
-    /// Up to here a leader proposed that they do.
+    /// The highest slot up to which a leader has proposed dropping entries.
     proposed: Slot,
     version: u16,
     pub was_disk_full: bool,
@@ -57,13 +63,13 @@ impl Copies {
         self.machines.get(&machine).copied().unwrap_or_default()
     }
 
-    /// A snapshot with rows is durable on this machine.
+    /// Records that a snapshot with the store's data became durable on this machine.
     pub fn snapshot(&mut self, machine: Machine, slot: Slot) {
         let reached = self.machines.entry(machine).or_default();
         reached.snapshot = reached.snapshot.max(slot);
     }
 
-    /// The store of this machine is at this slot and cluster version, and its log at `learned`.
+    /// Records a machine's applied slot, learned slot and cluster version.
     pub fn applied(&mut self, machine: Machine, slot: Slot, learned: Slot, version: u16) {
         let reached = self.machines.entry(machine).or_default();
         reached.applied = reached.applied.max(slot);
@@ -71,26 +77,27 @@ impl Copies {
         self.version = self.version.max(version);
     }
 
-    /// The log of this machine says durably that this slot is chosen.
+    /// Records that the machine's log durably marks `slot` as chosen.
     pub fn logged(&mut self, machine: Machine, slot: Slot) {
         let reached = self.machines.entry(machine).or_default();
         reached.logged = reached.logged.max(slot);
     }
 
-    /// An acceptor voted for this entry.
+    /// Records an entry that an acceptor voted for, if it is a truncation point.
     pub fn accepted(&mut self, entry: &Entry<Bytes>) {
         if let Payload::TruncationPoint(first) = entry.payload {
             self.proposed = self.proposed.max(first.previous());
         }
     }
 
-    /// Whether this machine could bring back all that nodes without a store may have dropped.
+    /// Returns whether this machine has the data of all entries that witnesses may have dropped.
     pub fn holds_all(&self, machine: Machine) -> bool {
         let Reached { snapshot, applied, .. } = self.of(machine);
         snapshot.max(applied) >= self.proposed
     }
 
-    /// A node learned that the slot holds this; `members` do not know of it yet.
+    /// Checks a learned truncation point or membership change. Must be called before the entry is
+    /// reported to `members`.
     pub fn learned(&mut self, slot: Slot, entry: &Entry<Bytes>, members: &Members) {
         if slot <= self.checked {
             return;
@@ -111,7 +118,8 @@ impl Copies {
 
     fn check_truncation(&mut self, now: &Configuration) {
         self.truncations += 1;
-        // A node that runs twice has a second disk, and either copy may have told the leader.
+        // A cloned node has a second disk, and either instance may have reported its snapshot to
+        // the leader.
         let snapshot =
             |id: Machine| self.of(id).snapshot.max(self.of(NodeId(id.0 + CLONE)).snapshot);
         let holding = now.learners().filter(|id| snapshot(*id) >= self.droppable).count();
@@ -144,7 +152,7 @@ impl Copies {
         }
     }
 
-    /// The log of this machine drops the entries up to this slot.
+    /// Checks that the machine is allowed to drop its log entries up to `slot`.
     pub fn drops(&self, machine: Machine, slot: Slot) {
         if slot > self.droppable.max(self.of(machine).snapshot) {
             violated("copies", &format!("{machine} drops up to {slot}, and no snapshot allows it"));

@@ -1,28 +1,29 @@
-//! Digests: stores that applied the same slots are the same.
+//! Checks that stores which have applied the same slots are identical, by comparing their digests.
+//! A digest covers everything that the store has ever applied.
 //!
 //! Source: Schneider, "Implementing Fault-Tolerant Services Using the State Machine Approach"
 //! (1990), §2: a deterministic machine that is given the same requests in the same order goes
-//! through the same states. The store's digest covers everything that was ever applied.
+//! through the same states.
 
 use super::{Machine, violated};
 use paxos_ssh::paxos::ballot::Slot;
 use std::collections::BTreeMap;
 
-/// See the module's documentation.
+/// The digests seen so far, and the progress of each store.
 #[derive(Default)]
 pub struct Digests {
-    /// As the first node that got there had it.
+    /// For each slot, the first digest seen and the node that had it.
     digests: BTreeMap<Slot, (u64, Machine)>,
     applied: BTreeMap<Machine, (Slot, u64)>,
 }
 
 impl Digests {
-    /// A process starts with the store that its log makes.
+    /// Resets a machine's progress, because a restarted process rebuilds its store.
     pub fn started(&mut self, machine: Machine) {
         self.applied.remove(&machine);
     }
 
-    /// A node's store is at this slot, and this is its digest.
+    /// Checks the digest of a store that has applied all slots up to `slot`.
     pub fn applied(&mut self, machine: Machine, slot: Slot, digest: u64) {
         let before = self.applied.insert(machine, (slot, digest));
         if before == Some((slot, digest)) {

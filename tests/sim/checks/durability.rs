@@ -1,24 +1,24 @@
-//! Durability: what a log said is durable is there after every start, record for record, and
-//! nothing else is; whoever cannot have it so refuses to start.
+//! Checks that, after every restart, a log contains each record that it reported as durable, and no
+//! record that was never written. A node that cannot recover such a log must refuse to start.
 //!
-//! Source: Lamport, "Paxos Made Simple" (2001), §2.5: an acceptor must remember in stable storage;
-//! Rebello et al., "Can Applications Recover from fsync Failures?" (USENIX ATC 2020), on what
-//! stable means.
+//! Sources: Lamport, "Paxos Made Simple" (2001), §2.5: an acceptor must keep its state in stable
+//! storage; Rebello et al., "Can Applications Recover from fsync Failures?" (USENIX ATC 2020), on
+//! what stable storage guarantees.
 
 use super::{Machine, violated};
 use bytes::Bytes;
 use paxos_ssh::paxos::record::{LogPosition, Record, Recovered};
 use std::collections::BTreeMap;
 
-/// A log as the checks saw it being written.
+/// The checker's copy of the records that a node has appended.
 #[derive(Default)]
 struct Log {
     records: Vec<Record<Bytes>>,
-    /// How many of them were said to be durable.
+    /// The number of records reported as durable.
     durable: usize,
-    /// What those amount to.
+    /// The state that results from replaying the durable records.
     state: Recovered<Bytes>,
-    /// A copy was put in its place that differs in a durable record.
+    /// Whether the log was replaced by a backup that differs in a durable record.
     is_replaced: bool,
 }
 
@@ -34,19 +34,20 @@ impl Log {
     }
 }
 
-/// See the module's documentation.
+/// The expected contents of each machine's log.
 #[derive(Default)]
 pub struct Durability {
     logs: BTreeMap<Machine, Log>,
 }
 
 impl Durability {
-    /// Records are handed over.
+    /// Adds records that the machine has appended.
     pub fn appended(&mut self, machine: Machine, records: Vec<Record<Bytes>>) {
         self.logs.entry(machine).or_default().records.extend(records);
     }
 
-    /// The log says that it is durable up to `position`. Answers what is new of it.
+    /// Handles a report that the log is durable up to `position`. Returns the newly durable
+    /// records.
     pub fn durable(&mut self, machine: Machine, position: LogPosition) -> Vec<Record<Bytes>> {
         let log = self.logs.entry(machine).or_default();
         if position.0 > log.records.len() as u64 {
@@ -56,7 +57,8 @@ impl Durability {
         log.advance(position.0 as usize)
     }
 
-    /// A process starts and found this. Answers what is durable now and was not said to be before.
+    /// Checks the state that a process recovered at startup. Returns the recovered records that had
+    /// not been reported as durable.
     pub fn started(&mut self, machine: Machine, found: &Recovered<Bytes>) -> Vec<Record<Bytes>> {
         let log = self.logs.entry(machine).or_default();
         let end = found.end.0 as usize;
@@ -69,10 +71,10 @@ impl Durability {
             let what = format!("{machine} finds {end} records, and wrote {}", log.records.len());
             violated("durability", &what);
         }
-        // What a crash took was never said to anybody.
+        // The records lost in the crash were never reported as durable, so they can be discarded.
         log.records.truncate(end);
         let news = log.advance(end);
-        // A log that lost its beginning says so, and else the same.
+        // Ignore the fields that only indicate that old segments were deleted.
         let found = Recovered { is_cut: false, missing: None, ..found.clone() };
         if log.state != found {
             let what = format!("{machine} wrote {:?} and reads {found:?}", log.state);
@@ -81,20 +83,21 @@ impl Durability {
         news
     }
 
-    /// The records that a copy of the machine's directory may hold.
+    /// Returns the records that a backup of the machine's directory, taken now, may contain.
     pub fn copy(&self, machine: Machine) -> Vec<Record<Bytes>> {
         self.logs.get(&machine).map(|log| log.records.clone()).unwrap_or_default()
     }
 
-    /// A copy is put back. It need not be a prefix of the log: a crash may have taken records that
-    /// the copy has, and others may have been written in their place.
+    /// Handles the restoration of a backup. The backup need not be a prefix of the current log: it
+    /// may contain records that were later lost in a crash and overwritten.
     pub fn put_back(&mut self, machine: Machine, copy: Vec<Record<Bytes>>) {
         let log = self.logs.entry(machine).or_default();
         log.is_replaced |= log.records.iter().zip(&copy).take(log.durable).any(|(a, b)| a != b);
         log.records = copy;
     }
 
-    /// A disk that may forget left so many records. Answers them, and whether others are lost.
+    /// Truncates the expected log to `end`, for a disk that was allowed to lose data. Returns the
+    /// remaining records, and whether any durable record was lost.
     pub fn forgot(&mut self, machine: Machine, end: LogPosition) -> (&[Record<Bytes>], bool) {
         let log = self.logs.entry(machine).or_default();
         let lost = std::mem::take(&mut log.is_replaced) || (end.0 as usize) < log.durable;

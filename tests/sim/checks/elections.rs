@@ -1,15 +1,16 @@
-//! Elections: once the network is well, ballots are few.
+//! Checks that few ballots are needed once all faults are healed.
 //!
-//! This is statistics: no protocol can promise progress (Fischer, Lynch, Paterson 1985), and a
-//! bound for one seed would only forbid bad luck. The distribution over all seeds is judged at the
-//! end of a run; a bound that no sound cluster comes near catches a duel that does not end.
+//! No protocol can guarantee progress (Fischer, Lynch, Paterson 1985), so a tight limit per seed
+//! would fail on bad luck. Instead, the distribution over all seeds is checked at the end. The
+//! limit in this file is far above what a healthy cluster needs, and only catches proposers that
+//! preempt each other forever.
 
 use super::violated;
 
-/// Ballots after healing that a single history may need: dozens of times the median.
+/// The maximum number of ballots after healing, for one seed. It is dozens of times the median.
 const CAMPAIGNS_MAX: u64 = 60;
 
-/// See the module's documentation.
+/// Counts the campaigns of one simulation.
 #[derive(Default)]
 pub struct Elections {
     campaigns: u64,
@@ -22,17 +23,18 @@ impl Elections {
         self.campaigns += 1;
     }
 
-    /// How often anybody started phase 1.
+    /// Returns how often any node has started phase 1.
     pub fn campaigns(&self) -> u64 {
         self.campaigns
     }
 
-    /// All faults end now.
+    /// Marks the moment at which all faults are healed.
     pub fn healed(&mut self) {
         self.before_healing = self.campaigns;
     }
 
-    /// The cluster works again. Answers how many ballots it took.
+    /// Checks and returns the number of ballots since healing. Called once the cluster has
+    /// recovered.
     pub fn settled(&self) -> u64 {
         let campaigns = self.campaigns - self.before_healing;
         if campaigns > CAMPAIGNS_MAX {

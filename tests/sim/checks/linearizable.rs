@@ -1,16 +1,16 @@
-//! Linearizability: what clients were told of a few registers fits one order of operations, in
-//! which each takes effect at one moment between its question and its answer.
+//! Checks that the operations on a few shared keys (registers) are linearizable: there must be an
+//! order in which each operation takes effect at one moment between its request and its response.
 //!
-//! Source: Herlihy and Wing, "Linearizability: A Correctness Condition for Concurrent Objects"
-//! (1990), §2, and its locality: a history is linearizable if that of each object is. The search is
-//! that of Wing and Gong, "Testing and Verifying Concurrent Objects" (1993), with the memory of
-//! Lowe, "Testing for linearizability" (2017): what was linearized already, together with the
-//! state, is tried once.
+//! Each register is checked separately, because a history is linearizable if the history of each
+//! object is (Herlihy and Wing, "Linearizability: A Correctness Condition for Concurrent Objects"
+//! (1990), §2). The search follows Wing and Gong, "Testing and Verifying Concurrent Objects"
+//! (1993). It uses the memoization of Lowe, "Testing for linearizability" (2017): each combination
+//! of linearized operations and register value is tried only once.
 //!
-//! An operation of which nobody knows what became may take effect at any time after it was asked,
-//! also after everything else. Those are what makes the search dear, so it is ours and not a
-//! library's: known operations are tried first, unknown ones only where the order needs them, and
-//! of those that nobody could tell apart only one.
+//! An operation with an unknown outcome may take effect at any time after its request, even after
+//! all other operations. Such operations make the search expensive, which is why it does not use a
+//! library. The search tries completed operations first and unknown operations only when needed. If
+//! several unknown operations are indistinguishable, it tries only one.
 
 use super::violated;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -18,27 +18,28 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 /// What a register holds.
 pub type Value = Option<u64>;
 
-/// Steps after which a search is given up and counted; sound histories take about as many steps as
-/// they have operations.
+/// A search is abandoned after this many steps, and counted in `given_up`. A valid history takes
+/// about one step per operation.
 const STEPS_MAX: u64 = 2_000_000;
 
-/// What was asked of a register, and what the answer was if there was one.
+/// An operation on a register. `told` is the result in the response, or `None` without a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Operation {
-    /// Found this.
+    /// A read that returned this value.
     Read(Value),
-    /// Stored a value.
+    /// An unconditional write.
     Write(u64),
-    /// Stored a value if the register held that other one; whether it did.
+    /// Writes `value` if the register equals `holds`. The result is whether the condition held.
     WriteIf { holds: Value, value: u64, told: Option<bool> },
-    /// Removed the value; whether there was one.
+    /// Deletes the value. The result is whether a value existed.
     Delete { told: Option<bool> },
-    /// Removed the value if it was that one; whether it did.
+    /// Deletes the value if the register equals `holds`. The result is whether the condition held.
     DeleteIf { holds: Value, told: Option<bool> },
 }
 
 impl Operation {
-    /// What the register holds afterwards; nothing if the answer would have been another one.
+    /// Returns the register's value after this operation, or `None` if the recorded result is
+    /// impossible in `state`.
     fn step(self, state: Value) -> Option<Value> {
         match self {
             Operation::Read(seen) => (seen == state).then_some(state),
@@ -71,7 +72,7 @@ pub struct Event {
     pub ended: Option<u64>,
 }
 
-/// Names an operation that is under way.
+/// A handle to an operation in progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Open {
     key: u64,
@@ -82,38 +83,38 @@ pub struct Open {
 #[derive(Default)]
 pub struct Registers {
     keys: BTreeMap<u64, Vec<Event>>,
-    /// Operations in all histories that were searched.
+    /// The total number of operations checked.
     pub operations: u64,
-    /// How many of them have an unknown outcome.
+    /// The number of checked operations with an unknown outcome.
     pub unknown: u64,
     /// Histories whose search took too long.
     pub given_up: u64,
 }
 
 impl Registers {
-    /// A client asks.
+    /// Records the start of an operation.
     pub fn begin(&mut self, key: u64, operation: Operation, now: u64) -> Open {
         let events = self.keys.entry(key).or_default();
         events.push(Event { operation, begun: now, ended: None });
         Open { key, at: events.len() - 1 }
     }
 
-    /// The client was answered, and this is what the operation turned out to be.
+    /// Records a response. `operation` now includes the result.
     pub fn end(&mut self, open: Open, operation: Operation, now: u64) {
         let event = &mut self.keys.get_mut(&open.key).expect("it was begun")[open.at];
         *event = Event { operation, ended: Some(now), ..*event };
     }
 
-    /// The operation certainly never happened.
+    /// Discards an operation that definitely had no effect.
     pub fn forget(&mut self, open: Open) {
         let event = &mut self.keys.get_mut(&open.key).expect("it was begun")[open.at];
         *event = Event { operation: Operation::Read(None), ended: None, ..*event };
     }
 
-    /// Every history has an order.
+    /// Checks that the history of every register is linearizable.
     pub fn complete(&mut self) {
         for (key, events) in &self.keys {
-            // A read that was not answered says nothing.
+            // A read without a response does not constrain the order.
             let known = |event: &&Event| {
                 event.ended.is_some() || !matches!(event.operation, Operation::Read(_))
             };
@@ -133,7 +134,7 @@ impl Registers {
     }
 }
 
-/// Whether the events have an order; nothing if the search was given up.
+/// Returns whether the events are linearizable, or `None` if the search was abandoned.
 pub fn search(events: &[Event]) -> Option<bool> {
     let mut search = Search::new(events);
     let found = search.go_on(None);
@@ -148,7 +149,8 @@ struct Search {
     steps: u64,
 }
 
-/// Stands for every value that no later operation refers to: those need not be told apart.
+/// Replaces every value that no read or condition refers to, because such values are
+/// interchangeable.
 const UNSEEN: u64 = u64::MAX;
 
 impl Search {
@@ -187,8 +189,8 @@ impl Search {
         self.done[at / 64] & (1 << (at % 64)) != 0
     }
 
-    /// What may take effect next: everything that began before the first of those that are left
-    /// ended. Known operations come first.
+    /// Returns the operations that may be linearized next: those that began before the earliest
+    /// response among the remaining operations. Completed operations come first.
     fn candidates(&self) -> Vec<usize> {
         let mut limit = u64::MAX;
         let mut known = Vec::new();
@@ -219,7 +221,7 @@ impl Search {
         known
     }
 
-    /// Whether what is left has an order, from this state on.
+    /// Returns whether the remaining operations can be linearized, starting from `state`.
     fn go_on(&mut self, state: Value) -> bool {
         if self.left == 0 {
             return true;
@@ -247,7 +249,7 @@ impl Search {
     }
 }
 
-/// Listed in `catalog`.
+/// Tests that are registered in `catalog.rs`, because this binary has its own test harness.
 pub mod tests {
     use super::*;
     use Operation::{Delete, DeleteIf, Read, Write, WriteIf};
@@ -302,7 +304,7 @@ pub mod tests {
         judge(true, &[put, event(3, 4, delete_if(Some(1), true)), event(5, 6, Read(None))]);
         judge(false, &[put, event(3, 4, delete_if(Some(1), false))]);
         judge(false, &[put, event(3, 4, delete_if(Some(2), true))]);
-        // An unknown delete explains an empty register, and a failed condition.
+        // A delete with an unknown outcome can explain why the register is empty.
         judge(true, &[put, event(3, 0, Delete { told: None }), event(5, 6, put_if(None, true))]);
     }
 

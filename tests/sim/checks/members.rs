@@ -1,12 +1,16 @@
-//! Members: which configuration governs each slot, as the log says, and as which voter each machine
-//! votes. The other checks count votes by this.
+//! Tracks the configuration in effect for each slot, and the voter generation of each machine.
+//! Other checks use this to count votes. A *voter generation* identifies an acceptor's log, and
+//! changes when the log is replaced.
 //!
-//! A configuration that is proposed names only voters whose logs say durably that they are these
-//! voters: one that a power cut could take would never vote. A snapshot that a node goes on from
-//! names every configuration that governs a later slot: the node never sees the entries before.
+//! This module also checks two rules:
+//!
+//! * A proposed configuration lists only generations that are durable in their voters' logs. A
+//!   generation that was lost in a power cut would never vote.
+//! * An installed snapshot includes the configurations that were chosen up to its slot and apply to
+//!   later slots, because the node never sees the entries that the snapshot covers.
 //!
 //! Source: Lamport, Malkhi, Zhou, "Reconfiguring a State Machine" (2010), §3: a configuration that
-//! is chosen at slot *i* governs the slots from *i* + α on.
+//! is chosen at slot *i* takes effect at slot *i* + α.
 
 use super::{Machine, violated};
 use bytes::Bytes;
@@ -16,34 +20,34 @@ use paxos_ssh::paxos::message::{Entry, Payload};
 use paxos_ssh::paxos::snapshot::SnapshotPoint;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A machine, in one life of its log.
+/// A machine and the generation of its log.
 pub type Voter = (Machine, VoterGeneration);
 
-/// See the module's documentation.
+/// The chosen configurations and the known voters.
 #[derive(Default)]
 pub struct Members {
     window: u64,
     by_first_slot: BTreeMap<Slot, Configuration>,
-    /// As the records say that are durable.
+    /// The current generation of each machine, according to its durable records.
     generations: BTreeMap<Machine, VoterGeneration>,
-    /// All that ever were.
+    /// Every voter whose generation has ever been durable.
     voters: BTreeSet<Voter>,
 }
 
 impl Members {
-    /// The cluster is founded.
+    /// Records the initial configuration.
     pub fn begin(&mut self, genesis: &Genesis) {
         self.window = u64::from(genesis.window);
         self.by_first_slot.insert(Slot(1), genesis.configuration.clone());
     }
 
-    /// A node learned that the slot holds this.
+    /// Records a learned entry, if it is a membership change.
     pub fn learned(&mut self, slot: Slot, entry: &Entry<Bytes>) {
         let Payload::Configuration(configuration) = &entry.payload else { return };
         let first = Slot(slot.0 + self.window);
         let (governs, before) = self.by_first_slot.range(..first).next_back().expect("the genesis");
         if configuration.number <= before.number {
-            // Another change came first.
+            // This change has no effect, because a competing change was chosen first.
             return;
         }
         if slot < *governs {
@@ -52,7 +56,7 @@ impl Members {
         self.by_first_slot.insert(first, configuration.clone());
     }
 
-    /// A node proposes these members.
+    /// Checks that every voter in a proposed configuration has a durable generation.
     pub fn proposed(&self, machine: Machine, configuration: &Configuration) {
         if let Some(voter) = configuration.voters().find(|voter| !self.voters.contains(voter)) {
             let number = configuration.number.0;
@@ -62,11 +66,11 @@ impl Members {
         }
     }
 
-    /// A machine goes on from a snapshot.
+    /// Checks that an installed snapshot contains the expected configurations.
     pub fn installed(&self, machine: Machine, point: &SnapshotPoint) {
         let governing = self.by_first_slot.range(..=point.slot.next()).next_back();
         let (first, _) = governing.expect("the genesis governs slot 1");
-        // Those that are chosen later are not part of it.
+        // The snapshot cannot contain configurations that were chosen after its slot.
         let last = Slot(point.slot.0 + self.window);
         let due = self.by_first_slot.range(*first..=last);
         if !due.eq(point.configurations.iter().map(|(first, governs)| (first, governs))) {
@@ -75,7 +79,7 @@ impl Members {
         }
     }
 
-    /// The log of this machine is the memory of this voter.
+    /// Records the generation that became durable in the machine's log.
     pub fn votes_as(&mut self, machine: Machine, generation: Option<VoterGeneration>) {
         self.voters.extend(generation.map(|generation| (machine, generation)));
         match generation {
@@ -84,12 +88,12 @@ impl Members {
         }
     }
 
-    /// Whether a log ever said durably that it is this voter's.
+    /// Returns whether this voter's generation has ever been durable.
     pub fn was_durable(&self, voter: Voter) -> bool {
         self.voters.contains(&voter)
     }
 
-    /// As which voter the machine votes.
+    /// Returns the machine's current voter identity.
     pub fn voter(&self, machine: Machine) -> Option<Voter> {
         self.generations.get(&machine).map(|generation| (machine, *generation))
     }
@@ -98,12 +102,12 @@ impl Members {
         self.by_first_slot.range(..=slot).next_back().expect("the genesis governs slot 1").1
     }
 
-    /// The newest configuration and the one before, which may still govern.
+    /// Returns the newest configuration and its predecessor, which may still be in effect.
     pub fn last_two(&self) -> impl Iterator<Item = &Configuration> {
         self.by_first_slot.values().rev().take(2)
     }
 
-    /// The newest configuration, and the first slot that it governs.
+    /// Returns the slot at which the newest configuration takes effect, and that configuration.
     pub fn newest(&self) -> (Slot, &Configuration) {
         let (first, newest) = self.by_first_slot.last_key_value().expect("there is the genesis");
         (*first, newest)

@@ -1,63 +1,41 @@
-//! What must hold of every history, whatever was lost on the way: one file for each property, with
-//! the source that it comes from.
+//! The properties that must hold in every simulation, whatever faults occur. Each property has its
+//! own file, which also cites its source.
 //!
-//! * `agreement.rs`: no two nodes learn different entries for one slot, and each learns without
+//! * `agreement.rs`: no two nodes learn different entries for a slot, and each node learns without
 //!   gaps.
-//!   Source: Lamport, "Paxos Made Simple" (2001), §2.1 and §2.3.
-//! * `chosen.rs`: a slot has at most one chosen value for ever, no higher ballot proposes another,
-//!   and nothing is learned that no quorum chose.
-//!   Source: ibid., §2.2, P2 to P2c; Howard et al., "Flexible Paxos" (2016), §4.
-//! * `validity.rs`: a chosen command was asked by a client; else it is a no-op or opens a session.
-//!   Source: ibid., §2.1, first requirement.
-//! * `promises.rs`: a promise is never lowered, not by a restart either; nothing is pledged
-//!   before it is durable; nothing is accepted below a promise; a promise tells of every vote;
-//!   whoever leads was promised by a quorum.
-//!   Source: ibid., §2.2, P1a, and §2.5 on stable storage.
-//! * `durability.rs`: what a log said is durable is there after every start, record for record; a
-//!   log that cannot have it so is refused.
-//!   Source: ibid., §2.5; Rebello et al. (USENIX ATC 2020).
-//! * `ballots.rs`: a ballot is issued once, one node leads under it, and it proposes one value
-//!   for a slot.
-//!   Source: ibid., §2.2, "different proposers choose their numbers from disjoint sets".
-//! * `digests.rs`: stores that applied the same slots are the same, and none goes back.
-//!   Source: Schneider, "Implementing Fault-Tolerant Services Using the State Machine Approach"
-//!   (1990), §2.
-//! * `acknowledged.rs`: a write whose success a client was told is never lost, and no read is
-//!   older than it.
-//!   Source: durability; Herlihy and Wing, "Linearizability" (1990), §2.
-//! * `snapshots.rs`: all stores take snapshots at the same slots, and those of one slot are equal,
-//!   byte for byte.
-//!   Source: ours; transfers go on from other nodes.
-//! * `copies.rs`: logs drop entries, and learners leave, only while enough stores hold the data.
-//!   Source: ours, after Lamport and Massa, "Cheap Paxos" (2004).
-//! * `members.rs`: which votes count for a slot; the checks above go by it. Configurations name
-//!   durable voters, and no snapshot leaves one out.
-//!   Source: Lamport, Malkhi, Zhou, "Reconfiguring a State Machine" (2010), §3.
-//! * `sessions.rs`: a request takes effect at most once, however often and wherever it is
-//!   repeated.
-//!   Source: Ongaro, "Consensus: Bridging Theory and Practice" (2014), §6.3.
-//! * `linearizable.rs`: what clients were told of a few registers fits one order of operations.
-//!   Source: Herlihy and Wing (1990); Wing and Gong (1993); Lowe, "Testing for linearizability"
-//!   (2017).
-//! * `time.rs`: replicated time never passes faster than real time; void entries do not count.
-//!   Source: ours; leases rest on it.
+//! * `chosen.rs`: a slot has at most one chosen value, no higher ballot proposes a different value,
+//!   and nodes only learn chosen values.
+//! * `validity.rs`: every chosen command was requested by a client, except for internal entries
+//!   such as no-ops.
+//! * `promises.rs`: acceptors keep their promises across restarts, send only durable promises and
+//!   votes, and report all votes in phase 1. Every leader has promises from a quorum.
+//! * `durability.rs`: every record reported as durable survives a restart, or the node refuses to
+//!   start.
+//! * `ballots.rs`: a ballot is issued once, has one leader, and proposes one value per slot.
+//! * `digests.rs`: stores that have applied the same slots are identical, and no store moves
+//!   backwards.
+//! * `acknowledged.rs`: an acknowledged write is never lost, and later reads see it.
+//! * `snapshots.rs`: all stores take snapshots at the same slots, and the files are identical.
+//! * `copies.rs`: logs are truncated and learners are removed only if enough stores hold the data.
+//! * `members.rs`: configurations list only voters whose identity is durable, and snapshots omit no
+//!   configuration. This file also determines whose votes count for each slot.
+//! * `sessions.rs`: a request takes effect at most once, even if it is retried at other nodes.
+//! * `linearizable.rs`: the operations on a few shared keys are linearizable.
+//! * `time.rs`: the replicated clock never runs faster than real time, and ignores late entries
+//!   from deposed leaders.
 //! * `coordination/`: transactions are strictly serialisable; watches are ordered, gapless and
-//!   atomic; leases end neither early nor late; locks have one holder.
-//!   Source: in each file.
-//! * `versions.rs`: no entry of cluster version 5 is chosen below that version.
-//!   Source: ours; older programs would skip it.
-//! * `elections.rs`: once the network is well, ballots are few.
-//!   Source: statistics; progress cannot be promised (Fischer, Lynch, Paterson 1985).
-//! * `conduct/`: each step of a process keeps the rules of the protocol; in ordinary histories.
-//!   Source: ours.
-//! * `space.rs`: histories stay within their limit, and no request id is dropped young.
-//!   Source: ours.
-//! * `queues.rs`: every queue keeps within its bound.
-//!   Source: house rule: every queue is bounded.
+//!   atomic; leases expire neither early nor late; locks are exclusive.
+//! * `versions.rs`: no entry that needs cluster version 5 is chosen at a lower version.
+//! * `elections.rs`: few ballots are needed once all faults are healed.
+//! * `conduct/`: each step of a process follows the protocol's rules. These checks run in the
+//!   general randomized simulations.
+//! * `space.rs`: the revision history stays within its size limit, and no request id is dropped
+//!   early.
+//! * `queues.rs`: every queue stays within its limit.
 //!
-//! The world tells [`Checks`] what nodes append, make durable, send, decide and answer; nothing is
-//! asked of the nodes' own opinion that could be observed instead. A violation panics with the
-//! name of its check first.
+//! The simulator reports to [`Checks`] everything that nodes append, sync, send, decide and return
+//! to clients. Where possible, the checks use these observations instead of a node's own state. A
+//! violation causes a panic whose message starts with the name of the check.
 
 pub mod acknowledged;
 pub mod agreement;
@@ -91,13 +69,14 @@ use std::cell::RefCell;
 use std::hash::{BuildHasher, Hash};
 use std::rc::Rc;
 
-/// A machine: a clone of a node is a machine of its own with the node's id.
+/// Identifies a simulated machine. A cloned node runs on a separate machine, but has the same node
+/// id as the original.
 pub type Machine = NodeId;
 
-/// What tells entries apart.
+/// A hash that identifies a log entry.
 pub type EntryDigest = u64;
 
-/// Ends the history: `check` was violated.
+/// Fails the simulation with a violation of `check`.
 pub fn violated(check: &str, what: &str) -> ! {
     panic!("[{check}] {what}");
 }
@@ -107,11 +86,11 @@ pub fn digest(value: &impl Hash) -> u64 {
     foldhash::quality::FixedState::default().hash_one(value)
 }
 
-/// See the module's documentation.
+/// The state of all checks for one simulation.
 pub struct Checks {
     pub agreement: agreement::Agreement,
     pub chosen: chosen::Chosen,
-    /// Shared with the clients that report to it.
+    /// Shared with the simulated clients, which report their results to these checks.
     pub coordination: Rc<RefCell<coordination::Coordination>>,
     pub copies: copies::Copies,
     pub validity: validity::Validity,
@@ -132,7 +111,7 @@ pub struct Checks {
 }
 
 impl Checks {
-    /// For a cluster of this shape.
+    /// Creates the checks for a simulation with the given parameters.
     pub fn new(shape: &Shape) -> Checks {
         Checks {
             agreement: Default::default(),
@@ -157,7 +136,8 @@ impl Checks {
         }
     }
 
-    /// A process starts over a log that holds this, all of which is durable now.
+    /// Checks the state that a process recovered at startup. All of that state now counts as
+    /// durable.
     pub fn started(&mut self, machine: Machine, found: &Recovered<Bytes>) {
         let news = self.durability.started(machine, found);
         self.settled(machine, news);
@@ -165,8 +145,8 @@ impl Checks {
         self.restarted(machine);
     }
 
-    /// A process starts over a disk that may have forgotten, and found this: it answers for that
-    /// from now on. Says whether anything is lost.
+    /// Handles a start from a disk that was allowed to lose data. The recovered state becomes the
+    /// baseline for later checks. Returns whether any durable record was lost.
     pub fn forgot(&mut self, machine: Machine, found: &Recovered<Bytes>) -> bool {
         self.promises.forgot(machine);
         self.agreement.forgot(machine);
@@ -179,7 +159,8 @@ impl Checks {
         lost
     }
 
-    /// A machine lost its log and is given the genesis again, under another voter generation.
+    /// Resets a machine that lost its log and rejoins as a new voter, with only the initial
+    /// `genesis` record.
     pub fn founded_anew(&mut self, machine: Machine, genesis: Record<Bytes>) {
         self.promises.forgot(machine);
         self.agreement.forgot(machine);
@@ -192,12 +173,12 @@ impl Checks {
         self.digests.started(machine);
     }
 
-    /// What the acceptor of a process that runs says that it promised.
+    /// Checks the promised ballot that a running acceptor reports.
     pub fn promised(&mut self, machine: Machine, promised: Ballot) {
         self.promises.says(machine, promised);
     }
 
-    /// Records were appended.
+    /// Checks the records that a machine has appended.
     pub fn appended(&mut self, machine: Machine, records: Vec<Record<Bytes>>) {
         for record in &records {
             match record {
@@ -240,13 +221,13 @@ impl Checks {
         self.durability.appended(machine, records);
     }
 
-    /// The log is durable up to `position`.
+    /// Handles a report that the machine's log is durable up to `position`.
     pub fn durable(&mut self, machine: Machine, position: LogPosition) {
         let news = self.durability.durable(machine, position);
         self.settled(machine, news);
     }
 
-    /// These records are durable.
+    /// Passes newly durable records to the checks.
     fn settled(&mut self, machine: Machine, records: Vec<Record<Bytes>>) {
         for record in records {
             match record {
@@ -284,7 +265,7 @@ impl Checks {
         }
     }
 
-    /// A message leaves a process.
+    /// Checks a message that a process sends.
     pub fn sent(&mut self, machine: Machine, message: &Message<Bytes>) {
         match message {
             Message::Pledge(pledge) => self.promises.pledged(machine, pledge),
@@ -308,7 +289,7 @@ impl Checks {
         }
     }
 
-    /// A process noted something.
+    /// Checks a protocol event that a process reported. `life` counts the machine's process starts.
     pub fn noted(&mut self, machine: Machine, life: u64, note: &Note) {
         match note {
             Note::Campaigning(ballot) => {
@@ -324,8 +305,9 @@ impl Checks {
         }
     }
 
-    /// At the end, over the store of every learner: nothing is lost, if they must have `all` of it;
-    /// nothing happened twice, and what clients were told has an order.
+    /// Runs the final checks on the store of every learner: no request was applied twice, and the
+    /// responses are linearizable. If `all` is set, each store must also contain every acknowledged
+    /// write.
     pub fn complete<'a>(&mut self, views: impl Iterator<Item = &'a StoreView>, all: bool) {
         for view in views {
             if all {
@@ -340,7 +322,7 @@ impl Checks {
     }
 }
 
-/// What tells entries apart: stamp and payload.
+/// Hashes an entry's timestamp and payload.
 pub fn entry_digest(entry: &Entry<Bytes>) -> EntryDigest {
     match &entry.payload {
         Payload::Command(bytes) => digest(&(entry.stamp.0, bytes)),

@@ -1,13 +1,16 @@
-//! Promises: never lowered, by a restart neither; never said before they are durable; and nothing
-//! is accepted below one. A promise tells of every vote, and a vote is said once it is durable.
-//! A leader holds the promises of a quorum.
+//! Checks the rules for promises and votes:
 //!
-//! Source: Lamport, "Paxos Made Simple" (2001), §2.2, P1a: an acceptor accepts a proposal numbered
-//! n iff it has not responded to a prepare request numbered above n; P2c, on what promises must
-//! tell; §2.5: an acceptor records its intended response in stable storage before it sends it.
-//! The size of a quorum after Howard, Malkhi, Spiegelman, "Flexible Paxos" (2016), §4.
+//! * An acceptor never lowers its promise, even across restarts, and accepts nothing below it.
+//! * An acceptor sends a promise or a vote only after it is durable.
+//! * A promise reports all of the acceptor's earlier votes.
+//! * A leader has promises from a quorum.
 //!
-//! All of this is told per machine, over all lives of its log.
+//! The state is tracked per machine, across restarts.
+//!
+//! Source: Lamport, "Paxos Made Simple" (2001): P1a in §2.2 (an acceptor accepts a proposal
+//! numbered n iff it has not responded to a prepare request numbered above n), P2c (the contents of
+//! a promise), and §2.5 (an acceptor records its response in stable storage before sending it).
+//! Quorum sizes follow Howard, Malkhi, Spiegelman, "Flexible Paxos" (2016), §4.
 
 use super::members::Voter;
 use super::{EntryDigest, Machine, violated};
@@ -22,28 +25,28 @@ use std::collections::{BTreeMap, BTreeSet};
 struct Acceptor {
     /// The highest promise in durable records.
     durable: Ballot,
-    /// The highest ballot in anything that was said to others.
+    /// The highest ballot in any promise or vote that was sent.
     said: Ballot,
-    /// The last durable vote for each slot not known chosen.
+    /// The last durable vote for each slot that is not yet known to be chosen.
     votes: BTreeMap<Slot, (Ballot, EntryDigest)>,
     /// Everything up to here is durably known to be chosen.
     chosen: Slot,
-    /// Votes told so far in the promise that is being sent, part by part.
+    /// The votes reported so far by a promise that is being sent in several parts.
     telling: BTreeMap<Slot, (Ballot, EntryDigest)>,
 }
 
-/// See the module's documentation.
+/// The promises and votes of all acceptors.
 #[derive(Default)]
 pub struct Promises {
     acceptors: BTreeMap<Machine, Acceptor>,
-    /// Who promised each ballot, durably.
+    /// The voters that have durably promised each ballot.
     promised: BTreeMap<Ballot, BTreeSet<Voter>>,
-    /// From which slot on each candidate asks.
+    /// The first slot in each ballot's `Prepare`.
     asked: BTreeMap<Ballot, Slot>,
 }
 
 impl Promises {
-    /// A record that promises `ballot` became durable, on a machine that votes as this voter.
+    /// Records that a promise became durable. `voter` is the machine's current voter identity.
     pub fn durable(&mut self, machine: Machine, ballot: Ballot, voter: Option<Voter>) {
         let acceptor = self.acceptors.entry(machine).or_default();
         acceptor.durable = acceptor.durable.max(ballot);
@@ -59,15 +62,15 @@ impl Promises {
         }
     }
 
-    /// What the machine knows to be chosen became durable.
+    /// Records that the machine durably marked all slots up to `up_to` as chosen.
     pub fn chosen(&mut self, machine: Machine, up_to: Slot) {
         let acceptor = self.acceptors.entry(machine).or_default();
         acceptor.chosen = acceptor.chosen.max(up_to);
         acceptor.votes = acceptor.votes.split_off(&acceptor.chosen.next());
     }
 
-    /// A process starts over a log that holds this: nothing else than what became durable, as
-    /// records were seen one by one.
+    /// Checks that a starting process recovered exactly the promise and the votes that were seen to
+    /// become durable.
     pub fn found(&self, machine: Machine, found: &Recovered<Bytes>) {
         let Some(acceptor) = self.acceptors.get(&machine) else { return };
         let votes = found
@@ -84,18 +87,18 @@ impl Promises {
         }
     }
 
-    /// A candidate asks for promises.
+    /// Records a `Prepare` message.
     pub fn asked(&mut self, ballot: Ballot, first: Slot) {
         self.asked.insert(ballot, first);
     }
 
-    /// The machine's log becomes the memory of a voter that never pledged anything.
+    /// Clears the machine's promises and votes when it takes on a new voter identity.
     pub fn reborn(&mut self, machine: Machine) {
         let chosen = self.acceptors.get(&machine).map_or(Slot(0), |acceptor| acceptor.chosen);
         self.acceptors.insert(machine, Acceptor { chosen, ..Acceptor::default() });
     }
 
-    /// A machine leads in this configuration.
+    /// Checks that a new leader has promises from a phase-1 quorum of `governing`.
     pub fn leads(&self, machine: Machine, ballot: Ballot, governing: &Configuration) {
         let promised = self.promised.get(&ballot).into_iter().flatten();
         let count = promised.filter(|(id, life)| governing.is_voter(*id, *life)).count();
@@ -105,12 +108,13 @@ impl Promises {
         }
     }
 
-    /// The machine's disk forgot, within what the quorums bear.
+    /// Discards the machine's state after a data loss that the quorums can tolerate.
     pub fn forgot(&mut self, machine: Machine) {
         self.acceptors.remove(&machine);
     }
 
-    /// Whether the acceptor pledged anything, since it forgot if it did.
+    /// Returns whether the acceptor has sent a promise or a vote. Messages from before a data loss
+    /// do not count.
     pub fn has_pledged(&self, machine: Machine) -> bool {
         self.acceptors.get(&machine).is_some_and(|acceptor| acceptor.said > Ballot::ZERO)
     }
@@ -121,7 +125,7 @@ impl Promises {
         (acceptor.durable, acceptor.votes.keys().next_back().copied().unwrap_or(acceptor.chosen))
     }
 
-    /// A vote is appended.
+    /// Checks that an appended vote is not below the acceptor's promise.
     pub fn accepts(&mut self, machine: Machine, ballot: Ballot) {
         let acceptor = self.acceptors.entry(machine).or_default();
         let promised = acceptor.said.max(acceptor.durable);
@@ -131,7 +135,7 @@ impl Promises {
         }
     }
 
-    /// A pledge is sent.
+    /// Checks a promise or a vote that is being sent.
     pub fn pledged(&mut self, machine: Machine, pledge: &Pledge<Bytes>) {
         let (Pledge::Promise { ballot, .. } | Pledge::Accepted { ballot, .. }) = pledge;
         let acceptor = self.acceptors.entry(machine).or_default();
@@ -156,7 +160,8 @@ impl Promises {
                     self.asked.get(ballot).copied().unwrap_or_default().max(*first_unchosen);
                 let is_whole = part + 1 == *parts;
                 for (slot, vote) in acceptor.votes.range(first..) {
-                    // What was accepted after the promise is under no lower ballot.
+                    // Only votes under lower ballots must be reported. Other votes may have been
+                    // cast after the promise.
                     let is_due = is_whole && vote.0 < *ballot;
                     if is_due && acceptor.telling.get(slot) != Some(vote) {
                         let what = format!("{machine} promises {ballot}, silent on slot {slot}");
@@ -165,7 +170,7 @@ impl Promises {
                 }
             }
             Pledge::Accepted { first, last, .. } => {
-                // By now it may be the vote under a higher ballot that is durable.
+                // A vote under a higher ballot may already have replaced this vote on disk.
                 let mut slot = (*first).max(acceptor.chosen.next());
                 while slot <= *last {
                     if acceptor.votes.get(&slot).is_none_or(|(voted, _)| voted < ballot) {
@@ -178,7 +183,7 @@ impl Promises {
         }
     }
 
-    /// A running acceptor says that it promised this much.
+    /// Checks that the promised ballot of a running acceptor has not decreased.
     pub fn says(&mut self, machine: Machine, promised: Ballot) {
         let Some(acceptor) = self.acceptors.get(&machine) else { return };
         let least = acceptor.durable.max(acceptor.said);

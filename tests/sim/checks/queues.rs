@@ -1,21 +1,23 @@
-//! Queues: every one keeps within its bound, whatever the network brings.
+//! Checks the project's rule that every queue stays within its limit, whatever the network
+//! delivers.
 //!
-//! Source: the house rule that every queue is bounded. A node tells its depths with their limits
-//! (`Driver::depths`); the deepest that was seen is part of the statistics.
+//! A node reports the length and limit of each queue through `Driver::depths`. The peak lengths are
+//! included in the simulator's statistics.
 
 use super::{Machine, violated};
 use paxos_ssh::paxos::depths::Depth;
 use std::collections::BTreeMap;
 
-/// See the module's documentation.
+/// The peak length of each queue.
 #[derive(Default)]
 pub struct Queues {
-    /// By the address of the name, for comparing texts would be much of a history's time.
+    /// Keyed by the address of the queue's name, because comparing strings would slow the
+    /// simulation considerably.
     deepest: BTreeMap<(*const u8, usize), (&'static str, usize)>,
 }
 
 impl Queues {
-    /// A process tells how deep a queue is.
+    /// Checks and records the current length of a queue.
     pub fn depth(&mut self, machine: Machine, depth: Depth) {
         let Depth { queue, length, limit } = depth;
         let (_, deepest) = self.deepest.entry((queue.as_ptr(), queue.len())).or_insert((queue, 0));
@@ -26,7 +28,7 @@ impl Queues {
         }
     }
 
-    /// The deepest that each queue ever was.
+    /// Returns the peak length of each queue.
     pub fn deepest(&self) -> BTreeMap<&'static str, usize> {
         let mut by_name = BTreeMap::new();
         for (queue, length) in self.deepest.values() {

@@ -1,33 +1,33 @@
-//! Exactly once: a request takes effect at most once, however often its node proposes it again, and
-//! however often a client repeats it at other nodes under its request id.
+//! Checks that a request takes effect at most once, even if a node proposes it repeatedly or a
+//! client retries it at other nodes with the same request id.
 //!
-//! Source: Ongaro, "Consensus: Bridging Theory and Practice" (2014), §6.3: servers keep the outcome
-//! of a session's requests, and a repeated one finds it instead of being executed.
+//! Each checked write uses a unique key. A second execution would therefore give the key a second
+//! version, and return a different revision.
 //!
-//! Every write of these clients has a key of its own, so a second execution shows as a second
-//! version, and an outcome of a second execution as another revision.
+//! Source: Ongaro, "Consensus: Bridging Theory and Practice" (2014), §6.3: servers keep the
+//! outcomes of a session's requests, and return the saved outcome for a retry.
 
 use super::violated;
 use bytes::Bytes;
 use paxos_ssh::node::driver::StoreView;
 use paxos_ssh::store::outcome::Outcome;
 
-/// See the module's documentation.
+/// Counts the retries that were checked.
 #[derive(Default)]
 pub struct Sessions {
-    /// Requests that were answered once more, and the same.
+    /// The number of repeated responses that matched the first response.
     pub confirmed: u64,
-    /// Requests that were asked more than once.
+    /// The number of retries.
     pub repeated: u64,
 }
 
 impl Sessions {
-    /// A request is asked again, perhaps elsewhere.
+    /// Counts a retry, which may go to a different node.
     pub fn repeated(&mut self) {
         self.repeated += 1;
     }
 
-    /// A request that had been answered is answered again: always the same.
+    /// Checks that a second response to a request equals the first response.
     pub fn told(&mut self, key: &Bytes, known: &Outcome, outcome: &Outcome) {
         self.confirmed += 1;
         if known != outcome {
@@ -36,7 +36,7 @@ impl Sessions {
         }
     }
 
-    /// No key that is written once was written twice.
+    /// Checks that each unique key was written only once.
     pub fn complete(&self, view: &StoreView) {
         for (key, found) in view.list(b"c", None, usize::MAX) {
             if found.version != 1 {

@@ -1,7 +1,8 @@
-//! Snapshots: all stores take theirs at the same slots, and those of one slot are the same files.
+//! Checks that all stores take snapshots at the same slots, and that snapshots of the same slot are
+//! identical files.
 //!
-//! Source: ours. A transfer goes on from another node in the middle of a file, and one digest
-//! compares two stores. Both rest on this.
+//! Two features rely on this: resuming a partial snapshot transfer from a different node, and
+//! comparing two stores by a single digest.
 
 use super::{Machine, digest, violated};
 use bytes::Bytes;
@@ -9,38 +10,38 @@ use paxos_ssh::paxos::ballot::Slot;
 use paxos_ssh::paxos::message::{Entry, Payload};
 use std::collections::BTreeMap;
 
-/// See the module's documentation.
+/// The snapshots taken so far, and the sizes of the entries between them.
 #[derive(Default)]
 pub struct Snapshots {
-    /// A snapshot covers entries of so many bytes at least.
+    /// The minimum total size of the entries between two snapshots, in bytes.
     after: u64,
-    /// The bytes of each entry that any node learned.
+    /// The size of each learned entry, in bytes.
     entries: BTreeMap<Slot, u64>,
-    /// What the first node that took a snapshot wrote, and which node that was.
+    /// For each slot, the digest of the first snapshot file and the node that wrote it.
     taken: BTreeMap<Slot, (u64, Machine)>,
 }
 
-/// What each slot counts beside its command.
+/// The bytes counted for each slot in addition to its command.
 pub const SLOT_BYTES: u64 = 64;
 
 impl Snapshots {
-    /// For a cluster whose snapshots cover entries of so many bytes at least.
+    /// Creates the check for a cluster whose snapshots are at least `after` bytes of entries apart.
     pub fn new(after: u64) -> Snapshots {
         Snapshots { after, ..Snapshots::default() }
     }
 
-    /// A node learned that the slot holds this.
+    /// Records the size of a learned entry.
     pub fn learned(&mut self, slot: Slot, entry: &Entry<Bytes>) {
         let command = match &entry.payload {
             Payload::Command(command) => command.len() as u64,
-            // It makes a snapshot due.
+            // This special entry forces a snapshot.
             Payload::TruncationPoint(Slot(1)) => self.after,
             _ => 0,
         };
         self.entries.insert(slot, SLOT_BYTES + command);
     }
 
-    /// A node with a store wrote this snapshot.
+    /// Checks a snapshot file that a learner wrote.
     pub fn taken(&mut self, machine: Machine, slot: Slot, file: &[u8]) {
         let file = digest(&file);
         let (known, first) = *self.taken.entry(slot).or_insert((file, machine));

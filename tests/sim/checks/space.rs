@@ -1,7 +1,8 @@
-//! Space: a history stays within the limit that the log names, and no request id is dropped young.
-//! A void entry adds nothing to a store.
+//! Checks the store's space limits, which `docs/use/coordination.md` describes: the revision
+//! history stays within the limit set in the log, and no request id is dropped early.
 //!
-//! Source: ours; the limits of `docs/use/coordination.md`.
+//! It also checks that void entries write no keys. An entry is *void* if it comes from an old
+//! leader but follows an entry of a newer leader in the log.
 
 use super::violated;
 use bytes::Bytes;
@@ -14,24 +15,25 @@ use paxos_ssh::store::upkeep::Upkeep;
 use paxos_ssh::wire::log::marks::decode_upkeep;
 use std::collections::{BTreeSet, VecDeque};
 
-/// What a change takes of the history at least.
+/// The minimum size of a change in the revision history.
 const CHANGE_BYTES_MIN: u64 = 128;
 
-/// See the module's documentation.
+/// The limits set in the log, and the last observed state of the most advanced store.
 #[derive(Default)]
 pub struct Space {
-    /// The first slot that limits the history, and the highest limit since.
+    /// The first slot that set a history limit, and the highest limit set so far.
     history_limit: Option<(Slot, u64)>,
-    /// Of the store that was furthest ahead.
+    /// The highest slot that any store has applied. The next two fields describe the store at this
+    /// slot.
     slot: Slot,
     revision: u64,
     request_ids: u64,
-    /// The later slots that are not void.
+    /// The learned slots after `slot` that are not void.
     counting: VecDeque<Slot>,
 }
 
 impl Space {
-    /// The slot holds this, and it is not void.
+    /// Records a learned entry that is not void.
     pub fn learned(&mut self, slot: Slot, entry: &Entry<Bytes>) {
         self.counting.push_back(slot);
         if let Payload::Command(command) = &entry.payload
@@ -54,7 +56,7 @@ impl Space {
                 violated("space", &format!("a void entry before slot {slot} has written a key"));
             }
         }
-        // Cluster version 1 keeps only so many.
+        // Cluster version 1 keeps at most `REQUEST_IDS_MAX` ids, regardless of their age.
         if request_ids < self.request_ids.min(REQUEST_IDS_MAX)
             && store.time().0 < REQUEST_ID_KEPT_MIN
         {
@@ -63,7 +65,8 @@ impl Space {
         if let Some((_, limit)) = self.history_limit.filter(|(since, _)| *since < slot)
             && store.history_memory() > limit
             && let Some(oldest) = store.changes_after(0).next()
-            // The changes of the last slot come on top. Each revision has at least one.
+            // The newest changes may exceed the limit, so count only earlier revisions. Each
+            // revision has at least one change.
             && self.revision.saturating_sub(oldest.revision) * CHANGE_BYTES_MIN > limit
         {
             violated("space", &format!("at slot {slot} the history exceeds {limit} bytes"));

@@ -1,9 +1,12 @@
-//! Time: replicated time never passes faster than real time, and what an old leader left behind
-//! does not count.
+//! Checks that replicated time never runs faster than real time, which leases rely on. *Replicated
+//! time* is the clock that stores derive from the timestamps of log entries.
 //!
-//! Source: ours; leases rest on it. Between the moments at which any two stamps were made, no more
-//! replicated time passes than the fastest clock of the history measures. A model of the rule for
-//! void entries says which stamps count, and stores must agree with it.
+//! Between the creation of any two timestamps, replicated time may advance no more than the fastest
+//! clock in the simulation.
+//!
+//! From cluster version 4, each command has a *mark*, which identifies the leader that created it.
+//! An entry is *void* if it follows an entry of a newer leader, and its timestamp is then ignored.
+//! This module computes the expected time after each slot, and checks that the stores agree.
 
 use super::{EntryDigest, Machine, violated};
 use bytes::Bytes;
@@ -13,28 +16,29 @@ use paxos_ssh::paxos::proposer::mark::Leadership;
 use paxos_ssh::wire::log::marks::split_mark;
 use std::collections::HashMap;
 
-/// Clocks are read in whole microseconds.
+/// The tolerance for rounding, because clocks are read in whole microseconds.
 const ROUNDING_NANOS: i128 = 2_000;
 
-/// See the module's documentation.
+/// A reference model of replicated time.
 pub struct Time {
-    /// Nanoseconds that the fastest clock counts in a microsecond.
+    /// The speed of the fastest clock, in nanoseconds per real microsecond.
     pub rate: u64,
     /// Real time, in microseconds.
     now: u64,
     /// When each stamped entry was first seen in a slot.
     made: HashMap<(Slot, EntryDigest), u64>,
     latest: Option<Leadership>,
-    /// Replicated time after each slot, from the first on.
+    /// The replicated time after each slot, starting with slot 1.
     pub times: Vec<ClusterTime>,
-    /// The least that a stamp was ahead of the fastest clock, and its slot.
+    /// The minimum so far of a timestamp minus the fastest clock's time, and the slot of that
+    /// timestamp.
     least_ahead: Option<(i128, Slot)>,
-    /// Entries with a mark that are void.
+    /// The number of void entries that have a mark.
     pub void: u64,
 }
 
 impl Time {
-    /// For clocks that are wrong by so many parts in a thousand at most.
+    /// Creates the check for clocks that drift by at most `drift_per_mille` parts per thousand.
     pub fn new(drift_per_mille: u64) -> Time {
         let (rate, made, times) = (1_000 + drift_per_mille, HashMap::new(), Vec::new());
         Time { rate, now: 0, made, latest: None, times, least_ahead: None, void: 0 }
@@ -44,19 +48,20 @@ impl Time {
         self.now = micros;
     }
 
-    /// A leader proposes the entry, or a node votes for it.
+    /// Records when an entry was first seen in a proposal or a vote.
     pub fn proposed(&mut self, slot: Slot, digest: EntryDigest) {
         if slot.0 > self.times.len() as u64 {
             self.made.entry((slot, digest)).or_insert(self.now);
         }
     }
 
-    /// Whether the log has named a leader: the cluster is at version 4.
+    /// Returns whether an entry with a mark has been chosen, which implies cluster version 4 or
+    /// later.
     pub fn has_marks(&self) -> bool {
         self.latest.is_some()
     }
 
-    /// A node learned that the slot holds this. Answers whether that is news, and not void.
+    /// Checks a learned entry. Returns true if no node had learned it before and it is not void.
     pub fn learned(&mut self, slot: Slot, digest: EntryDigest, entry: &Entry<Bytes>) -> bool {
         if slot.0 != self.times.len() as u64 + 1 {
             return false;
@@ -71,7 +76,8 @@ impl Time {
         self.void += u64::from(is_void && leadership.is_some());
         self.latest = self.latest.max(leadership);
         self.times.push(if is_void { before } else { before.max(entry.stamp) });
-        // Without marks, an old leader's stamp may come back at any time.
+        // Entries without marks are not checked, because an old leader's timestamp may then
+        // reappear at any time.
         if is_void || leadership.is_none() || entry.stamp <= before {
             return !is_void;
         }
@@ -88,7 +94,7 @@ impl Time {
         true
     }
 
-    /// A store has applied this slot, and shows this time.
+    /// Checks a store's replicated time after it has applied `slot`.
     pub fn applied(&self, machine: Machine, slot: Slot, time: ClusterTime) {
         let due = slot.0.checked_sub(1).and_then(|at| self.times.get(at as usize));
         if due.is_some_and(|due| *due != time) {

@@ -1,8 +1,8 @@
-//! Validity: a chosen command was asked by a client; everything else in the log is the protocol's
-//! own.
+//! Checks validity: every chosen command was requested by a client. The only exceptions are
+//! internal entries, such as no-ops and the commands with which nodes open their sessions.
 //!
 //! Source: Lamport, "Paxos Made Simple" (2001), §2.1: only a value that has been proposed may be
-//! chosen. No-ops fill gaps (§3); sessions are opened by nodes in their own name.
+//! chosen. No-ops fill gaps (§3).
 
 use super::{digest, violated};
 use bytes::Bytes;
@@ -15,14 +15,16 @@ use paxos_ssh::wire::log::command::refuses_request_id;
 use paxos_ssh::wire::log::marks::{decode_upkeep, renewed_leases, split_mark};
 use std::collections::{BTreeSet, HashSet};
 
-/// See the module's documentation.
+/// The operations that clients have requested.
 #[derive(Default)]
 pub struct Validity {
-    /// Digests, for many large values are refused and never stored.
+    /// The digests of the requested operations. Digests save memory, because many large values are
+    /// rejected and never stored.
     asked: HashSet<u64>,
     /// Slots that opened a session, as learned by any node.
     sessions: BTreeSet<Slot>,
-    /// The last slot that was checked. `agreement.rs` shows that other nodes learn the same.
+    /// The last slot that was checked. Each slot is checked once, because `agreement.rs` ensures
+    /// that all nodes learn the same entry.
     checked: Slot,
 }
 
@@ -42,17 +44,17 @@ impl Validity {
         self.sessions.len() as u64
     }
 
-    /// A client asks for this.
+    /// Records an operation that a client has requested.
     pub fn asked(&mut self, operation: &Operation) {
         self.asked.insert(fingerprint(operation));
     }
 
-    /// The same for a request.
+    /// Like `asked`, but takes a `Request`.
     pub fn requested(&mut self, request: &Request) {
         self.asked(&Operation::Request(request.clone()));
     }
 
-    /// A node learned that the slot holds this.
+    /// Checks that a learned entry is internal or was requested.
     pub fn learned(&mut self, slot: Slot, entry: &Entry<Bytes>) {
         if slot <= self.checked {
             return;
@@ -60,10 +62,10 @@ impl Validity {
         self.checked = slot;
         let bytes = match &entry.payload {
             Payload::Command(bytes) => bytes,
-            // Operators decide on the members; `members.rs` checks that.
+            // These entries do not come from clients. `members.rs` checks membership changes.
             Payload::Noop | Payload::Configuration(_) | Payload::TruncationPoint(_) => return,
         };
-        // Ticks, and what else nodes propose by themselves.
+        // Skip clock ticks and other commands that nodes generate themselves.
         if split_mark(bytes).1.is_empty()
             || decode_upkeep(bytes).is_ok()
             || refuses_request_id(bytes)

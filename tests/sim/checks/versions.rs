@@ -1,6 +1,5 @@
-//! Versions: no entry of cluster version 5 is chosen while the cluster is at a lower one.
-//!
-//! Source: ours. An older program would skip such an entry, and its store would differ.
+//! Checks that no entry that needs cluster version 5 is chosen while the cluster is at a lower
+//! version. An older release would skip such an entry, and its store would diverge.
 
 use super::{Machine, violated};
 use bytes::Bytes;
@@ -10,16 +9,18 @@ use paxos_ssh::paxos::ballot::Slot;
 use paxos_ssh::paxos::message::{Entry, Payload};
 use paxos_ssh::wire::log::marks::split_mark;
 
-/// The first cluster version with budgets, holders of leases and a limit of the history in the log.
+/// The cluster version that adds storage budgets, lease holders, and a replicated size limit for
+/// the revision history.
 pub const BUDGETS: u16 = 5;
 
-/// Layout and kind of its entries: a request with its client's scope, and the history's limit.
+/// The first two bytes (format and kind) of the entries that version 5 adds: a request with its
+/// client's scope, and the history limit.
 const ENTRIES: [[u8; 2]; 2] = [[1, 10], [2, 8]];
 
-/// The same of a request to raise the version.
+/// The first two bytes of a request to raise the cluster version.
 const RAISE: [u8; 2] = [1, 4];
 
-/// The first slots that matter.
+/// The slots of the first raise to version 5 and of the first entry that needs version 5.
 #[derive(Default)]
 pub struct Versions {
     raised_in: Option<Slot>,
@@ -27,7 +28,7 @@ pub struct Versions {
 }
 
 impl Versions {
-    /// A node learned that the slot holds this. No slot is first learned before an earlier one.
+    /// Checks a learned entry. Relies on slots being first learned in order.
     pub fn learned(&mut self, slot: Slot, entry: &Entry<Bytes>) {
         let Payload::Command(bytes) = &entry.payload else { return };
         let Some(kind) = split_mark(bytes).1.first_chunk() else { return };
@@ -44,7 +45,7 @@ impl Versions {
         }
     }
 
-    /// A store is at this version after this slot. A raise may be chosen and have no effect.
+    /// Checks a store's actual version after `slot`, because a chosen raise may have had no effect.
     pub fn applied(&self, machine: Machine, slot: Slot, version: u16) {
         if let Some(first) = self.first_entry.filter(|it| version < BUDGETS && slot.next() >= *it) {
             let what = format!("slot {first} needs version 5, and {machine} is at {version}");

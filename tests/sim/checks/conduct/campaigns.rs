@@ -1,4 +1,5 @@
-//! When a node campaigns, gives way, and offers its vote.
+//! Checks the election rules in each step of a process: when it may campaign, when it must step
+//! down, and when it may offer its vote.
 
 use super::{Input, Step};
 use paxos_ssh::paxos::ballot::{Ballot, NodeId, Slot};
@@ -7,20 +8,24 @@ use paxos_ssh::paxos::message::Statement;
 use paxos_ssh::paxos::record::Record;
 use std::collections::BTreeMap;
 
-/// Each wait is drawn among a dozen lengths or more, so that many are never equal by chance.
+/// This many equal intervals between pre-votes in a row indicate missing jitter. Each interval is
+/// drawn from at least a dozen values, so such a run does not occur by chance.
 const EQUAL_WAITS_MAX: u64 = 16;
 
-/// For so long, bytes on a line may stand in for the answers of a peer.
+/// For up to this many ticks, a leader may treat traffic on a peer's connection as a substitute for
+/// the peer's responses.
 const STAND_IN_TICKS: u64 = 400;
 
 #[derive(Default)]
 pub(super) struct Campaigns {
-    /// The ballot for which it collects promises.
+    /// The ballot for which the node is collecting promises.
     candidacy: Option<Ballot>,
-    /// The ticks at which it began to lead, and last heard of each peer.
+    /// The tick at which the node became leader. `heard` holds the tick of each peer's last
+    /// message.
     elected: u64,
     heard: BTreeMap<NodeId, u64>,
-    /// The tick of the last pre-vote, the wait before it, and how many in a row were as long.
+    /// The tick of the last pre-vote, the interval before it, and the number of consecutive equal
+    /// intervals.
     pre_votes: (u64, u64, u64),
 }
 
@@ -86,7 +91,7 @@ impl Campaigns {
     }
 }
 
-/// A campaign begins.
+/// Checks that the node is allowed to start a campaign in response to this input.
 fn judge_reason(step: &Step<'_>, first_noop: Option<Slot>) {
     let Input::Statement(_, said) = step.seen.input else { return };
     let chosen = step.after.status.chosen;
@@ -106,7 +111,8 @@ fn judge_reason(step: &Step<'_>, first_noop: Option<Slot>) {
     }
 }
 
-/// A voter that is shown a pledge beyond all that its log holds votes no more.
+/// Checks that a voter stops voting when a peer reports a promise or vote that the voter's log has
+/// lost.
 fn judge_memory(step: &Step<'_>) {
     let (Input::RollbackCheck(from, pledge), id) = (step.seen.input, step.seen.id) else { return };
     let is_own = step.checks.members.voter(id) == Some((id, pledge.generation));

@@ -1,9 +1,11 @@
-//! Conduct: each process keeps the rules of the protocol in every step, judged by what it takes in
-//! and what it sends. Its own view of the members, quorums and timing is taken as true.
+//! Checks that each process follows the protocol's rules in every step, by comparing its input with
+//! its output. The checks trust the process's own view of the membership, quorums and timeouts.
 //!
-//! Source: ours; the modules of `src/paxos` and `src/node` state the rules. A broken rule harms a
-//! client only after a rare coincidence, or under a load that would take too long to simulate. Here
-//! it shows the first time. The checks ask for less than the rules wherever they cannot see enough.
+//! Breaking one of these rules may harm a client only after a rare coincidence, or under a load
+//! that would take too long to simulate. These checks catch the first violation instead. Where they
+//! cannot observe enough, they are more lenient than the rules.
+//!
+//! The rules are specific to this project, and are documented in `src/paxos` and `src/node`.
 
 mod campaigns;
 mod proposals;
@@ -27,10 +29,10 @@ use paxos_ssh::wire::peer::snapshot_call::SnapshotMessage;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// What a process takes in, as far as the rules depend on it.
+/// An input to a process, reduced to the details that the checks need.
 pub enum Input {
     Statement(NodeId, Statement<Bytes>),
-    /// A pledge, or entries.
+    /// A promise, a vote, or a message with log entries. Only the sender matters.
     Heard(NodeId),
     Snapshots(NodeId, SnapshotMessage),
     SnapshotTaken(Slot),
@@ -68,7 +70,7 @@ impl Input {
     }
 }
 
-/// One step of a process.
+/// The input and the outputs of one step of a process.
 #[derive(Clone, Copy)]
 pub struct Observed<'a> {
     pub id: NodeId,
@@ -79,27 +81,27 @@ pub struct Observed<'a> {
     pub sent: &'a [(Vec<NodeId>, PeerMessage)],
     /// Whether no disk and no store of the cluster was damaged.
     pub is_intact: bool,
-    /// Whether the node sees the bytes on its lines.
+    /// Whether the node can observe byte-level progress on its connections.
     pub has_lanes: bool,
     pub turn_work_max: Option<u64>,
 }
 
-/// A process between two steps.
+/// The state of a process between two steps.
 #[derive(Clone, Copy)]
 struct State {
     status: Status,
     applied: Slot,
-    /// It knows a configuration chosen that does not govern yet.
+    /// Whether the process knows of a chosen configuration that has not taken effect yet.
     awaits_members: bool,
 }
 
-/// A step, and what the rules need around it.
+/// A step, with the context that the checks need.
 struct Step<'a> {
     seen: Observed<'a>,
     replica: &'a Replica<Bytes>,
     before: State,
     after: State,
-    /// That the process has taken in.
+    /// The number of clock ticks that the process has handled.
     ticks: u64,
     checks: &'a Checks,
 }
@@ -112,7 +114,7 @@ impl Step<'_> {
         })
     }
 
-    /// Whether it leads under one ballot before and after.
+    /// Returns whether the process is the leader, with the same ballot, before and after the step.
     fn leads_on(&self) -> bool {
         self.before.status.leading.is_some()
             && self.before.status.leading == self.after.status.leading
@@ -134,7 +136,7 @@ struct Process {
     traffic: traffic::Traffic,
 }
 
-/// See the module's documentation.
+/// The state that these checks keep for all processes.
 #[derive(Default)]
 pub struct Conduct {
     processes: BTreeMap<Machine, Process>,
@@ -146,7 +148,7 @@ impl Conduct {
         self.processes.remove(&machine);
     }
 
-    /// `checks` have not seen this step yet.
+    /// Checks one step. Must be called before the step is reported to `checks`.
     pub fn judge(&mut self, machine: Machine, seen: Observed<'_>, checks: &Checks) {
         let Some(replica) = seen.driver.replica() else { return };
         let awaits_members = replica.governing().number != replica.configurations().newest().number;

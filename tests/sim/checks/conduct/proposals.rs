@@ -1,5 +1,8 @@
-//! What a leader proposes by itself, and when. Marks tell that from what phase 1 found, so this
-//! applies from cluster version 4 on.
+//! Checks which new entries a leader proposes, and when.
+//!
+//! From cluster version 4, each command has a *mark*: a header with the ballot of the leader that
+//! first proposed it. These checks need the marks to distinguish new entries from entries recovered
+//! in phase 1, so they do not apply to earlier versions.
 
 use super::{Input, Step};
 use crate::checks::digest;
@@ -11,28 +14,28 @@ use paxos_ssh::paxos::message::{Entry, Payload, Statement, Value};
 use paxos_ssh::wire::log::marks::split_mark;
 use std::collections::HashMap;
 
-/// The first byte of the commands of sessions.
+/// The first byte of an encoded command that belongs to a session.
 const SESSION_LAYOUT: u8 = 1;
 
-/// The time of a leader under one ballot.
+/// The state of a leader during one ballot.
 #[derive(Default)]
 struct Term {
-    /// The last slot that it has sent.
+    /// The last slot for which the leader has sent an `Accept`.
     sent: Slot,
-    /// Some batch may have gone to no peer.
+    /// Whether the leader may have proposed a batch without sending it to any peer.
     has_gaps: bool,
     first_noop: Option<Slot>,
     has_changed_members: bool,
-    /// By how many nanoseconds its stamps are ahead of its clock.
+    /// The difference between the leader's entry timestamps and its clock, in nanoseconds.
     offset: Option<i128>,
-    /// The last slot of each request that it took from its queue.
+    /// For each request, the last slot in which the leader proposed it.
     requests: HashMap<u64, Slot>,
 }
 
 #[derive(Default)]
 pub(super) struct Proposals {
     term: Term,
-    /// The last tick at which the client of a forwarded request waits.
+    /// For each forwarded request, the last tick at which its client is still waiting.
     deadlines: HashMap<(u64, u64), u64>,
 }
 
@@ -45,7 +48,8 @@ impl Proposals {
         if let Input::Statement(_, Statement::Forward { commands, hops }) = step.seen.input {
             for command in commands {
                 let Some(request) = command.request() else { continue };
-                // A relay may bring back a request of this node, which has other copies.
+                // Ignore the deadline of a relayed request. It may have originated at this node,
+                // which then holds other copies of it.
                 let left = command.clone().take_ticks_left().filter(|_| *hops == 0);
                 let last = self.deadlines.entry(request).or_default();
                 *last = left.map_or(u64::MAX, |left| step.ticks + left).max(*last);
@@ -55,7 +59,8 @@ impl Proposals {
         if !step.leads_on() {
             self.term = Term::default();
         }
-        // A leader that needs no peer may send a batch for the first time when it repeats it.
+        // If the leader alone is a quorum, a retransmission may be the first time that a batch is
+        // sent.
         self.term.has_gaps |= step.replica.governing().quorums().phase2() == 1;
         let may_be_old = self.term.has_gaps && matches!(step.seen.input, Input::Tick);
         for (_, said) in step.statements() {

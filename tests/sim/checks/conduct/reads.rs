@@ -1,4 +1,5 @@
-//! Which read index a leader gives, and that a follower asks again while its reads wait.
+//! Checks that a leader returns a valid read index, and that a follower repeats its read index
+//! request while reads are waiting.
 
 use super::{Input, Step};
 use bytes::Bytes;
@@ -8,31 +9,32 @@ use paxos_ssh::paxos::message::Statement;
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
-/// In the round of a `HeartbeatAck` that asks for a read index.
+/// This bit is set in the `round` of a `HeartbeatAck` that serves as a read index request.
 pub(super) const QUESTION: u64 = 1 << 63;
 
-/// A node asks again after two election timeouts.
+/// The deadline for repeating a request, in election timeouts. A correct node repeats it after two.
 const ASKED_WITHIN_ELECTIONS: u32 = 3;
 
-/// The node that reads, and its token.
+/// Identifies a read index request by the reading node and its token.
 type Question = (NodeId, u64);
 
-/// The highest slot that a quorum had voted for when each question was first sent.
+/// For each read index request, the highest slot that was chosen when the request was first sent.
 pub(super) type Floors = HashMap<Question, Slot>;
 
 struct Waiting {
     asked: Duration,
     deadline: Duration,
-    /// The lowest one that it was given.
+    /// The lowest read index received for this read.
     index: Slot,
 }
 
 #[derive(Default)]
 pub(super) struct Reads {
-    /// The deadline of a read that came in this turn.
+    /// The deadline of a read that arrived in the current event loop iteration.
     arrived: Option<Duration>,
     waiting: BTreeMap<u64, Waiting>,
-    /// How many rounds of heartbeats it has begun, and had when each question first came.
+    /// The number of heartbeat rounds that the node has started. `came` holds this number at the
+    /// first arrival of each request.
     rounds: u64,
     came: HashMap<Question, u64>,
 }
@@ -51,7 +53,7 @@ impl Reads {
     pub(super) fn judge(&mut self, step: &Step<'_>, floors: &mut Floors) {
         match step.seen.input {
             Input::Read { deadline } => self.arrived = Some(*deadline),
-            // What it sends in this step, it only relays.
+            // Any message sent in this step is only relayed, so it is not checked.
             Input::Statement(_, Statement::ReadIndex { token, index, .. }) => {
                 self.waiting.entry(*token).and_modify(|it| it.index = it.index.min(*index));
                 return;
@@ -95,14 +97,15 @@ impl Reads {
         {
             witnesses += usize::from(Some(*promised) <= step.before.status.leading);
         }
-        // The round must have begun. Whether a quorum answered it is not judged here.
+        // This only checks that a new round has started, not that a quorum has responded.
         let needs_round = witnesses < step.replica.governing().quorums().confirmation();
         if needs_round && step.leads_on() && self.came.get(&answered) == Some(&self.rounds) {
             step.breaks("confirms a read without a round that began after it");
         }
     }
 
-    /// `new` are the tokens that it has sent for the first time.
+    /// Checks that the node repeats its requests for waiting reads. `new` holds the tokens first
+    /// sent in this step.
     fn judge_waiting(&mut self, step: &Step<'_>, new: &[u64]) {
         let (status, now) = (step.after.status, step.seen.driver.now());
         if matches!(step.seen.input, Input::EndOfTurn)
@@ -110,11 +113,12 @@ impl Reads {
         {
             self.waiting.insert(*token, Waiting { asked: now, deadline, index: Slot(u64::MAX) });
         }
-        // Then it asks itself, or has no node to ask.
+        // A leader or candidate handles its own reads, and a node without a leader has nowhere to
+        // send requests.
         if status.campaigning || status.leading.is_some() || status.leader.is_none() {
             self.waiting.clear();
         }
-        // A node that was removed refuses its reads.
+        // Skip a removed node, because it rejects its reads.
         if matches!(step.seen.input, Input::Tick)
             && step.replica.configurations().newest().keeps_store(step.seen.id)
         {

@@ -1,4 +1,5 @@
-//! How much a node applies in a turn, and what it says of its store.
+//! Checks how many slots a node applies per event loop iteration, when it truncates its log, and
+//! what it reports about its store.
 
 use super::{Input, Step};
 use crate::world::shape::COORDINATION;
@@ -10,27 +11,32 @@ use paxos_ssh::paxos::record::Record;
 use paxos_ssh::wire::peer::snapshot_call::SnapshotMessage;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Flags in the slot of a [`SnapshotMessage::Held`]. With the last two, it names no snapshot.
+/// Flag bits in the `slot` field of [`SnapshotMessage::Held`]. If a bit of `NO_SNAPSHOT` is set,
+/// the message does not describe a snapshot.
 const COPY: u64 = 1 << 63;
 const DISPUTED: u64 = 1 << 62;
 const NO_SNAPSHOT: u64 = 3 << 60;
 
-/// A node lags after five seconds, and looks twice a second.
+/// The deadline for reporting lag. A node counts as lagging after five seconds, and checks for lag
+/// twice a second.
 const LAG_REPORTED_TICKS: u64 = 560;
 
 #[derive(Default)]
 pub(super) struct Stores {
     linked: BTreeSet<NodeId>,
-    /// The newest snapshot that each peer has told of; none if it was ever without one.
+    /// The newest snapshot that each peer has reported, or `None` if the peer ever reported having
+    /// no snapshot.
     told: BTreeMap<NodeId, Option<Slot>>,
-    /// The peers that have sent pieces, and the last snapshot that was installed.
+    /// The peers that have sent snapshot chunks to this node.
     sources: BTreeSet<NodeId>,
     installed: Option<Slot>,
-    /// A slot that it knew chosen at this tick.
+    /// A chosen slot that the node must apply, and a tick at which the node knew that it was
+    /// chosen.
     awaited: (Slot, u64),
 }
 
-/// The snapshot that a message tells of, and whether the store is called a copy.
+/// Returns the slot of the snapshot that a message reports, and whether the sender's store is
+/// flagged as copied from a peer.
 fn held(message: &SnapshotMessage) -> Option<(Slot, bool)> {
     let SnapshotMessage::Held { slot: Slot(word), .. } = message else { return None };
     (word & NO_SNAPSHOT == 0).then_some((Slot(word & !(COPY | DISPUTED)), word & COPY != 0))
@@ -67,7 +73,8 @@ impl Stores {
             return;
         }
         self.judge_copy(step);
-        // Elsewhere stores come and go, and the checks cannot tell which ones a node counts on.
+        // After damage or a membership change, this check cannot know which stores a node relies
+        // on.
         if step.seen.is_intact && step.checks.members.newest().1.number.0 == 1 {
             self.judge_truncation(step);
         }
@@ -88,12 +95,13 @@ impl Stores {
         }
     }
 
-    /// Whether this peer may have told its digest of the slot.
+    /// Returns whether `peer` may have reported its digest for `slot`.
     fn may_have_told(&self, peer: &NodeId, slot: Slot) -> bool {
         self.told.get(peer).is_some_and(|told| told.is_none_or(|told| told >= slot))
     }
 
-    /// Other stores get the chance to contradict a snapshot before its entries are dropped.
+    /// Checks that other stores can compare their digests with a snapshot before the log entries
+    /// that it covers are dropped.
     fn judge_truncation(&self, step: &Step<'_>) {
         let Input::SnapshotTaken(slot) = *step.seen.input else { return };
         if step.seen.records.contains(&Record::TruncationPoint(slot.next()))
@@ -104,7 +112,8 @@ impl Stores {
         }
     }
 
-    /// A copy says that it is one until a store other than its source has agreed with it.
+    /// Checks that a store installed from a peer's snapshot is flagged as a copy until a different
+    /// peer confirms its digest.
     fn judge_copy(&self, step: &Step<'_>) {
         let Some(slot) = self.installed.filter(|_| self.sources.len() == 1) else { return };
         for (_, message) in step.seen.sent {

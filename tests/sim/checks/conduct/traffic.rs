@@ -1,5 +1,5 @@
-//! A node sends nothing that would only fill a line: no quick repetitions, no values for a peer
-//! that cannot use them, and no more writes than the cluster has shown that it takes.
+//! Checks that a node does not waste bandwidth. It must not retransmit too early, send values to a
+//! peer that is too far behind to use them, or forward more writes than flow control allows.
 
 use super::reads::QUESTION;
 use super::{Input, Step};
@@ -8,38 +8,43 @@ use paxos_ssh::paxos::ballot::{NodeId, Slot};
 use paxos_ssh::paxos::message::{DiskHealth, Statement, Value};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The wait before a batch is repeated is longer than a heartbeat's, and doubles at least so often.
+/// The retransmission delay must be at least a heartbeat interval, and must double at least this
+/// many times.
 const DOUBLINGS: u32 = 3;
 
-/// A peer keeps no values that are so many windows ahead of it.
+/// A peer discards values that are more than this many proposal windows ahead of its chosen slot.
 const KEPT_WINDOWS: u64 = 4;
 
-/// Ticks for which an answer to a heartbeat shows that an acceptor keeps up.
+/// For this many ticks, a heartbeat response counts as evidence that an acceptor is keeping up.
 const RECENT_TICKS: u64 = 10;
 
-/// A leader may know better for a moment, and not for so many batches in a row.
+/// The number of consecutive useless batches to tolerate, because the leader may briefly have newer
+/// information than this check.
 const USELESS_BATCHES_MAX: u64 = 20;
 
-/// Large writes open the window for more small ones. Only a crowd sends more than so many at once.
+/// Slack for the limit on forwarded writes, because large writes widen the flow control window for
+/// small writes. Only runs with very many clients exceed this number.
 const FEW_WRITES: usize = 40;
 
-/// What a leader knows of a node.
+/// The leader's view of one node.
 #[derive(Default)]
 struct Follower {
     chosen: Slot,
-    /// The tick of its last answer, if it could vote then.
+    /// The tick of the node's last heartbeat response, if the node was able to vote at that time.
     was_fit: Option<u64>,
     useless_batches: u64,
 }
 
 #[derive(Default)]
 pub(super) struct Traffic {
-    /// How often each batch in flight was repeated to a peer, and the tick of the last copy.
+    /// For each batch in flight and each peer, the number of retransmissions and the tick of the
+    /// last send.
     copies: BTreeMap<(Slot, NodeId), (u32, u64)>,
     followers: BTreeMap<NodeId, Follower>,
-    /// The last batch that it has sent.
+    /// The first slot of the newest batch that the leader has sent.
     newest: Slot,
-    /// Requests that wait at it, and the most that did when one of them ended.
+    /// The number of requests pending at the node. `pending_max` is the highest number seen when a
+    /// request completed.
     pending: usize,
     pending_max: usize,
 }
@@ -134,7 +139,8 @@ impl Traffic {
         }
     }
 
-    /// The window of writes begins with that of slots, and grows to twice what was in use.
+    /// Checks the number of writes forwarded at once. The limit starts at the size of the proposal
+    /// window, and grows to twice the peak number of pending requests.
     fn judge_writes(&self, step: &Step<'_>, commands: &[Bytes]) {
         let window = step.replica.configurations().window() as usize;
         let most = window.max(2 * self.pending_max) + FEW_WRITES;

@@ -1,9 +1,9 @@
-//! A lease never ends early, is never reset, and an outage takes at most two seconds from it. Its
-//! keys end with it.
+//! Checks leases: a lease never expires early, its TTL never restarts without a renewal, and an
+//! outage uses up at most two seconds of the TTL. Keys attached to a lease are deleted with it.
 //!
-//! Source: Gray and Cheriton, "Leases" (1989), §5, for the first; the rest is ours. Early is judged
-//! in real time, from when the holder sent its request. The others are judged in lease time, which
-//! a model computes from the stamps in the log.
+//! Early expiry is checked in real time, from the moment that the holder sent its request (Gray and
+//! Cheriton, "Leases" (1989), §5). The other rules are specific to this project. They are checked
+//! in *lease time*: the sum of the intervals between log timestamps, each capped at two seconds.
 
 use crate::checks::violated;
 use bytes::Bytes;
@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const SECOND: u64 = 1_000_000_000;
 
-/// When a request was sent: in real time, and the newest slot that any store had applied.
+/// A moment in the run: the real time, and the newest slot that any store had applied by then.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Sent {
     pub micros: u64,
@@ -27,22 +27,22 @@ pub struct Sent {
 #[derive(Debug, Default)]
 struct Lease {
     ttl_seconds: u64,
-    /// The last grant or renewal that was acknowledged.
+    /// When the last acknowledged grant or renewal was sent.
     sent: Option<Sent>,
-    /// Its holder has asked for its end.
+    /// Whether the holder has requested revocation.
     is_revoked: bool,
-    /// The first and the last slot after which a store had it.
+    /// The first and the last slot at which a store contained the lease.
     seen: Option<(Slot, Slot)>,
-    /// When the first store was seen without it.
+    /// When the lease was first seen to be gone from a store.
     ended: Option<Sent>,
     renewed_in: BTreeSet<Slot>,
 }
 
-/// See the module's documentation.
+/// The observed lifetime of every lease.
 #[derive(Default)]
 pub struct Leases {
     leases: BTreeMap<LeaseId, Lease>,
-    /// Those that are asked for and have not ended.
+    /// The leases that have been requested, and have not yet expired or been revoked.
     live: BTreeSet<LeaseId>,
     /// The newest slot that any store has applied.
     pub slot: Slot,
@@ -58,12 +58,12 @@ impl Leases {
         self.leases.entry(id).or_default().is_revoked = true;
     }
 
-    /// A grant or a renewal succeeded.
+    /// Records a successful grant or renewal.
     pub fn acknowledged(&mut self, id: LeaseId, sent: Sent) {
         self.leases.entry(id).or_default().sent = Some(sent);
     }
 
-    /// A client was told that it is gone.
+    /// Checks a response which reported that the lease no longer exists.
     pub fn refused(&self, id: LeaseId) {
         if self.leases[&id].seen.is_some() && self.live.contains(&id) {
             violated("leases", &format!("{id} is said to be gone, and the newest store has it"));
@@ -98,8 +98,9 @@ impl Leases {
         });
     }
 
-    /// `times` is replicated time after each slot, and `rate` what the fastest clock counts in a
-    /// microsecond, in nanoseconds. Answers how many leases ran out.
+    /// Checks all leases at the end of the run, and returns how many expired. `times` holds the
+    /// replicated time after each slot. `rate` is the speed of the fastest clock, in nanoseconds
+    /// per real microsecond.
     pub fn complete(&self, times: &[ClusterTime], rate: u64) -> usize {
         let gaps = times.windows(2).map(|two| (two[1].0 - two[0].0).min(2 * SECOND));
         let mut sums = vec![0, 0];

@@ -1,4 +1,5 @@
-//! A lock has no more holders than it may, each by its own clock, and its tokens rise.
+//! Checks that a lock never has more holders than allowed, and that its fencing tokens increase. A
+//! client counts as a holder for as long as it believes, by its own clock, that it holds the lock.
 //!
 //! Source: Burrows, "The Chubby Lock Service" (2006), §2.4, sequencers.
 
@@ -6,22 +7,23 @@ use super::Truth;
 use crate::checks::violated;
 use std::collections::BTreeMap;
 
-/// See the module's documentation.
+/// The past and present holders of the lock.
 #[derive(Default)]
 pub struct Locks {
-    /// Until when the holder of each token believes that it holds the lock, in real time.
+    /// For each token, the real time until which its holder believes that it holds the lock.
     holders: BTreeMap<u64, u64>,
 }
 
 impl Locks {
-    /// A read at this revision has told a contender that the lock is its own.
+    /// Checks that a client's lock key existed at the revision at which the client was granted the
+    /// lock.
     pub fn granted(truth: &Truth, key: &[u8], token: u64, revision: u64) {
         if truth.row_at(key, revision).map(|row| row.created) != Some(token) {
             violated("locks", &format!("token {token} is granted without its key"));
         }
     }
 
-    /// A holder begins to work, as one of `most`.
+    /// Checks a new holder of a lock that allows up to `most` holders.
     pub fn acquired(&mut self, token: u64, most: u64, (now, until): (u64, u64)) {
         let others = self.holders.values().filter(|until| **until > now).count() as u64;
         if others >= most {
@@ -33,7 +35,7 @@ impl Locks {
         self.holders.insert(token, until);
     }
 
-    /// It has renewed, or it stops now.
+    /// Updates a holder's deadline after a renewal or a release.
     pub fn holds_until(&mut self, token: u64, until: u64) {
         self.holders.insert(token, until);
     }

@@ -1,7 +1,7 @@
-//! The promises of transactions, watches, leases and locks.
+//! Checks the guarantees of transactions, watches, leases and locks.
 //!
-//! All of them are judged against one list of changes, taken from the first store that makes each
-//! revision. `digests.rs` shows that all stores make the same ones.
+//! All checks use one reference list of changes, which is taken from the first store to reach each
+//! revision. `digests.rs` checks that all stores make the same changes.
 
 pub mod leases;
 pub mod locks;
@@ -24,35 +24,36 @@ use paxos_ssh::wire::log::command::request_in;
 use paxos_ssh::wire::log::marks::decode_upkeep;
 use std::collections::BTreeMap;
 
-/// What the keys of these clients start with.
+/// The prefix of all keys that the coordination clients use.
 pub const ROOT: &str = "x/";
 
-/// A change takes at most so much of the history beside its key and the value that it replaced.
+/// The maximum overhead of a change in the store's revision history, excluding its key and the
+/// replaced value.
 const CHANGE_BYTES: u64 = 128 + 32;
 
-/// Values are no longer than this, unless the shape has large ones.
+/// The maximum value size, unless the run is configured to write large values.
 const SMALL_VALUE_BYTES: usize = 16;
 
-/// A key and what it holds since; none if it was deleted.
+/// A key and its new row, or `None` if the key was deleted.
 pub type Change = (Bytes, Option<Row>);
 
-/// What really happened.
+/// The reference list of all changes.
 #[derive(Default)]
 pub struct Truth {
-    /// The newest revision that a store has made.
+    /// The newest revision that any store has reached.
     pub revision: u64,
     changes: BTreeMap<u64, Vec<Change>>,
     versions: BTreeMap<Bytes, BTreeMap<u64, Option<Row>>>,
-    /// The highest revision that a proposed compaction names.
+    /// The highest revision in any proposed compaction.
     compacted: u64,
-    /// The lowest limit of the history that was proposed.
+    /// The lowest size limit that was proposed for the revision history.
     history_limit: Option<u64>,
-    /// At least the memory that all changes so far take in a history, and the same before each
-    /// revision.
+    /// An upper bound on the memory that all changes so far occupy in the revision history.
+    /// `history_bytes_before` holds this bound as it was before each revision.
     history_bytes: u64,
     history_bytes_before: BTreeMap<u64, u64>,
     value_bytes_max: u64,
-    /// Later revisions were certainly made under cluster version 5.
+    /// A revision after which the cluster version is known to be at least 5.
     pub budgets_after: Option<u64>,
 }
 
@@ -66,15 +67,16 @@ impl Truth {
         self.versions.get(key)?.range(..=revision).next_back()?.1.as_ref()
     }
 
-    /// Whether the changes from this revision on may take more than a store keeps of the limit in
-    /// the log: seven eighths.
+    /// Returns whether the changes from `revision` onwards may exceed seven eighths of the history
+    /// limit, which is as much as a store keeps when it compacts.
     fn may_exceed_limit(&self, revision: u64) -> bool {
         let before = self.history_bytes_before.range(revision..).next();
         let bytes = before.map_or(0, |(_, before)| self.history_bytes - before);
         self.history_limit.is_some_and(|limit| bytes > limit - limit / 8)
     }
 
-    /// A request for this revision was refused as compacted.
+    /// Checks that `revision` can have been compacted, after a request was rejected for that
+    /// reason.
     pub fn is_compacted(&self, check: &str, revision: u64) {
         if revision >= self.compacted && !self.may_exceed_limit(revision) {
             let most = self.compacted;
@@ -83,14 +85,14 @@ impl Truth {
     }
 }
 
-/// See the module's documentation.
+/// The state of all coordination checks.
 #[derive(Default)]
 pub struct Coordination {
     pub truth: Truth,
     pub transactions: transactions::Transactions,
     pub leases: leases::Leases,
     pub locks: locks::Locks,
-    /// How often each promise was checked.
+    /// How often each guarantee was checked.
     pub counts: BTreeMap<&'static str, u64>,
 }
 
@@ -105,7 +107,7 @@ impl Coordination {
         *self.counts.entry(what).or_default() += times as u64;
     }
 
-    /// An acceptor votes for this.
+    /// Records any compaction or history limit in an entry that an acceptor voted for.
     pub fn accepted(&mut self, entry: &Entry<Bytes>) {
         let Payload::Command(command) = &entry.payload else { return };
         let truth = &mut self.truth;
@@ -120,7 +122,7 @@ impl Coordination {
         }
     }
 
-    /// A store shows this, at this real time.
+    /// Records the new changes in a store. `micros` is the current real time.
     pub fn applied(&mut self, store: &Store<MemoryEngine>, micros: u64) {
         self.leases.applied(store, micros);
         if store.cluster_version() >= BUDGETS {

@@ -1,4 +1,5 @@
-//! A naive model of transactions: a map that is copied, and reads that scan all of it.
+//! A naive reference model of transactions. Each transaction works on a copy of a map, and each
+//! read scans the whole map.
 //!
 //! Source: etcd's API guarantees for `Txn` and `Range`.
 
@@ -29,7 +30,7 @@ pub type Keys = BTreeMap<Bytes, Row>;
 
 type Rows = Vec<(Bytes, Row)>;
 
-/// An [`OpResult`] that the model can make.
+/// The model's equivalent of [`OpResult`].
 #[derive(Debug, PartialEq, Eq)]
 pub enum Told {
     Put(Option<Row>),
@@ -58,7 +59,7 @@ impl Told {
 pub struct Run<'a> {
     pub before: &'a Keys,
     pub now: Keys,
-    /// That of its writes.
+    /// The revision that the transaction's writes get.
     pub revision: u64,
     pub past: &'a dyn Fn(u64) -> Keys,
 }

@@ -1,8 +1,10 @@
-//! Transactions are strictly serialisable, and each applies once.
+//! Checks that transactions are strictly serialisable, and that each is applied only once.
 //!
-//! Source: Papadimitriou, "The Serializability of Concurrent Database Updates" (1979). The revision
-//! in an answer says where the transaction stands in the order, so no order has to be searched: the
-//! model runs it there, and must give the same results and the same changes.
+//! The revision in a response gives the transaction's position in the serial order, so no search is
+//! needed. A reference model runs the transaction at that position, and must produce the same
+//! results and changes.
+//!
+//! Source: Papadimitriou, "The Serializability of Concurrent Database Updates" (1979).
 
 use super::Truth;
 use super::model::{Row, Run, Told};
@@ -11,15 +13,16 @@ use bytes::Bytes;
 use paxos_ssh::client::{Txn, TxnResult};
 use std::collections::BTreeSet;
 
-/// Keys that transactions share. Each value there is written once, unless an undo writes it again.
+/// The prefix of the keys that transactions share. Every value written to them is unique, unless an
+/// `undo` restores an old value.
 pub const SHARED: &str = "x/t/";
 
-/// See the module's documentation.
+/// The values and revisions that transactions have produced.
 #[derive(Default)]
 pub struct Transactions {
     values: BTreeSet<Bytes>,
     pub has_undoers: bool,
-    /// Revisions that an answered transaction has made.
+    /// The revisions created by transactions whose responses have been checked.
     made: BTreeSet<u64>,
 }
 
@@ -31,7 +34,8 @@ impl Transactions {
         }
     }
 
-    /// It was first sent when `floor` was the newest revision that any client knew.
+    /// Checks a transaction's response. `floor` is the newest revision that any client knew when
+    /// the transaction was first sent.
     pub fn answered(&mut self, truth: &Truth, txn: &Txn, floor: u64, result: &TxnResult) {
         let revision = result.revision;
         if revision < floor {

@@ -1,4 +1,5 @@
-//! A watch gets every change of its keys: in order, whole revisions, and once.
+//! Checks that a watch receives every change to its keys exactly once and in order, and that the
+//! changes of one revision arrive together.
 //!
 //! Source: etcd's API guarantees for `Watch` (ordered, unique, reliable, atomic, resumable).
 
@@ -7,7 +8,8 @@ use super::{Change, Truth};
 use crate::checks::violated;
 use paxos_ssh::store::events::{Events, Poll};
 
-/// A poll was answered. Pages here are too small for a revision to be cut.
+/// Checks one page of watch events. Pages in the simulator never grow large enough to split a
+/// revision.
 pub fn answered(truth: &Truth, poll: &Poll, page: &Events) {
     let (from, next) = (poll.from.revision, page.next.revision);
     if next < from || next > from.max(truth.revision + 1) || page.next.offset > 0 {

@@ -1,5 +1,6 @@
-//! Whole histories under random faults. Each seed draws a cluster and its faults; then everything
-//! is repaired, and the cluster must serve again within a bound.
+//! Randomized simulations, which are called *histories*. Each seed generates a cluster and a
+//! sequence of faults. All faults are then healed, and the cluster must serve requests again within
+//! a deadline.
 
 use crate::random::Random;
 use crate::runner::Runner;
@@ -10,20 +11,21 @@ use crate::world::World;
 use crate::world::shape::Shape;
 use std::time::Instant;
 
-/// Seeds that every run of `.ci/run` covers.
+/// The number of seeds that `.ci/run` uses.
 const SEEDS: u64 = 1_000;
 
-/// Of the smaller tests.
+/// The number of seeds for the smaller scenarios.
 const FEWER_SEEDS: u64 = 200;
 
-/// One in so many acceptors that forgot is fenced: not those of which nobody saw what they forgot,
-/// and not those of nodes whose links or peers were gone.
+/// Of the acceptors that silently lose data, at least one in this many must be fenced (barred from
+/// voting). The loss goes undetected if no peer saw the lost promise or vote, or if that peer is
+/// unreachable.
 const FENCED_OF: u64 = 4;
 
-/// So many histories have one long fault that leaves a node half alive, and not many short ones.
+/// The share of histories that have one long partial failure instead of many short faults.
 const HALF_DEAD_PER_MILLE: u64 = 40;
 
-/// One history: faults, healing, and everything that can be said of it.
+/// Runs one history: injects faults, heals them, and runs the final checks.
 pub fn history(seed: u64, shape: Shape, tape: &Tape) -> Stats {
     let is_cloned = shape.cloned.is_some();
     let mut world = World::new(seed, shape, tape);
@@ -57,7 +59,7 @@ pub fn history(seed: u64, shape: Shape, tape: &Tape) -> Stats {
     }
 }
 
-/// The history of a seed in the default scenario, and in hunts.
+/// Runs one seed of the default scenario. `--hunt` also uses this to search for deliberate bugs.
 pub fn ordinary(seed: u64, tape: &Tape) -> Stats {
     if Random::new(!seed).per_mille(HALF_DEAD_PER_MILLE) {
         return judge::history(seed, tape);
@@ -78,14 +80,15 @@ pub fn safe_under_faults_and_live_after_healing(runner: &Runner) {
         "{at_newest_version} histories reached the newest version; {void} entries were void, \
          {joined} new nodes vote, {left_lagging} nodes lagged until the load ended"
     );
-    // A few histories say little of one in a hundred.
+    // Statistical checks are meaningful only with enough seeds.
     if total.seeds >= SEEDS {
         let median = percentile(&total.campaigns_after_healing, 500);
         let p99 = percentile(&total.campaigns_after_healing, 990);
-        // Rivals that do not draw their waits at random, or never give way, make 8 of the latter.
+        // If candidates have no jitter or never back off, the 99th percentile is 8.
         assert!(median <= 1, "[elections] {median} ballots after healing, in the median");
         assert!(p99 <= 5, "[elections] {p99} ballots after healing, in one of a hundred seeds");
-        // No node runs twice there; a restarted node met a ballot of its previous run.
+        // In a false clash, a restarted node mistakes one of its own earlier ballots for that of a
+        // clone.
         let are_few = total.false_clashes * 100 <= total.seeds;
         assert!(are_few, "[ballots] {} proposers clashed with nobody", total.false_clashes);
         let is_noticed = total.fenced * FENCED_OF >= forgot;
@@ -115,7 +118,8 @@ pub fn one_seed_is_one_history(runner: &Runner) {
     assert_ne!(tell(1), tell(2), "the tape says nothing");
 }
 
-/// What a person reads of a failure is written while the history is the same.
+/// Event recording must not affect the simulation, because a failing seed is rerun with recording
+/// enabled.
 pub fn recording_events_does_not_change_a_history(runner: &Runner) {
     runner.for_each_seed(5, |seed, _| {
         let told = Tape::told();
@@ -127,8 +131,8 @@ pub fn recording_events_does_not_change_a_history(runner: &Runner) {
     });
 }
 
-/// Damage that nothing keeps within what the quorums bear: no log that is not as it was written is
-/// ever opened, and whoever still runs says nothing wrong.
+/// Damages more disks than the quorums can tolerate. No node may open a corrupted log, and the
+/// remaining nodes must stay correct.
 pub fn damage_to_every_copy_is_noticed(runner: &Runner) {
     let began = Instant::now();
     let total = runner.add_up(FEWER_SEEDS, |seed, tape| {
@@ -139,10 +143,10 @@ pub fn damage_to_every_copy_is_noticed(runner: &Runner) {
     assert!(total.seeds < 100 || is_hard, "hardly anything was damaged");
 }
 
-/// A directory that was copied and runs twice. What is promised of it is in
-/// `docs/internals/protocol.md`, "Genesis and lives": proposers with one id issue different
-/// ballots, so nothing goes wrong, and one of them notices. (Of a copied *acceptor* nothing can be
-/// promised.)
+/// Runs a proposer on two machines from a copied data directory. The two instances must issue
+/// different ballots, which keeps the cluster safe, and one of them should detect the clash. See
+/// "Genesis and lives" in `docs/internals/protocol.md`. There is no such guarantee for a copied
+/// *acceptor*.
 pub fn a_proposer_that_runs_twice_is_safe_and_noticed(runner: &Runner) {
     let began = Instant::now();
     let total = runner.add_up(FEWER_SEEDS, |seed, tape| {
@@ -153,12 +157,13 @@ pub fn a_proposer_that_runs_twice_is_safe_and_noticed(runner: &Runner) {
     });
     total.print(began.elapsed());
     println!("{} of {} seeds noticed the clash", total.clashes, total.seeds);
-    // Often only one of the two ever tries to lead, and nothing clashes.
+    // Often only one instance ever campaigns, so there is no clash to detect.
     let is_noticed = total.clashes * 5 > total.seeds;
     assert!(total.seeds < 100 || is_noticed, "a clash of proposers is hardly ever noticed");
 }
 
-/// A node that builds or drops its store while it serves clients executes no write twice.
+/// No write may be executed twice when a node gains or loses the learner role while serving
+/// clients.
 pub fn learners_come_and_go(runner: &Runner) {
     let began = Instant::now();
     let total = runner.add_up(FEWER_SEEDS / 2, |seed, tape| {
@@ -168,7 +173,8 @@ pub fn learners_come_and_go(runner: &Runner) {
     assert!(total.seeds < 100 || total.changes > total.seeds, "the learners hardly changed");
 }
 
-/// A node that drops its store for that of a peer comes to one again, whatever happens meanwhile.
+/// A node that discards its large store to load a peer's snapshot must end up with a store, despite
+/// any faults in between.
 pub fn large_stores_make_room(runner: &Runner) {
     let began = Instant::now();
     let total = runner.add_up(FEWER_SEEDS / 4, |seed, tape| {
@@ -178,7 +184,8 @@ pub fn large_stores_make_room(runner: &Runner) {
     assert!(total.seeds < 50 || total.installed * 10 > total.seeds, "hardly any transfers");
 }
 
-/// Five proposers whose clocks start together: the case in which rivals could duel for ever.
+/// Starts five proposers at the same time, the case in which candidates could preempt each other
+/// forever.
 pub fn an_election_among_five_settles_soon(runner: &Runner) {
     let results = runner.for_each_seed(SEEDS, |seed, tape| {
         let mut world = World::new(seed, Shape::calm(5), tape);
@@ -192,7 +199,8 @@ pub fn an_election_among_five_settles_soon(runner: &Runner) {
     check_elections(&ballots);
 }
 
-/// Elections are few, if this is how many ballots each of many needed.
+/// Checks the median and the maximum of `ballots`, which holds the number of ballots that each
+/// election needed.
 pub fn check_elections(ballots: &[u64]) {
     let (median, most) = (percentile(ballots, 500), percentile(ballots, 1_000));
     assert!(median <= 2, "[elections] a storm of elections: {median} ballots in the median");

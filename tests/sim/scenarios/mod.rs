@@ -1,5 +1,5 @@
-//! What the simulator runs: histories under random faults, and situations that are set up on
-//! purpose because random faults rarely produce them. `catalog` lists them all.
+//! The simulator's scenarios. `histories` injects random faults, and the other modules set up
+//! situations that random faults rarely produce. `catalog.rs` lists all scenarios.
 
 pub mod elections;
 pub mod health;

@@ -1,7 +1,8 @@
-//! The only node that reaches all others leads, and its disk is full or hangs.
+//! The leader is the only node that can reach all others (the hub), and its disk is full or hangs.
 //!
-//! The others' disks are a quorum, so it serves on; and no other node could be elected, for each
-//! reaches only the one with the bad disk. To hand over would cost a pause each time, for nothing.
+//! The leader must keep serving, because the followers' disks still form a quorum. No follower
+//! could be elected, because each can reach only the node with the bad disk. Every attempt to
+//! transfer leadership would therefore cause a useless pause.
 
 use crate::runner::Runner;
 use crate::tape::Tape;
@@ -10,13 +11,13 @@ use crate::world::shape::Shape;
 use paxos_ssh::paxos::ballot::NodeId;
 use std::time::Duration;
 
-/// What is acknowledged in this time while all disks work is the measure.
+/// How long the baseline throughput is measured while all disks work.
 const WELL: Duration = Duration::from_secs(4);
 
 /// How long the disk does not work.
 const BAD: Duration = Duration::from_secs(20);
 
-/// Of the measure, in percent, at least so much goes on.
+/// The minimum throughput during the fault, as a percentage of the baseline.
 const GOES_ON_PERCENT: u64 = 75;
 
 const FOREVER_MICROS: u64 = 3_600_000_000;
@@ -25,7 +26,7 @@ fn writes(world: &World) -> u64 {
     (1..=3).map(|id| world.clients.done(id)).sum()
 }
 
-/// One history of this kind; panics if something is wrong in it.
+/// Runs the scenario for one seed, and panics on failure.
 pub fn schedule(seed: u64, tape: &Tape) {
     let mut world = World::new(seed, Shape::calm(3), tape);
     world.run_until_stable_leader();

@@ -1,18 +1,17 @@
-//! Partial connectivity: the three cases of the OmniPaxos paper (see `network`), and how long the
-//! cluster takes to decide again.
+//! Measures how quickly the cluster recovers from the three partial partitions of the Omni-Paxos
+//! paper, which `world/network.rs` describes.
+//!
+//! Recovery time runs from the partition until any node completes a write that was sent after the
+//! partition. Requests at a node with only one working link may need an extra hop, so the time
+//! until those nodes are served is measured separately.
+//!
+//! One successful write is not enough: nodes that cannot reach each other could keep deposing each
+//! other while occasional writes get through. The test therefore keeps observing the cluster, and
+//! limits the number of ballots. With three nodes, two of the partitions leave the leader with a
+//! quorum. In those cases the leader must stay, and no node may start a ballot.
 //!
 //! Source: Ng, Haridi, Carbone, "Omni-Paxos: Breaking the Barriers of Partial Connectivity"
-//! (EuroSys 2023), §2.2 and §7.2: recovery within a constant number of election timeouts, four at
-//! most.
-//!
-//! A server that reaches a quorum asks for nothing but what it can have: so the time is measured
-//! from the cuts to the first success of a write that was asked after them, at any node. Requests
-//! at nodes with one link may take a hop more, and are measured apart.
-//!
-//! To decide again is not enough: servers that do not hear each other could take leadership from
-//! each other for ever, and a write would get through in between. So the cluster is watched for a
-//! while afterwards, and the ballots since the cuts must be few. Among three, two of the cases
-//! leave the leader its quorum; there it must stay, and nobody may issue a ballot at all.
+//! (EuroSys 2023), §2.2 and §7.2: recovery takes at most four election timeouts.
 
 use crate::runner::Runner;
 use crate::stats::{distribution, percentile};
@@ -26,28 +25,29 @@ use std::time::Duration;
 /// Seeds for each case and size.
 const SEEDS: u64 = 150;
 
-/// The lower bound of the election timeout, which is what calm links make of it.
+/// The minimum election timeout, which nodes use on fast and stable links.
 pub const ELECTION_TIMEOUT_MICROS: u64 = 250_000;
 
-/// Recovery takes no longer than so many election timeouts,
+/// The limit on recovery time, in election timeouts.
 const TIMEOUTS_MAX: u64 = 4;
 
-/// in so many of a thousand histories.
+/// How many runs per thousand must recover within `TIMEOUTS_MAX`.
 const RECOVERED_PER_MILLE: usize = 999;
 
-/// How long the one in the middle does not hear the leader before a constrained election.
+/// In the `Constrained` case, how long the hub (the node that stays connected to a quorum) receives
+/// nothing before the partition.
 const BEHIND: Duration = Duration::from_millis(100);
 
-/// How long the cluster is watched once all are served: twenty election timeouts.
+/// How long the cluster is observed after recovery: twenty election timeouts.
 const WATCHED: Duration = Duration::from_secs(5);
 
-/// Ballots from the cuts until then, in the median and at most.
+/// The limits on the median and the maximum number of ballots after the partition.
 const CAMPAIGNS_MEDIAN_MAX: u64 = 1;
 const CAMPAIGNS_MAX: u64 = 4;
 
 const FOREVER_MICROS: u64 = 3_600_000_000;
 
-/// A case, and among how many.
+/// A test case: a kind of partition and a cluster size.
 #[derive(Debug, Clone, Copy)]
 struct Cell {
     partition: Partition,
@@ -61,7 +61,7 @@ impl Cell {
         cases.into_iter().flat_map(sized)
     }
 
-    /// Whether the leader from before the cuts still reaches a quorum, itself included.
+    /// Returns whether the original leader can still reach a quorum, counting itself.
     fn leaves_the_leader_a_quorum(self) -> bool {
         let order: Vec<NodeId> = (1..=self.count).map(NodeId).collect();
         let cuts = self.partition.cuts(&order);
@@ -70,13 +70,14 @@ impl Cell {
     }
 }
 
-/// What came after the cuts.
+/// Measurements that start at the partition.
 struct Recovery {
-    /// Micros until the first write.
+    /// Microseconds until the first successful write.
     first: u64,
-    /// Micros until a write at each node that is at most a hop away from the leader.
+    /// Microseconds until a write has succeeded at every node that reaches the leader directly or
+    /// through one relay.
     all: u64,
-    /// Ballots that anybody issued, until the end of the watch.
+    /// The number of ballots issued until the end of the observation.
     campaigns: u64,
 }
 
@@ -93,7 +94,7 @@ fn recover(seed: u64, cell: Cell, tape: &Tape) -> Recovery {
     let settled = world.now() + Duration::from_millis(50);
     world.run(settled, |_| false);
     if partition == Partition::Constrained {
-        // The leader and the others go on without the one in the middle.
+        // Let the hub fall behind the other nodes.
         let middle = order[count as usize - 1];
         for from in order.iter().filter(|from| **from != middle) {
             world.cut_for((*from, middle), BEHIND.as_micros() as u64);
@@ -108,7 +109,7 @@ fn recover(seed: u64, cell: Cell, tape: &Tape) -> Recovery {
     for link in &cuts {
         world.cut_for(*link, FOREVER_MICROS);
     }
-    // What was on its way is through, or lost.
+    // Wait until the messages in flight are delivered or lost.
     let moment = world.now() + Duration::from_millis(5);
     world.run(moment, |_| false);
     let before: Vec<u64> = (1..=count).map(|id| world.clients.done(id)).collect();
@@ -117,7 +118,7 @@ fn recover(seed: u64, cell: Cell, tape: &Tape) -> Recovery {
     let recovered = world.run(bound, |world| (1..=count).any(|id| done(world, id)));
     assert!(recovered, "[liveness] {partition:?}: nothing is decided: {:?}", world.statuses());
     let first = world.micros() - at;
-    // A hop from the leader: linked to it, or to a node that is.
+    // A node is near if it reaches the leader directly or through one relay.
     let linked = |a: NodeId, b: NodeId| a == b || !cuts.contains(&(a, b));
     let near = |world: &World| {
         let leader = world.newest_leader()?;
@@ -135,7 +136,7 @@ fn recover(seed: u64, cell: Cell, tape: &Tape) -> Recovery {
     Recovery { first, all, campaigns }
 }
 
-/// The leader first, and the hub last.
+/// Orders the nodes with the leader first. The last node is chosen at random and becomes the hub.
 fn order(world: &mut World, leader: NodeId) -> Vec<NodeId> {
     let count = world.nodes.len();
     let mut order: Vec<NodeId> = (1..=count as u64).map(NodeId).collect();
@@ -145,9 +146,9 @@ fn order(world: &mut World, leader: NodeId) -> Vec<NodeId> {
     order
 }
 
-/// Lets time pass, and answers how many ballots there were until then, in all of the history.
-/// Clients are gone meanwhile: who leads is decided by heartbeats, and a watch of five seconds
-/// under load would take a hundred times as long.
+/// Runs the cluster for `WATCHED`, and returns the total number of ballots in the simulation. The
+/// clients are stopped first: leadership depends on heartbeats, and simulating the load would take
+/// a hundred times as long.
 fn watch(world: &mut World, cell: Cell, led: NodeId) -> u64 {
     world.clients.leave();
     let until = world.now() + WATCHED;
@@ -160,8 +161,8 @@ fn watch(world: &mut World, cell: Cell, led: NodeId) -> u64 {
     world.checks.elections.campaigns()
 }
 
-/// All cases and sizes once; fails as well when one of them takes twice the time or twice the
-/// ballots that it may.
+/// Runs every test case for one seed. Fails if a case exceeds twice the normal limit on time or
+/// ballots.
 #[cfg(feature = "planted")]
 pub fn recover_all(seed: u64, tape: &Tape) {
     for cell in Cell::all() {
@@ -174,12 +175,12 @@ pub fn recover_all(seed: u64, tape: &Tape) {
     }
 }
 
-/// In hundredths of an election timeout.
+/// Converts microseconds to hundredths of an election timeout.
 fn in_timeouts(micros: u64) -> u64 {
     micros * 100 / ELECTION_TIMEOUT_MICROS
 }
 
-/// What is wrong with these recoveries, all of one cell.
+/// Returns a message for each limit that the results of one test case exceed.
 fn complaints(cell: Cell, results: &[Recovery]) -> Vec<String> {
     let campaigns: Vec<u64> = results.iter().map(|r| r.campaigns).collect();
     let (median, most) = (percentile(&campaigns, 500), percentile(&campaigns, 1_000));
@@ -225,7 +226,7 @@ pub fn partial_connectivity_is_recovered_from(runner: &Runner) {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// A case that asked nothing of the leader would be passed by any program.
+/// Checks that all but two test cases force an election, so that they cannot pass trivially.
 pub fn only_among_three_the_leader_keeps_its_quorum() {
     let kept = Cell::all().filter(|cell| cell.leaves_the_leader_a_quorum());
     let kept: Vec<(Partition, u64)> = kept.map(|cell| (cell.partition, cell.count)).collect();

@@ -1,5 +1,6 @@
-//! Nodes that are farther apart than the least timeouts bear. Nothing is measured yet when they
-//! start, and nobody leads who could measure it: the questions of those who would like to must do.
+//! Nodes must elect their first leader even if the latency between them exceeds the minimum
+//! timeouts. At startup there is no leader whose heartbeats could measure the latency, so
+//! candidates must measure it with their own requests.
 
 use crate::runner::Runner;
 use crate::stats::distribution;
@@ -9,20 +10,20 @@ use crate::world::shape::Shape;
 use paxos_ssh::paxos::ballot::NodeId;
 use std::time::Duration;
 
-/// Seeds for each distance.
+/// The number of seeds for each latency.
 const SEEDS: u64 = 30;
 
-/// How long messages may be on their way, each way. The least pre-vote waits for 125 ms.
+/// The maximum one-way delays to test. For comparison, the minimum pre-vote timeout is 125 ms.
 const DISTANCES_MICROS: [u64; 3] = [100_000, 200_000, 300_000];
 
-/// From the start until all follow one leader: about twenty of the longest round trips.
+/// The deadline for all nodes to follow one leader: about twenty of the longest round trips.
 const ELECTED_MAX: Duration = Duration::from_secs(12);
 
-/// Writes that are then answered within the time that follows.
+/// This many writes must succeed within `SERVED_MAX` after the election.
 const WRITES: u64 = 3;
 const SERVED_MAX: Duration = Duration::from_secs(12);
 
-/// Milliseconds until a leader is followed by all.
+/// Returns the milliseconds until all nodes follow one leader.
 fn elect(seed: u64, delay_max_micros: u64, tape: &Tape) -> u64 {
     let mut shape = Shape::calm(3);
     shape.delay_max_micros = delay_max_micros;

@@ -1,9 +1,9 @@
-//! An acceptor that came back far behind and holds all the votes that it may, when the leader that
-//! it voted for is lost.
+//! The leader fails while a lagging acceptor is at its limit of open votes, that is, votes for
+//! slots that it does not know to be chosen.
 //!
-//! A new leader proposes the same slots again, and needs this acceptor's votes for them. They cost
-//! it no room, for it voted there before; were they refused, nothing would ever be chosen again,
-//! and a restart would load the same votes.
+//! The new leader proposes the same slots again and needs this acceptor's votes. The acceptor must
+//! accept, because replacing a vote needs no extra capacity. If it refused, nothing would ever be
+//! chosen again. A restart would not help, because it would reload the same votes.
 
 use crate::runner::Runner;
 use crate::tape::Tape;
@@ -12,32 +12,32 @@ use crate::world::shape::Shape;
 use paxos_ssh::paxos::ballot::NodeId;
 use std::time::Duration;
 
-/// Small, so that a laggard's room is soon taken.
+/// A small proposal window, so that the lagging acceptor reaches its limit quickly.
 const WINDOW: u32 = 4;
 
-/// As named by the core.
+/// The name under which the Paxos core reports this queue.
 const OPEN_VOTES: &str = "open votes";
 
-/// How long the others go on without the laggard.
+/// How long the other nodes run while the lagging acceptor is down.
 const AHEAD: Duration = Duration::from_secs(1);
 
-/// Until the room is taken, at most.
+/// The deadline for the lagging acceptor to reach its limit.
 const TAKEN_MAX: Duration = Duration::from_secs(20);
 
-/// Until writes are acknowledged again.
+/// The deadline for writes to succeed again.
 const SERVED_MAX: Duration = Duration::from_secs(10);
 
 const FOREVER_MICROS: u64 = 3_600_000_000;
 
-/// Whether an acceptor holds as many votes as it may while it knows nothing chosen around them:
-/// three of four windows.
+/// Returns whether an acceptor has reached the limit for votes far ahead of its chosen slots. That
+/// limit is three of the four windows that it can hold.
 fn is_full(world: &World, machine: NodeId) -> bool {
     let driver = world.nodes[&machine].driver.as_ref();
     let depths = driver.map_or_else(Vec::new, |driver| driver.depths());
     depths.iter().any(|depth| depth.queue == OPEN_VOTES && depth.length * 4 >= depth.limit * 3)
 }
 
-/// One history of this kind; panics if something is wrong in it.
+/// Runs the scenario for one seed, and panics on failure.
 pub fn schedule(seed: u64, tape: &Tape) {
     let mut shape = Shape::calm(3);
     shape.window = WINDOW;
@@ -52,14 +52,14 @@ pub fn schedule(seed: u64, tape: &Tape) {
     assert!(world.crash_for(laggard, FOREVER_MICROS), "it ran");
     let ahead = world.now() + AHEAD;
     world.run(ahead, |_| false);
-    // Now every vote of the laggard is needed, and it can learn nothing of what came before.
+    // Make the lagging acceptor necessary for a quorum, but prevent it from catching up.
     assert!(world.crash_for(witness, FOREVER_MICROS), "it ran");
     world.start(laggard);
     world.network.withholds_log_from = Some(laggard);
     let taken = world.now() + TAKEN_MAX;
     let is_taken = world.run(taken, |world| is_full(world, laggard));
     assert!(is_taken, "the laggard's room is never taken: {:?}", world.statuses());
-    // Until the leader gets nothing more chosen.
+    // Run until the leader can make no more progress.
     let stuck = world.now() + Duration::from_millis(100);
     world.run(stuck, |_| false);
     assert!(world.crash_for(leader, FOREVER_MICROS), "it led");

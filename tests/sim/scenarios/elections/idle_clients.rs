@@ -1,5 +1,6 @@
-//! Members without a role get few heartbeats. While nothing goes wrong they may never miss their
-//! leader, and the leader may never take one of them for silent.
+//! Client nodes (members without a Paxos role) receive heartbeats less often than other nodes. In a
+//! healthy cluster they must still never consider the leader lost, and the leader must never report
+//! them as unresponsive.
 
 use crate::runner::Runner;
 use crate::tape::Tape;
@@ -14,10 +15,10 @@ const SEEDS: u64 = 4;
 
 const CLIENTS: usize = 6;
 
-/// Many times as long as a client waits for a heartbeat.
+/// How long the cluster is observed. This is many times a client node's heartbeat timeout.
 const WATCHED: Duration = Duration::from_secs(12);
 
-/// A glance catches each state that lasts longer.
+/// The interval between status checks. Any bad state that lasts longer is detected.
 const GLANCE_EVERY: Duration = Duration::from_millis(70);
 
 fn watch(seed: u64, tape: &Tape) {
@@ -25,7 +26,7 @@ fn watch(seed: u64, tape: &Tape) {
     shape.roles.extend([Mix::CLIENT; CLIENTS]);
     let mut world = World::new(seed, shape, tape);
     world.run_until_stable_leader();
-    // One of them has work.
+    // One client node handles requests, and the others stay idle.
     world.add_client_of(1, NodeId(4));
     let end = world.now() + WATCHED;
     while world.now() < end {

@@ -1,8 +1,9 @@
-//! Elections when exactly a quorum is left: every node must agree, and in time.
+//! Measures failover when exactly a quorum is left, so that a candidate needs every remaining node.
 //!
-//! With somebody to spare, a candidate does without a peer that still hears the old leader, or that
-//! promised a rival. Here it cannot, so what rivals and stale news cost shows nowhere better. The
-//! time counts from the loss of the leader to the first write that was asked after it.
+//! With a spare node, a candidate can ignore a peer that still follows the old leader or has
+//! promised another candidate. Without a spare node, such peers delay the election, so this case
+//! shows their cost best. Failover time runs from the loss of the leader until a write that was
+//! sent afterwards succeeds.
 
 use crate::runner::Runner;
 use crate::scenarios::elections::connectivity::ELECTION_TIMEOUT_MICROS;
@@ -13,14 +14,15 @@ use crate::world::shape::Shape;
 use paxos_ssh::paxos::ballot::NodeId;
 use std::time::Duration;
 
-/// How long messages may be on their way: as in one room, or from town to town.
+/// The maximum one-way delays within a data centre (near) and between cities (far).
 const NEAR_MICROS: u64 = 500;
 const FAR_MICROS: u64 = 40_000;
 
-/// In nine of ten elections among near nodes, so many hundredths of the least election timeout.
+/// The limit on the 90th percentile of failover time for near nodes, in hundredths of the minimum
+/// election timeout.
 const NEAR_HUNDREDTHS_MAX: u64 = 150;
 
-/// Among far ones, whose timeouts grow with what they measure.
+/// The corresponding limit for far nodes, whose timeouts grow with the measured latency.
 const FAR_HUNDREDTHS_MAX: u64 = 400;
 
 /// Seeds for each case.
@@ -28,16 +30,16 @@ const SEEDS: u64 = 30;
 
 const FOREVER_MICROS: u64 = 3_600_000_000;
 
-/// How a leader goes.
+/// How the leader fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Loss {
-    /// Its process ends, and some peers see their connection to it refused.
+    /// The process is killed, and some peers get "connection refused".
     Killed,
-    /// Every link to and from it is cut, without an error at either end.
+    /// All links of the leader are cut, and neither end sees an error.
     Silent,
 }
 
-/// Micros until a write is answered by one of those who are left.
+/// Makes the leader fail, and returns the microseconds until a remaining node completes a write.
 fn lose(seed: u64, count: u64, loss: Loss, delay_max_micros: u64, tape: &Tape) -> u64 {
     let mut shape = Shape::calm(count);
     shape.delay_max_micros = delay_max_micros;
@@ -53,7 +55,7 @@ fn lose(seed: u64, count: u64, loss: Loss, delay_max_micros: u64, tape: &Tape) -
     for id in spare {
         world.crash_for(*id, FOREVER_MICROS);
     }
-    // So that links are measured.
+    // Give the nodes time to measure the latency of their links.
     let settled = world.now() + Duration::from_millis(800);
     world.run(settled, |_| false);
     let at = world.micros();
@@ -61,7 +63,7 @@ fn lose(seed: u64, count: u64, loss: Loss, delay_max_micros: u64, tape: &Tape) -
         Loss::Killed => assert!(world.crash_for(leader, FOREVER_MICROS), "it led"),
         Loss::Silent => world.isolate(leader, FOREVER_MICROS),
     }
-    // What was on its way is through, or lost.
+    // Wait until the messages in flight are delivered or lost.
     let moment = world.now() + Duration::from_micros(2 * delay_max_micros + 5_000);
     world.run(moment, |_| false);
     let before: Vec<u64> = left.iter().map(|id| world.clients.done(id.0)).collect();

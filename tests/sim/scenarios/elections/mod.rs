@@ -1,4 +1,4 @@
-//! Who leads, and how soon, when links, disks or nodes fail.
+//! Scenarios that test leader election and failover time when links, disks or nodes fail.
 
 pub mod bad_hub;
 pub mod connectivity;

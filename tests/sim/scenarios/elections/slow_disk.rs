@@ -1,8 +1,8 @@
-//! Elections while one disk is steadily slow, and every vote is needed.
+//! Tests elections that need the vote of a node with a slow disk.
 //!
-//! Of three nodes one is lost, and another takes up to seconds for a sync. A candidate must wait
-//! for that disk's promise, and nobody may outbid it meanwhile; then a write takes as long as the
-//! syncs that it needs, and no longer.
+//! One of three nodes fails, and another takes up to two seconds per sync. The candidate must wait
+//! for the slow node's promise, and must not be preempted in the meantime. After the election, a
+//! write must take no longer than the syncs that it needs.
 
 use crate::runner::Runner;
 use crate::tape::Tape;
@@ -11,30 +11,32 @@ use crate::world::shape::Shape;
 use paxos_ssh::paxos::ballot::NodeId;
 use std::time::Duration;
 
-/// How long the slow disk is in use before the leader is lost: its node has measured it then.
+/// How long the slow disk is used before the leader fails, so that its node can measure the sync
+/// time.
 const MEASURED: Duration = Duration::from_secs(6);
 
-/// From the loss of the leader to the first write that was asked after it, so many syncs of the
-/// slow disk: one that has just begun, one for the promise, one for the write.
+/// The time allowed from the leader's failure to the first new write, in syncs of the slow disk. It
+/// covers a sync already in progress, a sync for the promise, and a sync for the write.
 const SYNCS_MAX: u32 = 4;
 
-/// ... and this, for noticing the loss and asking around.
+/// The extra time allowed for failure detection and the pre-vote.
 const ELECTED_MAX: Duration = Duration::from_secs(1);
 
 const SEGMENT_BYTES: u64 = 16 << 20;
 
 const FOREVER_MICROS: u64 = 3_600_000_000;
 
-/// For the session, for a request for it that crosses the answer, and for the write.
+/// The slots that a node's first write may use: one to open the session, one for a retry sent
+/// before the response arrived, and one for the write.
 const FIRST_WRITE_SLOTS_MAX: u64 = 3;
 
-/// The client whose first write counts.
+/// The id of the client whose first write is measured.
 const LATECOMER: u64 = 10;
 
-/// The time until a write is acknowledged that is asked after the leader is lost.
+/// Makes the leader fail, and returns the time until a new write is acknowledged.
 pub fn lose_the_leader(seed: u64, sync: Duration, tape: &Tape) -> Duration {
     let mut shape = Shape::calm(3);
-    // As real ones, or the log would need a sync for a new segment every few writes.
+    // Use a realistic segment size. Otherwise the log would sync a new segment every few writes.
     shape.segment_bytes = SEGMENT_BYTES;
     let mut world = World::new(seed, shape, tape);
     world.run_until_stable_leader();
@@ -61,8 +63,9 @@ pub fn lose_the_leader(seed: u64, sync: Duration, tape: &Tape) -> Duration {
     world.now() - at
 }
 
-/// A node asks for its session again and again while the disks of a quorum hang. If each request
-/// took a slot, they would come faster than a slow cluster chooses slots, and no write would end.
+/// Checks that retries of a request to open a session do not each use a slot while the followers'
+/// disks are very slow. Otherwise retries would arrive faster than slots are chosen, and no write
+/// would complete.
 pub fn a_session_is_opened_once(seed: u64, tape: &Tape) {
     let mut world = World::new(seed, Shape::calm(3), tape);
     world.run_until_stable_leader();
@@ -77,13 +80,13 @@ pub fn a_session_is_opened_once(seed: u64, tape: &Tape) {
     assert!(slots <= FIRST_WRITE_SLOTS_MAX, "[liveness] the first write took {slots} slots");
 }
 
-/// One history of this kind; panics if something is wrong in it.
+/// Runs the scenario for one seed, and panics on failure.
 #[cfg(feature = "planted")]
 pub fn schedule(seed: u64, tape: &Tape) {
     check(seed, Duration::from_millis([250, 400, 1_000, 2_000][seed as usize % 4]), tape);
 }
 
-/// Loses a leader, and demands that the time is what the disk needs.
+/// Checks the failover time for the given sync time, and returns it in milliseconds.
 fn check(seed: u64, sync: Duration, tape: &Tape) -> u64 {
     let took = lose_the_leader(seed, sync, tape);
     let most = sync * SYNCS_MAX + ELECTED_MAX;
@@ -105,7 +108,7 @@ pub fn requests_for_a_session_do_not_fill_a_slow_log(runner: &Runner) {
 
 fn check_seeds(runner: &Runner, sync_millis: &[u64]) {
     use crate::stats::distribution;
-    /// For each speed.
+    /// The number of seeds for each sync time.
     const SEEDS: u64 = 12;
     for &millis in sync_millis {
         let sync = Duration::from_millis(millis);

@@ -1,10 +1,11 @@
-//! Election storms: proposers over links that come and go, and over links that are long and lossy,
-//! for ten minutes each.
+//! Checks that elections do not repeat endlessly on flapping links, or on lossy links with high
+//! latency.
 //!
-//! Beside the program's own policy runs the one of a prototype, over the same core, the same links
-//! and the same seeds: each node looks every two seconds whether it hears a leader, without jitter;
-//! the suspicion of one node starts an election; and all timeouts are five seconds. What counts is
-//! how long nothing is chosen while clients go on asking, and how often another node leads.
+//! The production election policy is compared with a naive baseline (`Policy::Prototype`), using
+//! the same Paxos core, links and seeds. In the baseline, each node checks for a leader every two
+//! seconds without jitter, any node that has no leader starts an election, and all timeouts are
+//! five seconds. The test measures how long nothing is chosen despite a steady load, and how often
+//! a leader is elected.
 
 use crate::random::Random;
 use crate::runner::Runner;
@@ -19,37 +20,39 @@ use paxos_ssh::paxos::replica::{Replica, Start};
 use paxos_ssh::paxos::timing::Timing;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A tick of the core.
+/// The length of one clock tick of the Paxos core.
 const TICK_MICROS: u64 = 10_000;
 
-/// How long each history is, in ticks: ten minutes, or one in every run of the tests.
+/// The length of a full simulation: ten minutes. Normal test runs use `SHORT_TICKS`, which is one
+/// minute.
 const TICKS: u64 = 60_000;
 const SHORT_TICKS: u64 = 6_000;
 
-/// A run of at least this many seeds uses the long histories.
+/// A run with at least this many seeds uses full-length simulations.
 const WHOLE_FROM: u64 = 20;
 const FEW_SEEDS: u64 = 4;
 
-/// A leader is missing when nothing is chosen for so long, in ticks: more than twice what a write
-/// takes over the longest link here.
+/// A period counts as leaderless if nothing is chosen for more than this many ticks. This is more
+/// than twice the duration of a write on the slowest link.
 const MISSING_TICKS: u64 = 100;
 
-/// The program may be without a leader for a twentieth of the prototype's time, beyond
-/// what its first election must take.
+/// The production policy's leaderless time, excluding the first election, must be lower than the
+/// baseline's by this factor.
 const TIMES_BETTER: u64 = 20;
 
-/// What the links do.
+/// How the links misbehave.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Links {
-    /// Each comes and goes, after 50 ms to 2 s.
+    /// Each link alternates between up and down every 50 ms to 2 s.
     Flap,
-    /// Each takes 200 ms and loses one message in twenty.
+    /// Each link has a one-way delay of 200 ms and loses 5% of messages.
     Long,
 }
 
 impl Links {
-    /// Ticks that count as without a leader whatever happens: over long links the round trips of
-    /// pre-vote, phase 1 and phase 2. With seven nodes they alone exceed the twentieth.
+    /// Returns the unavoidable leaderless ticks of the first election. On high-latency links these
+    /// are three round trips: pre-vote, phase 1 and phase 2. With seven nodes, they alone would
+    /// exceed the limit set by `TIMES_BETTER`.
     fn first_election(self) -> u64 {
         match self {
             Links::Flap => 0,
@@ -58,20 +61,20 @@ impl Links {
     }
 }
 
-/// Who decides when to campaign.
+/// The election policy: production (`Program`) or the naive baseline (`Prototype`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Policy {
     Program,
     Prototype,
 }
 
-/// Ticks between two looks of a prototype's node.
+/// How often a baseline node checks for a leader, in ticks.
 const LOOKS_EVERY: u64 = 200;
 
 impl Policy {
     fn timing(self, links: Links) -> Timing {
         match (self, links) {
-            // As `node::estimate` makes them of such links.
+            // The timeouts that `node::state::timeouts` would compute for these links.
             (Policy::Program, Links::Flap) => Timing { heartbeat: 5, election: 25, request: 12 },
             (Policy::Program, Links::Long) => Timing { heartbeat: 5, election: 400, request: 200 },
             (Policy::Prototype, _) => Timing { heartbeat: 100, election: 500, request: 500 },
@@ -79,12 +82,12 @@ impl Policy {
     }
 }
 
-/// What a history amounts to.
+/// The results of one simulation.
 #[derive(Debug, Clone, Copy, Default)]
 struct Outcome {
     /// Ticks without a leader.
     missing: u64,
-    /// How often a node came to lead.
+    /// The number of successful elections.
     leaders: u64,
 }
 
@@ -94,7 +97,7 @@ struct Storm {
     random: Random,
     micros: u64,
     nodes: BTreeMap<NodeId, (Replica<u64>, Effects<u64>)>,
-    /// By time of arrival; the second number keeps the order of sending.
+    /// The messages in flight, keyed by arrival time and then by send order.
     queue: BTreeMap<(u64, u64), (NodeId, NodeId, Message<u64>)>,
     sent: u64,
     down: BTreeSet<(NodeId, NodeId)>,
@@ -121,7 +124,7 @@ fn genesis(count: u64) -> Genesis {
 
 impl Storm {
     fn new(seed: u64, count: u64, links: Links, policy: Policy) -> Storm {
-        // Links do the same under either policy.
+        // Use the same seed for the links under both policies.
         let mut random = Random::new(seed);
         let nodes = (1..=count).map(|id| {
             let mut recovered = Recovered::default();
@@ -180,14 +183,14 @@ impl Storm {
             Links::Long if self.random.per_mille(50) => return,
             Links::Long => self.random.between(195_000, 205_000),
         };
-        // The prototype campaigns without a pre-vote.
+        // The baseline campaigns without a pre-vote.
         if self.policy == Policy::Program || !is_pre_vote {
             self.sent += 1;
             self.queue.insert((self.micros + delay, self.sent), (from, to, message));
         }
     }
 
-    /// Lets a node do something, and carries out what comes of it: its disk takes no time.
+    /// Calls `what` on a replica and performs the resulting effects. Disk writes are instantaneous.
     fn act(&mut self, id: NodeId, what: impl FnOnce(&mut Replica<u64>, &mut Effects<u64>)) {
         let (replica, effects) = self.nodes.get_mut(&id).unwrap();
         what(replica, effects);
@@ -259,7 +262,7 @@ pub fn elections_do_not_storm(runner: &Runner) {
     let seeds = runner.seeds(FEW_SEEDS);
     let is_whole = seeds.end - seeds.start >= WHOLE_FROM;
     let ticks = if is_whole { TICKS } else { SHORT_TICKS };
-    // One seed alone would get the short history.
+    // A replay needs `WHOLE_FROM` seeds, because fewer seeds would select the short simulation.
     let runner = Runner { replayed: if is_whole { WHOLE_FROM } else { 1 }, ..runner.clone() };
     let mut wrong = Vec::new();
     for links in [Links::Flap, Links::Long] {

@@ -1,4 +1,4 @@
-//! Transfers of leadership whose messages are lost, as just after the restart of a node.
+//! Tests leadership transfers whose messages are lost, as can happen just after a node restarts.
 
 use crate::tape::Tape;
 use crate::world::World;
@@ -16,7 +16,7 @@ pub fn a_transfer_succeeds_when_a_link_comes_up_after_the_request() {
         world.make_leader(leader);
         world.network.cut(link);
         if link == (next, leader) {
-            // Until the leader stops counting it among its followers.
+            // Wait until the leader no longer counts `next` as a follower.
             world.rest(Duration::from_secs(2));
         }
         let (pending, reply) = Pending::new();

@@ -1,4 +1,5 @@
-//! The faults, and the words by which a status names each.
+//! The partial failures that the health scenarios inject, and the text that `paxos status` must
+//! show for each.
 
 use crate::world::World;
 use paxos_ssh::paxos::ballot::NodeId;
@@ -8,14 +9,14 @@ const THIN_BYTES_PER_SECOND: u64 = 100_000;
 
 const SLOW_SYNC_MICROS: u64 = 900_000;
 
-/// A starved process runs for the first tenth of each such period.
+/// A CPU-starved process runs only during the first tenth of each period.
 const PERIOD: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
-    /// In both directions.
+    /// Large packets are lost both to and from the node.
     LargePacketsLost,
-    /// Only the bulk lanes from the node.
+    /// Large packets are lost only from the node.
     LaneCut,
     ThinLine,
     SlowDisk,
@@ -68,7 +69,7 @@ impl Fault {
         }
     }
 
-    /// Lets one period pass under the fault.
+    /// Runs the simulation for one `PERIOD` with the fault active.
     pub fn rest(self, world: &mut World, at: NodeId) {
         world.rest(PERIOD / 10);
         if self == Fault::TenthOfProcessor {

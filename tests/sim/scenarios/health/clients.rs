@@ -1,4 +1,4 @@
-//! Clients at one node: one reads, one writes, and one holds a lease.
+//! Three simulated clients that use the same node: a reader, a writer and a lease holder.
 
 use crate::world::World;
 use crate::world::requests::{Pending, TIMEOUT, put};
@@ -10,15 +10,15 @@ use paxos_ssh::store::outcome::Outcome;
 use paxos_ssh::store::request::{Request, Response};
 use std::time::Duration;
 
-/// Of a write. It is short, so that the next one shows soon when service is back.
+/// Kept short, so that a new write quickly detects that the service has recovered.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The default of a lock.
+/// The lease's TTL, which equals the default TTL of a lock.
 pub const TTL: Duration = Duration::from_secs(15);
 
 pub struct Clients {
     pub at: NodeId,
-    /// When a read, a write and a renewal last succeeded.
+    /// When a read last succeeded. The next two fields track writes and lease renewals.
     pub read: Duration,
     pub written: Duration,
     pub renewed: Duration,
@@ -38,7 +38,7 @@ impl Clients {
         Clients { at, read, written, renewed, lease: lease.id, reading, writing, renewing }
     }
 
-    /// Takes the answers that have come, and sends the next requests.
+    /// Collects any responses, and sends the next requests.
     pub fn work(&mut self, world: &mut World) {
         let (at, now) = (self.at, world.now());
         if !world.is_up(at) {
@@ -61,7 +61,7 @@ impl Clients {
         self.renew(world);
     }
 
-    /// Gives how long a renewal took, if one was answered.
+    /// Renews the lease when due. Returns the latency of a renewal that has just completed.
     pub fn renew(&mut self, world: &mut World) -> Option<Duration> {
         let now = world.now();
         if let Some((sent, pending)) = self.renewing.take_if(|(_, pending)| pending.is_over()) {

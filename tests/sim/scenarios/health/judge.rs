@@ -1,5 +1,8 @@
-//! One fault at one node, while clients work at all nodes. The seed draws the cluster, the fault,
-//! its place and the load. The rules are those of `docs/internals/testing.md`.
+//! Injects one partial failure at one node while clients use the cluster. The healthy nodes must
+//! keep serving, and the leader's status must report the failure. `docs/internals/testing.md` lists
+//! the exact rules.
+//!
+//! The seed determines the cluster, the fault, the faulty node and the load.
 
 use super::catalogue::{Fault, end_faults};
 use super::clients::{Clients, TTL};
@@ -23,7 +26,7 @@ const BYTES_PER_SECOND: u64 = 125_000_000;
 
 const FAULT_LASTS: Duration = Duration::from_secs(20);
 
-/// 5 s and five election timeouts.
+/// The longest allowed interruption of service: 5 s plus five election timeouts.
 const SERVED_WITHIN: Duration = Duration::from_millis(6_250);
 
 const UNREADY_WITHIN: Duration = Duration::from_secs(10);
@@ -32,19 +35,23 @@ const REPORTED_WITHIN: Duration = Duration::from_secs(15);
 
 const HEALTHY_WITHIN: Duration = Duration::from_secs(30);
 
-/// A large value is written so often, and has a size between these: more than a thin line carries.
+/// The interval between large writes. Their sizes (`LARGE_BYTES`) are chosen to saturate a
+/// throttled link.
 const LARGE_EVERY: Duration = Duration::from_millis(500);
 const LARGE_BYTES: (u64, u64) = (100_000, 300_000);
 const LARGE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Of the bytes written, in percent, that a follower's thin line may be given.
+/// The limit on the bytes sent over a follower's throttled link, as a percentage of the bytes
+/// written.
 const RECEIVED_MAX: u64 = 120;
 
-/// Where five vote, the sound leader may crash at this time of the fault, and is back after that.
+/// With five voters, a healthy leader may also crash this long after the fault begins. It restarts
+/// after `CRASH_MICROS`.
 const CRASH_AT: Duration = Duration::from_secs(7);
 const CRASH_MICROS: u64 = 2_000_000;
 
-/// Three nodes, or two sites and a witness.
+/// Starts a cluster, and returns it with its leader. It has three nodes or, with `has_sites`, four
+/// nodes (two per site) plus a witness.
 pub(super) fn cluster(seed: u64, has_sites: bool, tape: &Tape) -> (World, NodeId) {
     let mut shape = Shape::calm(if has_sites { 5 } else { 3 });
     (shape.bytes_per_second, shape.segment_bytes) = (Some(BYTES_PER_SECOND), BULKY_SEGMENT_BYTES);
@@ -66,7 +73,7 @@ struct Trial {
     large_bytes: u64,
     large_writes: Vec<Pending<Outcome>>,
     large_written: Duration,
-    /// The leader that crashed beside the fault.
+    /// The leader that was crashed in addition to the fault.
     crashed: Option<NodeId>,
 }
 
@@ -151,7 +158,8 @@ impl Trial {
             if may_crash && age >= CRASH_AT && self.crashed.is_none() && !leads {
                 self.crashed = leader.filter(|it| self.world.crash_for(*it, CRASH_MICROS));
             }
-            // After a crash, the next leader has the same time.
+            // After a crash, the new leader needs its own time to report the fault, so it is
+            // checked only at the end.
             if age >= REPORTED_WITHIN && self.crashed.is_none() {
                 self.judge_report();
             }
@@ -210,14 +218,14 @@ fn judged(seed: u64, fault: Fault, (mut world, leader): (World, NodeId), at_lead
     stats
 }
 
-/// A history in which the seed draws everything.
+/// Runs one simulation with a random fault, cluster and faulty node.
 pub fn history(seed: u64, tape: &Tape) -> Stats {
     let random = &mut Random::new(seed ^ 0x4EA1);
     let fault = Fault::ALL[random.below(Fault::ALL.len() as u64) as usize];
     judged(seed, fault, cluster(seed, random.per_mille(500), tape), random.per_mille(500))
 }
 
-/// The seeds go through each fault, at the leader and at a follower, in both clusters.
+/// Tests each fault at the leader and at a follower, in both kinds of cluster.
 pub fn each_fault_is_survived_and_reported(runner: &Runner) {
     let faults = Fault::ALL.len() as u64;
     runner.for_each_seed(4 * faults, |seed, tape| {
@@ -226,7 +234,8 @@ pub fn each_fault_is_survived_and_reported(runner: &Runner) {
     });
 }
 
-/// Heartbeats wait behind the large values, so the leader's election timeout grows to seconds.
+/// The leader must step down even though its election timeout has grown to seconds, because
+/// heartbeats queue behind large values.
 pub fn a_leader_behind_a_full_router_queue_gives_way(runner: &Runner) {
     runner.for_each_seed(10, |seed, tape| {
         let (mut world, leader) = cluster(seed, false, tape);

@@ -1,4 +1,5 @@
-//! Loads that fill disks and lines. They must cost no leader and no lease.
+//! Checks that loads which saturate disks and links cause neither a leader change nor the loss of a
+//! lease.
 
 use super::clients::Clients;
 use super::judge::cluster;
@@ -19,7 +20,8 @@ fn nodes(world: &World) -> Vec<NodeId> {
     world.nodes.keys().copied().collect()
 }
 
-/// So many writers at each node write values of a size without a pause. Gives the longest renewal.
+/// Runs `writers` clients per node that continuously write values of `bytes` bytes. Returns the
+/// highest latency of a lease renewal.
 fn longest_renewal(world: &mut World, writers: usize, bytes: usize, length: Duration) -> Duration {
     let nodes = nodes(world);
     let mut holders: Vec<Clients> = nodes.iter().map(|at| Clients::start(world, *at)).collect();
@@ -40,7 +42,7 @@ fn longest_renewal(world: &mut World, writers: usize, bytes: usize, length: Dura
     longest
 }
 
-/// A renewal waits for the block that is being written, and for its own.
+/// On slow disks, a lease renewal may wait only for the sync in progress and for its own sync.
 pub fn on_slow_disks(seed: u64, tape: &Tape) {
     const SYNC: Duration = Duration::from_millis(200);
     let (mut world, _) = cluster(seed, false, tape);
@@ -53,14 +55,16 @@ pub fn a_renewal_takes_a_few_syncs_under_overload(runner: &Runner) {
     runner.for_each_seed(2, on_slow_disks);
 }
 
-/// A renewal waits for the value that is on its way, and for the one before at a slower follower.
+/// On saturated links, a lease renewal may wait only for two large values: the value being sent,
+/// and the previous value if a slower follower is still receiving it.
 pub fn on_full_lines(seed: u64, tape: &Tape) {
     const VALUE_TO_BOTH: Duration = Duration::from_millis(1_600);
     let (mut world, leader) = cluster(seed, false, tape);
     world.network.thin_uplinks.extend(nodes(&world).into_iter().map(|id| (id, 500_000)));
     world.network.router_queue_micros = seed % 2 * 400_000;
     let longest = longest_renewal(&mut world, 3, 400_000, Duration::from_secs(30));
-    // Its forward, its proposal, the vote and the news of the choice each pass a router's queue.
+    // Four messages each wait in a router queue: the forwarded renewal, the proposal, the vote and
+    // the commit notification.
     let queued = 4 * Duration::from_micros(world.network.router_queue_micros);
     assert!(longest <= 2 * VALUE_TO_BOTH + queued, "[leases] a renewal took {longest:?}");
     assert_eq!(world.newest_leader(), Some(leader));
@@ -70,7 +74,8 @@ pub fn a_renewal_waits_for_few_values_on_a_full_line(runner: &Runner) {
     runner.for_each_seed(4, on_full_lines);
 }
 
-/// Heartbeats wait in the routers' queues for longer than an election timeout.
+/// The leader must stay even though heartbeats wait in router queues for longer than an election
+/// timeout.
 pub fn the_largest_values_on_thin_lines_cost_no_leader(runner: &Runner) {
     runner.for_each_seed(4, |seed, tape| {
         let (mut world, _) = cluster(seed, false, tape);
@@ -87,7 +92,8 @@ pub fn the_largest_values_on_thin_lines_cost_no_leader(runner: &Runner) {
     });
 }
 
-/// A second copy would fill the follower's line while the leader passes the first one on.
+/// A follower must not resend a large write while the leader is still replicating it, because the
+/// duplicate would saturate the follower's link.
 pub fn a_large_write_on_thin_lines_is_forwarded_once(runner: &Runner) {
     const BYTES: usize = 1 << 20;
     runner.for_each_seed(4, |seed, tape| {
@@ -104,7 +110,7 @@ pub fn a_large_write_on_thin_lines_is_forwarded_once(runner: &Runner) {
     });
 }
 
-/// The leader's is the first.
+/// All disks become slow in turn, starting with the leader's. The leader must not change.
 pub fn disks_that_all_become_slow_cost_no_leader(runner: &Runner) {
     runner.for_each_seed(10, |seed, tape| {
         let (mut world, leader) = cluster(seed, false, tape);
@@ -119,7 +125,8 @@ pub fn disks_that_all_become_slow_cost_no_leader(runner: &Runner) {
     });
 }
 
-/// The leader's line is thin, and nothing is written, so it stays. The other follower's is not.
+/// A lagging node must switch to fetching from the other follower when the leader's uplink is slow.
+/// There are no writes in the meantime, so the leader does not step down.
 pub fn a_slow_source_of_entries_is_replaced(runner: &Runner) {
     const VALUES: u32 = 30;
     runner.for_each_seed(4, |seed, tape| {

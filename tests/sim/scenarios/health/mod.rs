@@ -1,7 +1,9 @@
-//! Faults that leave a node half alive, and loads that look like one.
+//! Scenarios for partial failures, in which a node runs but is degraded, and for heavy loads that
+//! resemble such failures.
 //!
-//! `catalogue` has the faults, `clients` works beside them, and `judge` compares what the clients
-//! saw with what the nodes said. `scripts/nemesis --health` does the same with real processes.
+//! `catalogue` defines the faults, `clients` generates requests, and `judge` compares the clients'
+//! results with the health that the nodes report. `scripts/nemesis --health` runs the same checks
+//! on real processes.
 
 mod catalogue;
 mod clients;

@@ -1,5 +1,5 @@
-//! A node that returns far behind, over a line that is half full of new values. It gets level only
-//! if the rest of the line is left for what it misses.
+//! A node restarts far behind, while new values use half of its link's bandwidth. It can catch up
+//! only if the other half is used for the entries that it missed.
 
 use crate::runner::Runner;
 use crate::tape::Tape;
@@ -8,34 +8,36 @@ use crate::world::shape::{BULKY_SEGMENT_BYTES, Shape};
 use paxos_ssh::paxos::ballot::NodeId;
 use std::time::Duration;
 
-/// The line of each link: 40 Mbit/s.
+/// The bandwidth of each link: 40 Mbit/s.
 const BYTES_PER_SECOND: u64 = 5_000_000;
 
-/// One in so many values has a megabyte. With one client, the small ones between take as long as
-/// that one takes over the line, which is half full then.
+/// One value in this many is a megabyte. With one client, the small writes in between take as long
+/// as sending the large value, so the link is half utilized.
 const LARGE_EVERY: u64 = 160;
 
-/// Small, so that the node is soon so far behind that it can keep no new values.
+/// A small proposal window, so that the node is soon too far behind to buffer new values.
 const WINDOW: u32 = 16;
 
-/// How long the node is away.
+/// How long the node is down.
 const AWAY: Duration = Duration::from_secs(8);
 
-/// Until it is level again: twice what it takes with the half of the line that is free.
+/// The deadline for catching up: twice the time needed with half of the bandwidth.
 const LEVEL_MAX: Duration = Duration::from_secs(20);
 
-/// The same for a node that fetches some pieces twice, until it has learned their pace.
+/// The deadline in `by_pace_alone`, where the node fetches some batches twice until it has measured
+/// how long a fetch takes.
 const LEVEL_BY_PACE_MAX: Duration = Duration::from_secs(40);
 
 const FOREVER_MICROS: u64 = 3_600_000_000;
 
-/// One history of this kind; panics if something is wrong in it.
+/// Runs the scenario for one seed, and panics on failure.
 pub fn schedule(seed: u64, tape: &Tape) {
     catch_up(seed, tape, true);
 }
 
-/// Arriving bytes keep a node from asking twice. Without them, as while a peer reads a slow disk,
-/// the pace of earlier pieces must do that.
+/// Runs the scenario with partially received messages hidden from the node. Normally, a node does
+/// not repeat a fetch while bytes are arriving. Without that signal, for example while the peer
+/// reads from a slow disk, the node must rely on the duration of earlier fetches.
 pub fn by_pace_alone(seed: u64, tape: &Tape) {
     catch_up(seed, tape, false);
 }

@@ -1,4 +1,5 @@
-//! Links that lose large packets, as after a wrong MTU. Heartbeats pass, and large values do not.
+//! Tests links that drop large packets, as happens with a wrong MTU. Heartbeats get through, but
+//! the *bulk lane*, which is the separate connection for large messages, delivers nothing.
 
 use crate::runner::Runner;
 use crate::tape::Tape;
@@ -12,18 +13,19 @@ use std::time::Duration;
 /// 1 Gbit/s.
 const BYTES_PER_SECOND: u64 = 125_000_000;
 
-/// Until every node that can know of a fault reports it.
+/// The deadline for every node that can detect the fault to report it.
 const REPORTED_WITHIN: Duration = Duration::from_secs(15);
 
-/// Until requests succeed again at the sound nodes: 5 s and five election timeouts.
+/// The deadline for requests to succeed again at the healthy nodes: 5 s plus five election
+/// timeouts.
 const SERVED_WITHIN: Duration = Duration::from_millis(6_250);
 
-/// It goes by the bulk lane.
+/// A value size that is large enough to use the bulk lane.
 const LARGE_BYTES: usize = 100_000;
 
 const SEEDS: u64 = 20;
 
-/// Three nodes whose lines have a rate: the leader first.
+/// Starts three nodes with limited bandwidth. The first node returned is the leader.
 pub fn cluster(seed: u64, tape: &Tape) -> (World, [NodeId; 3]) {
     let (bytes_per_second, segment_bytes) = (Some(BYTES_PER_SECOND), BULKY_SEGMENT_BYTES);
     let shape = Shape { bytes_per_second, segment_bytes, ..Shape::calm(3) };
@@ -61,7 +63,7 @@ fn expect_service(world: &mut World, at: NodeId) {
     }
 }
 
-/// The leader's host loses large packets, and a client writes a large value there.
+/// Starts a cluster whose leader cannot send large packets, and sends a large write to that leader.
 fn stuck_leader(seed: u64, tape: &Tape) -> (World, [NodeId; 3]) {
     let (mut world, nodes @ [leader, first, second]) = cluster(seed, tape);
     world.write_at(leader, put("small", "v")).expect("nothing is wrong yet");
@@ -71,7 +73,7 @@ fn stuck_leader(seed: u64, tape: &Tape) -> (World, [NodeId; 3]) {
     (world, nodes)
 }
 
-/// The leader gives way, and leads no more while its lanes deliver nothing.
+/// The leader must step down, and must not be re-elected while its bulk lanes deliver nothing.
 pub fn schedule(seed: u64, tape: &Tape) {
     let (mut world, [faulty, first, second]) = stuck_leader(seed, tape);
     expect_service(&mut world, first);
@@ -79,7 +81,7 @@ pub fn schedule(seed: u64, tape: &Tape) {
     for _ in 0..3 {
         let leader = world.newest_leader().expect("it has served a write");
         assert_ne!(leader, faulty, "[elections] a node that gets nothing chosen leads");
-        // Two nodes can elect the next leader, and the faulty one may be the first to ask.
+        // Force an election between the two remaining nodes. The faulty node may campaign first.
         assert!(world.crash_for(leader, 5_000_000), "it ran");
         world.rest(Duration::from_secs(3));
         assert_ne!(world.newest_leader(), Some(faulty), "[elections] it leads again");
@@ -102,7 +104,8 @@ pub fn large_writes_go_around_a_lane_that_delivers_nothing(runner: &Runner) {
     });
 }
 
-/// The next leader can serve small writes, for it has not seen the large value.
+/// Replacing the leader helps even if all bulk lanes fail: the new leader has never seen the large
+/// value, so it can serve small writes.
 pub fn a_stuck_leader_is_replaced_although_all_lanes_are_stalled(runner: &Runner) {
     runner.for_each_seed(SEEDS, |seed, tape| {
         let (mut world, nodes @ [leader, follower, _]) = cluster(seed, tape);

@@ -1,5 +1,6 @@
-//! Links that lose messages without breaking. What a lost message waited for says nothing about the
-//! speed of an acceptor: a leader that takes it for that waits twice as long after each loss.
+//! Tests links that stay connected but lose messages. A leader must not mistake the delay caused by
+//! a lost message for a slow acceptor. If it did, it would double its retransmission timeout after
+//! every loss.
 
 use crate::runner::Runner;
 use crate::tape::Tape;
@@ -8,16 +9,17 @@ use crate::world::shape::Shape;
 use paxos_ssh::paxos::ballot::NodeId;
 use std::time::Duration;
 
-/// So many messages of a thousand are lost.
 const LOSS_PER_MILLE: u64 = 250;
 
 /// How long the clients write.
 const WRITING: Duration = Duration::from_secs(120);
 
-/// Writes in that time. Waits that grow with each loss leave a few dozen.
+/// The minimum number of successful writes. If timeouts grew with every loss, only a few dozen
+/// would succeed.
 const WRITES_MIN: u64 = 100;
 
-/// How many writes are acknowledged. All acceptors must vote for each, so every loss counts.
+/// Returns the number of acknowledged writes. Each write needs the votes of all acceptors, so every
+/// lost message matters.
 fn write(seed: u64, tape: &Tape) -> u64 {
     let mut shape = Shape::calm(3);
     (shape.phase1, shape.phase2) = (1, 3);
@@ -32,7 +34,7 @@ fn write(seed: u64, tape: &Tape) -> u64 {
     (1..=3).map(|id| world.clients.done(id)).sum()
 }
 
-/// One history of this kind; panics if something is wrong in it.
+/// Runs the scenario for one seed, and panics on failure.
 pub fn schedule(seed: u64, tape: &Tape) {
     let writes = write(seed, tape);
     assert!(writes >= WRITES_MIN, "[liveness] {writes} writes in {WRITING:?} over lossy links");

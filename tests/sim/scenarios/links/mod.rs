@@ -1,4 +1,4 @@
-//! Replication over links that are slow, full or lossy.
+//! Scenarios that test replication over slow, saturated or lossy links.
 
 pub mod laggard;
 pub mod large_packets;

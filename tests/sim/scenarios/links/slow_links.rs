@@ -1,5 +1,5 @@
-//! Values of a megabyte over links of 30 Mbit/s: the line is full, and nobody may take that for the
-//! loss of a leader, or fill it with what is on its way already.
+//! Saturates links of 30 Mbit/s with values of a megabyte. Nodes must not mistake the congestion
+//! for a failed leader, and must not resend values that are still in transit.
 
 use crate::runner::Runner;
 use crate::tape::Tape;
@@ -12,17 +12,17 @@ use std::time::Duration;
 /// 30 Mbit/s.
 const BYTES_PER_SECOND: u64 = 3_750_000;
 
-/// From the first large value until the line is full.
+/// The warm-up time, after which the links are saturated.
 const FILLED: Duration = Duration::from_secs(5);
 
-/// How long the clients write after that.
+/// How long throughput is measured.
 const WRITING: Duration = Duration::from_secs(60);
 
-/// Each value goes over the link from the leader to each follower once: of what the link can carry,
-/// at least so much must be values that were acknowledged.
+/// The minimum throughput of acknowledged values, as a percentage of the link's bandwidth. Each
+/// value has to cross each leader-to-follower link only once.
 const CARRIED_PERCENT: u64 = 80;
 
-/// What part of the line acknowledged values took, in percent.
+/// Returns the throughput of acknowledged values, as a percentage of the link's bandwidth.
 pub fn write(seed: u64, tape: &Tape) -> u64 {
     let mut shape = Shape::calm(3);
     shape.bytes_per_second = Some(BYTES_PER_SECOND);
@@ -48,10 +48,10 @@ pub fn write(seed: u64, tape: &Tape) -> u64 {
     carried * 100 / (BYTES_PER_SECOND * WRITING.as_secs())
 }
 
-/// Before the first leader stays, there may be rivals.
+/// The number of extra campaigns allowed, because candidates may compete in the first election.
 const CAMPAIGNS_MAX: u64 = 4;
 
-/// One history of this kind; panics if something is wrong in it.
+/// Runs the scenario for one seed, and panics on failure.
 #[cfg(feature = "planted")]
 pub fn schedule(seed: u64, tape: &Tape) {
     let percent = write(seed, tape);

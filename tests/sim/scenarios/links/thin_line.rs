@@ -1,5 +1,5 @@
-//! A follower behind a thin line. A burst leaves it behind, and the writes then use two fifths of
-//! the line. It gets level only if each value crosses the line about once.
+//! Tests a follower on a low-bandwidth link. A burst of writes makes it fall behind, and later
+//! writes use 40% of the bandwidth. It can catch up only if each value is sent to it about once.
 
 use super::large_packets::cluster;
 use crate::runner::Runner;
@@ -9,13 +9,14 @@ use std::time::Duration;
 
 const BYTES_PER_SECOND: u64 = 1_000_000;
 
-/// One is written in each second after the burst.
+/// The size of each value. After the burst, one value is written per second.
 const VALUE_BYTES: u64 = 400_000;
 
-/// Values of a burst, by seed: the leader's queue for the line holds the first and not the second.
+/// The number of values in the burst, selected by seed. The smaller burst fits in the leader's send
+/// queue, and the larger burst overflows it.
 const BURSTS: [u64; 2] = [30, 100];
 
-/// Of the bytes written, in percent.
+/// The limit on the bytes sent to the follower, as a percentage of the bytes written.
 const RECEIVED_MAX: u64 = 120;
 
 pub fn schedule(seed: u64, tape: &Tape) {
@@ -28,7 +29,7 @@ pub fn schedule(seed: u64, tape: &Tape) {
     }
     let refusal = world.read_at(follower).expect_err("it is far behind").to_string();
     assert!(refusal.contains("s behind the others); ask another node"), "{refusal}");
-    // With the most that it may receive for each value.
+    // Compute the deadline from the most bytes that the follower may receive per value.
     let cost = VALUE_BYTES * RECEIVED_MAX / 100;
     let seconds_max = burst * cost / (BYTES_PER_SECOND - cost) + 1;
     let mut written = burst;
@@ -52,8 +53,8 @@ pub fn each_value_crosses_a_thin_line_about_once(runner: &Runner) {
     runner.for_each_seed(BURSTS.len() as u64, schedule);
 }
 
-/// The leader dies while both followers hold a large value, and their lines are very thin. It
-/// crosses twice: in a promise, and in the next leader's proposal.
+/// The leader crashes after both followers have accepted a large value, and their links then become
+/// very slow. The value may be sent only twice: in a promise, and in the new leader's proposal.
 pub fn large_promise(seed: u64, tape: &Tape) {
     const BYTES_PER_SECOND: u64 = 100_000;
     const VALUE_BYTES: u64 = 1_000_000;

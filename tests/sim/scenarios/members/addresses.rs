@@ -1,7 +1,9 @@
-//! Operators change the addresses of members, and make typing errors.
+//! Checks that mistyped address changes never leave the cluster without a quorum of correct
+//! addresses.
 //!
-//! A node listens at its name, with any port. Messages arrive whatever the log says, as links fall
-//! back to the addresses in the settings; a cluster must not come to depend on that.
+//! In the simulation, an address is correct if its host part is the node's name. Messages are
+//! delivered even if the address in the log is wrong, just as real nodes fall back to the addresses
+//! in their settings. The cluster must not come to depend on that fallback.
 
 use crate::runner::Runner;
 use crate::scenarios::members::voters::{name, shape};
@@ -10,13 +12,13 @@ use crate::world::World;
 use paxos_ssh::paxos::members::change::MemberChange;
 use std::time::Duration;
 
-/// Changes in a schedule: enough that two of three members are given wrong addresses.
+/// The number of changes per seed: enough to try wrong addresses for two of the three members.
 const CHANGES: usize = 10;
 
-/// A change is made or refused well within this, and a node that is down is missed.
+/// Enough time to apply or reject a change, and to detect that a node is down.
 const SETTLES: Duration = Duration::from_secs(1);
 
-/// So many addresses in a thousand are wrong.
+/// The share of requested addresses that are wrong.
 const WRONG_PER_MILLE: u64 = 600;
 
 /// Whether the node of this name listens at this address.
@@ -25,7 +27,7 @@ pub fn is_right(name: &str, address: &str) -> bool {
 }
 
 impl World {
-    /// Another address for a member, at which it may not listen.
+    /// Generates an address change for a member. The new address may be wrong.
     pub fn draw_address(&mut self, name: String) -> MemberChange {
         let host = if self.random.per_mille(WRONG_PER_MILLE) { "nowhere" } else { &name };
         let address = format!("{host}:{}", self.random.between(1, 9));
@@ -38,7 +40,8 @@ impl World {
     }
 }
 
-/// Whatever is asked, the acceptors that run at their addresses stay a quorum.
+/// Requests random address changes, and checks that a quorum of running acceptors always has
+/// correct addresses.
 pub fn schedule(seed: u64, tape: &Tape) {
     let mut shape = shape(&[]);
     shape.clients = 1;

@@ -1,12 +1,14 @@
-//! A directory that is put back as it once was: what its acceptor forgot, others saw.
+//! Restores an old backup of an acceptor's data directory, so that the acceptor forgets promises
+//! and votes that its peers have seen.
 //!
-//! The quorums of these clusters bear no such loss: had the acceptor gone on, two values could be
-//! chosen for one slot. So it must be noticed before it says anything, which in a network without
-//! losses is always, for whoever saw its pledges and asks for more says so first. It must stay
-//! fenced over starts, and with it gone a majority of the others goes on, or nobody does.
+//! These clusters cannot tolerate such a loss: if the acceptor kept voting, two values could be
+//! chosen for one slot. It must therefore be *fenced* (barred from voting) before it sends any
+//! promise or vote. On a lossless network this always works, because a peer that saw the forgotten
+//! votes reports them before it requests new ones. The acceptor must stay fenced across restarts,
+//! and must not count towards a quorum.
 //!
-//! Where the one who saw is cut off, others may ask it first, and it answers. That is noticed
-//! later, but it is noticed, whatever it has pledged meanwhile.
+//! If that peer is partitioned away, the acceptor may vote for other nodes first. It must still be
+//! fenced once the peer is reachable again.
 
 use crate::runner::Runner;
 use crate::stats::distribution;
@@ -16,30 +18,31 @@ use crate::world::{Action, World};
 use paxos_ssh::paxos::ballot::NodeId;
 use std::time::Duration;
 
-/// Seeds for each size.
+/// The number of seeds for each cluster size.
 const SEEDS: u64 = 50;
 
-/// How long the log goes on after the copy was made.
+/// How long the node keeps running after the backup is taken.
 const FORGOTTEN: Duration = Duration::from_millis(300);
 
-/// A leader tells its own votes once a second.
+/// Replaces `FORGOTTEN` for the leader, which reports its own votes only once a second.
 const FORGOTTEN_BY_LEADER: Duration = Duration::from_millis(1200);
 
-/// What is on its way when a process ends is lost with its connections.
+/// Enough time for the messages in flight to be delivered or lost after a process is killed.
 const ON_ITS_WAY: Duration = Duration::from_millis(50);
 
-/// Links stand again well within this, and the first message tells.
+/// The deadline for fencing. Nodes reconnect well within this time, and the first message reveals
+/// the loss.
 const NOTICED_MAX: Duration = Duration::from_secs(1);
 
-/// Another node leads well within this time.
+/// How long the leader is partitioned away: enough to elect a new leader.
 const CUT_OFF: Duration = Duration::from_secs(2);
 
-/// How long the check watches that no request is served without a quorum of voters.
+/// How long the test checks that no write succeeds without a quorum of unfenced voters.
 const SILENCE: Duration = Duration::from_secs(5);
 
 const FOREVER_MICROS: u64 = 3_600_000_000;
 
-/// A cluster, its leader, and another node whose directory is about to be put back.
+/// A cluster, its leader, and the machine whose data directory is restored.
 struct Old {
     world: World,
     leader: NodeId,
@@ -47,13 +50,13 @@ struct Old {
 }
 
 impl Old {
-    /// The machine is down, and its disk holds what it held 300 ms before that.
+    /// Stops a follower, and restores a backup that was taken 300 ms earlier.
     fn put_back(seed: u64, count: u64, tape: &Tape) -> Old {
         Old::put_back_at(seed, count, tape, false)
     }
 
-    /// The same, or for the leader itself, whose copy is older than the time between two of its
-    /// reports of its own votes.
+    /// Like `put_back`, but restores the leader if `at_leader` is set. The leader's backup is older
+    /// than the interval at which it reports its own votes.
     fn put_back_at(seed: u64, count: u64, tape: &Tape, at_leader: bool) -> Old {
         let mut world = World::new(seed, Shape::calm(count), tape);
         world.clients.are_light = true;
@@ -94,7 +97,7 @@ impl Old {
         self.world.checks.promises.has_pledged(self.machine)
     }
 
-    /// Micros until the acceptor is fenced.
+    /// Runs until the acceptor is fenced, and returns the elapsed microseconds.
     fn run_until_fenced(&mut self) -> u64 {
         let (at, bound, machine) =
             (self.world.micros(), self.world.now() + NOTICED_MAX, self.machine);
@@ -109,14 +112,15 @@ fn is_fenced(world: &World, machine: NodeId) -> bool {
     driver.replica().is_some_and(|replica| replica.status().fenced)
 }
 
-/// Micros from the start of a process over an old copy until its acceptor is fenced.
+/// Runs the scenario, and returns the microseconds from the restored node's start until it is
+/// fenced.
 pub fn forget(seed: u64, count: u64, tape: &Tape) -> u64 {
     let mut old = Old::put_back(seed, count, tape);
     old.start();
     let took = old.run_until_fenced();
     assert!(!old.has_pledged(), "[fence] {} pledged before it was fenced", old.machine);
 
-    // Whatever it knows by then, the log says so.
+    // Give the node time to make its fenced state durable.
     old.run(FORGOTTEN);
     let Old { world, leader, machine } = &mut old;
     world.kill(*machine);
@@ -136,8 +140,9 @@ pub fn forget(seed: u64, count: u64, tape: &Tape) -> u64 {
     took
 }
 
-/// The only one who saw what was forgotten is cut off. The others, who hold all that was chosen,
-/// elect another leader with the help of the old log; then the one who saw is back.
+/// Partitions away the only node that saw the forgotten votes. The other nodes, which hold all
+/// chosen entries, elect a new leader with the restored acceptor's help. Then the partition ends,
+/// and the acceptor must be fenced.
 fn forget_and_vote(seed: u64, tape: &Tape) {
     let mut old = Old::put_back(seed, 5, tape);
     let witness = old.leader;

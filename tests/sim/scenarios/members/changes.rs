@@ -1,5 +1,5 @@
-//! Changes of the members that meet another change, a new leader, or a read. Random faults hardly
-//! ever fall into the few round trips that a change takes.
+//! Tests membership changes that race with another change, an election or a read. A change takes
+//! only a few round trips, so random faults rarely hit it.
 
 use crate::runner::Runner;
 use crate::scenarios::members::voters::{name, shape};
@@ -35,26 +35,28 @@ fn proposes_no_more(id: NodeId) -> MemberChange {
     MemberChange::Demote { name: name(id), to: RoleSet { proposer: false, ..RoleSet::ALL } }
 }
 
-/// Returns at the moment at which another node begins to lead.
+/// Runs until a node other than `of` becomes the leader, and returns that node.
 fn successor(world: &mut World, of: NodeId) -> NodeId {
     wait(world, "no other leader", |world| world.newest_leader().is_some_and(|id| id != of));
     world.newest_leader().expect("it leads")
 }
 
-/// Returns at the moment at which the leader learns that the change is chosen.
+/// Requests a change, and runs until the leader learns that the change is chosen.
 fn begin_change(world: &mut World, leader: NodeId, change: MemberChange) {
     world.ask_for(leader, change);
     wait(world, "no change", |world| replica(world, leader).configurations().newest().number.0 > 1);
 }
 
-/// Two leaders are lost, each with a successor of the same configuration. The third finds both.
+/// Two successive leaders each propose a change to the same configuration, and then fail. The third
+/// leader recovers both changes. Only the change in the lower slot may take effect.
 fn an_overtaken_change_has_no_effect(seed: u64, version: u16, tape: &Tape) {
     let mut world = World::new(seed, Shape { version, ..shape(&[]) }, tape);
     let first = world.run_until_raised();
     write(&mut world, first, 0);
     rest(&mut world, MOMENT);
     world.isolate(first, FOREVER_MICROS);
-    // These put its change behind the next leader's no-op and change.
+    // These writes push the first leader's change into a slot after the second leader's no-op and
+    // change.
     (1..=2).for_each(|number| write(&mut world, first, number));
     rest(&mut world, MOMENT);
     world.ask_for(first, MemberChange::Quorums { phase1: 3, phase2: 1 });
@@ -89,7 +91,8 @@ fn a_second_change_waits_for_the_first(seed: u64, tape: &Tape) {
     assert_eq!(world.checks.members.newest().1.number.0, 2, "[members] the second one is refused");
 }
 
-/// Until then it does not know whether a change is under way.
+/// A new leader must not propose a change until its first no-op is chosen, because it cannot know
+/// whether another change is in progress.
 fn a_change_waits_for_the_first_noop(seed: u64, tape: &Tape) {
     let mut world = World::new(seed, shape(&[]), tape);
     let lost = world.run_until_raised();
@@ -100,8 +103,10 @@ fn a_change_waits_for_the_first_noop(seed: u64, tape: &Tape) {
     wait(&mut world, "no change", |world| world.checks.members.newest().1.number.0 == 2);
 }
 
-/// Under the old quorums the leader alone confirms a read; under the new ones the others elect a
-/// leader without it. A learner counts the votes that end the change, and tells them.
+/// A leader must not serve reads with the old quorums after they have changed. Under the old
+/// quorums, the leader can confirm a read alone. Under the new quorums, the other nodes can elect a
+/// leader without it. An extra learner counts the votes that complete the change, and informs those
+/// nodes.
 fn a_read_waits_for_the_next_ballot(seed: u64, tape: &Tape) {
     let shape = Shape { phase1: 3, phase2: 1, batch_max_micros: 0, ..shape(&[Mix::LEARNER]) };
     let mut world = World::new(seed, shape, tape);
@@ -116,7 +121,8 @@ fn a_read_waits_for_the_next_ballot(seed: u64, tape: &Tape) {
     write(&mut world, next, 0);
     wait(&mut world, "nothing is written", |world| revision(world) > Some(0));
 
-    // Its disk is about to work again, and then it applies all that it proposed.
+    // Read just before the old leader's disk recovers, at which point the leader applies everything
+    // that it proposed.
     let left = Duration::from_micros(world.stalls[&leader]).saturating_sub(world.now() + MOMENT);
     rest(&mut world, left);
     let answer = read(&mut world, leader, Reader::Own);
@@ -125,9 +131,10 @@ fn a_read_waits_for_the_next_ballot(seed: u64, tape: &Tape) {
     assert!(told != Some(Ok(())), "[acknowledged] {leader} serves a read without the last write");
 }
 
-/// One history of each kind; panics if something is wrong in one.
+/// Runs every case for one seed, and panics on failure.
 pub fn schedule(seed: u64, tape: &Tape) {
-    // From version 4 on the overtaken entry is void, which hides the check of its number.
+    // Also test version 3. Later versions ignore an old leader's late entry anyway, so they do not
+    // exercise the check of the configuration number.
     for version in [3, NEWEST] {
         an_overtaken_change_has_no_effect(seed, version, tape);
     }

@@ -1,4 +1,4 @@
-//! Changes of the members, and members that lose their state.
+//! Scenarios that test membership changes, and members that lose their data.
 
 pub mod addresses;
 pub mod amnesia;

@@ -1,14 +1,15 @@
-//! A quorum is lost for ever, and the cluster goes on from what the logs of the survivors hold.
+//! Tests disaster recovery: the quorum is lost permanently, and the cluster is rebuilt from the
+//! logs of the surviving nodes.
 //!
-//! The logs are written by simulated nodes, through crashes and power cuts. What is made of them is
-//! the work of the functions that `paxos-ctl recover` and a starting node call, on a copy of the
-//! disks. Two things must hold:
+//! Simulated nodes write the logs, with crashes and power cuts. The test then copies their disks
+//! and calls the same functions as `paxos-ctl recover` and node startup. Three properties must
+//! hold:
 //!
-//! * What any survivor's log knows to be chosen stays chosen. That is more than its chosen prefix:
-//!   a node that catches up writes the entries first, and then that its prefix covers them.
-//! * Where the controller says that nothing is lost, each acknowledged write is there.
-//!
-//! And no revision that a client was told is given out again.
+//! * Every entry that a survivor's log knows to be chosen stays chosen. This includes entries
+//!   beyond the log's chosen prefix, because a node that is catching up logs the entries before it
+//!   extends the prefix.
+//! * If the controller reports that no data is lost, every acknowledged write is present.
+//! * No revision that a client has seen is reused.
 
 use crate::checks::violated;
 use crate::random::Random;
@@ -40,24 +41,26 @@ use std::time::Duration;
 /// Seeds for each case.
 const SEEDS: u64 = 20;
 
-/// The survivors' configuration governs so many slots later, each of which is an entry to write.
+/// The number of slots until the survivors' configuration takes effect. Recovery writes an entry
+/// for each.
 const WINDOW: u32 = 64;
 
-/// So small that what a node fetches takes several writes, and it can be cut off between them.
+/// Small enough that fetched entries take several disk writes, so that a node can be stopped
+/// between those writes.
 const SEGMENT_BYTES: u64 = 8 * 1024;
 
-/// How long the cluster works before and after each loss.
+/// How long the cluster runs before and after each failure.
 const WORK: Duration = Duration::from_millis(200);
 
-/// Events within which a node that fetched everything has written it.
+/// The number of simulation events within which a node writes its fetched entries to disk.
 const WRITING_MAX: usize = 5_000;
 
-/// Where the controller has revisions continue: the microseconds of about a year.
+/// The revision to which recovery jumps. It is roughly the number of microseconds in a year.
 const REVISION: u64 = 31_000_000_000_000;
 
 const FOREVER_MICROS: u64 = 3_600_000_000;
 
-/// A survivor's log, on a disk of its own.
+/// A survivor's log, opened on a copy of its disk.
 struct Survivor {
     id: NodeId,
     disk: SimDisk,
@@ -67,7 +70,7 @@ struct Survivor {
 }
 
 impl Survivor {
-    /// What a power cut would leave of a machine's log now.
+    /// Opens a copy of a machine's log, in the state that a power cut would leave now.
     fn of(world: &World, id: NodeId) -> Survivor {
         let disk = world.nodes[&id].disk.backup();
         let owner = LogOwner { cluster_name: "sim".to_owned(), node: id };
@@ -83,7 +86,7 @@ impl Survivor {
         name(self.id)
     }
 
-    /// The last slot of which it knows the chosen entry.
+    /// Returns the highest slot whose chosen entry is in this log.
     fn knows(&self) -> Slot {
         self.holds.learned.keys().next_back().copied().unwrap_or_default().max(self.holds.chosen)
     }
@@ -93,7 +96,7 @@ impl Survivor {
         while self.writer.step().expect("nothing is done to this disk") != Step::Idle {}
     }
 
-    /// The entries of its chosen prefix.
+    /// Reads the entries from slot 1 up to `chosen`.
     fn prefix(&mut self, chosen: Slot) -> Vec<Arc<Entry<Bytes>>> {
         let mut entries = Vec::new();
         while (entries.len() as u64) < chosen.0 {
@@ -104,7 +107,7 @@ impl Survivor {
         entries
     }
 
-    /// Every entry that it knows to be chosen.
+    /// Returns every entry that this log knows to be chosen.
     fn chosen(&mut self) -> BTreeMap<Slot, Arc<Entry<Bytes>>> {
         let mut chosen = self.holds.learned.clone();
         chosen.extend((1..).map(Slot).zip(self.prefix(self.holds.chosen)));
@@ -116,7 +119,7 @@ fn name(id: NodeId) -> String {
     format!("n{}", id.0)
 }
 
-/// What the controller knows of the cluster.
+/// Builds the state that `paxos-ctl` would have recorded for the cluster.
 fn state(world: &World) -> ClusterState {
     let mut text =
         "all:\n  vars: {paxos_cluster: sim, ansible_connection: local}\n  hosts:\n".to_owned();
@@ -132,8 +135,9 @@ fn state(world: &World) -> ClusterState {
     })
 }
 
-/// The others never come back. Answers how many slots the survivors know to be chosen beyond the
-/// prefix of the log that the cluster goes on from, and whether nothing is lost.
+/// Recovers the cluster from the nodes in `ids`, using one of their logs as the base. Returns how
+/// many chosen entries the survivors knew beyond the base log's chosen prefix, and whether the
+/// controller reported that no data is lost.
 fn recover(world: &World, ids: &[NodeId]) -> (usize, bool) {
     let state = state(world);
     let mut survivors: Vec<Survivor> = ids.iter().map(|id| Survivor::of(world, *id)).collect();
@@ -180,7 +184,7 @@ fn recover(world: &World, ids: &[NodeId]) -> (usize, bool) {
     (beyond, decision.loses_nothing)
 }
 
-/// A cluster at work, its leader first.
+/// Starts a cluster, and returns it with its node ids, leader first.
 fn at_work(seed: u64, count: u64, tape: &Tape) -> (World, Vec<NodeId>) {
     let shape = Shape { window: WINDOW, segment_bytes: SEGMENT_BYTES, ..Shape::calm(count) };
     let mut world = World::new(seed, shape, tape);
@@ -196,8 +200,9 @@ fn work(world: &mut World, time: Duration) {
     world.run(until, |_| false);
 }
 
-/// Three of five are lost while a fourth catches up with what they chose without the other two.
-/// Answers how many slots only its log knows to be chosen.
+/// Three of five nodes choose entries while the other two are down. The three are then lost while a
+/// fourth node is catching up. Returns how many slots only the fourth node's log knows to be
+/// chosen.
 fn lose_while_catching_up(seed: u64, tape: &Tape) -> usize {
     let (mut world, ids) = at_work(seed, 5, tape);
     let [laggard, ahead] = [ids[3], ids[4]];
@@ -218,7 +223,7 @@ fn lose_while_catching_up(seed: u64, tape: &Tape) -> usize {
         driver.is_some_and(|driver| driver.applied() > chosen)
     });
     assert!(has_fetched, "[liveness] {laggard} does not catch up: {:?}", world.statuses());
-    // What it fetched is on its way to the disk.
+    // Run until some of the fetched entries have reached the disk.
     for _ in 0..WRITING_MAX {
         if Survivor::of(&world, laggard).knows() > chosen {
             break;
@@ -230,7 +235,8 @@ fn lose_while_catching_up(seed: u64, tape: &Tape) -> usize {
     beyond
 }
 
-/// Two of four are lost, which could choose nothing alone; one of the others may have been away.
+/// Loses two of four nodes, which is too few to have chosen anything without a survivor. One
+/// survivor may have been down for a while.
 fn lose_too_few_to_choose(seed: u64, tape: &Tape) {
     let (mut world, mut ids) = at_work(seed, 4, tape);
     for id in &ids {
@@ -241,14 +247,14 @@ fn lose_too_few_to_choose(seed: u64, tape: &Tape) {
     world.crash_for(ids[3], away.as_micros() as u64);
     let rest = Duration::from_micros(world.random.below(2 * WORK.as_micros() as u64));
     work(&mut world, rest);
-    // The leader may be among the lost, or not.
+    // Decide at random whether the leader is among the lost nodes.
     let first = world.random.below(3) as usize;
     ids.swap(0, first);
     let (_, loses_nothing) = recover(&world, &ids[2..]);
     assert!(loses_nothing, "two of four are no quorum");
 }
 
-/// One history of this kind; panics if something is wrong in it.
+/// Runs both cases for one seed, and panics on failure.
 #[cfg(feature = "planted")]
 pub fn schedule(seed: u64, tape: &Tape) {
     lose_while_catching_up(seed, tape);

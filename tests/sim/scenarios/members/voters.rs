@@ -1,7 +1,8 @@
-//! Which votes count while voters come and go, and what a new voter must not forget.
+//! Tests which votes count while voters are added and removed, and what a new voter must keep
+//! durable.
 //!
-//! One disk is slow in most of these clusters: votes that do not count would be quicker than those
-//! that do, and a slot would be taken for chosen before it is.
+//! Most of these clusters have one slow disk, so that an invalid vote arrives before the valid
+//! vote. A node that counted the invalid vote would then treat a slot as chosen too early.
 
 use crate::runner::Runner;
 use crate::tape::Tape;
@@ -15,29 +16,30 @@ use paxos_ssh::wire::peer::member_call::MemberMessage;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// What the slow disk takes for a sync.
+/// The sync time of the slow disk.
 const SLOW_SYNC_MICROS: u64 = 20_000;
 
-/// A disk that hangs does so for longer than a change of the members takes.
+/// How long a disk hangs. This is longer than a membership change takes.
 const HANGS: Duration = Duration::from_secs(1);
 
 /// How long clients write.
 const WORK: Duration = Duration::from_secs(1);
 
-/// A node that lost its disk catches up well within this.
+/// The deadline for a node to catch up after losing its disk.
 const LEVEL_WITHIN: Duration = Duration::from_secs(20);
 
-/// Slots between a change of the members and its effect.
+/// The number of slots until a chosen membership change takes effect.
 const WINDOW: u32 = 64;
 
-/// No snapshot is taken where none is needed.
+/// A snapshot threshold that is never reached, for cases that need no snapshots.
 const SELDOM: u64 = 1 << 30;
 
-/// Small, so that segments of the log are soon full and deleted.
+/// Small sizes, so that log segments fill up and are deleted quickly.
 const SNAPSHOT_AFTER: u64 = 2 * 1024;
 const SEGMENT_BYTES: u64 = 8 * 1024;
 
-/// A process may end before it has deleted all that it could, and its next life deletes the rest.
+/// The maximum number of restarts. A process may crash before it has deleted all old segments, and
+/// then deletes the rest after its restart.
 const LIVES_MAX: usize = 10;
 
 /// How long a node is down.
@@ -62,7 +64,8 @@ fn work(world: &mut World, time: Duration) {
     world.run(until, |_| false);
 }
 
-/// Three nodes with all roles: the leader, one with a slow disk, and the third.
+/// Starts three nodes with all roles. Returns the leader, a follower with a slow disk, and the
+/// other follower.
 fn with_slow_disk(seed: u64, tape: &Tape) -> (World, [NodeId; 3]) {
     let mut world = World::new(seed, shape(&[]), tape);
     let leader = world.run_until_raised();
@@ -72,7 +75,8 @@ fn with_slow_disk(seed: u64, tape: &Tape) -> (World, [NodeId; 3]) {
     (world, [leader, slow, third])
 }
 
-/// An acceptor becomes a mere learner. It still receives proposals, and its log could vote.
+/// A node loses its acceptor role. It still receives proposals and has a voter's log, but its votes
+/// must not count.
 fn a_former_acceptor_has_no_vote(seed: u64, tape: &Tape) {
     let (mut world, [leader, _, third]) = with_slow_disk(seed, tape);
     let to = RoleSet { acceptor: false, ..RoleSet::ALL };
@@ -82,7 +86,8 @@ fn a_former_acceptor_has_no_vote(seed: u64, tape: &Tape) {
     assert!(world.clients.done(1) > 0, "[liveness] nothing is chosen: {:?}", world.statuses());
 }
 
-/// From the slot on from which the next configuration governs, each write takes all three votes.
+/// After a change of quorum sizes, each write must need all three votes from the first slot of the
+/// new configuration onwards.
 fn larger_quorums_count_at_once(seed: u64, tape: &Tape) {
     let (mut world, [leader, ..]) = with_slow_disk(seed, tape);
     world.add_client_of(1, leader);
@@ -91,8 +96,8 @@ fn larger_quorums_count_at_once(seed: u64, tape: &Tape) {
     assert!(world.clients.done(1) > 0, "[liveness] nothing is chosen: {:?}", world.statuses());
 }
 
-/// An acceptor loses its disk, and comes back as another voter. Its votes count from the slot on
-/// from which the configuration governs that names this voter.
+/// An acceptor loses its disk and returns with a new voter identity. Its votes must count only once
+/// the configuration with that identity takes effect.
 fn a_new_life_votes_from_its_own_configuration_on(seed: u64, tape: &Tape) {
     let (mut world, [leader, _, lost]) = with_slow_disk(seed, tape);
     world.wipe(lost, DOWN_MICROS, true);
@@ -104,14 +109,14 @@ fn a_new_life_votes_from_its_own_configuration_on(seed: u64, tape: &Tape) {
         ahead.zip(behind).is_some_and(|(ahead, behind)| behind.0 + u64::from(WINDOW) / 2 > ahead.0)
     });
     assert!(is_level, "[liveness] {lost} does not catch up: {:?}", world.statuses());
-    // The leader hears of it.
+    // Give the leader time to learn that the node has caught up.
     work(&mut world, WORK);
     world.change_and_wait(leader, MemberChange::Replace { name: name(lost) });
     work(&mut world, WORK);
     assert!(world.clients.done(1) > 0, "[liveness] nothing is chosen: {:?}", world.statuses());
 }
 
-/// No configuration may name a voter that a power cut could still take.
+/// A configuration must not list a new voter until the voter's identity is durable.
 fn a_new_voter_is_named_once_it_is_durable(seed: u64, tape: &Tape) {
     let mut world = World::new(seed, shape(&[Mix::LEARNER]), tape);
     let leader = world.run_until_raised();
@@ -122,9 +127,9 @@ fn a_new_voter_is_named_once_it_is_durable(seed: u64, tape: &Tape) {
     assert!(world.now() >= hangs_until, "[members] {learner} is a voter, and not durably");
 }
 
-/// A node that is to become a voter promises to accept nothing below the ballots that it knows. Its
-/// operator then gives up. The node goes on learning, votes for nothing, and deletes the part of
-/// its log that holds the promise.
+/// A promise must survive the deletion of its log segment. A node that is being promoted to voter
+/// promises to accept nothing below the ballots that it knows, but the promotion is then abandoned.
+/// The node keeps learning without voting, and eventually deletes the segment with the promise.
 fn a_promise_outlives_its_segment(seed: u64, tape: &Tape) {
     let mut shape = shape(&[Mix { proposes: true, accepts: false, learns: true }]);
     (shape.snapshot_after, shape.segment_bytes) = (SNAPSHOT_AFTER, SEGMENT_BYTES);
@@ -133,7 +138,7 @@ fn a_promise_outlives_its_segment(seed: u64, tape: &Tape) {
     let (voter, member) = (NodeId(4), NodeId(1));
     world.event(voter, Event::Members(member, MemberMessage::BecomeVoter));
     world.add_client_of(1, leader);
-    // The promise is in one of the segments that are there now, or in the next.
+    // The promise is in an existing segment or in the next segment.
     work(&mut world, WORK);
     let segments = |world: &World| -> Vec<PathBuf> {
         let files = world.nodes[&voter].disk.durable_files(Path::new(LOG)).into_iter();
@@ -143,7 +148,8 @@ fn a_promise_outlives_its_segment(seed: u64, tape: &Tape) {
     let is_gone = (0..LIVES_MAX).any(|_| {
         work(&mut world, WORK);
         let is_gone = segments(&world).iter().all(|segment| *segment > last);
-        // At the next start, what the log says is compared with all that was ever written to it.
+        // The restart triggers the durability check, which compares the recovered state with all
+        // records ever written.
         assert!(world.crash_for(voter, DOWN_MICROS), "it ran");
         work(&mut world, WORK);
         is_gone
@@ -151,7 +157,7 @@ fn a_promise_outlives_its_segment(seed: u64, tape: &Tape) {
     assert!(is_gone, "[liveness] {} is not deleted", last.display());
 }
 
-/// One history of each kind; panics if something is wrong in one.
+/// Runs every case for one seed, and panics on failure.
 pub fn schedule(seed: u64, tape: &Tape) {
     a_former_acceptor_has_no_vote(seed, tape);
     larger_quorums_count_at_once(seed, tape);

@@ -1,4 +1,4 @@
-//! Queues that ordinary histories never fill are filled on purpose here.
+//! Tests the limits of queues that the randomized simulations never fill.
 
 use crate::tape::Tape;
 use crate::world::World;
@@ -8,13 +8,13 @@ use paxos_ssh::paxos::ballot::NodeId;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// More transfer requests than may wait.
+/// More leadership transfer requests than a node's queue can hold.
 const WISHES: usize = 100;
 
 pub fn leadership_transfer_requests_do_not_pile_up() {
     let mut world = World::new(1, Shape::calm(3), &Tape::off());
     let node = NodeId(1);
-    // Alone it finds no leader, so every request waits.
+    // Isolate the node. It then has no leader, so every request has to wait.
     for peer in [NodeId(2), NodeId(3)] {
         world.network.cut((peer, node));
     }

@@ -1,4 +1,5 @@
-//! Transactions against the naive model, and the time of a lease through elections and outages.
+//! Compares transactions with a reference model, races `undo` against writers, and checks how
+//! elections and outages affect the lifetime of a lease.
 
 use crate::checks::Machine;
 use crate::random::Random;
@@ -18,7 +19,7 @@ const SEEDS: u64 = 10;
 const TTL: Duration = Duration::from_secs(20);
 const LEASE: LeaseId = LeaseId(7);
 
-/// One node without faults, so that nearly all time goes into random transactions.
+/// Uses a single node without faults, so that nearly all time is spent on random transactions.
 pub fn the_store_agrees_with_a_naive_model(runner: &Runner) {
     let coordination = Load { transactors: 6, watchers: 3, ..Load::default() };
     let shape = Shape { coordination, ..Shape::calm(1) };
@@ -27,9 +28,9 @@ pub fn the_store_agrees_with_a_naive_model(runner: &Runner) {
     assert!(total.coordination["transactions"] > 1_000 * total.seeds, "few transactions");
 }
 
-/// A history under faults in which two clients undo what two others write.
+/// Runs a simulation with random faults in which two clients undo the writes of two other clients.
 fn with_undoers(seed: u64, tape: &Tape) -> Stats {
-    // The nodes of an older cluster speak a protocol that has no transactions.
+    // Skip older cluster versions, which do not support transactions.
     let mut random = Random::new(seed);
     let mut shapes = std::iter::repeat_with(|| Shape::draw(&mut random));
     let mut shape = shapes.find(|shape| shape.version >= COORDINATION).unwrap();
@@ -50,7 +51,8 @@ pub fn undo_races_with_writers_and_overwrites_none(runner: &Runner) {
     assert!(has_raced || total.seeds < SEEDS, "hardly an undo has met a writer");
 }
 
-/// Three nodes and a lease that nothing renews, and when it was asked for.
+/// Starts three nodes and grants a lease that is never renewed. Also returns the time of the grant
+/// request.
 fn with_lease(seed: u64, tape: &Tape) -> (World, Duration) {
     let mut world = World::new(seed, Shape::calm(3), tape);
     let is_raised = |world: &mut World| {

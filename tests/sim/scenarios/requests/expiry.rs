@@ -1,8 +1,8 @@
-//! Sessions that end by age: clients go home for longer than a session lives, and come back.
+//! Tests session expiry: clients stay idle for longer than the session TTL, and then resume.
 //!
-//! What is asked then is asked under sessions that are gone, or are gone as soon as the log moves
-//! on. Nobody may hear of it, and a request must still take effect once. Clocks that run fast or
-//! slow make nodes wrong about how old a session is.
+//! Their next requests use sessions that have expired, or that expire as soon as the next entry is
+//! applied. The expiry must be invisible to clients, and each request must still take effect only
+//! once. Clock drift also makes nodes misjudge the age of their sessions.
 
 use crate::random::Random;
 use crate::runner::Runner;
@@ -12,19 +12,21 @@ use crate::world::{Action, World};
 use paxos_ssh::store::sessions::SESSION_TTL;
 use std::time::Duration;
 
-/// Seeds: few, for each has more than ten minutes of silence.
+/// The number of seeds is small, because each simulates more than ten idle minutes.
 const SEEDS: u64 = 8;
 
-/// How long clients are away: so that by the slowest clock all sessions have ended.
+/// How long clients are idle: enough for all sessions to expire, even by the slowest clock.
 const AWAY: Duration = Duration::from_nanos(SESSION_TTL / 10 * 18);
 
-/// How long they are back before anything goes wrong again.
+/// How long clients run again before faults resume.
 const BACK: Duration = Duration::from_secs(1);
 
-/// And longer, until the first session is opened: a slow disk takes more than a second for a sync.
+/// The extra time allowed for the first session to open, because a slow disk may take more than a
+/// second per sync.
 const OPENED_WITHIN: Duration = Duration::from_secs(5);
 
-/// Sessions that were opened while clients were back and nothing went wrong.
+/// Runs the scenario, and returns how many sessions were opened between the clients' return and the
+/// next faults.
 fn come_back(seed: u64, tape: &Tape) -> u64 {
     let mut shape = Shape::draw(&mut Random::new(seed));
     shape.large_every = None;

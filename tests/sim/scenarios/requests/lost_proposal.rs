@@ -1,12 +1,12 @@
-//! What waits while the leader is lost.
+//! Tests requests that are waiting when the leader is lost.
 //!
-//! A read may wait for a slot which nobody will propose: the leader proposes a few writes and
-//! nobody hears of them. A read is confirmed with the last of their slots as its index, and the
-//! leader dies. Its successor begins below that slot, and in a cluster in which nobody writes the
-//! log never gets there.
+//! A read must not wait forever for a slot that will never be proposed. The leader proposes a few
+//! writes that reach no other node, returns the last of those slots as a read index, and crashes.
+//! The new leader starts at a lower slot, so without further writes the log never reaches that read
+//! index.
 //!
-//! Writes wait, too, and are handed to the successor. Those with a request id may not wait for
-//! long, for the store does not remember their ids for ever.
+//! Waiting writes are forwarded once a leader is reachable again. A write with a request id must
+//! not be proposed too late, because the store deduplicates ids only for a limited time.
 
 use crate::runner::Runner;
 use crate::tape::Tape;
@@ -24,30 +24,29 @@ use std::time::Duration;
 
 const SEEDS: u64 = 30;
 
-/// Writes that get lost: more than the slot that the next leader fills by itself.
+/// The number of lost writes. They must occupy more slots than the new leader fills on its own.
 const LOST: u64 = 4;
 
-/// Long enough for a message and its answer, and too short for a leader to repeat itself.
+/// Long enough for a round trip, but too short for the leader to retransmit.
 pub const MOMENT: Duration = Duration::from_millis(15);
 
-/// How long a read may take that finds no leader: an election, and the usual wait before a request
-/// is repeated.
+/// The deadline for a read after the leader fails. It covers an election and the usual retry delay.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
 
 pub const FOREVER_MICROS: u64 = 3_600_000_000;
 
-/// Who reads, and how.
+/// The kind of read to test.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reader {
-    /// A client of a node with a store.
+    /// A read at a node that has its own store.
     Own,
-    /// A client of a node without one, which another node serves.
+    /// A `get` at a node without a store, which forwards the read to a learner.
     Get,
-    /// The same, for a list.
+    /// A `list` at a node without a store.
     List,
 }
 
-/// What became of a read.
+/// The result of a read, once it is available.
 type Answer = Arc<Mutex<Option<Result<(), RequestError>>>>;
 
 pub fn rest(world: &mut World, length: Duration) {
@@ -97,7 +96,8 @@ fn lose(seed: u64, reader: Reader, tape: &Tape) {
     let client = NodeId(4);
     world.run_until_stable_leader();
     let (leader, _) = world.common_leader().expect("it is stable");
-    // So that there is a session, and the client's node has found an upstream.
+    // Run some writes, so that sessions are open and the node without a store has chosen a learner
+    // to query.
     for machine in [leader, client] {
         world.add_client_of(machine.0, machine);
     }
@@ -122,7 +122,7 @@ fn lose(seed: u64, reader: Reader, tape: &Tape) {
     assert_eq!(told, Some(Ok(())), "[liveness] {reader:?}: {:?}", world.statuses());
 }
 
-/// One history of this kind; panics if something is wrong in it.
+/// Runs the read scenario for one seed, and panics on failure.
 pub fn schedule(seed: u64, tape: &Tape) {
     for reader in [Reader::Own, Reader::Get, Reader::List] {
         lose(seed, reader, tape);
@@ -133,23 +133,24 @@ pub fn a_read_does_not_wait_for_a_slot_that_was_lost(runner: &Runner) {
     runner.for_each_seed(SEEDS, schedule);
 }
 
-/// How long the waiting writes would like to wait.
+/// The timeout of the waiting writes.
 const PATIENCE: Duration = Duration::from_secs(150);
 
-/// After so long no write with a request id is proposed any more.
+/// After this time, a write with a request id must no longer be proposed.
 const TOO_OLD: Duration = Duration::from_secs(61);
 
-/// What became of a write.
+/// The result of a write, once it is available.
 type Written = Arc<Mutex<Option<Result<Outcome, RequestError>>>>;
 
-/// A node that reaches nobody, or is not heard by anybody, for longer than a request id is good
-/// for. It is given two writes, one of them with a request id.
+/// Blocks a follower's outgoing messages for longer than `TOO_OLD`, and its incoming messages too
+/// unless `hears` is set. In the meantime, the follower gets one write with a request id and one
+/// without.
 fn wait_too_long(seed: u64, hears: bool, tape: &Tape) {
     let mut world = World::new(seed, Shape::calm(3), tape);
     world.run_until_stable_leader();
     let (leader, _) = world.common_leader().expect("it is stable");
     let alone = (1..=3).map(NodeId).find(|id| *id != leader).expect("there are three");
-    // So that it has a session.
+    // Run some writes, so that the follower opens its session.
     world.add_client_of(alone.0, alone);
     rest(&mut world, Duration::from_millis(300));
     world.clients.leave();
@@ -182,7 +183,7 @@ fn wait_too_long(seed: u64, hears: bool, tape: &Tape) {
         assert!(matches!(early, Some(Err(RequestError::NoQuorum(_)))), "{early:?}");
     }
     world.network.heal();
-    // A few times as long as a write waits before it is sent again.
+    // Wait for several retry intervals.
     rest(&mut world, Duration::from_secs(6));
     assert!(matches!(plain.lock().unwrap().take(), Some(Ok(_))), "[liveness] it waits still");
     rest(&mut world, PATIENCE);

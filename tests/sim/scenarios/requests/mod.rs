@@ -1,4 +1,4 @@
-//! Client requests: overload, retries, sessions and replicated time.
+//! Scenarios that test client requests: overload, retries, sessions and the replicated clock.
 
 pub mod bounds;
 pub mod coordination;

@@ -1,5 +1,8 @@
-//! Writes time out at a leader that then dies with its votes. The others write a newer value, in
-//! fewer slots. When the old leader leads again, phase 1 finds its votes, and they are chosen.
+//! Checks that an old leader's abandoned write cannot overwrite a newer value.
+//!
+//! An isolated leader votes for some writes, which time out, and then crashes. The other nodes
+//! write a newer value in a lower slot. When the old leader is re-elected, phase 1 recovers its
+//! votes, and the old writes are chosen. They must have no effect.
 
 use crate::checks::violated;
 use crate::runner::Runner;
@@ -11,14 +14,15 @@ use paxos_ssh::internal::node::RequestError;
 use paxos_ssh::paxos::ballot::NodeId;
 use std::time::Duration;
 
-/// More than the next leader will use.
+/// The number of writes before the abandoned write. They occupy more slots than the next leader
+/// will use.
 const SLOTS_BEFORE: u64 = 12;
 
 const CUT_OFF: Duration = Duration::from_secs(1);
 
 const FOREVER_MICROS: u64 = 3_600_000_000;
 
-/// One history of this kind; panics if something is wrong in it.
+/// Runs the scenario for one seed, and panics on failure.
 pub fn schedule(seed: u64, tape: &Tape) {
     let mut world = World::new(seed, Shape { batch_max_micros: 5_000, ..Shape::calm(3) }, tape);
     let old = world.run_until_raised();

@@ -1,7 +1,8 @@
-//! Clients that write far more than the disks take.
+//! Tests clients that write far faster than the disks can sync.
 //!
-//! The cluster must work for clients that still wait, refuse the others, and go on serving reads,
-//! also while its members change. A node that cannot keep up must be reported.
+//! The cluster must spend its capacity on writes whose clients are still waiting, and reject the
+//! excess. It must keep serving reads, even during a membership change, and must report any node
+//! that cannot keep up.
 
 use crate::checks::{Machine, violated};
 use crate::runner::Runner;
@@ -16,18 +17,18 @@ use paxos_ssh::paxos::members::change::MemberChange;
 use paxos_ssh::store::outcome::Outcome;
 use std::time::Duration;
 
-/// Of the writes that are chosen, so many in a hundred must be acknowledged.
+/// The minimum percentage of chosen writes that are acknowledged before their timeout.
 const ACKNOWLEDGED_PERCENT_MIN: u64 = 80;
 
 const VALUE_BYTES: usize = 64 << 10;
 
-/// How often a writer looks at its answer.
+/// How often a writer polls for its response.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// How long the load runs before it is measured, and how long it is measured.
+/// The length of both the warm-up and the measurement.
 const MEASURED: Duration = Duration::from_secs(10);
 
-/// What writers were told.
+/// The number of responses of each kind.
 #[derive(Debug, Default, Clone, Copy)]
 struct Told {
     acknowledged: u64,
@@ -35,7 +36,7 @@ struct Told {
     unknown: u64,
 }
 
-/// Writers of one key. Each sends its next write once it has an answer.
+/// Clients that all write the same key. Each client has one write in flight at a time.
 struct Writers {
     waiting: Vec<(Machine, Option<Pending<Outcome>>)>,
     value: Bytes,
@@ -68,7 +69,8 @@ impl Writers {
     }
 }
 
-/// A cluster for large values, its leader, and the other nodes.
+/// Starts a cluster that is sized for large values. Returns the cluster, its leader and its
+/// followers.
 fn cluster(seed: u64, shape: Shape, tape: &Tape) -> (World, Machine, Vec<Machine>) {
     let shape = Shape { segment_bytes: 4 * BULKY_SEGMENT_BYTES, ..shape };
     let mut world = World::new(seed, shape, tape);
@@ -85,7 +87,7 @@ fn revision(world: &World, machine: Machine) -> u64 {
     world.status_at(machine).and_then(|status| status.revision).expect("it has a store")
 }
 
-/// Measures a steady overload, and checks that the work is for clients that wait.
+/// Runs a steady overload, and checks that most chosen writes are acknowledged in time.
 fn overload(world: &mut World, leader: Machine, writers: &mut Writers) -> Told {
     writers.run(world, MEASURED);
     let before = revision(world, leader);
@@ -97,7 +99,7 @@ fn overload(world: &mut World, leader: Machine, writers: &mut Writers) -> Told {
     told
 }
 
-/// All writers ask one node, which refuses what it cannot pass on in time.
+/// All writers use one node, which must reject the writes that it cannot submit in time.
 pub fn at_one_node(seed: u64, tape: &Tape) {
     let (mut world, leader, others) = cluster(seed, Shape::calm(3), tape);
     slow_down(&mut world, &others, Duration::from_millis(400));
@@ -108,7 +110,7 @@ pub fn at_one_node(seed: u64, tape: &Tape) {
     }
 }
 
-/// Each node passes on little, and all together more than the leader can serve in time.
+/// Each node forwards only a few writes, but together they overload the leader.
 pub fn at_all_nodes(seed: u64, tape: &Tape) {
     let (mut world, leader, others) = cluster(seed, Shape::calm(7), tape);
     slow_down(&mut world, &others, Duration::from_millis(400));
@@ -116,7 +118,8 @@ pub fn at_all_nodes(seed: u64, tape: &Tape) {
     overload(&mut world, leader, &mut Writers::new(140, &all, TIMEOUT / 2));
 }
 
-/// The same with clocks that disagree: the leader may take a client to have more time than it has.
+/// Overloads the leader while clocks drift, so that the leader may overestimate a client's
+/// remaining time.
 fn with_drifting_clocks(seed: u64, tape: &Tape) {
     let shape = Shape { drift_per_mille: 400, window: 4, ..Shape::calm(7) };
     let (mut world, leader, others) = cluster(seed, shape, tape);
@@ -125,7 +128,8 @@ fn with_drifting_clocks(seed: u64, tape: &Tape) {
     overload(&mut world, leader, &mut writers);
 }
 
-/// A node is added under steady large writes, with the window of real clusters.
+/// Adds a node during a steady load of large writes, with the production size of the proposal
+/// window.
 pub fn during_a_change(seed: u64, tape: &Tape) {
     let (mut world, leader, others) = cluster(seed, Shape::calm(3), tape);
     let sync = Duration::from_millis(50);
@@ -134,7 +138,8 @@ pub fn during_a_change(seed: u64, tape: &Tape) {
     writers.run(&mut world, 10 * sync);
     let (name, address) = ("node9".to_owned(), "node9:1".to_owned());
     world.ask_for(leader, MemberChange::Add { name, id: NodeId(9), address });
-    // What is in flight, four batches of no-ops, phase 1 and the first no-op; and as much again.
+    // Allow twice the expected time for the writes in flight, four batches of no-ops, phase 1 and
+    // the new ballot's first no-op.
     writers.run(&mut world, 20 * sync);
     let governing = world.nodes[&leader].driver.as_ref().and_then(|driver| driver.replica());
     if governing.is_none_or(|replica| replica.governing().member(NodeId(9)).is_none()) {
@@ -143,9 +148,11 @@ pub fn during_a_change(seed: u64, tape: &Tape) {
     world.read_at(others[0]).expect("[liveness] the change is over");
 }
 
-/// One disk takes a fraction of what is written. Its node is reported, and catches up afterwards.
+/// One follower's disk is too slow for the load. The follower must be reported as lagging, and must
+/// catch up once the load stops.
 pub fn with_a_slow_follower(seed: u64, tape: &Tape) {
-    // A snapshot holds the history, and at its default size this disk misses the bound below.
+    // Limit the revision history, which is part of each snapshot. With the default limit, the slow
+    // disk would miss the deadline below.
     let mut shape = Shape::calm(3);
     shape.coordination.history_limit = Some(1 << 20);
     let (mut world, leader, others) = cluster(seed, shape, tape);
@@ -169,17 +176,18 @@ pub fn with_a_slow_follower(seed: u64, tape: &Tape) {
     assert!(!says_so(&world), "[overload] a node that has caught up is said to lag");
 }
 
-/// A node has all entries in its log, and takes seconds to apply them.
+/// A node must be reported as lagging if it has all entries in its log but takes seconds to apply
+/// them.
 fn with_slow_stores(seed: u64, tape: &Tape) {
     let speed = Speed { turn_work_max: Some(1), large_slot_every: Some(1), ..Speed::REAL };
     let (mut world, leader, others) = cluster(seed, Shape { speed, ..Shape::calm(3) }, tape);
     let mut writers = Writers { value: Bytes::new(), ..Writers::new(24, &[leader], TIMEOUT) };
-    // The first writes wait for a session.
+    // Run at normal speed until the node's session is open.
     writers.run(&mut world, 5 * LOOK_EVERY);
     world.shape.speed.offloaded_nanos = 2_000_000_000;
     writers.run(&mut world, 5 * LOOK_EVERY);
     let chosen = world.status_at(others[0]).expect("it runs").chosen;
-    // A node lags after 5 s, and looks twice a second.
+    // A node counts as lagging after 5 s, and checks for lag twice a second.
     world.rest(Duration::from_secs(6));
     let status = world.status_at(others[0]).expect("it runs");
     assert!(status.applied < chosen, "its store is not behind: {status:?}");
@@ -192,7 +200,7 @@ fn with_slow_stores(seed: u64, tape: &Tape) {
     assert!(is_level, "[overload] it is said to lag for good: {:?}", world.statuses());
 }
 
-/// Each writes some hundred megabytes.
+/// The number of seeds is small, because each writes several hundred megabytes.
 const SEEDS: u64 = 2;
 
 pub fn writes_that_cannot_be_served_in_time_are_refused(runner: &Runner) {

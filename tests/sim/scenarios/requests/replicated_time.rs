@@ -1,8 +1,9 @@
-//! Replicated time beside real time: under load, in silence, across a change of leader, and
-//! across restarts.
+//! Compares replicated time with real time: under load, when idle, and across elections and
+//! restarts.
 //!
-//! Sessions and request ids end by replicated time, so a cluster in which it runs slow keeps them
-//! for too long, and one in which it jumps drops them too early.
+//! *Replicated time* is the clock that stores derive from the timestamps of log entries. An idle
+//! leader advances it with empty entries, called *ticks*. Sessions and request ids expire by this
+//! clock, so they are kept too long if it runs slow, and dropped too early if it jumps.
 
 use crate::checks::Machine;
 use crate::runner::Runner;
@@ -12,7 +13,7 @@ use crate::world::requests::{TIMEOUT, put};
 use crate::world::shape::{Mix, Shape};
 use std::time::Duration;
 
-/// Each has more than two simulated minutes, ten seconds of them under load.
+/// Each seed simulates more than two minutes, including ten seconds under load.
 const SEEDS: u64 = 4;
 
 /// How long clients write without a pause.
@@ -21,27 +22,28 @@ const LOADED: Duration = Duration::from_secs(10);
 /// How long there are no requests.
 const IDLE: Duration = Duration::from_secs(60);
 
-/// How long clients write so that there is a new stamp.
+/// How long clients write just to produce a fresh timestamp.
 const STAMPED: Duration = Duration::from_millis(200);
 
-/// Replicated time may be off by one part in so many.
+/// Replicated time may differ from real time by one part in this many.
 const TOLERANCE: u128 = 100;
 
-/// How long two nodes may take to replace the third.
+/// The deadline for electing a new leader.
 const ELECTED_MAX: Duration = Duration::from_secs(10);
 
-/// A rolling restart may lose so much time: what passed since the last tick, and the starts.
+/// The most replicated time that a rolling restart may lose: the time since the last tick, plus the
+/// restarts themselves.
 const LOST_MAX: Duration = Duration::from_secs(6);
 
-/// From a write to shortly before the next tick.
+/// The time from a write until shortly before the next tick.
 const BEFORE_THE_TICK: Duration = Duration::from_secs(3);
 
-/// Of disks that leave time to kill a leader between two of its batches.
+/// A sync time that is long enough to kill a leader between two batches.
 const SYNC: Duration = Duration::from_millis(40);
 
 const FOREVER_MICROS: u64 = 3_600_000_000;
 
-/// Both times at one moment.
+/// Real time and replicated time at the same moment.
 #[derive(Debug, Clone, Copy)]
 struct Reading {
     real: Duration,
@@ -49,14 +51,14 @@ struct Reading {
 }
 
 impl Reading {
-    /// What the newest store shows, right after a write.
+    /// Reads the time of the most advanced store. Call this right after a write.
     fn take(world: &World) -> Reading {
         let stores = world.nodes.values().filter_map(|node| node.driver.as_ref()?.store());
         let time = stores.map(|store| store.time()).max().expect("a learner runs");
         Reading { real: world.now(), replicated: Duration::from_nanos(time.0) }
     }
 
-    /// Fails unless as much of both passed since `self`. Answers the newer reading.
+    /// Checks that both clocks have advanced equally since `self`, and returns a new reading.
     fn compare(self, world: &World, during: &str) -> Reading {
         let now = Reading::take(world);
         let real = (now.real - self.real).as_nanos();
@@ -69,7 +71,7 @@ impl Reading {
     }
 }
 
-/// Lets one client of each node write for so long.
+/// Runs one writing client per node for `length`.
 fn load(world: &mut World, length: Duration) {
     let machines: Vec<_> = world.nodes.keys().copied().filter(|id| world.is_up(*id)).collect();
     for machine in machines {
@@ -79,7 +81,7 @@ fn load(world: &mut World, length: Duration) {
     world.clients.leave();
 }
 
-/// One history of this kind; panics if something is wrong in it.
+/// Runs the main scenario for one seed, and panics on failure.
 pub fn schedule(seed: u64, tape: &Tape) {
     let mut world = World::new(seed, Shape::calm(3), tape);
     world.run_until_stable_leader();
@@ -100,8 +102,9 @@ pub fn schedule(seed: u64, tape: &Tape) {
     idle.compare(&world, "across a change of leader");
 }
 
-/// After a quiet time each proposer restarts, leads and writes, and hands over to one whose clock
-/// ran on. The check of time sees a jump. With odd seeds no proposer has a store.
+/// After an idle period, a restarted proposer becomes leader and writes. It then transfers
+/// leadership to a node that was not restarted, and `checks/time.rs` would detect a jump. Finally,
+/// all proposers restart. With odd seeds, no proposer has a store.
 pub fn restarts(seed: u64, tape: &Tape) {
     let mut shape = Shape::calm(3);
     if seed % 2 == 1 {
@@ -133,8 +136,9 @@ pub fn restarts(seed: u64, tape: &Tape) {
     assert!(lost <= LOST_MAX, "[time] a rolling restart loses {lost:?}");
 }
 
-/// A leader that lost time in a restart dies while its first stamp is being voted on. The next one
-/// finds that stamp in phase 1, has writes waiting, and a clock that ran on.
+/// A leader whose replicated time fell behind in a restart crashes while its first tick is in
+/// flight. The next leader recovers that tick in phase 1. It must timestamp its waiting writes from
+/// that tick, even though its own clock is further ahead.
 pub fn found_stamp(seed: u64, tape: &Tape) {
     let mut world = World::new(seed, Shape::calm(3), tape);
     let leader = world.run_until_raised();

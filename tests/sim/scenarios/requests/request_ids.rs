@@ -1,11 +1,11 @@
-//! A write whose answer is lost, and which is repeated under its request id after many other ids.
+//! Checks that a retry is deduplicated even after many other request ids have been used.
 //!
-//! The node that took the write in dies once the write is applied elsewhere, and before it answers.
-//! Then clients use more other ids than the store keeps for good, which takes them seconds, and the
-//! first client repeats its write. It must get the first outcome, and not a second execution.
+//! A node crashes after its client's write has been applied elsewhere, but before it responds.
+//! Within seconds, other clients then use more than `REQUEST_IDS_MAX` ids. When the first client
+//! retries, it must get the original outcome, and the write must not be executed again.
 //!
-//! With odd seeds the cluster version is raised after the first write, so that its id was stored by
-//! the rule of version 1.
+//! With odd seeds, the cluster version is raised only after the first write, so that its id is
+//! stored under the rules of version 1.
 
 use crate::checks::{Machine, violated};
 use crate::runner::Runner;
@@ -23,21 +23,21 @@ use paxos_ssh::store::sessions::{REQUEST_ID_PROPOSED_MAX, REQUEST_IDS_MAX, TIMED
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// Seeds: few, for each has more than 65,536 writes.
+/// The number of seeds is small, because each makes more than 65,536 writes.
 const SEEDS: u64 = 4;
 
-/// Writes that are sent together; a node lets 4,096 wait.
+/// The number of writes sent at once. A node queues at most 4,096.
 const BURST: u64 = 4_000;
 
-/// Much longer than a calm cluster takes for a burst.
+/// A timeout far longer than a healthy cluster needs for one burst.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// How long the node is down that took the first write in.
+/// The downtime of the node that received the first write.
 const DOWN_MICROS: u64 = 500_000;
 
 const KEY: &[u8] = b"once";
 
-/// What a node answers, once it does.
+/// A node's response, once it is available.
 type Answer = Arc<Mutex<Option<Result<Outcome, RequestError>>>>;
 
 fn put(key: &'static [u8]) -> Operation {
@@ -62,10 +62,10 @@ fn send(world: &mut World, to: Machine, id: Option<String>, operation: Operation
     answer
 }
 
-/// Runs until all of these writes are answered.
+/// Runs until all these writes have completed, and returns their outcomes.
 fn outcomes(world: &mut World, answers: &[Answer]) -> Vec<Outcome> {
     let until = world.now() + PATIENCE;
-    // The last one is usually the last to be answered.
+    // Check in reverse order, because the last write usually completes last.
     let is_done = |_: &mut World| answers.iter().rev().all(|told| told.lock().unwrap().is_some());
     assert!(world.run(until, is_done), "[liveness] writes wait: {:?}", world.statuses());
     let outcome = |answer: &Answer| match answer.lock().unwrap().take() {
@@ -80,12 +80,12 @@ fn raise_version(world: &mut World, leader: Machine) {
     assert_eq!(outcomes(world, &[answer]), [Outcome::ClusterVersion(TIMED_IDS_VERSION)]);
 }
 
-/// What a node's store holds under the key.
+/// Reads `KEY` from a node's store.
 fn found(world: &World, at: Machine) -> Option<KeyValue> {
     world.nodes[&at].driver.as_ref()?.store()?.view().get(KEY)
 }
 
-/// Answers the simulated time between the write and its repetition.
+/// Runs the scenario, and returns the simulated time between the write and its retry.
 fn repeat_late(seed: u64, tape: &Tape) -> Duration {
     let mut world = World::new(seed, Shape { version: 1, ..Shape::calm(3) }, tape);
     world.run_until_stable_leader();
@@ -129,7 +129,7 @@ fn repeat_late(seed: u64, tape: &Tape) -> Duration {
     late
 }
 
-/// One history of this kind; panics if something is wrong in it.
+/// Runs the scenario for one seed, and panics on failure.
 #[cfg(feature = "planted")]
 pub fn schedule(seed: u64, tape: &Tape) {
     repeat_late(seed, tape);

@@ -1,7 +1,9 @@
-//! One client sends the most costly legal requests. It costs no other client a lease, the leader
-//! stays, turns stay short, and memory stays bounded.
+//! One client sends the most expensive requests that are allowed. Other clients must keep their
+//! leases, the leader must not change, event loop iterations (*turns*) must stay short, and memory
+//! must stay bounded.
 //!
-//! Work on other threads is slow here, so that some thousand keys stand for a million.
+//! Background threads are made artificially slow, so that a few thousand keys cost as much time as
+//! a million real keys.
 
 use crate::checks::versions::BUDGETS;
 use crate::checks::{Machine, violated};
@@ -24,32 +26,36 @@ use std::time::Duration;
 
 const SEEDS: u64 = 4;
 
-/// For how long the worst client is at work.
+/// How long the expensive requests are sent.
 const LOAD: Duration = Duration::from_secs(15);
 
-/// Longer than any request takes that is alone.
+/// A timeout longer than any single request takes on an idle cluster.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 const TTL_SECONDS: u64 = 5;
 
-/// Work after which a turn takes no further slot, and no further read.
+/// The work budget of a turn. Once it is used up, the turn starts no more slots or reads.
 const TURN_WORK: u64 = 1024;
 
-/// Decoding the longest request here: a unit for each of its operations, and some for its bytes.
+/// The work of decoding the largest request in these tests: one unit per operation, plus a little
+/// for its size.
 const DECODING_WORK: u64 = DELETED_KEYS as u64 * 11 / 10;
 
-/// The last slot and the last read come on top. A large one costs this thread only its decoding.
+/// The most work that a turn may do. The last slot and the last read may each exceed the budget,
+/// but a large request is only decoded on the event loop's thread.
 const TURN_WORK_BOUND: u64 = 2 * (TURN_WORK + DECODING_WORK);
 
 const HISTORY_LIMIT: u64 = 1 << 20;
 
-/// The most that one of these requests adds to the history.
+/// The most bytes that one request adds to the store's revision history.
 const SLOT_HISTORY: u64 = DELETED_KEYS as u64 * 200;
 
-/// The limit and one slot, and as much that is compacted and not freed yet.
+/// The most memory that the revision history may use: the limit plus one request, doubled for data
+/// that is compacted but not yet freed.
 const HISTORY_BOUND: u64 = 2 * (HISTORY_LIMIT + SLOT_HISTORY);
 
-/// Below version 5 costly writes wait only once the history is so far beyond its limit.
+/// Below cluster version 5, expensive writes are throttled only once the history exceeds its limit
+/// by this much.
 const HISTORY_EXCESS_AT_4: u64 = 16 << 20;
 
 const WITNESS: Mix = Mix { learns: false, ..Mix::ALL };
@@ -66,7 +72,8 @@ fn shape(version: u16, offloaded_nanos: u64) -> Shape {
     }
 }
 
-/// Node 1 leads, and has the keys of the worst client.
+/// Starts a cluster with node 1 as the leader, and creates the keys that the expensive requests
+/// use.
 fn prepared(seed: u64, shape: Shape, tape: &Tape) -> World {
     let mut world = World::new(seed, shape, tape);
     world.run_until_raised();
@@ -106,7 +113,7 @@ fn grant(world: &mut World, name: &str) -> LeaseId {
     }
 }
 
-/// A lease with so many keys, and a client that renews it.
+/// Grants a lease, attaches `keys` keys to it, and starts a client that renews it.
 fn hold(world: &mut World, name: &str, keys: usize) -> LeaseId {
     let id = grant(world, name);
     world.add_holder(name, id);
@@ -133,13 +140,14 @@ fn history(seed: u64, tape: &Tape) -> Stats {
     let version = if seed % 2 == 1 { BUDGETS - 1 } else { NEWEST };
     let mut shape = shape(version, [30_000, 100_000, 200_000][random.below(3) as usize]);
     if seed % 4 >= 2 {
-        // The leader, or a follower.
+        // Turn either the leader or a follower into a witness.
         shape.roles[2 * random.below(2) as usize] = WITNESS;
     }
     let mut world = prepared(seed, shape, tape);
     let campaigns = world.checks.elections.campaigns();
     let mut holders = vec![("small", 1), ("large", LARGE_WORK as usize + 1)];
-    // Below version 5 any client may use an empty lease.
+    // Test a lease without keys only from version 5, because earlier versions let any client use
+    // such a lease.
     holders.extend((version >= BUDGETS).then_some(("idle", 0)));
     let leases: Vec<_> = holders.iter().map(|(name, keys)| hold(&mut world, name, *keys)).collect();
 
@@ -171,7 +179,7 @@ pub fn the_worst_client_costs_no_lease_and_no_leader(runner: &Runner) {
     println!("at most {turn_work_max} units in a turn, {history_bytes_max} bytes of history");
 }
 
-/// One slot takes twice the TTL of a lease.
+/// A lease must survive a slot that takes twice the lease's TTL to apply.
 pub fn long_slot(seed: u64, tape: &Tape) {
     let nanos = 2 * TTL_SECONDS * 1_000_000_000 / COMPARED_KEYS as u64;
     let mut world = prepared(seed, shape(NEWEST, nanos), tape);
@@ -186,17 +194,19 @@ pub fn a_long_slot_counts_as_an_outage_for_leases(runner: &Runner) {
     runner.for_each_seed(2, long_slot);
 }
 
-/// Two long slots follow each other, and each takes two seconds from a lease. A renewal that comes
-/// during the first must be proposed before the second, however many others wait at its node.
+/// Two consecutive slots are slow to apply, and each uses up two seconds of a lease's TTL. A
+/// renewal that arrives during the first slot must be proposed before the second, however many
+/// other renewals are queued at its node.
 fn two_long_slots(seed: u64, tape: &Tape) {
     let version = if seed % 2 == 1 { BUDGETS - 1 } else { NEWEST };
     let at = NodeId(if seed % 4 < 2 { 2 } else { 4 });
     let mut world = prepared(seed, shape(version, 3_000_000_000 / COMPARED_KEYS as u64), tape);
-    // The node learns the cluster's version.
+    // Send a first request, so that the node learns the cluster version.
     ask_at(&mut world, at, "small", fill("small/", 1, Attach::None));
     let id = grant(&mut world, "small");
     world.rest(Duration::from_millis(1_500));
-    // A deletion needs no check below version 5, and so does not wait for the first slot.
+    // Use a deletion. Below version 5 it needs no prior check, so it does not wait for the first
+    // slot.
     let slow = Request::DeleteRange(KeyRange::prefix("worst/compared/"));
     send(&mut world, NodeId(1), WORST, compare(0, Op::put("worst/done", "")));
     for _ in 0..8 {
@@ -211,8 +221,9 @@ pub fn a_renewal_is_proposed_between_two_long_slots(runner: &Runner) {
     runner.for_each_seed(4, two_long_slots);
 }
 
-/// A client gives up on each costly write at once, and sends the next: five times as many as the
-/// stores can apply. A leader without a store does not notice that.
+/// A client sends expensive writes five times as fast as the stores can apply them, and abandons
+/// each almost immediately. No backlog may build up, even if the leader has no store and so cannot
+/// see the cost.
 fn impatience(seed: u64, tape: &Tape) {
     const SLOT: Duration = Duration::from_millis(500);
     let mut shape = shape(NEWEST, SLOT.as_nanos() as u64 / COMPARED_KEYS as u64);
@@ -239,11 +250,12 @@ pub fn abandoned_writes_do_not_pile_up(runner: &Runner) {
     runner.for_each_seed(4, impatience);
 }
 
-/// Many costly writes reach a node at once, and then a plain one of another user.
+/// One user sends many expensive writes at once. Another user's small write must not wait for all
+/// of them.
 pub fn burst(seed: u64, tape: &Tape) {
     let mut world = prepared(seed, shape(NEWEST, 100_000), tape);
     let at = NodeId(1 + seed % 3);
-    // The node opens its session.
+    // Send a first request, so that the node opens its session.
     ask_at(&mut world, at, "small", fill("small/", 1, Attach::None));
     let send_many = |world: &mut World, request: Request| -> Vec<_> {
         (0..16).map(|_| send(world, at, WORST, request.clone())).collect()

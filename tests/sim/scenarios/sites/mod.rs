@@ -1,4 +1,4 @@
-//! Nodes that are far apart.
+//! Scenarios for clusters that span several sites, with high latency between nodes.
 
 pub mod placement;
 pub mod round_trips;
@@ -9,11 +9,12 @@ use crate::world::World;
 use crate::world::shape::Shape;
 use std::time::Duration;
 
-/// After this, nodes have forgotten the distances before a change.
+/// The time after a latency change by which nodes have discarded their old measurements.
 const MEASURED_AFTER: Duration = Duration::from_secs(13);
 
-/// A cluster whose nodes move apart after the election, and its nodes, the leader first.
-/// `round_trip` gives the milliseconds between two places of that list, the lower one first.
+/// Starts a cluster, elects a leader, and then adds latency between the nodes. Returns the cluster
+/// and its nodes, leader first. `round_trip(i, j)` gives the round-trip time in milliseconds
+/// between the nodes at indexes `i < j` of that list.
 fn spread(
     seed: u64,
     shape: Shape,

@@ -1,4 +1,5 @@
-//! When the leader moves by itself, and when it does not.
+//! Tests automatic leader placement: when leadership moves to a node with lower latency, and when
+//! it stays.
 
 use super::{MEASURED_AFTER, set_distances, spread};
 use crate::checks::Machine;
@@ -13,12 +14,13 @@ use std::time::Duration;
 
 const SEEDS: u64 = 3;
 
-/// Round trips where the node at this place is far from all others.
+/// Returns round-trip times in which the node at index `place` is far from all others.
 fn remote(place: usize) -> impl Fn(usize, usize) -> u64 {
     move |low, high| if low == place || high == place { 150 } else { 20 }
 }
 
-/// Writes and reads at these nodes for so many seconds; no request may fail. Answers the leader.
+/// Sends writes and reads to `nodes` for `seconds`, and returns the leader afterwards. Panics if a
+/// request fails.
 fn serve(world: &mut World, nodes: &[Machine], seconds: u64) -> Machine {
     let end = world.now() + Duration::from_secs(seconds);
     while world.now() < end {
@@ -44,7 +46,7 @@ fn transfer(world: &mut World, at: Machine, to: Option<Machine>) -> Machine {
     pending.wait(world).expect("[liveness] no node has failed")
 }
 
-/// Each node is a zone of its own.
+/// Applies the leader placement settings, with each node in its own zone.
 fn configure(world: &mut World, nodes: &[Machine], moves: bool, zone: Option<Machine>) {
     let mut leader = LeaderSettings::default();
     (leader.moves, leader.zone) = (moves, zone.map(|id| id.to_string()).unwrap_or_default());
@@ -57,7 +59,8 @@ fn configure(world: &mut World, nodes: &[Machine], moves: bool, zone: Option<Mac
 
 pub fn the_leader_leaves_the_worst_site_after_a_minute(runner: &Runner) {
     runner.for_each_seed(SEEDS, |seed, tape| {
-        // Nodes, how many of them get requests, and the jitter.
+        // Each case: the cluster size, the number of nodes that get requests, and the maximum
+        // jitter.
         for (count, busy, delay_max_micros) in [(3, 3, 500), (3, 0, 500), (5, 2, 10_000)] {
             let shape = Shape { delay_max_micros, ..Shape::calm(count) };
             let (mut world, nodes) = spread(seed, shape, tape, remote(0));
@@ -80,7 +83,8 @@ pub fn the_leader_follows_the_requests_once_in_ten_minutes(runner: &Runner) {
 
 pub fn without_a_lasting_gain_the_leader_stays_for_half_an_hour(runner: &Runner) {
     runner.for_each_seed(1, |seed, tape| {
-        // Jitter, equal sites, and one site whose leader is in its farthest corner.
+        // The cases: heavy jitter, equidistant sites, and a single site in which the leader is
+        // slightly further away than the other nodes.
         for (count, delay_max_micros, far, near) in
             [(3, 40_000, 10, 10), (5, 500, 100, 100), (3, 500, 4, 0)]
         {
@@ -90,7 +94,7 @@ pub fn without_a_lasting_gain_the_leader_stays_for_half_an_hour(runner: &Runner)
             let before = world.common_leader();
             for _ in 0..3 {
                 serve(&mut world, &nodes, 570);
-                // A detour that ends in time.
+                // Raise the leader's latency, but too briefly to trigger a move.
                 set_distances(&mut world, &nodes, |low, high| {
                     if low == 0 { 100 } else { round_trip(low, high) }
                 });
@@ -166,7 +170,8 @@ pub fn the_leader_returns_to_a_node_that_gave_way_only_when_its_line_is_good(run
     });
 }
 
-/// The learner counts the votes of the leader and of its neighbour, whichever of the two leads.
+/// Moving the leader to the voter next to the learner would gain nothing. The learner needs the
+/// votes of both that voter and the current leader, whichever of the two leads.
 pub fn writes_at_a_learner_beside_a_voter_move_no_leader(runner: &Runner) {
     runner.for_each_seed(1, |seed, tape| {
         let shape =

@@ -1,4 +1,5 @@
-//! What requests cost on long lines, and followers that learn a slot before the leader.
+//! Tests how many round trips a request takes on high-latency links, where a follower may learn
+//! that a slot is chosen before the leader does.
 
 use super::{MEASURED_AFTER, set_distances, spread};
 use crate::checks::{Machine, violated};
@@ -13,9 +14,9 @@ use std::time::Duration;
 
 const ROUND_TRIP_MILLIS: u64 = 100;
 
-/// The round trips of the slowest write, where each node gets one after each pause.
+/// Sends a write every `pause`, to each node in turn. Returns the highest latency, in round trips.
 fn slowest_write(world: &mut World, nodes: &[Machine], pause: Duration) -> f64 {
-    // A node's first write opens its session.
+    // Warm up, because a node's first write must also open its session.
     for at in nodes {
         world.write_at(*at, put("k", "")).expect("[liveness] the cluster is calm");
     }
@@ -33,7 +34,8 @@ fn slowest_write(world: &mut World, nodes: &[Machine], pause: Duration) -> f64 {
 
 pub fn a_write_takes_one_round_trip_where_two_votes_are_a_quorum(runner: &Runner) {
     runner.for_each_seed(3, |seed, tape| {
-        // Nodes, cluster version, milliseconds between writes, round trips.
+        // Each case: the cluster size, the cluster version, the milliseconds between writes, and
+        // the expected round trips.
         for (count, version, pause, expected) in
             [(3, NEWEST, 70, 1.0), (3, 5, 70, 2.0), (5, NEWEST, 70, 2.0), (3, NEWEST, 7, 1.0)]
         {
@@ -47,8 +49,8 @@ pub fn a_write_takes_one_round_trip_where_two_votes_are_a_quorum(runner: &Runner
     });
 }
 
-/// One follower has answered a write, and no vote for it gets to the leader. A read elsewhere must
-/// not be served without it.
+/// A follower acknowledges a write before any follower's vote has reached the leader. A later read
+/// at another node must still see the write.
 pub fn read_after_an_early_answer(seed: u64, tape: &Tape) {
     for reader in [0, 2] {
         let (mut world, nodes) = spread(seed, Shape::calm(3), tape, |_, _| ROUND_TRIP_MILLIS);
@@ -73,7 +75,7 @@ pub fn a_read_sees_a_write_that_the_leader_does_not_know_chosen(runner: &Runner)
     runner.for_each_seed(5, read_after_an_early_answer);
 }
 
-/// Whether a node with a vote knows more slots chosen than the leader that it follows.
+/// Returns whether a voter knows of more chosen slots than its leader does.
 fn is_a_follower_ahead(world: &World) -> bool {
     let replica = |id| world.nodes.get(&id)?.driver.as_ref()?.replica();
     let Some(leader) = world.newest_leader().and_then(replica) else { return false };
@@ -83,8 +85,9 @@ fn is_a_follower_ahead(world: &World) -> bool {
     known.unwrap_or(Slot(0)) > leader.chosen
 }
 
-/// Random faults on long lines. With every other seed, members or voter generations change.
-/// Answers whether a follower learned first, and whether the members changed after that.
+/// Runs a simulation with random faults on high-latency links. Even seeds also change the
+/// membership or replace voters. Returns whether a follower learned a slot before the leader, and
+/// whether the membership changed afterwards.
 pub fn history(seed: u64, tape: &Tape) -> (bool, bool) {
     let random = &mut Random::new(seed);
     let fits = |it: &Shape| {

@@ -1,10 +1,12 @@
-//! Memory changes a value in one store, and what operators do about it.
+//! Simulates memory corruption that changes a value in one store, and the operator's response.
 //!
-//! The value is that of a key which no client uses, so all other checks hold as ever. It changes
-//! when the node loads its snapshot, the only time at which the simulator has a store in hand.
+//! No client uses the corrupted key, so all other checks still apply. The value is changed while
+//! the node loads its snapshot, because that is the only time at which the simulator can modify a
+//! store.
 //!
-//! What must hold: a sound store is never discarded, and the cluster comes back to life. If no
-//! majority decides, an operator discards the damaged stores in the way that `paxos status` names.
+//! Nodes detect the corruption by comparing digests, and a mismatch is called a *dispute*. A
+//! correct store must never be discarded, and the cluster must recover. If no majority of stores
+//! agrees, a simulated operator discards the corrupted stores, as `paxos status` recommends.
 
 use crate::checks::{Machine, violated};
 use crate::runner::Runner;
@@ -24,22 +26,22 @@ const KEY: Bytes = Bytes::from_static(b"balance");
 pub const SOUND: &[u8] = b"amount-1000-euro";
 pub const DAMAGED: &[u8] = b"amount-9000-euro";
 
-/// The first cluster version at which a dispute outlasts restarts.
+/// The first cluster version in which a dispute is remembered across restarts.
 const NOTES_VERSION: u16 = 4;
 
-/// What a node says while a dispute stops writes.
+/// The status text that a node shows while a dispute blocks writes.
 pub const NO_MAJORITY: &str = "no majority says which store is right";
 
-/// What happened to the memory of a cluster.
+/// Tracks the memory corruption in one simulation.
 #[derive(Default)]
 pub struct Memory {
     /// The machines that ever had the damaged value.
     pub tainted: BTreeSet<Machine>,
-    /// Those whose role of learner an operator takes away, to give it back later.
+    /// The machines whose learner role the operator removes temporarily, to discard their stores.
     demoted: BTreeSet<Machine>,
 }
 
-/// Changes the value, if the store has it.
+/// Corrupts the value of `KEY` in a loaded snapshot, if the key exists.
 pub fn damage(loaded: &mut Loaded) {
     let Some(mut rows) = loaded.store.as_ref().map(|store| store.view().rows().clone()) else {
         return;
@@ -56,7 +58,7 @@ pub fn is_damaged(view: &StoreView) -> bool {
 }
 
 impl World {
-    /// What the store of this machine has for the key, if it has both.
+    /// Returns the value of `KEY` on this machine, or `None` if the store or the key is missing.
     pub fn balance(&self, machine: Machine) -> Option<Bytes> {
         let store = self.nodes[&machine].driver.as_ref()?.store()?;
         store.view().get(&KEY).map(|found| found.value)
@@ -70,7 +72,7 @@ impl World {
         }
     }
 
-    /// The machine restarts, and its memory changes the value.
+    /// Restarts the machine, and corrupts the value as its snapshot is loaded.
     pub fn damage_memory_of(&mut self, machine: Machine) {
         self.note(&format!("memory changes a value at {machine}"));
         self.memory.tainted.insert(machine);
@@ -80,7 +82,8 @@ impl World {
         self.start(machine);
     }
 
-    /// Once in a history, in which no disk loses anything: the sound stores must last.
+    /// Corrupts a random store if that is allowed, and returns whether it did. It is allowed once
+    /// per simulation, and only if no disk has lost data, so that the correct stores survive.
     pub fn damage_memory(&mut self) -> bool {
         let machine = self.any_machine();
         let store = self.nodes[&machine].driver.as_ref().and_then(|driver| driver.store());
@@ -97,7 +100,7 @@ impl World {
         is_apt
     }
 
-    /// No sound store was discarded.
+    /// Checks that no correct store was discarded.
     pub fn check_discarded(&self) {
         for (machine, node) in &self.nodes {
             let discarded = node.metrics.snapshots.stores_discarded.get();
@@ -107,8 +110,9 @@ impl World {
         }
     }
 
-    /// The sound stores, if no log has the next entry of any of them. Only a damaged store holds
-    /// the newest writes then, and the operator has to keep it.
+    /// Returns the correct stores if none of them can catch up, because no log still has the
+    /// entries that they need. In that case only a corrupted store holds the newest writes, so the
+    /// operator must keep it.
     fn stranded_stores(&self) -> Vec<Machine> {
         let replicas = self.nodes.values().filter_map(|node| node.driver.as_ref()?.replica());
         let logs: Vec<_> = replicas.map(|r| r.truncation_point()..=r.status().chosen).collect();
@@ -122,7 +126,8 @@ impl World {
         if sound.iter().all(is_stranded) { sound } else { Vec::new() }
     }
 
-    /// An operator looks at the stores. Answers whether there may be more to do after the faults.
+    /// Performs the operator's next step to resolve a dispute. Returns whether more steps may be
+    /// needed after the faults are healed.
     pub fn tend_stores(&mut self) -> bool {
         if !self.shape.kinds.contains(&Kind::Memory) {
             return false;

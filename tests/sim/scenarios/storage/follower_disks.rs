@@ -1,4 +1,4 @@
-//! The leader's status names a follower whose disk cannot store a vote.
+//! Checks that the leader's status reports a follower whose disk hangs.
 
 use crate::runner::Runner;
 use crate::world::World;

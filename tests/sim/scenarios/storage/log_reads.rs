@@ -1,7 +1,7 @@
-//! A leader whose disk hangs while a peer that lags asks it for old entries.
+//! The leader's disk hangs while a lagging peer fetches old entries from the leader.
 //!
-//! They are no longer in its memory, so somebody has to wait for the disk. If that were the node's
-//! own thread, the leader could neither answer anybody nor hand over.
+//! The entries are no longer in memory, so reading them blocks. If the read ran on the event loop's
+//! thread, the leader could neither respond to requests nor transfer leadership.
 
 use crate::runner::Runner;
 use crate::tape::Tape;
@@ -24,14 +24,14 @@ const LED_WITHIN: Duration = Duration::from_secs(10);
 /// How long the disk hangs.
 const HANG: Duration = Duration::from_secs(5);
 
-/// How long the lagging node hears only the leader: until it has asked for what it missed.
+/// How long the lagging node can reach only the leader, so that it fetches from the leader.
 const ALONE_MICROS: u64 = 200_000;
 
-/// Within this time the leader has noticed that its disk hangs, and somebody else leads. It is half
-/// of the time that the disk hangs.
+/// The deadline for the leader to detect the hung disk and transfer leadership. It is half of
+/// `HANG`.
 const HANDED_OVER_WITHIN: Duration = Duration::from_millis(2_500);
 
-/// How often the leader is asked something that it has in memory.
+/// How often the test checks that the leader is responsive.
 const ASK_EVERY: Duration = Duration::from_millis(50);
 
 fn rest(world: &mut World, length: Duration) {
@@ -39,7 +39,7 @@ fn rest(world: &mut World, length: Duration) {
     world.run(end, |_| false);
 }
 
-/// Whether a node answers at once what needs no disk.
+/// Returns whether a node responds immediately to a query that needs no disk access.
 fn answers(world: &mut World, machine: NodeId) -> bool {
     let answered = Arc::new(AtomicBool::new(false));
     let told = Arc::clone(&answered);
@@ -48,8 +48,8 @@ fn answers(world: &mut World, machine: NodeId) -> bool {
     answered.load(Ordering::Relaxed)
 }
 
-/// Two nodes that were just started, one of which leads, and a third one that is down and misses
-/// much. Answers the leader, the other one and the one that is down.
+/// Sets up two freshly restarted nodes, and a third node that is down and far behind. Returns the
+/// leader, the follower and the lagging node.
 fn lag(world: &mut World) -> [NodeId; 3] {
     world.run_until_stable_leader();
     let (leader, _) = world.common_leader().expect("it is stable");
@@ -73,7 +73,7 @@ fn lag(world: &mut World) -> [NodeId; 3] {
     [now, if now == leader { other } else { leader }, laggard]
 }
 
-/// One history of this kind; panics if something is wrong in it.
+/// Runs the scenario for one seed, and panics on failure.
 pub fn schedule(seed: u64, tape: &Tape) {
     let mut world = World::new(seed, Shape::calm(3), tape);
     let [leader, other, laggard] = lag(&mut world);

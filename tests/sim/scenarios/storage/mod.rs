@@ -1,4 +1,4 @@
-//! Stores, snapshots and logs that are damaged, full or far behind.
+//! Scenarios in which stores, snapshots or logs are damaged, full or far behind.
 
 pub mod damaged_memory;
 pub mod follower_disks;

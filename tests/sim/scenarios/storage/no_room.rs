@@ -1,7 +1,9 @@
-//! Disks without room for the next snapshot, at all nodes at once, since all hold the same data.
+//! No disk has enough free space for the next snapshot. This happens on all nodes at once, because
+//! they hold the same data.
 //!
-//! Without a snapshot no log gets shorter. So nodes take no more data once their logs cannot grow,
-//! and reads and deletions go on in what is left. When there is room again, everything does.
+//! A log cannot be truncated without a snapshot. Once their logs cannot grow, nodes must reject new
+//! data, but must keep serving reads and deletions with the remaining space. When space is freed,
+//! all requests must work again.
 
 use crate::runner::Runner;
 use crate::tape::Tape;
@@ -19,19 +21,19 @@ const SEEDS: u64 = 10;
 
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 
-/// Large enough that a segment of the log holds a hundred at most.
+/// Large enough that a log segment holds only about a hundred values.
 const VALUE_BYTES: usize = 500;
 
 /// Snapshots are due after a few values.
 const SNAPSHOT_AFTER: u64 = 2 * 1024;
 
-/// Room for less than a snapshot.
+/// The free space on each disk, which is too little for a snapshot.
 const ROOM: usize = 1024;
 
-/// Far more values than there is room for.
+/// Far more values than fit on the disk.
 const VALUES_MAX: usize = 3_000;
 
-/// Deletions at each node: a fraction of what is kept for them.
+/// The number of deletions per node. They use only a fraction of the space reserved for deletions.
 const DELETIONS: usize = 8;
 
 /// Longer than any request takes.
@@ -46,13 +48,13 @@ fn put(number: usize) -> Operation {
     Operation::put(key(number), value, Condition::Always)
 }
 
-/// What a node says that is wrong.
+/// Returns the problems listed in a node's status.
 fn why(world: &World, at: NodeId) -> String {
     world.status_at(at).expect("it runs").why
 }
 
-/// Writes values, each at the next node, until one is refused for want of space. Answers how many
-/// were written.
+/// Writes values to the nodes in turn until a write is rejected for lack of space. Returns the
+/// number of values written.
 fn fill(world: &mut World) -> usize {
     for number in 0..VALUES_MAX {
         match world.write_at(NODES[number % NODES.len()], put(number)) {

@@ -1,15 +1,15 @@
-//! A node that was away for so long that the logs of its peers dropped what it missed, and that
-//! goes on from a snapshot of a peer.
+//! Tests a lagging node that must install a peer's snapshot, because its peers have truncated the
+//! entries that it missed. The cases are:
 //!
-//! * A write that its client gave it before was executed in a slot that the node never sees. It
+//! * A write that is pending at the node was executed in a slot that the snapshot covers. The write
 //!   must not be executed again.
-//! * The node may learn the entries from another peer while the snapshot is on its way. The
-//!   snapshot is too old then, and changes nothing.
-//! * The members may have changed a moment before the snapshot was taken. It must say who they will
-//!   be.
-//! * A large store is dropped while the snapshot is on its way, and is loaded again if the peers
-//!   are lost.
-//! * All snapshots that peers hold are damaged. They write new ones from memory.
+//! * The node learns the entries from another peer during the transfer. The snapshot is then
+//!   outdated, and must be ignored.
+//! * A membership change was chosen just before the snapshot. The snapshot must include the
+//!   upcoming configuration.
+//! * The node frees its large store during the transfer. It must reload that store if its peers
+//!   fail.
+//! * All snapshots of the peers are damaged. The peers must write new snapshots from memory.
 
 use crate::runner::Runner;
 use crate::tape::Tape;
@@ -28,28 +28,29 @@ use std::time::Duration;
 /// Small, so that logs are soon truncated.
 const SNAPSHOT_AFTER: u64 = 2 * 1024;
 
-/// A snapshot is one piece.
+/// Large enough that a snapshot is sent in a single chunk.
 const PART_BYTES: usize = 1 << 20;
 
-/// Slots between a change of the members and its effect: no-ops of 64 bytes, with which several
-/// snapshots become due, and the last one well before the end.
+/// The number of slots until a membership change takes effect. They are filled with no-ops that
+/// count as 64 bytes each. This triggers several snapshots, the last of them well before the change
+/// takes effect.
 const WINDOW: u32 = 230;
 
-/// Long enough for requests under way to be answered.
+/// Long enough for requests in flight to complete.
 const MOMENT: Duration = Duration::from_millis(300);
 
-/// Logs are truncated, a snapshot is transferred or a node catches up well within this.
+/// A generous deadline for truncating logs, transferring a snapshot or catching up.
 const DONE_WITHIN: Duration = Duration::from_secs(20);
 
-/// The disk of the node that returns hangs while it learns the entries elsewhere.
+/// How long the lagging node's disk hangs while the node learns the entries from another peer.
 const HANGS: Duration = Duration::from_secs(30);
 
 const FOREVER_MICROS: u64 = 3_600_000_000;
 
-/// As keys that are written once are called.
+/// Starts with `c`, because the checks require such keys to be written only once.
 const KEY: &[u8] = b"c-waiting";
 
-/// A cluster at work, and a follower that is to miss something.
+/// A running cluster, its leader, and the follower that will fall behind.
 struct Cluster {
     world: World,
     leader: NodeId,
@@ -57,7 +58,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Three nodes with all roles, and others.
+    /// Starts three nodes with all roles, plus one node for each element of `others`.
     fn at_work(seed: u64, others: &[Mix], tape: &Tape) -> Cluster {
         let mut shape = Shape::calm(3 + others.len() as u64);
         shape.roles.truncate(3);
@@ -87,7 +88,8 @@ impl Cluster {
         assert!(is_done, "[liveness] not {what}: {:?}", self.world.statuses());
     }
 
-    /// Clients write until no other log with a store behind it holds what follows this slot.
+    /// Writes until all learners except the lagging node have truncated the slot that follows
+    /// `after`.
     fn write_until_truncated(&mut self, after: Slot) {
         self.world.add_client_of(1, self.leader);
         let laggard = self.laggard;
@@ -113,7 +115,7 @@ impl Cluster {
     }
 }
 
-/// Whether a part of a peer's snapshot is on the machine.
+/// Returns whether the machine is receiving a snapshot.
 fn is_receiving(world: &World, machine: NodeId) -> bool {
     let (cluster, node) = ("sim".to_owned(), machine.to_string());
     let identity = Identity { cluster, cluster_id: None, node, id: machine };
@@ -121,11 +123,12 @@ fn is_receiving(world: &World, machine: NodeId) -> bool {
     driver.is_some_and(|driver| driver.node_status(&identity).snapshots.transfer.is_some())
 }
 
-/// The node receives nothing while its write is executed, and until the logs drop the entry.
+/// The node forwards a write, and then receives nothing until its peers have executed the write and
+/// truncated its entry.
 fn a_waiting_write_runs_once(seed: u64, tape: &Tape) {
     let mut cluster = Cluster::at_work(seed, &[], tape);
     let laggard = cluster.laggard;
-    // So that it has a session.
+    // Run some writes, so that the node opens its session.
     cluster.world.add_client_of(1, laggard);
     cluster.rest(MOMENT);
     cluster.world.clients.leave();
@@ -151,7 +154,7 @@ fn a_waiting_write_runs_once(seed: u64, tape: &Tape) {
     }
     cluster.run_until("answered", |_| answer.lock().unwrap().is_some());
     assert!(cluster.world.stats.installed > 0, "the node needed no snapshot");
-    // A second copy would be on its way now.
+    // Give a duplicate of the write time to be executed, if the node sent one.
     cluster.rest(2 * MOMENT);
     let driver = cluster.world.nodes[&cluster.leader].driver.as_ref().expect("it runs");
     let view = driver.views().load_full().expect("it is a learner");
@@ -159,7 +162,8 @@ fn a_waiting_write_runs_once(seed: u64, tape: &Tape) {
     cluster.world.checks.sessions.complete(&view);
 }
 
-/// A witness still has the entries, and is cut off until the snapshot is on its way to the disk.
+/// A witness still has the missing entries, but is unreachable until the snapshot transfer has
+/// begun.
 fn a_snapshot_that_is_late_changes_nothing(seed: u64, tape: &Tape) {
     let mut cluster = Cluster::at_work(seed, &[Mix::ACCEPTOR], tape);
     let (laggard, witness) = (cluster.laggard, NodeId(4));
@@ -179,7 +183,7 @@ fn a_snapshot_that_is_late_changes_nothing(seed: u64, tape: &Tape) {
     assert_eq!(cluster.world.stats.installed, 0, "it knew more than the snapshot");
 }
 
-/// A snapshot is taken after a change of the members was chosen, and before it governs.
+/// A snapshot is taken after a membership change is chosen, but before the change takes effect.
 fn a_snapshot_names_the_next_members(seed: u64, tape: &Tape) {
     let mut cluster = Cluster::at_work(seed, &[], tape);
     let (leader, laggard) = (cluster.leader, cluster.laggard);
@@ -205,7 +209,7 @@ fn a_snapshot_names_the_next_members(seed: u64, tape: &Tape) {
     assert_eq!(found, newest, "[members] {laggard} does not know the members");
 }
 
-/// The node never holds two large stores, and does not stay without one.
+/// The node must never hold two large stores in memory, and must end up with a store.
 fn a_large_store_makes_room(seed: u64, peers_are_lost: bool, tape: &Tape) {
     let mut cluster = Cluster::at_work(seed | 1, &[], tape);
     let laggard = cluster.laggard;
@@ -216,7 +220,7 @@ fn a_large_store_makes_room(seed: u64, peers_are_lost: bool, tape: &Tape) {
     let has_store = move |world: &World| {
         world.nodes[&laggard].driver.as_ref().is_some_and(|driver| driver.store().is_some())
     };
-    // So that the transfer takes longer than a tick.
+    // Stall the disk, so that the transfer lasts longer than a clock tick.
     let hangs_until = cluster.world.now() + DONE_WITHIN / 4;
     cluster.world.stalls.insert(laggard, hangs_until.as_micros() as u64);
     cluster.run_until("without a store", |world| !has_store(world));
@@ -229,7 +233,8 @@ fn a_large_store_makes_room(seed: u64, peers_are_lost: bool, tape: &Tape) {
     assert_eq!(cluster.world.stats.installed, u64::from(!peers_are_lost));
 }
 
-/// No snapshot is due meanwhile, and those that are due afterwards are at the same slots on all.
+/// The peers must replace their damaged snapshots even though no regular snapshot is due. Later
+/// snapshots must again be at the same slots on all nodes.
 fn a_damaged_snapshot_is_replaced(seed: u64, tape: &Tape) {
     let mut cluster = Cluster::at_work(seed, &[], tape);
     let laggard = cluster.laggard;
@@ -254,7 +259,7 @@ fn a_damaged_snapshot_is_replaced(seed: u64, tape: &Tape) {
     });
 }
 
-/// One history of each kind; panics if something is wrong in one.
+/// Runs every case for one seed, and panics on failure.
 pub fn schedule(seed: u64, tape: &Tape) {
     a_waiting_write_runs_once(seed, tape);
     a_snapshot_that_is_late_changes_nothing(seed, tape);

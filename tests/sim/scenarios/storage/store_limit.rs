@@ -1,7 +1,8 @@
-//! A client writes one key again and again, each time with a new request id.
+//! Checks that request ids cannot fill the store. A client writes one key repeatedly, each time
+//! with a new request id.
 //!
-//! The store must stay within its limit and an eighth, take data all the while, and take new ids
-//! again once the old ones are two minutes old.
+//! The store may exceed its size limit by at most an eighth, and must keep accepting data. It must
+//! accept new ids again once the old ids are two minutes old.
 
 use crate::checks::{Machine, violated};
 use crate::runner::Runner;
@@ -17,7 +18,7 @@ use std::time::Duration;
 
 const LIMIT: u64 = 256 << 10;
 
-/// Twice as many as the limit holds.
+/// Twice as many request ids as fit in `LIMIT`.
 const IDS: u64 = 1_600;
 
 fn write(world: &mut World, at: Machine, id: u64) -> Result<Outcome, RequestError> {
@@ -32,7 +33,7 @@ fn check_memory(world: &World) {
     }
 }
 
-/// One history of this kind; panics if something is wrong in it.
+/// Runs the scenario for one seed, and panics on failure.
 pub fn schedule(seed: u64, tape: &Tape) {
     let mut world = World::new(seed, Shape { store_limit: Some(LIMIT), ..Shape::calm(3) }, tape);
     world.run_until_raised();

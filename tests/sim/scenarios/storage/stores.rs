@@ -1,6 +1,9 @@
-//! Single faults and ordinary commands that must cost no data: a store that is down while a witness
-//! would drop entries, a learner that leaves, memory that changes a value, and files that are
-//! damaged at rest.
+//! Checks that single faults and routine operations lose no data. The cases cover a learner that is
+//! down when a witness wants to truncate its log, the removal of a learner, memory corruption, and
+//! damaged files.
+//!
+//! A *witness* is an acceptor that has a log but no store. A *dispute* is a mismatch between the
+//! digests of stores. The tests track the value of one key, `balance`.
 
 use crate::runner::Runner;
 use crate::scenarios::storage::damaged_memory::{DAMAGED, NO_MAJORITY, SOUND};
@@ -20,25 +23,26 @@ const C: NodeId = NodeId(3);
 
 const VOTER: Mix = Mix { learns: false, ..Mix::ALL };
 
-/// Long enough for requests under way to be answered.
+/// Long enough for requests in flight to complete.
 const MOMENT: Duration = Duration::from_millis(300);
 
-/// Records for which no message waits are durable within this.
+/// Enough time for lazily synced log records to become durable.
 const LOGGED_WITHIN: Duration = Duration::from_millis(1_500);
 
-/// Nodes tell each other what they hold, and a dispute stops writes, within this.
+/// Enough time for nodes to report their snapshots to each other, and for a dispute to block
+/// writes.
 const TOLD_WITHIN: Duration = Duration::from_secs(12);
 
-/// A snapshot is transferred or a node catches up well within this.
+/// A generous deadline for transferring a snapshot or catching up.
 const DONE_WITHIN: Duration = Duration::from_secs(20);
 
-/// Small files at rest are checked and replaced within this.
+/// Enough time for the background scrub to find and replace a small damaged file.
 const SCRUBBED_WITHIN: Duration = Duration::from_secs(90);
 
-/// So many bytes of entries are never reached.
+/// A snapshot threshold that is never reached.
 const NEVER: u64 = 1 << 40;
 
-/// Node 1 leads, and all stores have the balance.
+/// Starts a cluster with node 1 as the leader, and writes the `balance` key.
 fn cluster(seed: u64, roles: &[Mix], snapshot_after: u64, tape: &Tape) -> World {
     let mut world = World::new(seed, shape(roles, snapshot_after), tape);
     world.run_until_raised();
@@ -56,7 +60,7 @@ fn shape(roles: &[Mix], snapshot_after: u64) -> Shape {
         phase2: majority,
         version: CLUSTER_VERSIONS.1,
         snapshot_after,
-        // Half of one takes the writes of a second.
+        // One second of writes fills half a segment.
         segment_bytes: 512 * 1024,
         ..Shape::calm(3)
     }
@@ -67,7 +71,7 @@ fn with_snapshots(seed: u64, roles: &[Mix], tape: &Tape) -> World {
 }
 
 impl World {
-    /// Looks a few times a second.
+    /// Polls `done` until it returns true, and panics after `limit`.
     #[track_caller]
     fn wait_until(&mut self, what: &str, limit: Duration, done: impl Fn(&World) -> bool) {
         let bound = self.now() + limit;
@@ -97,7 +101,8 @@ impl World {
         self.rest(MOMENT);
     }
 
-    /// Clients write until this store has a snapshot of slots that are yet to come.
+    /// Writes until the node has taken a new snapshot and truncated its log beyond the current
+    /// slot.
     fn write_until_snapshot(&mut self, store: NodeId) {
         let before = self.applied(store).expect("it runs").next();
         self.write_until("truncated", |world| world.log_begins_at(store) > before);
@@ -113,7 +118,7 @@ impl World {
         self.wait_until("level", DONE_WITHIN, |world| world.applied(node) >= slot);
     }
 
-    /// Changes the balance in the files of this directory.
+    /// Corrupts the value of `balance` in the files of this directory.
     fn damage_files(&mut self, node: NodeId, directory: &str) {
         self.atlas.damage(node);
         assert!(self.nodes[&node].disk.flip_bit_in(Path::new(directory), SOUND), "no file has it");
@@ -132,7 +137,8 @@ impl World {
     }
 }
 
-/// One store is down over a snapshot, and the disk of the other is lost.
+/// One learner is down while the other takes a snapshot and is then lost. The witness must have
+/// kept the entries.
 pub fn a_witness_keeps_the_second_copy(seed: u64, tape: &Tape) {
     let mut world = with_snapshots(seed, &[Mix::ALL, Mix::ALL, Mix::ACCEPTOR], tape);
     world.crash(B);
@@ -147,7 +153,8 @@ pub fn a_witness_keeps_the_second_copy(seed: u64, tape: &Tape) {
     world.write_until("dropped by the witness", |world| world.log_begins_at(C) > Slot(1));
 }
 
-/// The witness has never dropped anything, and there is no room for another segment.
+/// The witness has never truncated its log, and has no space for another segment. It must truncate
+/// and raise an alarm, even though only one store has the data.
 fn a_full_witness_goes_on_with_one_copy(seed: u64, tape: &Tape) {
     let mut world = with_snapshots(seed, &[Mix::ALL, Mix::ALL, Mix::ACCEPTOR], tape);
     world.crash(B);
@@ -156,7 +163,7 @@ fn a_full_witness_goes_on_with_one_copy(seed: u64, tape: &Tape) {
     world.checks.copies.was_disk_full = true;
     world.write_until("an alarm", |world| world.why_of(A).contains("too few stores"));
     assert_eq!(world.nodes[&A].metrics.snapshots.single_store.get(), 1);
-    // More than the disk of the witness holds.
+    // Write more than fits on the witness's disk.
     let end = Slot(world.applied(A).expect("it runs").0 * 3 / 2);
     world.write_until("written on", |world| world.applied(C) > Some(end));
     world.restart(B);
@@ -170,7 +177,8 @@ fn removal() -> MemberChange {
     MemberChange::Remove { name: format!("node{}", LEAVING.0) }
 }
 
-/// Of the two learners that are to stay, one still waits for its snapshot.
+/// Removing a learner must fail while one of the two remaining learners is still waiting for its
+/// snapshot.
 pub fn a_learner_stays_until_others_hold_its_data(seed: u64, tape: &Tape) {
     let roles = [VOTER, VOTER, VOTER, Mix::LEARNER, Mix::LEARNER, Mix::LEARNER];
     let mut world = with_snapshots(seed, &roles, tape);
@@ -193,7 +201,8 @@ pub fn a_learner_stays_until_others_hold_its_data(seed: u64, tape: &Tape) {
     world.change_and_wait(B, removal());
 }
 
-/// One of three learners has in its log, and not yet in its store, what the other logs dropped.
+/// Starts a cluster in which one of three learners has logged, but not yet applied, entries that
+/// the other nodes have truncated.
 fn with_a_store_behind_its_log(seed: u64, version: u16, tape: &Tape) -> World {
     let roles = [VOTER, VOTER, VOTER, Mix::LEARNER, Mix::LEARNER, Mix::LEARNER];
     let mut world = World::new(seed, Shape { version, ..shape(&roles, 8 * 1024) }, tape);
@@ -220,7 +229,8 @@ fn a_learner_stays_until_others_have_applied_its_data(seed: u64, tape: &Tape) {
     world.change_and_wait(B, removal());
 }
 
-/// At this version a learner does not report how far its store reaches.
+/// At cluster version 3, learners do not report their applied slot, so logged entries count as a
+/// copy of the data.
 fn at_version_3_the_log_of_a_learner_is_a_copy(seed: u64, tape: &Tape) {
     let mut world = with_a_store_behind_its_log(seed, 3, tape);
     let written = world.applied(LEAVING);
@@ -235,7 +245,8 @@ fn at_version_3_the_log_of_a_learner_is_a_copy(seed: u64, tape: &Tape) {
     assert!(world.has_balance(LAGGARD, SOUND), "[copies] the balance is lost");
 }
 
-/// The third store is down while the other two differ, and comes back to their dispute.
+/// Two stores start a dispute while the third learner is down. That learner then returns, and must
+/// not copy the corrupted store.
 pub fn a_dispute_lasts_until_an_operator_ends_it(seed: u64, tape: &Tape) {
     let mut world = with_snapshots(seed, &[Mix::ALL; 3], tape);
     world.write_until_snapshot(A);
@@ -245,8 +256,8 @@ pub fn a_dispute_lasts_until_an_operator_ends_it(seed: u64, tape: &Tape) {
     world.make_leader(A);
     world.write_until("in dispute", |world| world.why_of(A).contains("differ"));
     world.rest(LOGGED_WITHIN);
-    // The sound store is silent, and so only the damaged one could send a snapshot. After its
-    // restart it no longer knows on which one they agreed.
+    // Stop the correct learner (B), so that only the corrupted learner (A) could send a snapshot.
+    // Restart A, so that it forgets which snapshot it last agreed on with B.
     world.crash(B);
     world.restart(A);
     world.restart(C);
@@ -272,8 +283,9 @@ pub fn a_dispute_lasts_until_an_operator_ends_it(seed: u64, tape: &Tape) {
     world.write_until_snapshot(C);
 }
 
-/// The sound store goes down after the stores have differed, and the damaged one takes more
-/// snapshots. It is discarded, so its log must have kept the entries.
+/// During a dispute, the correct learner goes down and the corrupted learner takes more snapshots.
+/// The corrupted store will be discarded, so its node must keep the log entries that the correct
+/// learner needs.
 pub fn logs_keep_their_entries_in_a_dispute(seed: u64, tape: &Tape) {
     let mut world = with_snapshots(seed, &[Mix::ALL, Mix::LEARNER], tape);
     world.write_until_snapshot(A);
@@ -297,7 +309,8 @@ pub fn logs_keep_their_entries_in_a_dispute(seed: u64, tape: &Tape) {
     assert!(world.has_balance(B, SOUND), "[digests] the sound store is gone");
 }
 
-/// The third store needs a snapshot, and returns after the other two have begun to differ.
+/// A lagging learner returns during a dispute between the other two learners. It must get a
+/// snapshot from before the corruption.
 pub fn a_laggard_gets_the_snapshot_before_a_dispute(seed: u64, tape: &Tape) {
     let mut world = with_snapshots(seed, &[Mix::ALL; 3], tape);
     world.crash(C);
@@ -310,7 +323,8 @@ pub fn a_laggard_gets_the_snapshot_before_a_dispute(seed: u64, tape: &Tape) {
     assert!(world.has_balance(C, SOUND), "[digests] the damage was copied");
 }
 
-/// While a learner is down, a new one joins, and the only other one that it knows stops.
+/// While a learner is down, a new learner joins and the only other old learner stops. The returning
+/// learner must get a snapshot from the new learner, which it does not know yet.
 pub fn a_laggard_knows_none_of_the_stores(seed: u64, tape: &Tape) {
     let shape = shape(&[VOTER, Mix::LEARNER, Mix::LEARNER, Mix::CLIENT], 8 * 1024);
     let mut world = World::new(seed, Shape { joining: 1, ..shape }, tape);
@@ -329,7 +343,8 @@ pub fn a_laggard_knows_none_of_the_stores(seed: u64, tape: &Tape) {
     world.wait_until_level(C, id);
 }
 
-/// The damaged store is copied before the sound one has a snapshot to compare it with.
+/// A corrupted store is copied to a second node before the correct store has a snapshot to compare.
+/// The two copies must not outvote the correct store.
 pub fn a_copy_outvotes_no_store(seed: u64, tape: &Tape) {
     let witnesses = [NodeId(4), NodeId(5)];
     let roles = [Mix::ALL, Mix::ALL, Mix::ALL, Mix::ACCEPTOR, Mix::ACCEPTOR];
@@ -356,7 +371,7 @@ pub fn a_copy_outvotes_no_store(seed: u64, tape: &Tape) {
     assert!(world.why_of(B).contains(NO_MAJORITY), "[digests] {}", world.why_of(B));
 }
 
-/// No client writes.
+/// Corruption must be detected even if no client writes.
 fn a_quiet_cluster_compares_its_stores(seed: u64, tape: &Tape) {
     let mut world = with_snapshots(seed, &[Mix::ALL; 3], tape);
     world.write_until_snapshot(B);
@@ -367,13 +382,13 @@ fn a_quiet_cluster_compares_its_stores(seed: u64, tape: &Tape) {
     world.check_discarded();
 }
 
-/// One node is lost, and the other lacks an entry that the leader cannot read.
+/// One follower is down, and the other follower needs an entry that is damaged in the leader's log.
 pub fn an_unreadable_entry_is_replaced(seed: u64, tape: &Tape) {
     let mut world = cluster(seed, &[Mix::ALL; 3], NEVER, tape);
-    // It begins anew, and so lacks all entries.
+    // Wipe B, so that it needs all entries.
     world.wipe(B, LOGGED_WITHIN.as_micros() as u64, true);
     world.cut_off(B, &[A, C]);
-    // It has none of them in memory then.
+    // Restart A, so that it has no entries in memory.
     world.rest(LOGGED_WITHIN);
     world.restart(A);
     world.make_leader(A);
@@ -386,7 +401,7 @@ pub fn an_unreadable_entry_is_replaced(seed: u64, tape: &Tape) {
     assert!(world.has_balance(A, SOUND));
 }
 
-/// No peer asks for them, and no client writes.
+/// Damaged files must be replaced even if no peer requests them and no client writes.
 fn files_at_rest_are_replaced(seed: u64, tape: &Tape) {
     let roles = [Mix::ALL, Mix::ALL, Mix::ACCEPTOR];
     for (node, directory) in [(A, LOG), (B, LOG), (C, LOG), (B, SNAPSHOTS)] {
@@ -401,14 +416,15 @@ fn files_at_rest_are_replaced(seed: u64, tape: &Tape) {
         assert_eq!(world.why_of(node), "", "{node}, {directory}");
         world.restart(node);
         assert!(node == C || world.has_balance(node, SOUND), "{node} starts without its store");
-        // Its vote is needed.
+        // Crash another node, so that the repaired node's vote is needed.
         world.crash(if node == B { C } else { B });
         let end = world.applied(A).map(|slot| Slot(slot.0 + 10));
         world.write_until("written on", |world| world.applied(A) > end);
     }
 }
 
-/// The node is down when its snapshot is damaged, and its vote is needed afterwards.
+/// A node's snapshot is damaged while the node is down. The node must still start, because its vote
+/// is needed.
 fn a_node_starts_over_a_damaged_snapshot(seed: u64, tape: &Tape) {
     let mut world = with_snapshots(seed, &[Mix::ALL; 3], tape);
     world.write_until_snapshot(B);

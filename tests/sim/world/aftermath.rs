@@ -1,5 +1,5 @@
-//! What may follow a history, once the cluster is healed and its clients have gone. It meets the
-//! members, logs and stores that the faults have left.
+//! Optional tests that run at the end of a simulation, after the faults are healed and the clients
+//! have stopped. They use whatever membership, logs and stores the faults have left behind.
 
 use crate::checks::{Machine, violated};
 use crate::world::World;
@@ -17,37 +17,43 @@ use paxos_ssh::store::request::{Request, Response};
 use std::path::Path;
 use std::time::Duration;
 
-/// The value by which the last entry is found in the log.
+/// A unique value, used to locate the last entry in the log files.
 const LAST: &str = "the last value";
 
-/// By the slowest clock, it is durable within this, and small files are checked within that.
+/// Enough time for an entry to become durable, even by the slowest clock. `REPLACED_WITHIN` is the
+/// corresponding time for replacing a small damaged file.
 const LOGGED_WITHIN: Duration = Duration::from_secs(3);
 const REPLACED_WITHIN: Duration = Duration::from_secs(30);
 
-/// Power cuts in a row, and the most records that each one interrupts.
+/// The number of consecutive power cuts, and the maximum number of records being written during
+/// each.
 const CUTS: usize = 4;
 const CUT_RECORDS_MAX: u64 = 200;
 
-/// The keys that a large user puts at once: they fit the smallest segment.
+/// The number of keys per request in `LargeUser`. Such a request fits in the smallest log segment.
 const KEYS_AT_ONCE: usize = 64;
 
-/// Its writes that compare all keys, and how often each does: more work than a turn's.
+/// The number of expensive writes in `LargeUser`, and how often each write compares all keys. One
+/// write exceeds the work budget of an event loop iteration.
 const COSTLY_WRITES: usize = 8;
 const COMPARES: usize = 5;
 
-/// See the module's documentation.
+/// A test to run at the end of a simulation.
 #[derive(Debug, Clone, Copy)]
 pub enum Aftermath {
-    /// Copies of the logs are opened, and one of them goes through power cuts and a flipped bit.
+    /// Checks the promise in a copy of each log, and tests the recovery of one copy after power
+    /// cuts and a bit flip.
     Audit,
-    /// A file is damaged at rest. No load would replace it in passing, so its node must find it.
+    /// Damages a file on an idle node. Without load the file is never rewritten, so the node's
+    /// background scrub must find the damage.
     Rot,
     /// A user puts thousands of keys under one lease, and sends costly writes.
     LargeUser,
 }
 
 impl World {
-    /// It does nothing where earlier damage may be in the way.
+    /// Runs the configured tests, unless a disk or store was damaged earlier, which could interfere
+    /// with them.
     pub fn run_aftermath(&mut self) {
         if !self.is_intact() {
             return;
@@ -76,7 +82,7 @@ impl World {
         }
     }
 
-    /// A machine with what a power cut would leave of this one's disk.
+    /// Returns a copy of the machine, with its disk in the state that a power cut would leave.
     fn copy_of(&self, machine: Machine) -> SimNode {
         let node = &self.nodes[&machine];
         SimNode::new(node.id, node.generation, node.disk.backup(), &self.shape)
@@ -117,7 +123,8 @@ impl World {
         self.send_request_of(user(name), to, request, None, self.in_time(to, TIMEOUT))
     }
 
-    /// A lease is renewed whatever its size. False if the cluster was too slow to find out.
+    /// Checks that a lease with many keys can be renewed. Returns false if the cluster was too slow
+    /// to complete the check.
     fn grow_lease(&mut self, at: Machine) -> bool {
         let granted = self.send_as("large", at, Request::grant(3_600)).wait(self);
         let Ok(Ok(Response::Lease(lease))) = granted else { return false };
@@ -160,7 +167,8 @@ impl World {
         self.note(&format!("a file of {machine} rots"));
         *self.stats.faults.entry("damage at rest").or_default() += 1;
         let damaged = if newest(self).is_some() && self.random.per_mille(750) {
-            // Any later one replaces it, also one that was due before and is tried again.
+            // Any newer snapshot counts as a replacement, even the retry of a snapshot that was
+            // already due.
             Some(self.damage_snapshots(machine).expect("a reported snapshot is durable"))
         } else {
             self.atlas.damage(machine);

@@ -1,22 +1,26 @@
-//! The fault atlas: which machines may lose what, so that the cluster still owes us everything.
+//! Decides which machines may lose data without exceeding the faults that the cluster must
+//! tolerate. There are two kinds of loss.
 //!
-//! Damage that a start notices costs the machine: it refuses its log, or has none, and stays away.
-//! As long as both quorums, a proposer and a learner are left, the rest must go on. Source: ours,
-//! after the "fault model" of TigerBeetle's simulator.
+//! *Damage* is detected at startup: the machine finds its log corrupt or missing, and stays out of
+//! the cluster. The cluster must keep working as long as it has quorums for both phases, a proposer
+//! and a learner. This rule is adapted from the fault model of TigerBeetle's simulator.
 //!
-//! Memory that is lost without a trace (a disk that lied about a sync, an old backup) cannot be
-//! noticed by the machine itself; where somebody saw what it forgot, it is told and votes no more.
-//! Nobody may rely on that. Any two quorums of the two phases share `p1 + p2 - n` acceptors;
-//! while one of these remembers, nothing chosen is lost. Source: Lamport, "Paxos Made Simple"
-//! (2001), §2.2, P2c, with the quorums of Howard et al., "Flexible Paxos" (2016), §4. A majority of
-//! an odd number shares just one, so there nobody may forget.
+//! *Forgetting* is silent loss, caused by a disk that ignores syncs or by a restored backup. The
+//! machine cannot detect it. A peer that saw a forgotten vote makes the machine stop voting, but
+//! safety must not depend on that. With `n` acceptors, a phase-1 quorum of size `p1` and a phase-2
+//! quorum of size `p2` share at least `p1 + p2 - n` acceptors. No chosen value is lost while one of
+//! those acceptors keeps its data. Majorities of an odd `n` may share only one acceptor, so in such
+//! clusters no acceptor may forget.
+//!
+//! Sources: Lamport, "Paxos Made Simple" (2001), §2.2, P2c; Howard et al., "Flexible Paxos" (2016),
+//! §4.
 
 use crate::checks::Machine;
 use crate::world::shape::Shape;
 use paxos_ssh::paxos::ballot::NodeId;
 use std::collections::BTreeSet;
 
-/// See the module's documentation.
+/// The initial roles of the machines, and the data losses injected so far.
 #[derive(Default)]
 pub struct Atlas {
     proposers: BTreeSet<Machine>,
@@ -24,14 +28,14 @@ pub struct Atlas {
     learners: BTreeSet<Machine>,
     phase1: usize,
     phase2: usize,
-    /// Whether damage may go beyond what the cluster can bear.
+    /// Whether damage may exceed what the cluster can tolerate.
     beyond: bool,
     damaged: BTreeSet<Machine>,
     forgetful: BTreeSet<Machine>,
-    /// Those of them that may find at their next start that they forgot something.
+    /// The machines in `forgetful` whose next start may recover less than was durable.
     forgetting: BTreeSet<Machine>,
     wiped: BTreeSet<Machine>,
-    /// Wiped, and founded anew under another voter generation.
+    /// The wiped machines that were reinitialized with a new voter identity.
     founded_anew: BTreeSet<Machine>,
     refused: BTreeSet<Machine>,
 }
@@ -59,7 +63,7 @@ impl Atlas {
         atlas
     }
 
-    /// Whether the cluster can do without this machine too.
+    /// Returns whether the cluster can work without this machine and the already damaged machines.
     fn is_spare(&self, machine: Machine) -> bool {
         let left = |all: &BTreeSet<Machine>| {
             all.iter().filter(|of| **of != machine && !self.damaged.contains(of)).count()
@@ -69,17 +73,18 @@ impl Atlas {
             && left(&self.learners) > 0
     }
 
-    /// Whether the machine may find its log damaged.
+    /// Returns whether the simulator may damage this machine's log.
     pub fn may_damage(&self, machine: Machine) -> bool {
         self.beyond || self.is_spare(machine)
     }
 
-    /// The machine may find its log damaged, which is allowed.
+    /// Records that the machine's disk may be damaged.
     pub fn damage(&mut self, machine: Machine) {
         self.damaged.insert(machine);
     }
 
-    /// Marks the machine as one that may forget what it wrote, if that may be.
+    /// Allows the machine to lose data silently, if the quorums can tolerate that. Returns whether
+    /// they can.
     pub fn forget(&mut self, machine: Machine) -> bool {
         let shared = (self.phase1 + self.phase2).saturating_sub(self.acceptors.len());
         let forgetful = self.forgetful.iter().filter(|of| self.acceptors.contains(of));
@@ -102,27 +107,29 @@ impl Atlas {
         self.forgetting.insert(machine);
     }
 
-    /// Whether the machine ever was one that may forget.
+    /// Returns whether the machine was ever allowed to lose data silently.
     pub fn is_forgetful(&self, machine: Machine) -> bool {
         self.forgetful.contains(&machine)
     }
 
-    /// The machine's directory is emptied, which was allowed as damage.
+    /// Records that the machine's data directory was emptied.
     pub fn wipe(&mut self, machine: Machine) {
         self.wiped.insert(machine);
     }
 
-    /// The wiped machine is given the genesis again, and another voter generation.
+    /// Records that a wiped machine was reinitialized with a new voter identity.
     pub fn found_anew(&mut self, machine: Machine) {
         self.founded_anew.insert(machine);
     }
 
-    /// Whether its pledges count for nothing.
+    /// Returns whether the machine was reinitialized, in which case its promises and votes do not
+    /// count as those of the original voter.
     pub fn is_founded_anew(&self, machine: Machine) -> bool {
         self.founded_anew.contains(&machine)
     }
 
-    /// The machine refused its log: whether it has a reason to.
+    /// Records that the machine rejected its log at startup. Returns whether injected damage
+    /// explains that.
     pub fn refuse(&mut self, machine: Machine) -> bool {
         self.refused.insert(machine);
         self.damaged.contains(&machine)
@@ -136,12 +143,12 @@ impl Atlas {
         self.damaged.contains(&machine)
     }
 
-    /// Whether what the machine finds at a start may be less than it said is durable.
+    /// Returns whether the machine may recover fewer records than it reported as durable.
     pub fn may_have_forgotten(&self, machine: Machine) -> bool {
         self.forgetting.contains(&machine) || self.is_wiped(machine)
     }
 
-    /// From now on the machine answers for all that it holds.
+    /// Records that the machine must not lose any more data.
     pub fn remembers_again(&mut self, machine: Machine) {
         self.forgetting.remove(&machine);
     }
@@ -150,7 +157,7 @@ impl Atlas {
         self.wiped.contains(&machine) && !self.founded_anew.contains(&machine)
     }
 
-    /// Whether its directory was emptied, whatever came afterwards.
+    /// Returns whether the machine was ever wiped, even if it was reinitialized later.
     pub fn has_lost_its_log(&self, machine: Machine) -> bool {
         self.wiped.contains(&machine)
     }
@@ -160,7 +167,7 @@ impl Atlas {
         self.refused.contains(&machine)
     }
 
-    /// How many machines stayed away.
+    /// Returns the number of machines that were wiped or rejected their log.
     pub fn lost(&self) -> u64 {
         self.refused.union(&self.wiped).count() as u64
     }

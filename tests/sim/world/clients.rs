@@ -1,9 +1,11 @@
-//! The clients: their requests, the nodes they use, and what they do without an answer.
+//! The simulated key-value clients.
 //!
-//! Some write keys of their own, each once; some write, compare, delete and read a few registers
-//! together; some read lists, page by page where a node has no store. Many requests carry a request
-//! id. Whoever does not learn what became of such a request asks again at another node, and some
-//! ask again although they know, or give another request the same id.
+//! Clients write unique keys once each, and list those keys. They also write, compare, delete and
+//! read a few shared keys, called *registers*, which are checked for linearizability.
+//!
+//! Many writes have a request id. If the outcome of such a write is unknown, the client usually
+//! retries at a random node. Clients sometimes also retry a completed write, or reuse its id for a
+//! different request.
 
 use crate::checks::Machine;
 use crate::checks::acknowledged::Acknowledged;
@@ -25,48 +27,50 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// How long a node has for an answer,
+/// The base timeout of a request.
 const CLIENT_DEADLINE: Duration = Duration::from_secs(2);
 
-/// and so many syncs of the slowest disk, and times that the largest value takes over a link.
+/// The timeout is extended by this many syncs of the slowest disk, and by `CLIENT_TRANSFERS` times
+/// the transfer time of the largest value.
 const CLIENT_SYNCS: u32 = 5;
 const CLIENT_TRANSFERS: u64 = 8;
 
-/// Below cluster version 4 the leader knows no deadlines. With the smallest window two commands are
-/// chosen with each sync, and a dozen clients that gave up sooner than this would never be served.
+/// Replaces `CLIENT_SYNCS` below cluster version 4, where the leader does not know request
+/// deadlines. With the smallest proposal window, only two commands are chosen per sync, so a dozen
+/// clients with a shorter timeout would never be served.
 const CLIENT_SYNCS_WITHOUT_DEADLINES: u32 = 10;
 
-/// How much longer a client waits for a node that may have stopped.
+/// How long a client waits beyond the timeout, in case the node is paused.
 const CLIENT_PATIENCE: Duration = Duration::from_secs(1);
 
-/// From one look at an answer to the next.
+/// The range of intervals at which a client polls for its response.
 const PAUSE_MICROS: (u64, u64) = (500, 4_000);
 const LIGHT_PAUSE_MICROS: (u64, u64) = (2_000, 16_000);
 
-/// Registers that all clients share.
+/// The number of registers.
 const REGISTERS: u64 = 3;
 
-/// Keys on a page of a list: few, so that there are many pages.
+/// The page size of a listing. It is small, so that listings have many pages.
 const LISTED: u64 = 3;
 
-/// The number of the first client that asks one node for one thing of each kind.
+/// The offset of the ids of probe clients, which check that one node serves every kind of request.
 const PROBES: u64 = 100_000;
 
-/// What the names of keys begin with that are written once.
+/// The prefix of the keys that are written only once.
 const OWN_KEYS: &[u8] = b"c";
 
-/// Pages of a list that are read before the client has seen enough.
+/// The most pages that a client reads from one listing.
 const PAGES_MAX: u64 = 8;
 
-/// What a node will answer, unless it dies.
+/// Receives a node's response, unless the node crashes first.
 struct Answer<T>(Arc<Mutex<Option<Result<T, RequestError>>>>);
 
 enum Told<T> {
     Nothing,
     Answer(T),
-    /// Certainly not applied.
+    /// The request was definitely not applied.
     Refused,
-    /// The same, for want of space.
+    /// The request was rejected for lack of space.
     Full,
     /// The outcome is unknown.
     Unknown,
@@ -86,14 +90,14 @@ impl<T: Send + 'static> Answer<T> {
             Some(Err(RequestError::Busy(why))) if why.contains("store_bytes_max") => Told::Full,
             Some(Err(RequestError::NoQuorum(_) | RequestError::Busy(_))) => Told::Refused,
             Some(Err(RequestError::UnknownOutcome(_) | RequestError::Internal(_))) => Told::Unknown,
-            // The node died, and its half of this with it.
+            // The node crashed and dropped the reply callback.
             None if Arc::strong_count(&self.0) == 1 => Told::Unknown,
             None => Told::Nothing,
         }
     }
 }
 
-/// What a read found: the store's revision, and the key's value with the revision that made it.
+/// The result of a read: the store's revision, and the key's value with its modification revision.
 type Seen = (u64, Option<(Bytes, u64)>);
 
 /// A write, from its first attempt to its last.
@@ -102,11 +106,11 @@ struct Request {
     value: u64,
     operation: Operation,
     request_id: Option<String>,
-    /// In the history, if the key is a register.
+    /// The operation as recorded by the linearizability checker, if the key is a register.
     register: Option<(Open, linearizable::Operation)>,
     /// Whether an attempt may have been applied without an acknowledgement.
     perhaps: bool,
-    /// What must be answered, of a request that is repeated although it was answered.
+    /// The expected outcome, if this request reuses the id of a completed request.
     known: Option<Outcome>,
 }
 
@@ -125,7 +129,7 @@ enum Waiting {
         listing: Listing,
         answer: Answer<Found>,
     },
-    /// A list at a node with a store, of what follows a key.
+    /// A single page of the keys that follow `after`, read from a node's own store.
     Page {
         floor: u64,
         after: Bytes,
@@ -140,12 +144,12 @@ struct Listing {
     life: u64,
     token: u64,
     page: u64,
-    /// The last key of the page before, and the revision of all pages.
+    /// The last key of the previous page, and the revision that all pages must have.
     before: Option<(Bytes, u64)>,
 }
 
 impl Listing {
-    /// What asks for the next page.
+    /// Builds the request for the next page.
     fn event(&self, deadline: Duration, reply: Reply<Found>) -> Event {
         let query = Query::List {
             prefix: Bytes::from_static(OWN_KEYS),
@@ -157,14 +161,14 @@ impl Listing {
         Event::Lookup(Lookup { token, page, linearizable, deadline, query, reply })
     }
 
-    /// Whether there are more pages to be read behind this one, which must follow the one before.
+    /// Checks that a page continues the previous page. Returns whether to read another page.
     fn turn(&mut self, found: &Found, acknowledged: &mut Acknowledged) -> bool {
         acknowledged.read(self.floor, found.revision);
         let after = self.before.as_ref().map(|(key, _)| key.clone()).unwrap_or_default();
         acknowledged.listed(&after, found);
         let last = found.records.last().map(|record| record.key.clone());
         let last = last.or(self.before.as_ref().map(|(key, _)| key.clone()));
-        // As a node does for its clients, who hear then that the list is lost.
+        // Stop if the revision has changed. A real node would fail the listing in this case.
         let is_same = self.before.as_ref().is_none_or(|(_, revision)| *revision == found.revision);
         self.before = last.map(|key| (key, found.revision));
         self.page += 1;
@@ -172,7 +176,7 @@ impl Listing {
     }
 }
 
-/// What a client got answered.
+/// The numbers of requests that a client has completed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Done {
     writes: u64,
@@ -186,7 +190,7 @@ impl Done {
     }
 }
 
-/// What a client asks for.
+/// A kind of request.
 enum Wish {
     OwnWrite,
     RegisterWrite,
@@ -194,29 +198,28 @@ enum Wish {
     List,
 }
 
-/// What a client's own line carries, about 30 Mbit/s, where the network has no bounds of its own:
-/// without this one, six clients with values of a megabyte write a gigabyte a second, which nobody
-/// who lags could ever catch up with.
+/// The bandwidth of a client, about 30 Mbit/s, if the network has no limit. Without it, six clients
+/// with megabyte values would write a gigabyte per second, and a lagging node could never catch up.
 const LINE_BYTES_PER_MICRO: u64 = 4;
 
 #[derive(Default)]
 struct Client {
     done: Done,
     waiting: Option<Waiting>,
-    /// When it was asked.
+    /// When the pending request was sent.
     since: u64,
-    /// Asked before and not known: asked again.
+    /// The write to retry next.
     again: Option<Request>,
-    /// What it last saw in each register, and since which revision it was there.
+    /// The value and modification revision that the client last read from each register.
     seen: BTreeMap<u64, Option<(u64, u64)>>,
-    /// If set, the only node that it uses.
+    /// If set, the client uses only this node.
     only: Option<Machine>,
-    /// Makes one request of each kind, so that every node must serve by itself.
+    /// Whether this is a probe, which makes one request of each kind at its node.
     is_probe: bool,
 }
 
 impl Waiting {
-    /// Bytes of the value that it wants written.
+    /// Returns the size of the value being written, or 0 for other requests.
     fn value_bytes(&self) -> u64 {
         match self {
             Waiting::Write {
@@ -229,20 +232,21 @@ impl Waiting {
     }
 }
 
-/// See the module's documentation.
+/// All key-value clients of a simulation.
 #[derive(Default)]
 pub struct Clients {
-    /// They ask a quarter as often: for tests that need some load, and are not about it.
+    /// Reduces the request rate to a quarter, for tests that only need background load.
     pub are_light: bool,
     clients: BTreeMap<u64, Box<Client>>,
-    /// A client that has got so much done asks for no more.
+    /// The request counts at which each client stops.
     enough: BTreeMap<u64, Done>,
     /// Makes values and names unique.
     next: u64,
 }
 
 impl Clients {
-    /// What each client will have got done when the cluster works again.
+    /// Returns the request counts that each client must reach to show that the cluster has
+    /// recovered.
     pub fn goal(&self) -> BTreeMap<u64, Done> {
         let more = |client: &Client| match client.is_probe {
             true => Done { writes: 1, reads: 1, lists: 1 },
@@ -251,14 +255,15 @@ impl Clients {
         self.clients.iter().map(|(id, client)| (*id, more(client))).collect()
     }
 
-    /// Whether all clients got so far, except those that use only a `lost` node.
+    /// Returns whether all clients have reached their goal, ignoring clients that only use a `lost`
+    /// node.
     pub fn have_reached(&self, goal: &BTreeMap<u64, Done>, lost: impl Fn(Machine) -> bool) -> bool {
         let has =
             |client: &Client, goal| client.done.reaches(goal) || client.only.is_some_and(&lost);
         goal.iter().all(|(id, goal)| self.clients.get(id).is_some_and(|c| has(c, goal)))
     }
 
-    /// Who has not got so far, and what they do.
+    /// Describes each client that has not reached its goal.
     pub fn stuck(&self, goal: &BTreeMap<u64, Done>) -> Vec<String> {
         let behind = self.clients.iter().filter(|(id, client)| !client.done.reaches(&goal[id]));
         let tell = |(id, client): (&u64, &Client)| {
@@ -274,12 +279,12 @@ impl Clients {
         behind.map(|(id, client)| tell((id, client))).collect()
     }
 
-    /// Each client ends once it has got so far.
+    /// Makes each client stop when it reaches its goal.
     pub fn stop_at(&mut self, goal: BTreeMap<u64, Done>) {
         self.enough = goal;
     }
 
-    /// All clients go home; what they wait for stays unknown.
+    /// Stops all clients. The outcomes of their pending requests stay unknown.
     pub fn leave(&mut self) {
         self.clients.clear();
     }
@@ -293,17 +298,17 @@ fn register_key(register: u64) -> Bytes {
     Bytes::from(format!("r{register}"))
 }
 
-/// The number that a value begins with; the rest is there to be large.
+/// Returns the number at the start of a value. The rest of the value is padding.
 fn as_value(bytes: &Bytes) -> Option<u64> {
     bytes.first_chunk().map(|number| u64::from_be_bytes(*number))
 }
 
-/// The node was a learner when the read began.
+/// Returns the error for a node that dropped its store during a read.
 fn no_store() -> RequestError {
     RequestError::NoQuorum("this node keeps no store any more".to_owned())
 }
 
-/// A value that says which number it has, the same for the same number.
+/// Encodes `number` as a value. Multiples of `large_every` are padded to the maximum size.
 fn value_of(number: u64, large_every: Option<u64>) -> Bytes {
     let mut value = number.to_be_bytes().to_vec();
     if large_every.is_some_and(|every| number.is_multiple_of(every)) {
@@ -318,7 +323,7 @@ impl World {
         self.after(1_000, Action::Client(id));
     }
 
-    /// A client that asks one node only, and only writes of its own.
+    /// Adds a client that only writes unique keys, and only uses `machine`.
     pub fn add_client_of(&mut self, id: u64, machine: Machine) {
         self.add_client(id);
         self.clients.clients.get_mut(&id).unwrap().only = Some(machine);
@@ -329,7 +334,7 @@ impl World {
         driver.map_or(Duration::ZERO, |driver| driver.now()) + self.answers_within()
     }
 
-    /// How long a node has for an answer.
+    /// Returns the request timeout for this simulation.
     pub fn answers_within(&self) -> Duration {
         let rate = self.shape.bytes_per_second.filter(|_| self.shape.large_every.is_some());
         let transfer = rate.map_or(0, |rate| VALUE_BYTES_MAX as u64 * 1_000_000 / rate);
@@ -339,7 +344,8 @@ impl World {
         CLIENT_DEADLINE + self.slowest_sync() * syncs + transfers
     }
 
-    /// A client looks at its answer, and asks for the next thing.
+    /// Runs one step of a client: polls for a response, and sends the next request if none is
+    /// pending.
     pub fn client(&mut self, id: u64) {
         let Some(mut client) = self.clients.clients.remove(&id) else { return };
         if let Some(waiting) = client.waiting.take() {
@@ -359,14 +365,15 @@ impl World {
         self.after(pause, Action::Client(id));
     }
 
-    /// A client that wants everything that a node does, of one node.
+    /// Adds a client that sends a write, a read and a listing to `machine`.
     pub fn add_probe(&mut self, machine: Machine) {
         let id = PROBES + machine.0;
         self.add_client_of(id, machine);
         self.clients.clients.get_mut(&id).unwrap().is_probe = true;
     }
 
-    /// What the client goes on waiting for.
+    /// Handles the response to a pending request, if it has arrived. Returns the request that is
+    /// pending afterwards.
     fn look(&mut self, client: &mut Client, waiting: Waiting) -> Option<Waiting> {
         let patience = (self.answers_within() + CLIENT_PATIENCE).as_micros() as u64;
         let late = self.micros() - client.since > patience;
@@ -430,7 +437,7 @@ impl World {
         }
     }
 
-    /// An attempt at a write is over.
+    /// Handles the result of one write attempt.
     fn settle(&mut self, client: &mut Client, mut request: Request, told: Told<Outcome>) {
         if let Some(known) = &request.known {
             if let Told::Answer(outcome) = told {
@@ -438,7 +445,7 @@ impl World {
             }
             return;
         }
-        // The right answer of a full store.
+        // A rejection counts as progress if a store really is short of space.
         client.done.writes += u64::from(matches!(told, Told::Full) && self.is_half_full());
         match told {
             Told::Answer(outcome) => self.answered(client, request, &outcome),
@@ -455,7 +462,8 @@ impl World {
         }
     }
 
-    /// Whether a store takes half of its limit. Request ids are refused from there on.
+    /// Returns whether a store uses more than half of its limit, beyond which new request ids may
+    /// be rejected.
     fn is_half_full(&self) -> bool {
         let mut stores = self.nodes.values().filter_map(|node| node.driver.as_ref()?.store());
         self.shape.store_limit.is_some_and(|limit| stores.any(|store| 2 * store.memory() > limit))
@@ -504,7 +512,8 @@ impl World {
         self.checks.registers.end(open, operation, now);
     }
 
-    /// A person does not trust the answer and repeats the request, or gives another one its id.
+    /// Occasionally schedules a retry of a completed request, or a different request with the same
+    /// id.
     fn repeat_at_times(&mut self, client: &mut Client, request: &Request, outcome: &Outcome) {
         if request.request_id.is_none() || client.is_probe {
             return;
@@ -529,11 +538,11 @@ impl World {
 
     fn ask(&mut self, id: u64, client: &mut Client) {
         let machine = client.only.unwrap_or_else(|| self.any_machine());
-        // That a node is stopped some know, and others learn from its silence.
+        // Skip a paused node half of the time. Otherwise, send the request and let it wait.
         if !self.is_up(machine) || (!self.is_awake(machine) && self.random.per_mille(500)) {
             return;
         }
-        // Once all is well, people know who the members are.
+        // After the faults are healed, clients use only current members.
         if !self.faulty && !self.is_member(machine) {
             return;
         }
@@ -559,7 +568,7 @@ impl World {
         client.waiting = Some(waiting);
     }
 
-    /// What the client wants next.
+    /// Chooses the kind of the client's next request.
     fn wish(&mut self, client: &Client) -> Wish {
         let done = client.done;
         if client.only.is_some() {
@@ -594,7 +603,7 @@ impl World {
         }
     }
 
-    /// A put or a delete of a register, half of them on a condition.
+    /// Generates a put or a delete of a register, which may be conditional.
     fn register_write(&mut self, id: u64, client: &Client) -> Request {
         let number = self.clients.next;
         let register = self.random.below(REGISTERS);
@@ -605,7 +614,7 @@ impl World {
         let holds = seen.map(|(held, _)| held);
         let condition = match seen {
             None => Condition::Absent,
-            // Each value is written once, so a revision stands for the value that it made.
+            // Values are unique, so comparing the revision is equivalent to comparing the value.
             Some((_, since)) if self.random.per_mille(500) => Condition::Revision(since),
             Some((held, _)) => Condition::Value(value_of(held, self.shape.large_every)),
         };
@@ -655,7 +664,7 @@ impl World {
         Waiting::Write { request, answer }
     }
 
-    /// A node says that its store is full. That must be because of data, and not of request ids.
+    /// Checks that a store reported as full is filled with data, not with request ids.
     fn check_full(&self, machine: Machine) {
         let store = self.nodes[&machine].driver.as_ref().and_then(|driver| driver.store());
         let Some((store, limit)) = store.zip(self.shape.store_limit) else { return };
@@ -665,7 +674,7 @@ impl World {
         }
     }
 
-    /// A register.
+    /// Starts a read of a random register.
     fn read(&mut self, machine: Machine) -> Waiting {
         let floor = self.checks.acknowledged.revision();
         let deadline = self.deadline(machine);
@@ -697,7 +706,8 @@ impl World {
         Waiting::Read { floor, register, open, answer }
     }
 
-    /// Keys that are written once: all, page by page, or some of them at once.
+    /// Starts a listing of the write-once keys: page by page at a node without a store, and a
+    /// single random page at other nodes.
     fn list(&mut self, machine: Machine) -> Waiting {
         let floor = self.checks.acknowledged.revision();
         let deadline = self.deadline(machine);
@@ -723,7 +733,7 @@ impl World {
         Waiting::Page { floor, after, answer }
     }
 
-    /// Where a node with a store shows it.
+    /// Returns the handle through which a node publishes its store, if it has a store.
     fn views(&self, machine: Machine) -> Option<Arc<ArcSwapOption<StoreView>>> {
         let views = self.nodes[&machine].driver.as_ref()?.views();
         views.load().is_some().then_some(views)

@@ -1,19 +1,18 @@
-//! The disk of a simulated machine: the files of its log and its snapshots, in memory, with
-//! everything that a real one may do to what was not synced, and some things that it must not do.
+//! An in-memory disk for a simulated machine's log and snapshots. It can lose unsynced data as a
+//! real disk may, and can also simulate hardware faults.
 //!
-//! A file has two faces. What a process reads is its *cache*; what a power cut leaves is decided
-//! write by write from what was never synced: some arrived, some did not, of some only sectors or a
-//! first part. A process that is killed leaves the cache behind, so the next one may read what the
-//! disk does not hold yet.
+//! Reads see a file's *cache*, which models the page cache. In a power cut, each unsynced write may
+//! survive completely, not at all, as a prefix, or in some sectors only. Killing a process leaves
+//! the cache intact, so the next process may read data that is not yet durable.
 //!
-//! A sync that fails drops pages: the cache still shows them and calls them clean, and no later
-//! sync writes them, until somebody writes them anew. Source: Rebello et al., "Can Applications
-//! Recover from fsync Failures?" (USENIX ATC 2020), §3.
+//! A failed sync *drops* pages: they stay in the cache but are marked clean, so later syncs skip
+//! them until they are written again. Source: Rebello et al., "Can Applications Recover from fsync
+//! Failures?" (USENIX ATC 2020), §3.
 //!
-//! Names work the same way: creations, renames and removals are durable once their directory is
-//! synced; before that a power cut leaves a first part of them.
+//! Creating, renaming or removing a file becomes durable when its directory is synced. A power cut
+//! keeps a prefix of the unsynced directory changes.
 //!
-//! The cost is a copy of everything that is overwritten, until the next sync.
+//! To be able to undo writes, the disk keeps a copy of all overwritten data until the next sync.
 
 use crate::checks::violated;
 use crate::random::Random;
@@ -24,40 +23,41 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// What a disk writes whole or not at all, unless a draw says that it does not even do that.
+/// The unit that is normally written atomically. Some simulated power cuts tear a sector too.
 const SECTOR_BYTES: usize = 512;
 
-/// What the kernel keeps, drops and writes together.
+/// The unit of the page cache.
 const PAGE_BYTES: usize = 4096;
 
-/// See the module's documentation. Clones are handles of one disk.
+/// A handle to a simulated disk. Clones share the same disk.
 #[derive(Clone)]
 pub struct SimDisk(Arc<Mutex<State>>);
 
 struct State {
     files: Vec<File>,
-    /// As a process sees them; the numbers are those of `files`.
+    /// The paths that a process sees, each mapped to an index into `files`.
     names: BTreeMap<PathBuf, usize>,
-    /// As a power cut leaves them.
+    /// The paths that are certain to survive a power cut.
     durable_names: BTreeMap<PathBuf, usize>,
-    /// What lies between the two.
+    /// The unsynced directory changes, which turn `durable_names` into `names`.
     renames: Vec<Rename>,
     random: Random,
-    /// No room for anything new.
+    /// If set, all writes fail for lack of space.
     full: bool,
-    /// How many bytes all files together may have. What lies within a file can be written anew.
+    /// The limit on the total size of all files. Overwriting existing bytes is allowed even at the
+    /// limit.
     bytes_max: Option<usize>,
     /// The next sync fails.
     sync_fails: bool,
-    /// Syncs say that they are done and do nothing.
+    /// If set, syncs report success but do nothing.
     lies: bool,
-    /// After so many operations more the power goes, in the middle of one.
+    /// The number of operations until a power cut, which interrupts the last of them.
     operations_left: Option<u64>,
 }
 
 enum Rename {
     Create(PathBuf, usize),
-    /// Within a directory.
+    /// A rename within one directory.
     Move(PathBuf, PathBuf),
     Remove(PathBuf),
 }
@@ -88,15 +88,16 @@ struct File {
     cache: Vec<u8>,
     /// Each open handle holds a clone.
     handles: Arc<()>,
-    /// Whether it was written to its end once, as new segments are.
+    /// Whether the file has been initialized. A new log segment is initialized by writing it to its
+    /// end.
     filled: bool,
-    /// How far it was written since then.
+    /// The end of the data written since initialization.
     used: usize,
     /// How long the file is after a power cut.
     synced_length: usize,
-    /// What was under each write since the last sync, oldest first.
+    /// The offset and the previous contents for each write since the last sync, oldest first.
     unsynced: Vec<(usize, Vec<u8>)>,
-    /// Pages that the cache calls clean, and what the disk holds in their place.
+    /// The on-disk contents of the pages that a failed sync has dropped.
     dropped: BTreeMap<usize, Vec<u8>>,
 }
 
@@ -117,7 +118,7 @@ impl File {
             }
         }
         match self.unsynced.last_mut() {
-            // The same bytes once more, or more of them: one write for the disk.
+            // Merge this write with the previous write at the same offset.
             Some((at, held)) if *at == offset => {
                 let from = (offset + held.len()).min(end);
                 held.extend_from_slice(&self.cache[from..end]);
@@ -125,7 +126,7 @@ impl File {
             _ => self.unsynced.push((offset, self.cache[offset..end].to_vec())),
         }
         self.cache[offset..end].copy_from_slice(bytes);
-        // A sparse segment gets its header without being filled.
+        // A sparse segment is not prefilled, so its header marks it as initialized.
         self.filled |= bytes.starts_with(b"PAXOSLOG");
         if self.filled {
             self.used = self.used.max(end);
@@ -143,7 +144,8 @@ impl File {
         is_synced && self.synced_length == self.cache.len()
     }
 
-    /// A sync that failed: some writes arrived, the others count as clean.
+    /// Simulates a failed sync: some writes reach the disk, and the pages of the others are
+    /// dropped.
     fn drop_pages(&mut self, random: &mut Random) {
         for (offset, held) in std::mem::take(&mut self.unsynced).into_iter().rev() {
             if random.per_mille(500) {
@@ -161,7 +163,7 @@ impl File {
         self.synced_length = self.cache.len();
     }
 
-    /// Clean pages leave the cache, and the disk's own take their place.
+    /// Evicts the dropped pages from the cache, so that reads see the on-disk contents.
     fn evict(&mut self) {
         for (page, held) in std::mem::take(&mut self.dropped) {
             let from = page * PAGE_BYTES;
@@ -169,14 +171,14 @@ impl File {
         }
     }
 
-    /// The power goes.
+    /// Applies a power cut to this file.
     fn cut(&mut self, random: &mut Random) {
         for (offset, held) in std::mem::take(&mut self.unsynced).into_iter().rev() {
             match random.below(6) {
                 0 | 1 => {}
                 2 | 3 => self.put_back(offset, &held, |_| true),
                 4 => {
-                    // Sectors arrive in any order.
+                    // A random subset of the sectors survives.
                     let arrived = random.next();
                     self.put_back(offset, &held, |at| arrived >> (at / SECTOR_BYTES % 64) & 1 == 0);
                 }
@@ -202,12 +204,12 @@ impl File {
 }
 
 impl State {
-    /// The length of all files that have a name.
+    /// Returns the total size of all files that have not been removed.
     fn used(&self) -> usize {
         self.names.values().map(|file| self.files[*file].cache.len()).sum()
     }
 
-    /// Frees the memory of files that neither a process nor a power cut can bring back.
+    /// Frees the memory of removed files that are closed and cannot reappear after a power cut.
     fn free_deleted(&mut self) {
         let created = self.renames.iter().filter_map(|rename| match rename {
             Rename::Create(_, file) => Some(file),
@@ -223,19 +225,19 @@ impl State {
         }
     }
 
-    /// Whether a file has writes after its last sync, on a disk whose syncs work.
+    /// Returns whether a file has unsynced writes. Always false while the disk ignores syncs.
     fn awaits_sync(&self, path: &Path) -> bool {
         !self.lies
             && self.names.get(path).is_some_and(|file| !self.files[*file].unsynced.is_empty())
     }
 
-    /// Whether there is room for a file to be so long.
+    /// Returns whether there is enough free space to extend the file to `length`.
     fn fits(&self, file: usize, length: usize) -> bool {
         let more = length.saturating_sub(self.files[file].cache.len());
         more == 0 || self.bytes_max.is_none_or(|bytes_max| self.used() + more <= bytes_max)
     }
 
-    /// Counts an operation that changes something; whether the power goes during it.
+    /// Counts a modifying operation, and returns whether the power fails during it.
     fn is_last(&mut self) -> bool {
         let Some(left) = &mut self.operations_left else { return false };
         *left = left.saturating_sub(1);
@@ -246,8 +248,8 @@ impl State {
         if self.operations_left == Some(0) { Err(gone("the power is gone")) } else { Ok(()) }
     }
 
-    /// Runs an operation, unless the power is gone; what it did counts as unsynced if the power
-    /// goes meanwhile.
+    /// Runs a modifying operation, unless the power is off. If the power fails during the
+    /// operation, its changes remain as unsynced data.
     fn change<T>(&mut self, what: impl FnOnce(&mut State) -> io::Result<T>) -> io::Result<T> {
         self.check_power()?;
         let is_last = self.is_last();
@@ -255,7 +257,7 @@ impl State {
         if is_last { Err(gone("the power is gone")) } else { Ok(done) }
     }
 
-    /// As [`State::change`], for what makes things durable: the power goes first.
+    /// Like [`State::change`], but for syncs: a sync that a power cut interrupts has no effect.
     fn settle(&mut self, what: impl FnOnce(&mut State) -> io::Result<()>) -> io::Result<()> {
         self.check_power()?;
         if self.is_last() { Err(gone("the power is gone")) } else { what(self) }
@@ -282,7 +284,7 @@ impl SimDisk {
         self.0.lock().expect("no method panics with the state in hand")
     }
 
-    /// The process ends and the machine goes on; or the power went already.
+    /// Handles the exit of the process. The cache survives, unless the power has already failed.
     pub fn kill(&self) {
         let mut state = self.state();
         if state.operations_left == Some(0) {
@@ -296,7 +298,7 @@ impl SimDisk {
         }
     }
 
-    /// The power goes.
+    /// Simulates a power cut.
     pub fn cut(&self) {
         let state = &mut *self.state();
         let State { files, names, durable_names, renames, random, .. } = state;
@@ -311,7 +313,7 @@ impl SimDisk {
         self.state().full = full;
     }
 
-    /// From now on there is room for so many bytes more, or for any number.
+    /// Sets the free space in bytes. `None` removes the limit.
     pub fn set_room(&self, room: Option<usize>) {
         let mut state = self.state();
         state.bytes_max = room.map(|room| state.used() + room);
@@ -321,7 +323,7 @@ impl SimDisk {
         self.state().sync_fails = true;
     }
 
-    /// Nothing goes wrong from now on; what went wrong did.
+    /// Stops injecting faults. Existing damage remains.
     pub fn heal(&self) {
         let state = &mut *self.state();
         if state.operations_left != Some(0) {
@@ -330,7 +332,7 @@ impl SimDisk {
         (state.full, state.bytes_max) = (false, None);
     }
 
-    /// Syncs do nothing from now on, until the power goes.
+    /// Makes the disk ignore syncs until the next power cut.
     pub fn lie(&self) {
         self.state().lies = true;
     }
@@ -340,20 +342,20 @@ impl SimDisk {
         self.state().lies
     }
 
-    /// The power goes during the operation with this number, counted from now on.
+    /// Schedules a power cut during the n-th modifying operation from now, where n is `operations`.
     pub fn cut_after(&self, operations: u64) {
         self.state().operations_left = Some(operations.max(1));
     }
 }
 
-/// What the checks look at.
+/// Inspection methods for the checks.
 impl SimDisk {
     /// Whether there was a power cut that has not been handled yet.
     pub fn is_without_power(&self) -> bool {
         self.state().operations_left == Some(0)
     }
 
-    /// The files of a directory that a power cut would leave, whole.
+    /// Returns the files in a directory that would survive a power cut intact.
     pub fn durable_files(&self, directory: &Path) -> Vec<PathBuf> {
         let state = self.state();
         let is_durable = |(name, file): &(&PathBuf, &usize)| {
@@ -362,13 +364,13 @@ impl SimDisk {
         state.durable_names.iter().filter(is_durable).map(|(name, _)| name.clone()).collect()
     }
 
-    /// What a process reads of a file.
+    /// Returns a file's contents as a process would read them.
     pub fn contents(&self, path: &Path) -> Option<Vec<u8>> {
         let state = self.state();
         state.names.get(path).map(|file| state.files[*file].cache.clone())
     }
 
-    /// How many bytes the files of a directory have.
+    /// Returns the total size of the files in a directory.
     pub fn used_bytes(&self, directory: &Path) -> u64 {
         let state = self.state();
         let within = state.names.iter().filter(|(name, _)| name.parent() == Some(directory));
@@ -376,11 +378,12 @@ impl SimDisk {
     }
 }
 
-/// What a disk must not do, and what people do to it.
+/// Hardware faults and operator mistakes.
 impl SimDisk {
-    /// A file with records in it, and a place among them or, seldom, behind them.
+    /// Picks a random file that contains records, and an offset in it. The offset is usually within
+    /// the records, and occasionally beyond them.
     fn any_place(state: &mut State) -> Option<(usize, usize)> {
-        // A file may have become shorter than what was used of it.
+        // The file may have been truncated to less than `used`.
         let used_of = |file: usize| state.files[file].used.min(state.files[file].cache.len());
         let used: Vec<usize> =
             state.names.values().copied().filter(|file| used_of(*file) > 0).collect();
@@ -391,7 +394,7 @@ impl SimDisk {
         Some((file, state.random.below(within as u64) as usize))
     }
 
-    /// A bit changes its value. Says where.
+    /// Flips a random bit, and returns a description of the damage.
     pub fn flip_bit(&self) -> Option<String> {
         let state = &mut *self.state();
         let (file, at) = SimDisk::any_place(state)?;
@@ -399,14 +402,15 @@ impl SimDisk {
         Some(format!("a bit of byte {at} flips"))
     }
 
-    /// A bit of the last byte of this file changes its value.
+    /// Flips a bit in the last byte of a file.
     pub fn flip_last_bit_of(&self, path: &Path) {
         let state = &mut *self.state();
         let Some(&file) = state.names.get(path) else { return };
         *state.files[file].cache.last_mut().expect("it is not empty") ^= 1;
     }
 
-    /// A bit changes wherever a file of this directory first has these bytes. Says whether any has.
+    /// In each file of a directory, flips a bit in the first occurrence of `bytes`. Returns whether
+    /// any file contained them.
     pub fn flip_bit_in(&self, directory: &Path, bytes: &[u8]) -> bool {
         let State { names, files, .. } = &mut *self.state();
         let mut is_found = false;
@@ -420,7 +424,8 @@ impl SimDisk {
         is_found
     }
 
-    /// A write to another place of the disk lands on records: whole sectors show what is elsewhere.
+    /// Simulates a misdirected write, which overwrites a few sectors with data from elsewhere on
+    /// the disk.
     pub fn misdirect(&self) -> Option<String> {
         let state = &mut *self.state();
         let (file, at) = SimDisk::any_place(state)?;
@@ -438,7 +443,7 @@ impl SimDisk {
         if state.random.per_mille(500) {
             return Some(what);
         }
-        // And where they belong there is what was there before.
+        // Also remove the data from its intended location.
         state.files[source].cache[from..from + bytes.len()].fill(0);
         Some(what + ", and are not where they belong")
     }
@@ -473,14 +478,13 @@ impl SimDisk {
         copy
     }
 
-    /// The directories of two machines change places.
+    /// Swaps the contents of two disks.
     pub fn swap(&self, other: &SimDisk) {
         let (mut mine, mut others) = (self.state(), other.state());
         std::mem::swap(&mut *mine, &mut *others);
     }
 }
 
-/// A handle of the disk as the log has it.
 impl Storage for SimDisk {
     fn list(&self, directory: &Path) -> io::Result<Vec<OsString>> {
         let state = self.state();
@@ -591,7 +595,7 @@ impl Handle for Opened {
     fn write(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.disk.state().change(|state| {
             if state.full {
-                // A part fits, at times.
+                // Sometimes a prefix is written before the error.
                 let part = state.random.below(2 * bytes.len() as u64) as usize;
                 let part = if part < bytes.len() { part } else { 0 };
                 state.files[self.file].write(&bytes[..part], offset as usize);

@@ -1,8 +1,7 @@
-//! How logs are written and read in the simulation, step by step, and what goes wrong with their
-//! disks.
+//! Drives each node's log writer and reader, and injects disk faults.
 //!
-//! A step of the log's writer or reader is an entry of the world's queue, so a crash may come
-//! between any two. What is lost for good, [`crate::world::atlas`] allows or forbids.
+//! Each step of the writer or reader is a separate simulation event, so a crash can occur between
+//! any two steps. [`crate::world::atlas`] decides which machines may lose data permanently.
 
 use crate::checks::{Machine, violated};
 use crate::world::faults::Kind;
@@ -16,26 +15,27 @@ use paxos_ssh::paxos::record::Record;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// What the writer's thread needs to take up what waits, or a write to reach the kernel.
+/// The range of delays before a step, which models a thread wake-up or a system call.
 const STEP_MICROS: (u64, u64) = (10, 60);
 
-/// As the writer's thread does.
+/// The retry interval on a full disk, as in the production writer thread.
 const NO_ROOM_RETRY_MICROS: u64 = 500_000;
 
-/// The power goes within so many operations of the disk.
+/// A scheduled power cut occurs within this many disk operations.
 const OPERATIONS_MAX: u64 = 30;
 
-/// A machine that starts again at once.
+/// The downtime of a machine that restarts immediately.
 const SOON_MICROS: u64 = 1_000;
 
-/// The log is checked by a clock that runs so many times as fast, or no history would see a check.
+/// Speeds up the clock of the background log scrub. Otherwise no simulation would last long enough
+/// to run it.
 const SCRUB_SPEED: u32 = 10;
 
-/// A disk that lies does so for a time between these.
+/// The range of durations for which a disk ignores syncs.
 const LIE_MICROS: (u64, u64) = (1_000, 400_000);
 
 impl World {
-    /// Does the writes and reads of the log that the node waits for.
+    /// Schedules the node's pending log writes, log reads and snapshot work.
     pub fn write_soon(&mut self, machine: Machine) {
         self.stand_still(machine);
         self.read_soon(machine);
@@ -50,7 +50,7 @@ impl World {
         }
     }
 
-    /// A process whose driver waited for the disk did nothing else meanwhile.
+    /// Pauses the whole process if its event loop has made a blocking read from a hung disk.
     fn stand_still(&mut self, machine: Machine) {
         let hangs = self.hangs_for(machine);
         let node = self.nodes.get_mut(&machine).unwrap();
@@ -61,7 +61,7 @@ impl World {
         }
     }
 
-    /// Micros until the disk of a machine answers again.
+    /// Returns the microseconds until the machine's disk stops hanging.
     fn hangs_for(&self, machine: Machine) -> u64 {
         self.stalls.get(&machine).map_or(0, |until| until.saturating_sub(self.micros()))
     }
@@ -93,7 +93,8 @@ impl World {
         self.read_soon(machine);
     }
 
-    /// On each tick: writes records that no message waits for when due, and checks files.
+    /// Runs the background disk work on each clock tick: scrubbing, segment deletion, and the
+    /// delayed write of non-urgent records.
     pub fn write_lazily(&mut self, machine: Machine) {
         let now = self.now();
         if let Some(reader) = &mut self.nodes.get_mut(&machine).unwrap().reader {
@@ -137,9 +138,10 @@ impl World {
         let took = Duration::from_micros(took);
         writer.report(step, took, &mut |event| events.push(event));
         let is_time = matches!(step, Step::Durable(_)) && self.random.per_mille(500);
-        // Without room it is tried again, also when nothing is written.
+        // While space is short, keep trying to prepare a spare segment, even if nothing was
+        // written.
         if is_time || !writer.has_room() {
-            // If it fails, then at the next step, too, or there is room by then.
+            // Ignore errors. The next step either hits the same error or finds free space.
             if let Some(Ok(spare)) = writer.preparation().map(|make| make()) {
                 writer.provide(spare);
             }
@@ -161,7 +163,8 @@ impl World {
         self.write_soon(machine);
     }
 
-    /// Deletes some of the segments that may go: the process may end before all are gone.
+    /// Deletes some of the obsolete segments. It stops at random, so that a crash can interrupt the
+    /// deletion.
     pub fn remove_segments(&mut self, machine: Machine) {
         let removals = &mut self.nodes.get_mut(&machine).unwrap().removals;
         while let Some(removal) = removals.first_mut() {
@@ -194,7 +197,7 @@ impl World {
         drawn.max(steady.unwrap_or(0)).max(self.hangs_for(machine))
     }
 
-    /// A process ends because its disk failed, and is restarted.
+    /// Makes a process exit after a disk error, and schedules its restart.
     pub fn end_by_itself(&mut self, machine: Machine) {
         self.kill(machine);
         self.nodes[&machine].disk.kill();
@@ -202,7 +205,7 @@ impl World {
         self.after(micros, Action::Restart(machine));
     }
 
-    /// What passes, and costs nothing that was durable.
+    /// Injects a transient disk fault, which loses no durable data.
     pub fn disk_fault(&mut self, kind: Kind, length: u64) {
         let machine = self.any_machine();
         let disk = self.nodes[&machine].disk.clone();
@@ -242,8 +245,9 @@ impl World {
         }
     }
 
-    /// Bits flip, a write lands elsewhere, or a directory is emptied. The next start, which follows
-    /// soon, must notice or find everything that was durable.
+    /// Flips a bit, misdirects a write or wipes a data directory, and schedules a restart. The node
+    /// must then either detect the damage or recover all durable records. Returns whether a fault
+    /// was injected.
     pub fn damage(&mut self, length: u64) -> bool {
         let machine = self.any_machine();
         if self.atlas.is_lost(machine) || self.atlas.has_lost_its_log(machine) {
@@ -275,13 +279,14 @@ impl World {
         if self.random.per_mille(500) {
             self.crash_for(machine, length);
         } else {
-            // Meanwhile a process that runs may read what is damaged.
+            // Delay the crash, so that the running process may read the damaged data.
             self.after(length, Action::Crash { machine, length });
         }
         true
     }
 
-    /// The directory is emptied, and perhaps founded anew; the machine starts again in a while.
+    /// Empties the machine's data directory, and restarts the machine after `length` microseconds.
+    /// If `is_founded` is set, the directory is reinitialized first.
     pub fn wipe(&mut self, machine: Machine, length: u64, is_founded: bool) {
         self.kill(machine);
         self.nodes[&machine].disk.wipe();
@@ -294,8 +299,8 @@ impl World {
         self.after(length, Action::Restart(machine));
     }
 
-    /// The hardest time for a machine to lose its directory: whoever could tell what it knew is
-    /// away, and back is one who was `behind` all the while.
+    /// Wipes a machine at the worst moment: the nodes that have the same entries may crash, just as
+    /// the lagging node `behind` reconnects.
     pub fn wipe_among_laggards(&mut self, machine: Machine, behind: Machine, length: u64) {
         if !self.faulty || self.atlas.is_lost(machine) || self.atlas.has_lost_its_log(machine) {
             return;
@@ -310,8 +315,9 @@ impl World {
         }
     }
 
-    /// Somebody gives the machine with the empty directory the genesis again. Nothing that it says
-    /// as an acceptor may count: it has another voter generation than the configuration names.
+    /// Reinitializes a wiped machine with the cluster's genesis record and a new voter identity.
+    /// Its promises and votes must not count, because the configuration still lists the old
+    /// identity.
     fn found_anew(&mut self, machine: Machine) {
         let node = self.nodes.get_mut(&machine).unwrap();
         let drawn = self.random.next() | 1 << 63;
@@ -324,7 +330,8 @@ impl World {
         self.checks.founded_anew(machine, record);
     }
 
-    /// Syncs lie until the power goes, or an old copy of the directory is put back.
+    /// Injects silent data loss: either the disk ignores syncs until a power cut, or an old backup
+    /// is restored. Some calls only take the backup.
     pub fn make_forget(&mut self, length: u64) -> bool {
         let machine = self.any_machine();
         let lost = self.atlas.is_lost(machine) || self.atlas.has_lost_its_log(machine);
@@ -361,7 +368,7 @@ impl World {
         true
     }
 
-    /// The power goes at a machine whose disk lied.
+    /// Cuts the power of a machine whose disk has been ignoring syncs.
     pub fn go_dark(&mut self, machine: Machine, length: u64) {
         if !self.nodes.contains_key(&machine) {
             return;
@@ -372,7 +379,8 @@ impl World {
         self.after(length, Action::Restart(machine));
     }
 
-    /// Two machines are given each other's directories: both must refuse, and change nothing.
+    /// Swaps the data directories of two machines temporarily. Both must refuse to start, and must
+    /// not modify the directories.
     pub fn swap(&mut self, length: u64) -> bool {
         let (one, other) = (self.any_machine(), self.any_machine());
         let is_apt = |machine: Machine| !self.atlas.is_damaged(machine);
@@ -388,7 +396,7 @@ impl World {
             let started = self.nodes.get_mut(&machine).unwrap().start(&mut self.random);
             match started {
                 Err(StartError::Log(LogError::Foreign { .. })) => {}
-                // The power went meanwhile.
+                // A scheduled power cut interrupted the start.
                 Err(StartError::Log(LogError::Io { .. })) => {}
                 Err(error) => violated("durability", &format!("{machine} says: {error}")),
                 Ok(_) => violated("durability", &format!("{machine} runs over another's log")),

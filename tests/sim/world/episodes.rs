@@ -1,5 +1,6 @@
-//! Faults that need several nodes to fail together or in order, which independent faults hardly
-//! ever do. They happen beside those of `faults`, at times that the seed draws.
+//! Episodes: scripted sequences in which several nodes fail together or in a specific order, which
+//! independent random faults rarely produce. They start at random times, in addition to the faults
+//! in `faults.rs`.
 
 use crate::checks::Machine;
 use crate::world::requests::{Pending, put};
@@ -9,49 +10,54 @@ use paxos_ssh::store::outcome::Outcome;
 use paxos_ssh::wire::peer::member_call::MemberMessage;
 use std::time::Duration;
 
-/// Longer than the two seconds that an outage may take from a lease.
+/// The range of outage durations. It exceeds two seconds, the most that an outage may deduct from a
+/// lease's TTL.
 const OUTAGE_MICROS: (u64, u64) = (2_200_000, 4_500_000);
 
-/// So many outages freeze the nodes. Then the leader stays, and its next stamp jumps; a new leader
-/// mostly sets its clock back to a stamp from before the outage.
+/// The share of outages that pause the nodes instead of partitioning them. After a pause, the
+/// leader stays, and its next entry's timestamp jumps forward. A new leader would usually continue
+/// from a timestamp before the outage.
 const FREEZES_PER_MILLE: u64 = 750;
 
-/// A frozen leader waits for a successor for so many looks.
+/// How many times an episode polls for a new leader before it gives up.
 const LOOKS: u64 = 100;
 const LOOK_MICROS: u64 = 20_000;
 
-/// How long the successor leads before its last write, and how long it is down.
+/// The ranges for how long the new leader runs before its last write, and for how long it is then
+/// down.
 const TERM_MICROS: (u64, u64) = (50_000, 400_000);
 const DOWN_MICROS: (u64, u64) = (200_000, 900_000);
 
-/// The old leader can send at once, and receives from each peer within this time.
+/// When the old leader returns, it can send immediately, but each incoming link takes up to this
+/// long to recover.
 const RECONNECT_MICROS: u64 = 200_000;
 
-/// The writers of a crowd, and how long they wait.
+/// The ranges for the number of writes in a burst (`Crowd`), and for their timeout.
 const CROWD: (u64, u64) = (60, 200);
 const CROWD_MILLIS: (u64, u64) = (10, 300);
 
-/// Longer than a node may lag without saying so.
+/// Long enough that a starved node must report that it is lagging.
 const STARVATION_MICROS: u64 = 6_500_000;
 
-/// See the module's documentation.
+/// A kind of episode.
 #[derive(Debug, Clone, Copy)]
 pub enum Episode {
-    /// All nodes are frozen, or all are cut off, while their clocks run.
+    /// All nodes are paused or partitioned, while their clocks keep running.
     Outage,
-    /// The leader is frozen and cut off until its successor fails just after it answers a write. It
-    /// returns with its old ballot to followers that have promised a higher one.
+    /// The leader is paused and partitioned. A new leader is elected, acknowledges a write and
+    /// crashes. The old leader then returns with its old ballot, although the followers have
+    /// promised a higher ballot.
     Comeback,
-    /// Many clients write at one node at once, and give up soon.
+    /// One node receives a burst of writes with a short timeout.
     Crowd,
-    /// The other threads of one node get no processor, so its store falls behind its log.
+    /// The background threads of one node get no CPU time, so its store falls behind its log.
     Starvation,
-    /// The leader is cut off with the writes of a crowd. It is back when its successor crashes, so
-    /// the next phase 1 meets votes of several ballots.
+    /// The leader is partitioned and receives a burst of writes. It returns when the new leader
+    /// crashes, so the next phase 1 finds votes from several ballots.
     Stranding,
     /// An operator takes a backup at each node.
     Backups,
-    /// An operator begins to make this node a voter, and gives up.
+    /// An operator starts promoting this node to voter, but never finishes.
     HalfPromotion(Machine),
 }
 
@@ -101,7 +107,7 @@ impl World {
                 self.episode(Step::AwaitAnswer { old, new, write });
             }
             Step::AwaitAnswer { old, new, write } if !write.is_over() => {
-                // Sooner than most messages arrive.
+                // Poll at an interval shorter than most message delays.
                 let micros = self.shape.delay_max_micros / 5;
                 self.after(micros, Action::Episode(Step::AwaitAnswer { old, new, write }));
             }
@@ -115,7 +121,8 @@ impl World {
         }
     }
 
-    /// Its last messages are lost with it, so its peers do not learn that the write is chosen.
+    /// Crashes the new leader and drops its messages in flight, so that its peers do not learn that
+    /// its last write was chosen.
     fn crash_successor(&mut self, new: Machine) {
         let length = self.random.between(DOWN_MICROS.0, DOWN_MICROS.1);
         if !self.crash_for(new, length) {

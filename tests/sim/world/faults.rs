@@ -1,6 +1,6 @@
-//! What goes wrong, and when it ends: every fault mends by itself after a while, so that many are
-//! on at once and none for ever. The network's faults are carried out in `network`, those of
-//! processes here.
+//! Injects random faults. Each fault heals by itself after a while, and several may be active at
+//! once. This file implements process faults, while `network.rs` and `disk_faults.rs` implement the
+//! rest.
 
 use crate::checks::Machine;
 use crate::world::network::{Link, Partition};
@@ -8,51 +8,53 @@ use crate::world::{Action, World};
 use paxos_ssh::internal::node::{Event, Transfer};
 use paxos_ssh::paxos::ballot::NodeId;
 
-/// A kind of fault. Loss, delay, doubling, reordering and drifting clocks are not among them: they
-/// are there all the time, as the shape says.
+/// A kind of fault. Message loss, delay, duplication, reordering and clock drift are not listed,
+/// because they are continuous. `Shape` sets their rates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// One process dies.
+    /// One process crashes.
     Crash,
-    /// One dies, and comes back when the others have gone on for long.
+    /// One process crashes and stays down long enough to fall far behind.
     Absence,
-    /// All die at once.
+    /// All processes crash at once.
     Storm,
-    /// One is stopped, as by SIGSTOP.
+    /// One process is paused, as if by SIGSTOP.
     Pause,
     /// One link is cut, perhaps in one direction only.
     Cut,
-    /// Many are.
+    /// The network is partitioned.
     Partition,
-    /// A link comes and goes.
+    /// A link repeatedly goes down and up.
     Flap,
     /// A link adds a long delay.
     Slow,
     /// A link holds messages back, and delivers them in a burst.
     Stall,
-    /// A connection breaks and is made anew; a redial may be refused although the peer is alive.
+    /// A connection breaks and is re-established. The first attempt may be refused even though the
+    /// peer is running.
     Reset,
     /// Connections that carry a snapshot break, again and again.
     CutTransfers,
     /// An operator requests a leadership transfer.
     Transfer,
-    /// A time of day jumps.
+    /// A machine's wall clock jumps.
     Wall,
-    /// The power goes in the middle of some step of the disk's work.
+    /// The power fails in the middle of a disk operation.
     PowerCut,
     /// A sync fails.
     SyncFails,
-    /// There is no room for a while.
+    /// A disk is full for a while.
     DiskFull,
     /// Syncs hang for a while.
     DiskStall,
-    /// Bits flip, a write lands elsewhere, or a directory is emptied: what a start notices.
+    /// Damage that a node detects at startup: a bit flip, a misdirected write or a wiped data
+    /// directory.
     Damage,
-    /// Silent loss: syncs did not persist, or an old backup is put back.
+    /// Silent data loss: a disk ignores syncs, or an old backup is restored.
     Forget,
     /// Two machines are given each other's directories.
     Swap,
-    /// Memory changes a value in one store.
+    /// Memory corruption changes a value in one store.
     Memory,
 }
 
@@ -108,20 +110,20 @@ impl Kind {
     }
 }
 
-/// A fault lasts between these, in microseconds.
+/// The range of fault durations.
 const LENGTH_MICROS: (u64, u64) = (20_000, 2_000_000);
 
-/// An absence lasts between these.
+/// The range of durations for `Kind::Absence`.
 const ABSENCE_MICROS: (u64, u64) = (2_000_000, 6_000_000);
 
-/// Transfers are cut for so many times as long as other faults last.
+/// `Kind::CutTransfers` lasts this many times as long as other faults.
 const CUTS_TRANSFERS_TIMES: u64 = 4;
 
-/// What a slow link adds, in microseconds.
+/// The range of extra delays on a slow link.
 const SLOW_MICROS: (u64, u64) = (20_000, 400_000);
 
 impl World {
-    /// The next fault of the kinds that the shape has.
+    /// Injects a random fault of one of the enabled kinds, and schedules the next fault.
     pub fn fault(&mut self) {
         if !self.faulty || self.shape.kinds.is_empty() {
             return;
@@ -145,7 +147,8 @@ impl World {
         }
     }
 
-    /// A fault without permanent damage. Returns whether there was anything to harm.
+    /// Injects a fault that causes no permanent damage. Returns false if there was no suitable
+    /// target.
     fn passing(&mut self, kind: Kind, length: u64) -> bool {
         let is_of_links = matches!(
             kind,
@@ -203,7 +206,7 @@ impl World {
             Kind::Transfer => return self.want_leader(),
             Kind::Wall => {
                 let machine = self.any_machine();
-                // Years, in microseconds.
+                // The offset is in microseconds, and can amount to years.
                 let offset = self.random.below(1 << 50);
                 self.note(&format!("the time of day of {machine} jumps"));
                 self.wall_offsets.insert(machine, offset);
@@ -222,13 +225,14 @@ impl World {
 
     fn any_link(&mut self) -> Link {
         let from = self.any_id();
-        // Any of the others; in a cluster of one there are none.
+        // Pick a different node, unless the cluster has only one.
         let others = (self.shape.roles.len() as u64).saturating_sub(1);
         let to = (from.0 + self.random.below(others)) % self.shape.roles.len() as u64 + 1;
         (from, NodeId(to))
     }
 
-    /// Answers whether the machine ran.
+    /// Crashes a machine, and restarts it after `length` microseconds. Returns whether it was
+    /// running.
     pub fn crash_for(&mut self, machine: Machine, length: u64) -> bool {
         if !self.crash(machine) {
             return false;
@@ -243,7 +247,7 @@ impl World {
         true
     }
 
-    /// All crash at once, and come back one after the other.
+    /// Crashes all machines at once, and restarts each after a random delay.
     fn storm(&mut self, length: u64) -> bool {
         let machines: Vec<Machine> = self.nodes.keys().copied().collect();
         let mut anybody = false;
@@ -266,7 +270,7 @@ impl World {
         is_frozen
     }
 
-    /// Stops a process until it is resumed. Returns whether it was awake.
+    /// Pauses a process until `resume` is called. Returns false if it was already paused or down.
     pub fn freeze(&mut self, machine: Machine) -> bool {
         let is_awake = self.is_awake(machine);
         if is_awake {
@@ -291,7 +295,8 @@ impl World {
         self.after(length, Action::Mend(link));
     }
 
-    /// The presumed leader usually takes the leader's place in a partition.
+    /// Applies a random partition. The current leader, if there is one, gets the leader's position
+    /// in the partition's layout.
     fn partition(&mut self, length: u64) {
         let mut order: Vec<NodeId> = (1..=self.shape.roles.len() as u64).map(NodeId).collect();
         for at in (1..order.len()).rev() {
@@ -310,7 +315,7 @@ impl World {
         }
     }
 
-    /// Cuts the link or mends it, and comes back for the opposite.
+    /// Toggles a flapping link, and schedules the next toggle.
     pub fn flap(&mut self, link: Link, left: u64, is_cut: bool) {
         if is_cut {
             self.network.mend(link);
@@ -330,7 +335,7 @@ impl World {
         self.sever(link, length / 20);
     }
 
-    /// A connection breaks, and is made anew after a while.
+    /// Breaks a connection, and re-establishes it after `micros`.
     pub fn sever(&mut self, (at, peer): Link, micros: u64) {
         let refused = self.random.per_mille(200);
         self.note(&format!("the connection of {at} and {peer} breaks"));

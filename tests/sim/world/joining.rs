@@ -1,11 +1,13 @@
-//! Nodes that join while faults go on. Each starts with the genesis and no vote. An operator
-//! registers it, makes it a learner, and then gives it all roles.
+//! Adds new nodes to the cluster while faults are being injected. Each node starts with only the
+//! initial configuration, and cannot vote. A simulated operator adds it as a member, promotes it to
+//! learner, and then gives it all roles.
 
 use crate::world::{Action, World};
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::paxos::members::change::{MemberChange, RoleSet};
 
-/// From one step to the next, in microseconds. A step that was refused or lost is repeated.
+/// The range of intervals between the operator's steps. A step that was rejected or lost is
+/// retried.
 const STEP_MICROS: (u64, u64) = (50_000, 500_000);
 
 impl World {
@@ -34,7 +36,7 @@ impl World {
         }
     }
 
-    /// How many of the joining nodes vote.
+    /// Returns how many of the joining nodes have become voters.
     pub fn joined(&self) -> u64 {
         let founders = self.shape.roles.len() as u64 - self.shape.joining;
         self.checks.members.newest().1.acceptors().filter(|id| id.0 > founders).count() as u64

@@ -1,8 +1,9 @@
-//! Whether the machines that kept their disks can still do all that is demanded of a cluster.
+//! Decides whether enough undamaged machines are left for the cluster to make progress.
 //!
-//! The atlas spares what the founding members need. But members change, and logs drop what a few
-//! stores hold, so that is looked at again once the faults have ended. A history that lost too much
-//! is still checked for safety.
+//! `atlas.rs` limits damage according to the initial membership. However, the membership can
+//! change, and log truncation can leave data on only a few stores. The damage is therefore assessed
+//! again after the faults are healed. If too much was lost, the simulation checks safety but not
+//! liveness.
 
 use crate::checks::Machine;
 use crate::world::World;
@@ -10,11 +11,12 @@ use crate::world::shape::Changes;
 use paxos_ssh::paxos::configuration::Configuration;
 use std::time::Duration;
 
-/// Changes that operators asked for before the faults ended are made or refused within this.
+/// Enough time for pending membership changes to be applied or rejected.
 const CHANGES_END_WITHIN: Duration = Duration::from_secs(6);
 
 impl World {
-    /// To be asked once, after the repair.
+    /// Returns whether the damage exceeds what the cluster must tolerate. Call this once, after
+    /// healing.
     pub fn has_lost_too_much(&mut self) -> bool {
         if !self.atlas.has_damage() {
             return false;
@@ -29,7 +31,7 @@ impl World {
             members.acceptors().filter(is_sound).count() >= members.quorums().campaign()
                 && sound.any(|(_, member)| member.roles.proposer.is_some())
         };
-        // A learner that was promoted may have no store yet, and no peer to get one from.
+        // A newly promoted learner may have no store yet, and no peer that can send it a snapshot.
         let has_store = |id: Machine| {
             !is_changed || self.nodes[&id].driver.as_ref().is_some_and(|d| d.store().is_some())
         };

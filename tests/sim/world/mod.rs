@@ -1,8 +1,11 @@
-//! A whole cluster in one thread: its clock, its queue of what is due, and how events reach nodes.
+//! The core of the simulator: the simulated clock, the event queue, and the delivery of events to
+//! nodes. A whole cluster runs in one thread.
 //!
-//! What the network does is in `network`, what goes wrong in `faults`, what clients want in
-//! `clients`, and what must hold in `checks`. A process starts, crashes and syncs here and nowhere
-//! else.
+//! This module starts and crashes processes. `network` carries messages, `faults` injects failures,
+//! `clients` generates requests, and `checks` verifies the results.
+//!
+//! A node's `life` counter changes at every start and crash, which invalidates the events scheduled
+//! for its previous process.
 
 pub mod aftermath;
 pub mod atlas;
@@ -61,38 +64,41 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// How long the faults go on, in simulated time.
+/// How long faults are injected, in simulated time.
 const FAULT_PHASE: Duration = Duration::from_secs(8);
 
-/// Once healed, everything must work again within this time: several of the longest backoffs.
+/// The base deadline for recovery after healing. It is several times the longest backoff.
 const LIVENESS_BOUND: Duration = Duration::from_secs(20);
 
-/// ... and so many syncs of the slowest disk: with the smallest window, two commands are chosen
-/// with each sync, and requests that clients repeated during the faults are served first.
+/// The recovery deadline is extended by this many syncs of the slowest disk. With the smallest
+/// proposal window, only two commands are chosen per sync, and retries from the fault phase are
+/// served first.
 const SYNCS_UNTIL_SERVED: u32 = 200;
 
-/// How often the status of nodes is looked at meanwhile.
+/// How often the nodes' status is checked for lag during recovery.
 const LAG_LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// A process that could not start tries again after a time between these.
+/// The range of delays before a failed start is retried.
 const START_AGAIN_MICROS: (u64, u64) = (20_000, 400_000);
 
-/// After a start, links stand again after a time between these.
+/// The range of delays until a started process is connected to a peer.
 const REDIAL_MICROS: (u64, u64) = (1_000, 60_000);
 
-/// A clone of node n is machine n plus this.
+/// The clone of node `n` runs on machine `n + CLONE`.
 pub const CLONE: u64 = 1_000;
 
-/// Events that wait for a stopped process; what comes then is lost, as behind full buffers.
+/// The most events queued for a paused or busy process. Further events are dropped, as with full
+/// socket buffers.
 const ASLEEP_MAX: usize = 5_000;
 
-/// Every so many events a process tells how deep its queues are.
+/// Queue lengths are checked once in this many events.
 const DEPTHS_EVERY: u64 = 16;
 
-/// A larger message would delay heartbeats and votes on their lane.
+/// The size limit for messages on the consensus connection. A larger message would delay heartbeats
+/// and votes.
 const URGENT_BYTES_MAX: usize = 64 << 10;
 
-/// What is due at some time.
+/// A scheduled simulation event.
 pub enum Action {
     Deliver {
         to: NodeId,
@@ -119,17 +125,17 @@ pub enum Action {
         machine: Machine,
         life: u64,
     },
-    /// A process has taken in what came together.
+    /// A process ends its current batch of events.
     Finish {
         machine: Machine,
         life: u64,
     },
-    /// The work of a process's turn is done.
+    /// A process finishes the work of an event loop iteration.
     TurnEnds {
         machine: Machine,
         life: u64,
     },
-    /// So is that of another thread; `end` hands its result over.
+    /// A background thread finishes. `end` delivers its result.
     ThreadEnds {
         machine: Machine,
         life: u64,
@@ -172,33 +178,34 @@ pub enum Action {
     Fault,
     Episode(Step),
     Operate,
-    /// An operator asks this node for any change of the members.
+    /// An operator requests a random membership change at this node.
     Change(Machine),
     Join,
     Client(u64),
     Actor(usize),
 }
 
-/// See the module's documentation.
+/// The complete state of one simulation.
 pub struct World {
     pub seed: u64,
     pub shape: Shape,
     pub random: Random,
     now_micros: u64,
-    /// When, which of those that are due then, and where in `actions`.
+    /// The scheduled events: due time, a sequence number that breaks ties, and an index into
+    /// `actions`.
     queue: BinaryHeap<Reverse<(u64, u64, usize)>>,
     actions: Vec<Option<Action>>,
-    /// Places in `actions` that are free.
+    /// The unused indexes in `actions`.
     free: Vec<usize>,
     next_action: u64,
     pub nodes: BTreeMap<Machine, SimNode>,
     pub genesis: Option<Genesis>,
-    /// Parts in a thousand of true time at which a machine's clock runs.
+    /// The speed of each machine's clock, where 1000 means no drift.
     rates: BTreeMap<Machine, u64>,
-    /// What a machine's time of day is off by.
+    /// The error of each machine's wall clock, in microseconds.
     pub wall_offsets: BTreeMap<Machine, u64>,
     pub network: Network,
-    /// Links that do not stand again since one of their ends started.
+    /// The links that have not been reconnected since one of their nodes restarted.
     undialled: BTreeSet<Link>,
     asleep: BTreeMap<Machine, Vec<Event>>,
     pub clients: Clients,
@@ -212,22 +219,24 @@ pub struct World {
     conduct: Conduct,
     pub stats: Stats,
     pub tape: Tape,
-    /// Where to go on reading a process's recorder.
+    /// For each machine, its `life` and the number of the next recorded event to copy into the
+    /// trace.
     recorders: BTreeMap<Machine, (u64, u64)>,
     columns: Columns,
-    /// Proposers that noticed another process with their id.
+    /// How often a proposer detected another process with the same id.
     pub clashes: u64,
-    /// Until when a machine's syncs take.
+    /// The time until which each machine's disk hangs.
     pub stalls: BTreeMap<Machine, u64>,
-    /// Until when a machine's other threads get no processor.
+    /// The time until which each machine's background threads get no CPU time.
     pub starved: BTreeMap<Machine, u64>,
-    /// Copies of directories that may be put back.
+    /// Backups of data directories that may be restored later.
     pub backups: BTreeMap<Machine, (SimDisk, Vec<Record<Bytes>>)>,
-    /// Pieces that each node was sent since the repair, up to those of one whole snapshot.
+    /// The number of snapshot chunks sent to each node since healing. They extend the recovery
+    /// deadline.
     pub transfers: BTreeMap<NodeId, u64>,
-    /// The pieces of so many snapshots count for each node.
+    /// The number of complete snapshots per node whose chunks count in `transfers`.
     pub transfers_max: u64,
-    /// Until when connections break that carry a snapshot.
+    /// The time until which sending a snapshot chunk may break its connection.
     pub cuts_transfers: u64,
 }
 
@@ -294,7 +303,8 @@ impl World {
         world
     }
 
-    /// Gives every machine its genesis, durably, and starts it.
+    /// Writes the initial configuration (the genesis record) to every machine's log, and starts the
+    /// machines.
     fn form(&mut self) {
         let seed = self.seed;
         let generation = move |id: u64| VoterGeneration(seed.wrapping_mul(31) + id);
@@ -370,7 +380,7 @@ impl World {
         self.is_up(machine) && !self.nodes[&machine].paused
     }
 
-    /// Sets a machine's clocks to what they show now.
+    /// Updates a machine's clocks from the simulation time.
     fn set_clocks(&self, machine: Machine) {
         let rate = self.rates.get(&machine).copied().unwrap_or(1_000);
         let clocks = &self.nodes[&machine].clocks;
@@ -392,12 +402,12 @@ impl World {
         }
     }
 
-    /// A tick of the machine's clock, in true time.
+    /// Returns the length of the machine's clock tick in simulation time, allowing for drift.
     fn tick_micros(&self, machine: Machine) -> u64 {
         TICK.as_micros() as u64 * 1_000 / self.rates[&machine].max(1)
     }
 
-    /// Starts a process over what its disk holds; whether it runs then.
+    /// Starts a process from its disk, and returns whether the start succeeded.
     pub fn start(&mut self, machine: Machine) -> bool {
         self.set_clocks(machine);
         self.asleep.remove(&machine);
@@ -416,7 +426,8 @@ impl World {
                 let is_voter =
                     self.roles(machine).acceptor.is_some() && !self.atlas.has_lost_its_log(machine);
                 self.stats.voters_forgot += u64::from(is_voter);
-                // What it holds is a past that this machine never had any more.
+                // Discard the backup, because it may contain records that are no longer part of
+                // this log's past.
                 self.backups.remove(&machine);
             }
             if !self.nodes[&machine].disk.is_lying() {
@@ -441,7 +452,8 @@ impl World {
         true
     }
 
-    /// A process that starts dials the others, and is dialled; nothing gets through before.
+    /// Schedules the connections between a started process and its peers. Until then, their
+    /// messages are dropped.
     fn connect(&mut self, machine: Machine) {
         let others: Vec<Machine> = self.nodes.keys().copied().filter(|at| *at != machine).collect();
         for other in others {
@@ -453,8 +465,8 @@ impl World {
         }
     }
 
-    /// A process that was not there any more when it should have started: it tries again if that
-    /// may help, and stays away if its log is damaged.
+    /// Handles a failed start. The start is retried after a transient error, while a machine with a
+    /// damaged log stays down.
     fn refused(&mut self, machine: Machine, error: &StartError) {
         self.note(&format!("{machine} does not start: {error}"));
         if error.may_pass() {
@@ -470,7 +482,7 @@ impl World {
         }
     }
 
-    /// Kills a process that runs, or cuts its power.
+    /// Kills a process or cuts its power, at random. Returns whether it was running.
     pub fn crash(&mut self, machine: Machine) -> bool {
         let is_cut = self.random.per_mille(500);
         if !self.kill(machine) {
@@ -486,7 +498,7 @@ impl World {
         true
     }
 
-    /// Ends a process, if it runs.
+    /// Stops a process without affecting its disk. Returns whether it was running.
     pub fn kill(&mut self, machine: Machine) -> bool {
         self.asleep.remove(&machine);
         let node = self.nodes.get_mut(&machine).unwrap();
@@ -500,7 +512,8 @@ impl World {
         ran
     }
 
-    /// Lets time run until `until`, or until `done`.
+    /// Runs the simulation until the time `until`, or until `done` returns true. Returns the last
+    /// result of `done`.
     pub fn run(&mut self, until: Duration, mut done: impl FnMut(&mut World) -> bool) -> bool {
         let until = until.as_micros() as u64;
         while let Some(Reverse((due, order, place))) = self.queue.pop() {
@@ -526,7 +539,7 @@ impl World {
         self.run(until, |_| false);
     }
 
-    /// Ends all faults.
+    /// Heals all faults.
     pub fn heal(&mut self) {
         self.note("everything is healed");
         self.faulty = false;
@@ -546,7 +559,8 @@ impl World {
         }
     }
 
-    /// Ends all faults, then demands that every node answers writes and reads, and that all agree.
+    /// Heals all faults, and then checks that every node serves writes and reads, and that all
+    /// nodes agree.
     pub fn heal_and_check(&mut self) {
         self.heal();
         if self.atlas.goes_beyond() || self.has_lost_too_much() {
@@ -567,7 +581,7 @@ impl World {
             if served.is_none() && world.checks.acknowledged.count() > before {
                 served = Some(world.micros() - healed);
             }
-            // A log that was damaged before may be refused only now.
+            // A node may only now discover earlier damage to its log.
             let is_gone = |machine| world.atlas.is_lost(machine) || !world.is_member(machine);
             world.clients.have_reached(&goal, is_gone)
         };
@@ -575,8 +589,8 @@ impl World {
         let (mut deadline, mut is_loaded) = (self.now() + bound, true);
         while !lively && self.now() < deadline + self.time_for_transfers() {
             lively = self.run(self.now() + LAG_LOOK_EVERY, &mut have_reached);
-            // A node that is slower than the clients owes a report now, and its answers once they
-            // have ended.
+            // A node that cannot keep up with the load is excused if it is reported as lagging. It
+            // must still serve requests once the load stops.
             let lags = |machine| self.is_reported_as_lagging(machine);
             let is_excused = |at| self.atlas.is_lost(at) || !self.is_member(at) || lags(at);
             if !lively && is_loaded && self.clients.have_reached(&goal, is_excused) {
@@ -611,14 +625,14 @@ impl World {
         self.check_completeness(true);
     }
 
-    /// The writes have ended. The snapshot that is on its way to a node may be too old for the log,
-    /// so one more may follow.
+    /// Allows time for two more snapshot transfers per node after the writes have stopped. The
+    /// snapshot in transit may already be too old for the remaining log, so a second may be needed.
     fn allow_last_transfers(&mut self) {
         self.transfers.clear();
         self.transfers_max = 2;
     }
 
-    /// Watchers get all their events, and leases that nothing renews end.
+    /// Runs until the watchers have received all events and all leases have expired.
     fn end_coordination(&mut self, bound: Duration) {
         self.dismiss_actors();
         let until = self.now() + bound + self.time_for_transfers();
@@ -634,39 +648,39 @@ impl World {
         Duration::from_micros(self.shape.slow_disks.values().copied().max().unwrap_or(0))
     }
 
-    /// Machines that must work once everything is healed: all members but those whose log is
-    /// damaged, or gone and not founded anew.
+    /// Returns the machines that must work after healing: all members, except those whose log is
+    /// damaged or was wiped without reinitialization.
     fn able(&self) -> Vec<Machine> {
         let is_able =
             |m: &Machine| !self.atlas.is_lost(*m) && !self.atlas.is_wiped(*m) && self.is_member(*m);
         self.nodes.keys().copied().filter(is_able).collect()
     }
 
-    /// Clients hold no log.
+    /// Returns whether the machine keeps a log. Nodes without a role do not.
     fn has_log(&self, machine: Machine) -> bool {
         !self.roles(machine).is_client()
     }
 
-    /// The roles of a machine's node, by the newest configuration.
+    /// Returns the roles of a machine's node in the newest configuration.
     fn roles(&self, machine: Machine) -> Roles {
         let newest = self.checks.members.newest().1;
         newest.member(self.nodes[&machine].id).map_or_else(Roles::default, |member| member.roles)
     }
 
-    /// Up to where a machine applied the log; nothing if it does not run.
+    /// Returns the last slot that a machine has applied, or `None` if it is not running.
     pub fn applied(&self, machine: Machine) -> Option<Slot> {
         let driver = self.nodes[&machine].driver.as_ref()?;
         driver.replica().map(|_| driver.applied())
     }
 
-    /// An operator ends the second of two machines with one id: while both run, nobody promises
-    /// that they do not outbid each other.
+    /// Removes the clone of a node, as an operator would. While both instances run, they may
+    /// preempt each other forever.
     fn separate(&mut self) {
         if let Some(id) = self.shape.cloned.take() {
             let machine = NodeId(id + CLONE);
             self.crash(machine);
             self.nodes.remove(&machine);
-            // Its disk goes with it, and may have held the only copy of what the logs dropped.
+            // The clone's disk is lost too, and may have held the only copy of truncated entries.
             let mut learners = self.checks.members.newest().1.learners();
             if !learners.any(|id| self.checks.copies.holds_all(id)) {
                 self.atlas.damage(machine);
@@ -674,14 +688,14 @@ impl World {
         }
     }
 
-    /// What can be said once at the end, of stores that hold everything or not.
+    /// Runs the final checks. If `all` is set, every learner must have every acknowledged write.
     fn check_completeness(&mut self, all: bool) {
         self.stats.lost_machines = self.atlas.lost();
-        // Stores are shown at the end of a batch.
+        // A node publishes its store only at the end of a batch of events.
         let machines: Vec<Machine> = self.nodes.keys().copied().collect();
         machines.into_iter().for_each(|machine| self.finish(machine));
         self.stats.changes = self.checks.members.newest().1.number.0 - 1;
-        // A node that is no learner any more may not know it.
+        // Skip former learners, which may not know of their demotion and so keep an outdated store.
         let is_kept = |(machine, _): &(&Machine, &SimNode)| !all || self.roles(**machine).learner;
         let learners = self.nodes.iter().filter(is_kept);
         let views: Vec<_> =
@@ -690,7 +704,8 @@ impl World {
         self.checks.complete(views.iter().map(AsRef::as_ref), all);
     }
 
-    /// Runs until one node leads and all others follow it for an election timeout.
+    /// Runs until all nodes follow one leader, and checks that they still do two seconds later.
+    /// Returns the time at which they first agreed.
     pub fn run_until_stable_leader(&mut self) -> Duration {
         let until = self.now() + Duration::from_secs(60);
         let settled = self.run(until, |world| world.common_leader().is_some());
@@ -742,7 +757,8 @@ impl World {
             Action::Tick { machine, life } => {
                 if self.is_up(machine) && self.nodes[&machine].life == life {
                     if self.nodes[&machine].disk.is_without_power() {
-                        // Nothing that the process does needs its disk, so it did not notice.
+                        // The process has not accessed its disk since the power cut, so stop it
+                        // here.
                         self.note(&format!("the power of {machine} is gone"));
                         return self.end_by_itself(machine);
                     }
@@ -816,7 +832,8 @@ impl World {
         }
     }
 
-    /// The machine that answers under this id; if two have it, either one.
+    /// Returns the machine that receives a message for `id`. For a cloned node, the choice is
+    /// random.
     fn machine_of(&mut self, id: NodeId) -> Machine {
         let is_cloned = self.shape.cloned == Some(id.0);
         if is_cloned && self.random.per_mille(500) { NodeId(id.0 + CLONE) } else { id }
@@ -824,7 +841,7 @@ impl World {
 
     fn deliver(&mut self, to: NodeId, from: NodeId, message: PeerMessage) {
         if self.undialled.contains(&(from, to)) {
-            // It was sent to a process that is gone, and its connection with it.
+            // The message belongs to a connection of a process that has since crashed.
             self.network.lost += 1;
             return;
         }
@@ -836,8 +853,8 @@ impl World {
         self.event(machine, Event::from_peer(from, message).expect("padding is not delivered"));
     }
 
-    /// Hands an event to a process and carries on what comes of it. For one that is stopped or
-    /// busy it waits.
+    /// Delivers an event to a process and handles its output. If the process is paused or busy, the
+    /// event is queued.
     pub fn event(&mut self, machine: Machine, event: Event) {
         if !self.is_up(machine) {
             return;
@@ -854,7 +871,7 @@ impl World {
         self.hand(machine, &Input::of(&event), |driver| driver.step(event));
     }
 
-    /// Gives a process that is awake something to take in.
+    /// Passes one input to a running process by calling `give`, and schedules the end of its batch.
     fn hand(&mut self, machine: Machine, input: &Input, give: impl FnOnce(&mut SimDriver)) {
         self.set_clocks(machine);
         let node = self.nodes.get_mut(&machine).unwrap();
@@ -880,7 +897,7 @@ impl World {
         }
     }
 
-    /// Ends a process's batch of events. A stopped one does so when it goes on.
+    /// Ends a process's batch of events. A paused process ends its batch after it resumes.
     fn finish(&mut self, machine: Machine) {
         if !self.is_awake(machine) {
             return;
@@ -926,7 +943,7 @@ impl World {
         self.conduct.judge(machine, seen, &self.checks);
     }
 
-    /// Lets the checks see what a process did.
+    /// Reports a process's latest step to the checks.
     fn observe(&mut self, machine: Machine, notes: Vec<Note>) {
         let node = &self.nodes[&machine];
         let life = node.life;
@@ -1016,8 +1033,8 @@ impl World {
         }
     }
 
-    /// A stopped process goes on, with everything that waited for it. Each connection kept its own
-    /// order, but nobody says which is read first: in half of the cases those of clients are.
+    /// Resumes a paused process and delivers its queued events. A real process may read its
+    /// connections in any order, so client requests are delivered first half of the time.
     pub fn resume(&mut self, machine: Machine) {
         let Some(node) = self.nodes.get_mut(&machine) else { return };
         if !std::mem::take(&mut node.paused) {
@@ -1037,7 +1054,8 @@ impl World {
         self.write_soon(machine);
     }
 
-    /// Puts what a process sent on the network and its sync on the clock.
+    /// Passes a process's outgoing messages to the network, and schedules its disk and background
+    /// work.
     fn collect(&mut self, machine: Machine) {
         let node = self.nodes.get_mut(&machine).unwrap();
         let id = node.id;
@@ -1071,12 +1089,13 @@ impl World {
         }
     }
 
-    /// Clusters that stay below version 4 speak as older programs do.
+    /// Returns the peer protocol version. Clusters that stay below cluster version 4 use the
+    /// protocol of older releases.
     fn protocol(&self) -> u16 {
         if self.shape.version < shape::COORDINATION { GOSSIP_PROTOCOL } else { PROTOCOL_VERSIONS.1 }
     }
 
-    /// After how many microseconds each copy arrives.
+    /// Sends a message, and returns the delay of each delivered copy in microseconds.
     fn transmit(&mut self, link: Link, parcel: &Parcel<'_>) -> Vec<u64> {
         if self.undialled.contains(&link) {
             self.network.lost += 1;
@@ -1099,15 +1118,17 @@ impl World {
         self.after(micros, Action::Deliver { to, from, message });
     }
 
-    /// Any machine that runs, or does not.
+    /// Returns a random machine, which may be down.
     pub fn any_machine(&mut self) -> Machine {
         let at = self.random.below(self.nodes.len() as u64) as usize;
         *self.nodes.keys().nth(at).expect("there are that many")
     }
 }
 
-/// The last field of a question does not travel: the node that answers fills it in. A node has done
-/// so in vain if it gives up its store while the question waits, and then passes the question on.
+/// Checks that a message survives encoding and decoding, ignoring a query's `present` field. That
+/// field is never encoded, because the node that serves the query fills it in. It can be set in a
+/// sent message if a node dropped its store while the query was waiting, and then forwarded the
+/// query.
 fn check_unchanged(sent: &PeerMessage, decoded: &PeerMessage) {
     if sent != decoded {
         let [sent, decoded] = [sent, decoded].map(|message| format!("{message:?}"));

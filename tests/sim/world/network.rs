@@ -1,27 +1,27 @@
-//! The network: loses, delays, doubles, reorders, holds back and cuts, in one direction at a time.
+//! The simulated network. A *link* is one direction between two nodes.
 //!
-//! It stands for the contract of the trait `Peers`: messages may be lost, doubled and reordered,
-//! but not invented. What is cut is lost; what is stalled waits, and comes in a burst.
+//! As the `Peers` trait allows, messages may be lost, delayed, duplicated and reordered, but are
+//! never forged. A *cut* link drops all messages. A *stalled* link buffers them and later delivers
+//! them in a burst.
 //!
-//! A link may carry only so many bytes in a second. Its two lanes are connections of their own over
-//! one line: what is urgent does not wait behind the bulk, and takes its share of the line away.
-//! Each lane queues as much as a node's link does, and drops the rest. All links to one node may
-//! share a thinner line, and so may all links from it. A link that loses large packets delivers
-//! nothing on its bulk lane.
+//! A link may have limited bandwidth, which its two *lanes* (separate connections) share. Messages
+//! on the consensus lane do not wait for the bulk lane, but they reduce its bandwidth. Each lane
+//! queues as many bytes as in production, and drops the rest. All links to a node may share a
+//! slower downlink, and all links from a node may share a slower uplink. A link that loses large
+//! packets delivers nothing on its bulk lane.
 //!
-//! Partitions have names here. Three are those of Ng, Haridi, Carbone, "Omni-Paxos: Breaking the
-//! Barriers of Partial Connectivity" (EuroSys 2023), §2.2, in our words and for any odd number of
-//! servers. In each of them some server reaches a quorum, itself included, and nobody is dead:
+//! Three of the partitions come from Ng, Haridi, Carbone, "Omni-Paxos: Breaking the Barriers of
+//! Partial Connectivity" (EuroSys 2023), §2.2, generalized to any odd number of nodes. In each, all
+//! nodes keep running, and a follower called the *hub* can reach a quorum:
 //!
-//! * **Quorum loss.** Every link is cut but those of one server, which was not the leader. The
-//!   leader lives on and is heard by the server in the middle, but reaches no quorum; the one in
-//!   the middle does, and must come to lead although it hears a living leader.
-//! * **Constrained election.** As above, and the leader is cut off from the middle too. Only the
-//!   server in the middle can be elected, and just before the cuts it was behind: it must be
-//!   elected and learn what it missed from those who could not be elected.
-//! * **Chained.** The servers stand in a line and reach only their neighbours in it, as few of
-//!   them as let a server in the middle reach a quorum. The leader stands at an end. Servers at
-//!   both ends do not hear each other, and must not take leadership from each other for ever.
+//! * **Quorum loss.** Only the hub's links work. The leader can reach the hub but not a quorum. The
+//!   hub must take over, even though it still receives the leader's heartbeats.
+//! * **Constrained election.** As above, but the leader is completely isolated, and the hub's log
+//!   is behind. Only the hub can be elected, so it must fetch the missing entries from the other
+//!   nodes.
+//! * **Chained.** The nodes form a chain, with the leader at one end and the hub in the middle.
+//!   Each node reaches only its nearest neighbours, just enough of them to give the hub a quorum.
+//!   The two ends cannot reach each other, and must not depose each other forever.
 
 use crate::random::Random;
 use paxos_ssh::internal::wire::PeerMessage;
@@ -36,20 +36,20 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A direction of a connection: from, to.
 pub type Link = (NodeId, NodeId);
 
-/// Messages that a stalled link holds back; what comes then is lost, as behind a full buffer.
+/// The most messages that a stalled link buffers. Further messages are dropped.
 const HELD_MAX: usize = 2_000;
 
-/// The far end of a line that all links to one node share, or all links from it.
+/// A placeholder for the remote end of a shared uplink or downlink.
 const ANY_NODE: NodeId = NodeId(0);
 
-/// Which links a partition leaves.
+/// The layout of a network partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Partition {
     /// Two groups.
     Split,
-    /// Each with its two neighbours.
+    /// Each node reaches only its two neighbours.
     Ring,
-    /// Each with the one in the middle.
+    /// Each node reaches only the hub.
     Star,
     /// Two groups that share one node.
     Bridge,
@@ -69,14 +69,13 @@ impl Partition {
         Partition::Chained,
     ];
 
-    /// The links that it cuts. `order` holds every node; its first is the leader, or whoever plays
-    /// its part, and its last stands in the middle where there is a middle.
+    /// Returns the links to cut. `order` lists all nodes, with the leader first and the hub last.
     pub fn cuts(self, order: &[NodeId]) -> BTreeSet<Link> {
         let count = order.len();
         let quorum = count / 2 + 1;
         let middle = count - 1;
         let half = count / 2;
-        // In a line the leader is at an end, and the one in the middle in the middle.
+        // Build the chain, with the leader at one end and the hub in the middle.
         let mut line: Vec<usize> = (0..middle).collect();
         line.insert(middle.div_ceil(2), middle);
         let place = |at: usize| line.iter().position(|x| *x == at).unwrap_or(0);
@@ -103,71 +102,72 @@ impl Partition {
 /// What a link does to a message.
 pub enum Fate {
     Lost,
-    /// Kept until the link moves again.
+    /// Buffered until the stall ends.
     Held,
-    /// Arrives after so many microseconds, each time.
+    /// Delivered once for each delay, given in microseconds.
     Arrives(Vec<u64>),
 }
 
-/// See the module's documentation.
+/// The state of all links.
 #[derive(Default)]
 pub struct Network {
-    /// By how many faults each link is cut.
+    /// The number of active faults that cut each link.
     cuts: BTreeMap<Link, u32>,
-    /// Microseconds that a link takes for its length, whatever is healed.
+    /// The base latency of each link in microseconds. Healing does not reset it.
     distances: BTreeMap<Link, u64>,
-    /// Microseconds that a link adds.
+    /// The extra latency that a fault adds to each link, in microseconds.
     slow: BTreeMap<Link, u64>,
-    /// By how many faults each link is stalled, and what it holds back.
+    /// For each stalled link, the number of active faults and the buffered messages.
     stalled: BTreeMap<Link, (u32, Vec<PeerMessage>)>,
-    /// When the last message of a link arrives, where none may overtake another.
+    /// The arrival time of each lane's last message, used to preserve order when reordering is off.
     arrivals: BTreeMap<(Link, Lane), u64>,
-    /// When a lane has sent what it was given.
+    /// The time at which each lane's send queue becomes empty.
     sent: BTreeMap<(Link, Lane), u64>,
-    /// When the bulk lane of a link has sent the last message of the protocol.
+    /// The time at which each bulk lane finishes sending its last Paxos message.
     sends_until: BTreeMap<Link, u64>,
-    /// The same for the padding that tests a line.
+    /// Like `sends_until`, but for the padding messages with which nodes probe a link.
     pads_until: BTreeMap<Link, u64>,
-    /// Bytes in a second of the line that all links to a node share.
+    /// The bandwidth of each throttled downlink, in bytes per second.
     pub thin_lines: BTreeMap<NodeId, u64>,
-    /// Bytes that each of those lines was given.
+    /// The total bytes queued on each throttled downlink.
     pub thin_line_bytes: BTreeMap<NodeId, u64>,
-    /// Bytes in a second of the line that all links from a node share.
+    /// The bandwidth of each throttled uplink, in bytes per second.
     pub thin_uplinks: BTreeMap<NodeId, u64>,
-    /// Bytes that each of those lines was given.
+    /// The total bytes queued on each throttled uplink.
     pub thin_uplink_bytes: BTreeMap<NodeId, u64>,
-    /// For how long urgent messages wait behind the bulk at most, as in the queue of a router.
+    /// The longest time that consensus messages wait behind bulk traffic, which models a router's
+    /// queue.
     pub router_queue_micros: u64,
     pub loses_large_packets: BTreeSet<Link>,
-    /// A node that gets no answer when it fetches what it missed.
+    /// A node whose requests to fetch log entries get no response.
     pub withholds_log_from: Option<NodeId>,
-    /// A node that does not see the bytes of a message that is under way.
+    /// A node that cannot observe partially received messages.
     pub hides_bytes_from: Option<NodeId>,
     pub lost: u64,
     pub doubled: u64,
     pub delivered: u64,
 }
 
-/// How bad it is on every link.
+/// The conditions that apply to all links.
 pub struct Weather {
     pub loss_per_mille: u64,
     pub duplicate_per_mille: u64,
     pub delay_max_micros: u64,
     pub reorders: bool,
-    /// What a link carries in a second; none for any number of bytes.
+    /// The bandwidth of each link, or `None` for unlimited.
     pub bytes_per_second: Option<u64>,
 }
 
-/// A message as a link sees it.
+/// A message with its encoded size and its lane.
 pub struct Parcel<'a> {
-    /// None for a report.
+    /// `None` for health reports and probes, which `reports.rs` handles.
     pub message: Option<&'a PeerMessage>,
     pub bytes: usize,
     pub lane: Lane,
 }
 
 impl Network {
-    /// What becomes of a message that is sent now.
+    /// Decides whether and when a message that is sent now arrives.
     pub fn send(
         &mut self,
         link: Link,
@@ -223,14 +223,15 @@ impl Network {
         Fate::Arrives(delays.collect())
     }
 
-    /// The line that carries a link, and its rate; none if that has no limit.
+    /// Returns the bottleneck of a link (a shared downlink, a shared uplink or the link itself) and
+    /// its bandwidth, or `None` if bandwidth is unlimited.
     fn line(&self, link: Link, bytes_per_second: Option<u64>) -> Option<(Link, u64)> {
         let thin = self.thin_lines.get(&link.1).map(|rate| ((ANY_NODE, link.1), *rate));
         let uplink = self.thin_uplinks.get(&link.0).map(|rate| ((link.0, ANY_NODE), *rate));
         thin.or(uplink).or(bytes_per_second.map(|rate| (link, rate)))
     }
 
-    /// What a node sees of the bulk lanes to and from a peer.
+    /// Returns the progress that a node observes on its bulk lanes to and from a peer.
     pub fn bulk_lane(&self, (at, peer): Link, is_peer_awake: bool, now: u64) -> BulkLane {
         let is_blocked = |link| {
             self.cuts.contains_key(&link)
@@ -238,12 +239,14 @@ impl Network {
                 || self.loses_large_packets.contains(&link)
         };
         let mut lane = BulkLane::default();
-        // Receipts are small.
+        // Acknowledgements are small, so they get back even if the reverse link loses large
+        // packets.
         let is_stalled =
             !is_peer_awake || is_blocked((at, peer)) || self.cuts.contains_key(&(peer, at));
         let end = |link| self.sends_until.get(&link).max(self.pads_until.get(&link)).copied();
         lane.is_waiting = is_stalled || end((at, peer)) > Some(now);
-        // Of the counts, only the growth matters.
+        // Nodes only check whether these counters increase, so timestamps can stand in for the
+        // counts.
         lane.receipts = if is_stalled { 0 } else { now };
         if self.hides_bytes_from != Some(at) {
             lane.received_bytes = self.sends_until.get(&(peer, at)).map_or(0, |end| now.min(*end));
@@ -254,7 +257,8 @@ impl Network {
         lane
     }
 
-    /// How long a message takes until the line has sent it; none if the queue is full.
+    /// Queues a message, and returns the microseconds until it is fully sent, or `None` if the
+    /// queue is full.
     fn queue(
         &mut self,
         link: Link,
@@ -266,7 +270,7 @@ impl Network {
         let took = parcel.bytes as u64 * 1_000_000 / rate;
         let ends = |lane| self.sent.get(&(link, lane)).copied().unwrap_or(0).max(now);
         let (urgent, bulk) = (ends(Lane::Consensus), ends(Lane::Bulk));
-        // Snapshots and bulk share what is left of the line, in the order in which they come.
+        // Snapshots and other bulk messages share the remaining bandwidth in FIFO order.
         let (lane, begins) = match parcel.lane {
             Lane::Consensus => (Lane::Consensus, urgent),
             Lane::Bulk | Lane::Snapshots => (Lane::Bulk, bulk.max(urgent)),
@@ -288,8 +292,8 @@ impl Network {
         Some(begins + took - now)
     }
 
-    /// When the last of what waits on a link leaves the node: the receiver's window is always under
-    /// way.
+    /// Returns the time at which the sender's queue for a link becomes empty. One receive window of
+    /// data counts as in flight instead of queued.
     pub fn queued_until(&self, link: Link, bytes_per_second: Option<u64>) -> u64 {
         let Some((link, rate)) = self.line(link, bytes_per_second) else { return 0 };
         let under_way = u64::from(WINDOW_BYTES) * 1_000_000 / rate;
@@ -298,7 +302,8 @@ impl Network {
         last.saturating_sub(under_way)
     }
 
-    /// No line is thin any more. What is under way on one still arrives late, and is overtaken.
+    /// Removes the throttling of all uplinks and downlinks. Messages in flight still arrive late,
+    /// so newer messages may overtake them.
     pub fn widen_lines(&mut self) {
         self.thin_lines.clear();
         self.thin_uplinks.clear();
@@ -307,7 +312,7 @@ impl Network {
         self.sends_until.clear();
     }
 
-    /// Cuts a link once more; as many mends open it again.
+    /// Cuts a link. Each call must be undone by one call to `mend`.
     pub fn cut(&mut self, link: Link) {
         *self.cuts.entry(link).or_default() += 1;
     }
@@ -338,7 +343,7 @@ impl Network {
         self.stalled.entry(link).or_default().0 += 1;
     }
 
-    /// The link moves again, unless another fault stalls it as well. Answers what it held back.
+    /// Ends one stall of a link. If no other stall is active, returns the buffered messages.
     pub fn unstall(&mut self, link: Link) -> Vec<PeerMessage> {
         let Some((times, _)) = self.stalled.get_mut(&link) else { return Vec::new() };
         *times -= 1;
@@ -348,7 +353,8 @@ impl Network {
         self.stalled.remove(&link).map_or(Vec::new(), |(_, held)| held)
     }
 
-    /// Everything works again, at once. Answers what stalled links held back.
+    /// Ends all cuts, extra delays and stalls. Returns the messages that stalled links had
+    /// buffered.
     pub fn heal(&mut self) -> Vec<(Link, Vec<PeerMessage>)> {
         self.cuts.clear();
         self.slow.clear();
@@ -357,7 +363,7 @@ impl Network {
     }
 }
 
-/// Listed in `catalog`.
+/// Tests that are registered in `catalog.rs`, because this binary has its own test harness.
 pub mod tests {
     use super::*;
 

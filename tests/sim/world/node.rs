@@ -1,5 +1,5 @@
-//! One simulated node: a driver, its log and its snapshots while it runs, a disk that outlives
-//! them.
+//! One simulated node. While its process runs, it has a driver (the production event loop), a log
+//! and a snapshot worker. Its disk survives restarts.
 
 use bytes::Bytes;
 use paxos_ssh::config::TimeoutBounds;
@@ -37,7 +37,8 @@ use crate::world::tap::{Appended, Tap, Waited};
 pub type SimDriver = Driver<Tap<DiskLog>, SimPeers, SimClock>;
 pub type Outbox = Arc<Mutex<Vec<(Vec<NodeId>, PeerMessage)>>>;
 
-/// Keeps what the driver sends until the world takes it. The flag says whether peers take reports.
+/// Buffers the driver's outgoing messages for the simulator. The flag is set if the peers' protocol
+/// supports health reports.
 pub struct SimPeers(Outbox, Arc<Clocks>, bool);
 
 impl Peers for SimPeers {
@@ -80,19 +81,20 @@ impl Peers for SimPeers {
     }
 }
 
-/// The clocks of a machine, as the world sets them before each event: one runs at the machine's own
-/// rate, the other shows the time of day and may jump.
+/// The clocks and link state of a machine, which the simulator updates before it delivers events.
+/// The monotonic clock may drift, and the wall clock may jump.
 #[derive(Default)]
 pub struct Clocks {
     pub monotonic_micros: AtomicU64,
     pub wall_micros: AtomicU64,
-    /// The world's own time.
+    /// The simulation time, without drift.
     pub true_micros: AtomicU64,
-    /// Until when messages to each peer wait to be sent, in the world's time.
+    /// The simulation time at which the send queue for each peer becomes empty.
     queues: Mutex<BTreeMap<NodeId, u64>>,
-    /// As the world sets them before each tick, where lines have a rate.
+    /// The progress of each peer's connection for large messages. It is updated before each tick if
+    /// bandwidth is limited.
     pub lanes: Mutex<BTreeMap<NodeId, BulkLane>>,
-    /// Reports that the world has not taken yet.
+    /// The outgoing health reports that the simulator has not collected yet.
     pub reports: Mutex<Vec<(NodeId, PeerMessage)>>,
 }
 
@@ -144,10 +146,10 @@ impl World for SimClock {
 /// The cluster's name.
 const CLUSTER: &str = "sim";
 
-/// Where the log is.
+/// The log directory.
 pub const LOG: &str = "/log";
 
-/// Where snapshots are.
+/// The snapshot directory.
 pub const SNAPSHOTS: &str = "/store";
 
 /// Why a process cannot start.
@@ -159,7 +161,7 @@ pub enum StartError {
 }
 
 impl StartError {
-    /// Whether the same disk may do next time.
+    /// Returns whether the error may be transient, so that a retry could succeed.
     pub fn may_pass(&self) -> bool {
         match self {
             StartError::Log(error) => matches!(error, LogError::Io { .. }),
@@ -183,62 +185,65 @@ pub struct SimNode {
     pub id: NodeId,
     pub disk: SimDisk,
     settings: LogSettings,
-    /// See [`Shape`].
+    /// This field and the next two are copied from [`Shape`].
     snapshot_after: u64,
     part_bytes: usize,
     large_stores: bool,
-    /// Clusters that stay below version 4 speak as older programs do.
+    /// Whether health reports are sent. Clusters that stay below version 4 use an older protocol
+    /// without them.
     has_reports: bool,
     speed: Speed,
-    /// As the configuration names it.
+    /// The node's voter identity in the initial configuration.
     pub generation: Option<VoterGeneration>,
     pub driver: Option<SimDriver>,
-    /// Writes the log, step by step, when the world says so.
+    /// The log writer, which the simulator runs one step at a time.
     pub writer: Option<Writer>,
-    /// Whether the next step is on the clock.
+    /// Whether the writer's next step is scheduled.
     pub writing: bool,
-    /// Segments that this life has yet to delete.
+    /// The log segments that the current process still has to delete.
     pub removals: Vec<Removal>,
-    /// Reads the log for peers, step by step, when the world says so.
+    /// The reader that serves log entries to peers, which the simulator runs one step at a time.
     pub reader: Option<Reader>,
-    /// Whether its next step is on the clock.
+    /// Whether the reader's next step is scheduled.
     pub reading: bool,
-    /// Writes and reads snapshots, step by step, when the world says so.
+    /// The snapshot worker, which the simulator runs one step at a time.
     pub snapshots: Option<SnapshotWorker>,
-    /// Whether its next step is on the clock.
+    /// Whether the snapshot worker's next step is scheduled.
     pub snapshotting: bool,
-    /// By how much its clock is ahead.
+    /// How far the snapshot worker's clock has been moved ahead.
     pub skipped: Duration,
-    /// Whether the driver itself waited for the disk.
+    /// Whether the driver has made a blocking disk read.
     pub waited: Waited,
-    /// Whether the end of a batch of events is on the clock.
+    /// Whether the end of the current batch of events is scheduled.
     pub gathers: bool,
-    /// Whether the work of its last turn still takes time.
+    /// Whether the process is still busy with its last event loop iteration.
     pub is_busy: bool,
-    /// Work for other threads that the world has not begun, and how many threads have not ended.
+    /// The background tasks that the simulator has not started yet. `threads` counts the running
+    /// tasks.
     pub offloaded: Arc<Mutex<Vec<Offloaded>>>,
     pub threads: u64,
-    /// When the last step was taken, in micros of true time.
+    /// The simulation time of the writer's last step, in microseconds.
     pub wrote_at: u64,
     pub outbox: Outbox,
     pub clocks: Arc<Clocks>,
-    /// What this life appended.
+    /// The appended records that the checks have not seen yet.
     pub appended: Appended,
-    /// Counts starts; what was scheduled for an earlier life does not reach a later one.
+    /// Incremented at every start and kill, so that events scheduled for an earlier process are
+    /// ignored.
     pub life: u64,
     pub paused: bool,
-    /// Look-ups of this life; they are named by their number.
+    /// The number of forwarded reads since the process started. It provides their tokens.
     pub lookups: u64,
-    /// Of all its lives together.
+    /// The node's metrics, accumulated across restarts.
     pub metrics: ConsensusMetrics,
-    /// Its next start changes a value of the snapshot that it loads.
+    /// If set, the next start corrupts a value in the loaded snapshot.
     pub damages_memory: bool,
 }
 
-/// The two ends of a log, and what it held.
+/// A log's handle, its writer, and the recovered state.
 type OpenLog = (DiskLog, Writer, Recovered<Bytes>);
 
-/// The two ends of a node's snapshots, and the newest one that the log goes on from.
+/// The snapshot handle, its worker, and the newest usable snapshot.
 type OpenSnapshots = (Box<dyn Snapshots>, Option<SnapshotWorker>, Option<Loaded>);
 
 impl SimNode {
@@ -284,7 +289,7 @@ impl SimNode {
         }
     }
 
-    /// Reads the disk as a process does when it starts, with all that is repaired on the way.
+    /// Opens the log as a starting process does, including crash recovery.
     pub(super) fn open(&self) -> Result<OpenLog, LogError> {
         let owner = LogOwner { cluster_name: CLUSTER.to_owned(), node: self.id };
         let beat = Watchdog::default().watch(watched());
@@ -293,7 +298,7 @@ impl SimNode {
         open_stepped(Path::new(LOG), owner, self.settings, storage, metrics, beat)
     }
 
-    /// Opens the snapshots of a log that held this, as a process does when it starts.
+    /// Opens the snapshots that belong to the recovered log, as a starting process does.
     fn open_snapshots(&self, recovered: &Recovered<Bytes>) -> Result<OpenSnapshots, StartError> {
         let Some(genesis) = &recovered.genesis else {
             return Ok((Box::new(NoSnapshots), None, None));
@@ -305,21 +310,21 @@ impl SimNode {
         let (snapshots, worker) = opened.map_err(StartError::Snapshots)?;
         snapshots.remove_after(recovered.chosen).map_err(StartError::Snapshots)?;
         let loaded = match snapshots.load_newest(recovered.chosen) {
-            // All of it is in the log still.
+            // No snapshot is needed, because the log has never been truncated.
             Err(_) if recovered.truncation_point <= Slot(1) => None,
             loaded => loaded.map_err(StartError::Snapshots)?,
         };
         Ok((Box::new(snapshots), Some(worker.with_parts_of(self.part_bytes)), loaded))
     }
 
-    /// Gives an empty disk its first record, for good.
+    /// Initializes an empty disk by durably writing the first log record.
     pub fn found(&mut self, genesis: Record<Bytes>) {
         let (mut log, mut writer, _) = self.open().expect("a new disk is in order");
         log.append(vec![genesis]);
         while writer.step().expect("a new disk is in order") != Step::Idle {}
     }
 
-    /// Starts the process over whatever the disk holds.
+    /// Starts the process from the disk's current contents.
     pub fn start(&mut self, random: &mut Random) -> Result<Recovered<Bytes>, StartError> {
         assert!(self.driver.is_none(), "{} runs already", self.id);
         self.life += 1;
@@ -370,12 +375,12 @@ impl SimNode {
         self.writer = Some(writer);
         self.reader = Some(reader);
         self.snapshots = worker;
-        // A start reads its log, but that blocks no request.
+        // Ignore the log reads made during startup, because they block no request.
         self.waited.store(false, Ordering::Relaxed);
         Ok(found)
     }
 
-    /// Ends the process. What becomes of its disk, the caller says.
+    /// Stops the process. The caller decides what happens to unsynced data on the disk.
     pub fn kill(&mut self) {
         self.driver = None;
         self.threads = 0;

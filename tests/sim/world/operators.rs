@@ -1,5 +1,5 @@
-//! The operators: they raise the version of the cluster and change its members, through any node
-//! that is up, and replace a voter whose disk was lost.
+//! Simulated operators. They raise the cluster version, change the membership, and replace voters
+//! that have lost their disks. Each request goes to a random running node.
 
 use crate::checks::Machine;
 use crate::world::shape::Changes;
@@ -12,29 +12,31 @@ use paxos_ssh::store::Store;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// From one look at the cluster to the next, in microseconds.
+/// The range of intervals between the operator's steps.
 const LOOK_MICROS: (u64, u64) = (20_000, 200_000);
 
-/// The first cluster version at which members change.
+/// The first cluster version that supports membership changes.
 const MEMBERS_VERSION: u16 = 3;
 
-/// At so many looks in a thousand the members are to change.
+/// The probability that a step requests a membership change.
 const CHANGE_PER_MILLE: u64 = 300;
 
-/// Hasty operators ask so many new leaders for a change, and follow so many requests with another.
+/// With `are_operators_hasty`, the probability of requesting a change right after an election, or
+/// right after the previous such request.
 const HASTE_PER_MILLE: u64 = 500;
 
-/// At so many looks in a thousand a disk is lost, once in a history.
+/// The probability that a step wipes a disk. This happens at most once per simulation.
 const LOSS_PER_MILLE: u64 = 60;
 
-/// How long its machine is away.
+/// The range of downtimes for a machine whose disk is wiped.
 const AWAY_MICROS: (u64, u64) = (20_000, 1_000_000);
 
-/// In a calm cluster the version is raised and the members are changed well within this.
+/// A generous deadline for raising the version or changing the membership in a cluster without
+/// faults.
 const DONE_WITHIN: Duration = Duration::from_secs(10);
 
 impl World {
-    /// An operator looks at the cluster, and does what is next.
+    /// Runs one step of the operator, and schedules the next step if needed.
     pub fn operate(&mut self) {
         let has_damaged_stores = self.tend_stores();
         let stores = self.nodes.values().filter_map(|node| node.driver.as_ref()?.store());
@@ -67,7 +69,8 @@ impl World {
 
     fn raise_version(&mut self, to: u16) {
         let machine = self.any_machine();
-        // After the repair an operator waits for the answer, as `paxos-ctl` does.
+        // After the faults are healed, wait for the previous request's response, as `paxos-ctl`
+        // does.
         let waits = !self.faulty && self.raise.as_ref().is_some_and(|raise| !raise.is_over());
         if self.is_up(machine) && !waits {
             let (operation, timeout) = (Operation::RaiseVersion { to }, self.answers_within());
@@ -75,7 +78,7 @@ impl World {
         }
     }
 
-    /// A member becomes a learner, or ceases to be one.
+    /// Toggles the learner role of a random member.
     fn change_learners(&mut self) {
         let machine = self.any_machine();
         let member = self.checks.members.newest().1.member(machine).expect("none is removed");
@@ -89,7 +92,8 @@ impl World {
         self.change_members(change);
     }
 
-    /// Any change with which each member keeps its store.
+    /// Generates a random membership change. Promotions and demotions leave the learner role
+    /// unchanged.
     fn draw_change(&mut self) -> MemberChange {
         let (_, newest) = self.checks.members.newest();
         let (members, acceptors) = (newest.members().clone(), newest.quorums().acceptors() as u64);
@@ -119,7 +123,8 @@ impl World {
         }
     }
 
-    /// Perhaps an operator asks this node for a change, within the time that a slot takes.
+    /// Randomly decides whether to request a change at this node, within about the time needed to
+    /// choose one slot.
     pub(super) fn hasten(&mut self, machine: Machine) {
         if self.random.per_mille(HASTE_PER_MILLE) {
             let micros =
@@ -146,7 +151,7 @@ impl World {
         }
     }
 
-    /// Asks this node for a change, and does not wait for it.
+    /// Requests a membership change at this node, without waiting for the result.
     pub fn ask_for(&mut self, machine: Machine, change: MemberChange) {
         self.note(&format!("an operator asks {machine}: {change:?}"));
         let deadline = self.deadline(machine);
@@ -154,13 +159,14 @@ impl World {
         self.event(machine, Event::ChangeMembers(asked));
     }
 
-    /// Has the members of a calm cluster changed by way of this node, and waits for it.
+    /// Requests a membership change at this node and waits for it. Panics if it fails, so the
+    /// cluster should have no faults.
     pub fn change_and_wait(&mut self, machine: Machine, change: MemberChange) {
         let refusal = self.try_change(machine, change).err();
         assert!(refusal.is_none(), "[liveness] members: {refusal:?}");
     }
 
-    /// The same for a change that may be refused. The error is the message of the refusal.
+    /// Like `change_and_wait`, but returns the error message if the change is rejected.
     pub fn try_change(&mut self, machine: Machine, change: MemberChange) -> Result<(), String> {
         let answer = Arc::new(Mutex::new(None));
         let told = Arc::clone(&answer);
@@ -178,8 +184,8 @@ impl World {
         answer.map(drop).map_err(|failure| failure.message)
     }
 
-    /// Runs a calm cluster until one node leads and all stores have the version of the shape.
-    /// Answers the leader.
+    /// Runs a cluster without faults until it has a leader and all stores are at the target cluster
+    /// version. Returns the leader.
     pub fn run_until_raised(&mut self) -> NodeId {
         self.run_until_stable_leader();
         let until = self.now() + DONE_WITHIN;
@@ -191,8 +197,9 @@ impl World {
         self.common_leader().expect("it is stable").0
     }
 
-    /// A disk is lost for good. Its node comes back with the genesis and as another voter, which
-    /// the operators have take the place of the one that was lost.
+    /// Runs one step of the disk replacement scenario. First, a voter's disk is wiped, and its node
+    /// restarts with a new voter identity. Later steps replace the old identity in the
+    /// configuration.
     fn replace_what_is_lost(&mut self) {
         let (_, newest) = self.checks.members.newest();
         let lost = newest.voters().find(|(id, life)| {
@@ -209,7 +216,7 @@ impl World {
         }
     }
 
-    /// Empties a directory, if the others can do without.
+    /// Wipes a random voter's data directory, if the other voters still form a quorum.
     fn lose_disk(&mut self) {
         let quorums = self.checks.members.newest().1.quorums();
         let voters: Vec<NodeId> = self.checks.members.newest().1.acceptors().collect();
@@ -221,7 +228,7 @@ impl World {
         self.wipe(voters[at], length, true);
     }
 
-    /// Whether the node of this machine is a member, by the newest configuration.
+    /// Returns whether this machine's node is a member in the newest configuration.
     pub fn is_member(&self, machine: Machine) -> bool {
         self.checks.members.newest().1.member(self.nodes[&machine].id).is_some()
     }

@@ -1,5 +1,9 @@
-//! What ordinary histories draw beyond the shape that they share with other scenarios. Each
-//! addition is drawn by itself, so they meet each other and all kinds of faults.
+//! Generates the parameters of the default scenario. It starts with the random `Shape` that other
+//! scenarios also use, and adds more clients, scripted fault sequences (`Episode`) and final tests
+//! (`Aftermath`). Each addition is chosen independently, so that the additions combine with each
+//! other and with all kinds of faults.
+//!
+//! Each `_PER_MILLE` constant is a probability per simulation, in parts per thousand.
 
 use crate::checks::versions::BUDGETS;
 use crate::random::Random;
@@ -9,58 +13,65 @@ use crate::world::faults::Kind;
 use crate::world::shape::{COORDINATION, Changes, Mix, Shape};
 use paxos_ssh::paxos::ballot::NodeId;
 
-/// Of ordinary histories from cluster version 4 on, so many have a client that replays, so many an
-/// outage, and so many leaders that come back.
+/// From cluster version 4: the probabilities of a client that replays watches, of a full outage,
+/// and of a deposed leader that returns.
 const REPLAY_PER_MILLE: u64 = 150;
 const OUTAGE_PER_MILLE: u64 = 150;
 const COMEBACK_PER_MILLE: u64 = 300;
 
-/// An episode needs a cluster that works, so other faults are rare in so many of its histories.
+/// The probability that other faults are made rare if there are episodes, because an episode needs
+/// a working cluster.
 const QUIET_PER_MILLE: u64 = 600;
 const QUIET_FAULT_EVERY_MILLIS: u64 = 2_000;
 
-/// So many have a client that undoes, and so many one that asks for what must be refused.
+/// The probabilities of a client that undoes changes, and of a client that sends forbidden
+/// requests.
 const UNDO_PER_MILLE: u64 = 150;
 const INTRUDER_PER_MILLE: u64 = 400;
 
-/// So many have crowds of writers, and so many of those with large slots a starved store.
+/// The probabilities of write bursts, and of CPU starvation if slots are applied on background
+/// threads.
 const CROWD_PER_MILLE: u64 = 350;
 const STARVED_PER_MILLE: u64 = 400;
 
-/// The chance of each [`Aftermath`], where the shape allows it.
+/// The probability of each [`Aftermath`], if the other parameters allow it.
 const AUDIT_PER_MILLE: u64 = 700;
 const ROT_PER_MILLE: u64 = 270;
 const LARGE_USER_PER_MILLE: u64 = 220;
 
-/// So many clusters are spread over sites, each so many milliseconds of round trip from a hub.
+/// The probability of a multi-site cluster, and the range of round-trip times from each node to a
+/// central hub.
 const SITES_PER_MILLE: u64 = 150;
 const SITE_MILLIS: (u64, u64) = (3, 15);
 
-/// Where members change, operators are hasty in so many histories.
+/// If the membership changes: the probability that operators request changes concurrently and right
+/// after elections.
 const HASTY_PER_MILLE: u64 = 600;
 
-/// There, they take so many backups.
+/// If the membership changes: the number of backups that operators take.
 const BACKUPS: u64 = 16;
 
-/// Where members stay, operators begin promotions and give them up in so many histories.
+/// If the membership is fixed: the probability that operators start promotions and abandon them.
 const HALF_PROMOTION_PER_MILLE: u64 = 600;
 
-/// So many shapes without changes of the members get some, half of them of learners.
+/// The probability of adding membership changes to a shape that has none. Half of these add and
+/// remove learners.
 const MORE_CHANGES_PER_MILLE: u64 = 200;
 
-/// In so many, the network loses nothing and few kinds of faults happen. Such a cluster gets far
-/// enough for the faults to meet snapshots, full stores and changes of the members.
+/// The probability of a lossless network with only a few kinds of faults. Such a cluster makes
+/// enough progress for faults to coincide with snapshots, full stores and membership changes.
 const NARROWED_PER_MILLE: u64 = 200;
 
-/// Of clusters that can replace their leader, so many strand it with open votes.
+/// If the cluster can fail over: the probability that a leader is partitioned while it has
+/// proposals in flight.
 const STRANDING_PER_MILLE: u64 = 400;
 
-/// Of clusters with three acceptors or more that stay, so many get quorums that bear one which
-/// forgets, and mostly that fault.
+/// With at least three acceptors and a fixed membership: the probability that silent data loss is
+/// the main fault. The quorums are then sized to tolerate it at one acceptor.
 const FORGETFUL_PER_MILLE: u64 = 250;
 
 impl Shape {
-    /// The ordinary history of a seed: that of the default scenario, and of hunts.
+    /// Returns the parameters that the default scenario and `--hunt` use for `seed`.
     pub fn ordinary(seed: u64) -> Shape {
         let random = &mut Random::new(seed);
         let mut shape = Shape { judges_conduct: true, ..Shape::draw(random) };

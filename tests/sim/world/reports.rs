@@ -1,4 +1,5 @@
-//! Carries the reports of nodes about their own faults, over the same links as other messages.
+//! Delivers the health reports that nodes send to their peers. The reports use the same simulated
+//! links as other messages.
 
 use super::network::{Link, Parcel};
 use super::{Action, World};

@@ -1,4 +1,4 @@
-//! Single requests and questions, for schedules that say themselves what a client does.
+//! Helpers with which scripted scenarios send individual requests and query a node's status.
 
 use crate::checks::Machine;
 use crate::world::World;
@@ -13,10 +13,10 @@ use paxos_ssh::store::outcome::Outcome;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// The default timeout of the programs.
+/// The default request timeout of the command-line tools.
 pub const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What a node answers, once it does.
+/// A handle that receives a node's response.
 pub struct Pending<T>(Arc<Mutex<Option<Result<T, RequestError>>>>);
 
 impl<T: Send + 'static> Pending<T> {
@@ -26,17 +26,17 @@ impl<T: Send + 'static> Pending<T> {
         (Pending(answer), Box::new(move |result| *told.lock().unwrap() = Some(result)))
     }
 
-    /// The answer, if it has come.
+    /// Takes the response, if it has arrived.
     pub fn take(&self) -> Option<Result<T, RequestError>> {
         self.0.lock().unwrap().take()
     }
 
-    /// Whether the node has answered, or has died.
+    /// Returns whether the node has responded or crashed.
     pub fn is_over(&self) -> bool {
         Arc::strong_count(&self.0) == 1
     }
 
-    /// Runs the world until the answer has come.
+    /// Runs the simulation until the response arrives.
     pub fn wait(&self, world: &mut World) -> Result<T, RequestError> {
         let bound = world.now() + 2 * TIMEOUT;
         world.run(bound, |_| self.0.lock().unwrap().is_some());
@@ -49,7 +49,7 @@ pub fn put(key: impl Into<Bytes>, value: impl Into<Bytes>) -> Operation {
 }
 
 impl World {
-    /// Lets time pass.
+    /// Runs the simulation for `length`.
     pub fn rest(&mut self, length: Duration) {
         let end = self.now() + length;
         self.run(end, |_| false);
@@ -74,7 +74,7 @@ impl World {
         pending
     }
 
-    /// Writes at a node, and waits for the answer.
+    /// Sends a write to a node, and waits for the response.
     pub fn write_at(&mut self, to: Machine, operation: Operation) -> Result<Outcome, RequestError> {
         self.send_write(to, operation, None, TIMEOUT).wait(self)
     }
@@ -86,7 +86,7 @@ impl World {
         pending.wait(self)
     }
 
-    /// Has this node lead, in a calm cluster.
+    /// Transfers leadership to this node. The cluster must have no active faults.
     pub fn make_leader(&mut self, machine: Machine) {
         let bound = self.now() + 4 * TIMEOUT;
         while self.newest_leader() != Some(machine) {
@@ -99,7 +99,7 @@ impl World {
         }
     }
 
-    /// What `paxos status` shows at a node; none if it does not run.
+    /// Returns what `paxos status` would show at a node, or `None` if the node is down.
     pub fn status_at(&self, machine: Machine) -> Option<NodeStatus> {
         let node = self.nodes.get(&machine)?;
         let (cluster, name) = ("sim".to_owned(), machine.to_string());
@@ -107,7 +107,7 @@ impl World {
         Some(node.driver.as_ref()?.node_status(&identity))
     }
 
-    /// Whether the leader's status, or the node's own, says that it is behind.
+    /// Returns whether the node is reported as lagging, in its own status or in the leader's.
     pub fn is_reported_as_lagging(&self, machine: Machine) -> bool {
         let says = |at: Machine, words: &str| {
             self.status_at(at).is_some_and(|status| status.why.contains(words))

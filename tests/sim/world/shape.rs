@@ -1,8 +1,9 @@
-//! What a seed draws: which nodes there are, under which quorums, and how bad the world is.
+//! The parameters of a simulation, called its *shape*: the nodes, the quorums, the load and the
+//! faults. A shape is usually generated from the seed.
 //!
-//! In the manner of swarm testing (Groce et al., "Swarm Testing", 2012): a seed does not mix a
-//! little of every fault, it leaves whole kinds out and has more of the others. Faults that hide
-//! each other are thus apart in many seeds, and together in some.
+//! Generation follows swarm testing (Groce et al., "Swarm Testing", 2012). Instead of mixing a
+//! little of every fault, each seed omits some kinds entirely and has more of the others. Faults
+//! that would mask each other then occur separately in many seeds, and together in some.
 
 use crate::random::Random;
 use crate::world::aftermath::Aftermath;
@@ -12,7 +13,7 @@ use paxos_ssh::node::snapshots::schedule::SNAPSHOT_AFTER;
 use paxos_ssh::wire::build::{CLUSTER_VERSIONS, SNAPSHOTS_VERSION};
 use std::collections::BTreeMap;
 
-/// Which roles a node has; none makes a client.
+/// The roles of a node. A node without roles only serves clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Mix {
     pub proposes: bool,
@@ -33,37 +34,37 @@ impl Mix {
     }
 }
 
-/// What operators do to the members.
+/// The kind of membership changes that operators make.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Changes {
     /// Roles and quorums change, and nodes are removed.
     Any,
     /// A voter loses its disk, and is replaced.
     Replacement,
-    /// Members become learners and cease to be: stores are built and dropped while nodes run.
+    /// Members gain and lose the learner role, so running nodes build and drop their stores.
     Learners,
 }
 
-/// The clients of cluster version 4.
+/// The number of clients of each kind for transactions, watches, leases and locks.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Load {
     pub transactors: u64,
     pub watchers: u64,
-    /// They compact, and watch from around that revision.
+    /// Clients that compact, and then watch from near the compaction revision.
     pub replayers: u64,
-    /// They read, and try another node when one does not answer at once.
+    /// Clients that read with a short timeout, and switch nodes when it expires.
     pub readers: u64,
-    /// They undo what the transactors write.
+    /// Clients that undo the writes of the `transactors`.
     pub undoers: u64,
-    /// They ask for what must be refused.
+    /// Clients that send requests which must be rejected.
     pub intruders: u64,
     pub lessees: u64,
-    /// They put keys with a TTL.
+    /// Clients that put keys with a TTL.
     pub announcers: u64,
-    /// For one lock, which so many may hold.
+    /// Clients that compete for one lock, which allows `holders` holders at a time.
     pub contenders: u64,
     pub holders: u64,
-    /// `history_bytes_max`; none for the default.
+    /// The `history_bytes_max` setting, or `None` for the default.
     pub history_limit: Option<u64>,
 }
 
@@ -87,15 +88,17 @@ impl Load {
     }
 }
 
-/// How long the work of nodes takes, and how they divide it.
+/// The simulated CPU speed of the nodes, and how they schedule their work.
 #[derive(Debug, Clone, Copy)]
 pub struct Speed {
-    /// Nanoseconds for a unit of work on the driver's thread, and on another one.
+    /// Nanoseconds per unit of work on the event loop's thread. The next field applies to
+    /// background threads.
     pub turn_nanos: u64,
     pub offloaded_nanos: u64,
-    /// Work after which a turn ends; none for that of real nodes.
+    /// The work budget of an event loop iteration, or `None` for the production value.
     pub turn_work_max: Option<u64>,
-    /// One in about so many slots counts as large, not the same ones at all nodes.
+    /// About one slot in this many is applied on a background thread. The slots differ between
+    /// nodes.
     pub large_slot_every: Option<u64>,
 }
 
@@ -105,7 +108,8 @@ impl Speed {
     const INSTANT: Speed =
         Speed { turn_nanos: 0, offloaded_nanos: 0, turn_work_max: None, large_slot_every: None };
 
-    /// In half of all histories, chosen slots often wait: for the next turn, or for a large one.
+    /// Picks a random speed. Half of the results make chosen slots wait often, either for the next
+    /// loop iteration or for a background thread.
     fn draw(random: &mut Random) -> Speed {
         if random.per_mille(500) {
             return Speed::REAL;
@@ -119,10 +123,10 @@ impl Speed {
     }
 }
 
-/// See the module's documentation.
+/// The parameters of one simulation.
 #[derive(Debug, Clone)]
 pub struct Shape {
-    /// Of each node, from node 1 on.
+    /// The roles of each node, starting with node 1.
     pub roles: Vec<Mix>,
     pub phase1: u16,
     pub phase2: u16,
@@ -133,53 +137,54 @@ pub struct Shape {
     /// Whether a message may overtake another one of the same link.
     pub reorders: bool,
     pub sync_max_micros: u64,
-    /// From fault to fault, about; no faults at all at the largest value.
+    /// The approximate interval between faults. `u64::MAX` disables faults.
     pub fault_every_millis: u64,
-    /// The kinds that happen, each as often as it is listed.
+    /// The enabled kinds of faults. Listing a kind several times makes it more likely.
     pub kinds: Vec<Kind>,
-    /// Each with the millisecond at which it begins.
+    /// Scripted fault sequences, each with its start time in milliseconds.
     pub episodes: Vec<(u64, Episode)>,
-    /// By how many parts in a thousand a node's clock may run fast or slow.
+    /// The maximum clock drift in either direction, in parts per thousand.
     pub drift_per_mille: u64,
     pub clients: u64,
     pub coordination: Load,
     pub speed: Speed,
-    /// The length of a log's files.
+    /// The size of a log segment.
     pub segment_bytes: u64,
-    /// The version to which operators raise the cluster, if there is time for that, and when they
-    /// begin.
+    /// The cluster version that operators try to reach, starting at `raised_after_millis`.
     pub version: u16,
     pub raised_after_millis: u64,
-    /// How the members change; that needs the newest version.
+    /// How the membership changes. This needs cluster version 3 or later.
     pub changes: Option<Changes>,
-    /// So many of the last nodes are no members at first, and join.
+    /// The number of nodes, at the end of `roles`, that join the cluster later.
     pub joining: u64,
     /// `store_bytes_max` of all nodes.
     pub store_limit: Option<u64>,
-    /// A snapshot covers entries of at least so many bytes.
+    /// The minimum bytes of log entries between two snapshots.
     pub snapshot_after: u64,
-    /// Snapshots are written and sent in parts of about so many bytes.
+    /// The approximate size of the chunks in which snapshots are written and sent.
     pub part_bytes: usize,
-    /// Whether stores count as large, and so are dropped before a peer's is loaded.
+    /// Whether stores count as large, in which case a node frees its store before it loads a peer's
+    /// snapshot.
     pub large_stores: bool,
-    /// Micros that a process gathers events for at most before it ends a batch; none to end one
-    /// after each event.
+    /// The longest time for which a process collects events into one batch. With 0, each event is
+    /// its own batch.
     pub batch_max_micros: u64,
-    /// One in so many values is as large as values may be; none if all are small.
+    /// One value in this many has the maximum size. With `None`, all values are small.
     pub large_every: Option<u64>,
-    /// Whether disks are damaged beyond what the cluster can bear.
+    /// Whether disk damage may exceed what the cluster can tolerate.
     pub beyond: bool,
-    /// What a link carries in a second; none for any number of bytes.
+    /// The bandwidth of each link, or `None` for unlimited.
     pub bytes_per_second: Option<u64>,
-    /// Disks that take at least so many micros for each sync, by node.
+    /// The minimum sync time of each slow disk in microseconds, by node id.
     pub slow_disks: BTreeMap<u64, u64>,
-    /// A node whose directory was copied to a second machine, and which runs there, too.
+    /// A node that also runs on a second machine, from a copy of its data directory.
     pub cloned: Option<u64>,
-    /// The round trip from each node to a hub that all links pass; empty within one site.
+    /// The round-trip time from each node to a hub through which all links pass. Empty for a single
+    /// site.
     pub site_millis: Vec<u64>,
-    /// Whether several operators ask for changes at once, and as soon as a node leads.
+    /// Whether operators request membership changes concurrently, and right after elections.
     pub are_operators_hasty: bool,
-    /// What follows the repair, in this order.
+    /// The tests to run after the faults are healed, in order.
     pub aftermath: Vec<Aftermath>,
     /// Whether each step of a process is checked: see `checks::conduct`.
     pub judges_conduct: bool,
@@ -188,78 +193,81 @@ pub struct Shape {
 /// The first cluster version with transactions, watches and leases.
 pub const COORDINATION: u16 = 4;
 
-/// The cluster version of two histories in three, and of schedules.
+/// The newest cluster version. Most random simulations and scripted scenarios use it.
 pub const NEWEST: u16 = CLUSTER_VERSIONS.1;
 
-/// So many clusters have a small limit for their stores, which many of them reach.
+/// The probability of a small store size limit, which the load often reaches.
 const LIMITED_PER_MILLE: u64 = 100;
 const STORE_LIMIT: (u64, u64) = (32 << 10, 256 << 10);
 
-/// Where values are large there always is one, as on real machines.
+/// The store size limit for simulations with large values, which always have a limit, as real nodes
+/// do.
 const BULKY_STORE_LIMIT: u64 = 96 << 20;
 
-/// Of clusters whose members change, so many have the window of real clusters: each change takes
-/// that many slots.
+/// If the membership changes: the probability of using the production proposal window. Each change
+/// then takes 4096 slots.
 const REAL_WINDOW_PER_MILLE: u64 = 60;
 
-/// What the no-ops of one such change count for. In real clusters they are far less than a snapshot
-/// covers, and the bound on logs relies on that.
+/// The minimum snapshot interval with the production window: the size of the no-ops of one
+/// membership change. The check on log size assumes that these no-ops fit between two snapshots, as
+/// they easily do in production.
 const REAL_WINDOW_SNAPSHOT_AFTER: u64 = 4096 * 64;
 
-/// Of seeds with a proposer that is not an acceptor, so many have it run on two machines.
+/// If a proposer is not also an acceptor: the probability that it runs on two machines.
 const CLONED_PER_MILLE: u64 = 100;
 
-/// Of seeds with four acceptors or more, so many have quorums that bear an acceptor which forgets:
-/// drawn like any others, quorums hardly ever share two of whom one can be spared.
+/// With at least four acceptors: the probability of quorums that tolerate silent data loss at one
+/// acceptor. Such quorums must overlap in two acceptors and leave one spare, which random sizes
+/// rarely do.
 const FORGETFUL_PER_MILLE: u64 = 300;
 
-/// How often as likely as another kind of fault it is there that a disk forgets.
+/// The weight of `Kind::Forget` when the quorums are sized to tolerate it.
 const FORGETS: usize = 8;
 
-/// Large values cost much time, so few seeds have them.
+/// The probability of large values. It is low, because they are slow to simulate.
 const BULKY_PER_MILLE: u64 = 10;
 
-/// There, one in so many values is large.
+/// In a simulation with large values, one value in this many is large.
 const LARGE_EVERY: u64 = 16;
 
-/// Holds the largest record three times.
+/// A segment size that fits three records of the maximum size.
 pub const BULKY_SEGMENT_BYTES: u64 = 4 << 20;
 
-/// There, snapshots are large as well.
+/// The snapshot interval and chunk size for simulations with large values.
 const BULKY_SNAPSHOT_AFTER: u64 = 8 << 20;
 const BULKY_PART_BYTES: usize = 1 << 20;
 
-/// So many clusters whose version allows it change their members.
+/// The probability of membership changes, if the cluster version supports them.
 const CHANGES_PER_MILLE: u64 = 300;
 
-/// Where disks are slow.
+/// The minimum snapshot interval and chunk size for simulations with slow disks.
 const SLOW_SNAPSHOT_AFTER: u64 = 256 << 10;
 const SLOW_PART_BYTES: usize = 256 << 10;
 
-/// So many clusters have a disk that is always slow, and of these so many have several.
+/// The probability of a permanently slow disk and, in that case, the probability of several.
 const SLOW_DISK_PER_MILLE: u64 = 150;
 const SLOW_DISKS_PER_MILLE: u64 = 300;
 
-/// What such a disk takes for a sync: from a busy hard disk to one that is about to fail.
+/// The range of sync times of a slow disk, from a busy hard disk to a failing one.
 const SLOW_SYNC_MICROS: (u64, u64) = (10_000, 2_000_000);
 
-/// So many clusters have links that carry little,
+/// The probability of limited bandwidth.
 const NARROW_PER_MILLE: u64 = 150;
 
-/// from 1 Mbit/s to 1 Gbit/s; where values are large, from 30 Mbit/s on: over less, a megabyte
-/// takes longer than clients wait.
+/// The range of bandwidths: 1 Mbit/s to 1 Gbit/s. With large values the minimum is 30 Mbit/s,
+/// because a megabyte would otherwise take longer than the clients' timeout.
 const BYTES_PER_SECOND: (u64, u64) = (125_000, 125_000_000);
 const BULKY_BYTES_PER_SECOND_MIN: u64 = 3_750_000;
 
-/// Any size between these, small ones as often as large ones: each doubling is as likely as the
-/// next.
+/// Returns a random size in the range, distributed roughly log-uniformly.
 fn draw_size((least, most): (u64, u64), random: &mut Random) -> u64 {
     let doublings = (most / least).ilog2();
     let size = least << random.below(u64::from(doublings) + 1);
     random.between(size, (2 * size).min(most))
 }
 
-/// Half of all clusters have nodes of all roles, a quarter one role a node, a quarter any mix.
+/// Generates the nodes' roles. In half of the clusters every node has all roles, in a quarter each
+/// node has at most one role, and in the rest the roles are random.
 fn draw_roles(random: &mut Random) -> Vec<Mix> {
     match random.below(4) {
         0 | 1 => vec![Mix::ALL; [1, 2, 3, 3, 3, 3, 5, 5, 7][random.below(9) as usize]],
@@ -273,7 +281,7 @@ fn draw_roles(random: &mut Random) -> Vec<Mix> {
         _ => {
             let mut roles: Vec<Mix> =
                 (0..random.between(2, 6)).map(|_| Mix::draw(random)).collect();
-            // All three nodes are needed.
+            // Ensure that each of the three roles is present.
             let last = roles.len() - 1;
             roles[0].proposes |= !roles.iter().any(|mix| mix.proposes);
             roles[last].accepts |= !roles.iter().any(|mix| mix.accepts);
@@ -283,7 +291,7 @@ fn draw_roles(random: &mut Random) -> Vec<Mix> {
     }
 }
 
-/// A majority for both phases, mostly; else any sizes that intersect.
+/// Generates quorum sizes: usually majorities, and otherwise any sizes that intersect.
 fn draw_quorums(acceptors: u16, random: &mut Random) -> (u16, u16) {
     let majority = acceptors / 2 + 1;
     if random.per_mille(600) {
@@ -305,7 +313,7 @@ fn draw_kinds(random: &mut Random) -> Vec<Kind> {
 }
 
 impl Shape {
-    /// What ordinary histories share with the scenarios that change a drawn shape.
+    /// Generates a random shape, which scenarios may then adjust.
     pub fn draw(random: &mut Random) -> Shape {
         let roles = draw_roles(random);
         let acceptors = roles.iter().filter(|mix| mix.accepts).count() as u16;
@@ -368,7 +376,7 @@ impl Shape {
             shape.part_bytes = BULKY_PART_BYTES;
         }
         if shape.store_limit.is_some() {
-            // Below it, nodes without a store are not told that the stores are full.
+            // In earlier versions, nodes without a store never learn that the stores are full.
             shape.version = shape.version.max(SNAPSHOTS_VERSION);
         }
         shape.draw_slowness(random);
@@ -383,8 +391,9 @@ impl Shape {
         shape
     }
 
-    /// Operators change the members. No disk forgets unnoticed, for which of them may depends on
-    /// the members; `losses` says what is demanded after damage that a start notices.
+    /// Enables membership changes. This disables silent data loss, because the membership
+    /// determines which disks may safely lose data. `losses.rs` decides what is required after
+    /// detectable damage.
     pub(super) fn change_members(&mut self, random: &mut Random) {
         self.changes = Some([Changes::Any, Changes::Replacement][random.below(2) as usize]);
         self.raised_after_millis = 0;
@@ -402,7 +411,7 @@ impl Shape {
         self.cloned = None;
     }
 
-    /// Disks and links that are slow for good.
+    /// Randomly makes disks and links permanently slow.
     fn draw_slowness(&mut self, random: &mut Random) {
         if random.per_mille(NARROW_PER_MILLE) {
             let (least, most) = BYTES_PER_SECOND;
@@ -417,13 +426,14 @@ impl Shape {
                 let micros = draw_size(SLOW_SYNC_MICROS, random);
                 self.slow_disks.insert(random.between(1, count), micros);
             }
-            // There a transfer takes long, and so must the log last.
+            // Snapshot transfers are slow with slow disks, so the log must keep its entries for
+            // longer.
             self.snapshot_after = self.snapshot_after.max(SLOW_SNAPSHOT_AFTER);
             self.part_bytes = self.part_bytes.max(SLOW_PART_BYTES);
         }
     }
 
-    /// Nothing goes wrong.
+    /// Returns a shape without faults or clients, in which every node has all roles.
     pub fn calm(nodes: u64) -> Shape {
         let majority = nodes as u16 / 2 + 1;
         Shape {
@@ -465,7 +475,7 @@ impl Shape {
         }
     }
 
-    /// Disks are damaged, and nothing spares the last quorum.
+    /// Generates a shape whose disk damage may destroy the quorum.
     pub fn damaged(random: &mut Random) -> Shape {
         let mut shape = Shape::draw(random);
         shape.kinds.extend([Kind::Damage; 6]);
@@ -474,7 +484,7 @@ impl Shape {
         shape
     }
 
-    /// Learners come and go.
+    /// Generates a shape in which members gain and lose the learner role.
     pub fn changing_learners(random: &mut Random) -> Shape {
         let drawn =
             std::iter::repeat_with(|| Shape::draw(random)).find(|shape| shape.changes.is_some());
@@ -482,14 +492,15 @@ impl Shape {
         Shape { changes: Some(Changes::Learners), joining: 0, ..drawn }
     }
 
-    /// Snapshots are taken often, and all stores count as large.
+    /// Generates a shape with frequent snapshots and `large_stores` set.
     pub fn with_large_stores(random: &mut Random) -> Shape {
         let drawn = std::iter::repeat_with(|| Shape::draw(random))
             .find(|shape| shape.version >= SNAPSHOTS_VERSION && shape.snapshot_after <= 4 * 1024);
         Shape { large_stores: true, ..drawn.expect("one in five takes snapshots often") }
     }
 
-    /// Two proposers, three acceptors and a learner, and the first proposer runs twice.
+    /// Generates a shape with two proposers, three acceptors and a learner. The first proposer runs
+    /// on two machines.
     pub fn cloned_proposer(random: &mut Random) -> Shape {
         let mut shape = Shape::draw(random);
         shape.roles = vec![Mix::PROPOSER; 2];

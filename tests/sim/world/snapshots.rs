@@ -1,7 +1,8 @@
-//! How snapshots are written, read and sent in the simulation, and what is wrong with their order.
+//! Drives each node's snapshot worker, and checks that logs are truncated neither too early nor too
+//! late.
 //!
-//! A step of the snapshots' worker is an entry of the world's queue, like those of the log's writer
-//! and reader, so a crash may come between any two.
+//! Each step of the worker is a separate simulation event, so a crash can occur between any two
+//! steps.
 
 use crate::checks::snapshots::SLOT_BYTES;
 use crate::checks::{Machine, violated};
@@ -22,27 +23,28 @@ use paxos_ssh::wire::peer::snapshot_call::SnapshotMessage;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// A node sends so many pieces of snapshots in a second, however small the simulation makes them.
+/// The rate at which a node sends snapshot chunks, regardless of their size.
 const PIECES_PER_SECOND: u64 = 32;
 
-/// While transfers are cut, so many pieces in a thousand break their connection.
+/// During a `CutTransfers` fault, the probability that a chunk breaks its connection.
 const CUT_PER_MILLE: u64 = 300;
 
-/// ... for a time between these.
+/// The range of durations for which such a connection stays broken.
 const CUT_MICROS: (u64, u64) = (1_000, 50_000);
 
-/// A log takes so many hundredths of its store, four segments and the entries between two snapshots
-/// at most: twice what the largest of a thousand histories takes.
+/// The limit on a log's size, as a percentage of the sum of its store, four segments and one
+/// snapshot interval. It is twice the maximum seen in a thousand simulations.
 const LOG_PERCENT_MAX: u64 = 1_000;
 
-/// A small snapshot is written and the log cut within this time and so many syncs.
+/// The deadline for writing a small snapshot and truncating the log is this time plus
+/// `SNAPSHOT_SYNCS` syncs.
 const SNAPSHOT_WITHIN: Duration = Duration::from_secs(3);
 const SNAPSHOT_SYNCS: u32 = 20;
 
-/// How often a worker without requests takes a step, as its thread does.
+/// The interval at which an idle worker wakes up, as in production.
 const LOOK_MICROS: u64 = 10_000_000;
 
-/// The last slot that a snapshot includes, by the name of its file.
+/// Parses a snapshot's last slot from its file name.
 fn slot_of(file: &Path) -> Option<Slot> {
     let is_snapshot = file.extension().is_some_and(|extension| extension == "snapshot");
     let number = file.file_stem().filter(|_| is_snapshot)?.to_str()?.parse();
@@ -54,7 +56,7 @@ fn path_of(slot: Slot) -> PathBuf {
 }
 
 impl World {
-    /// Has the next step taken if there is something to do.
+    /// Schedules the worker's next step, if it has work to do.
     pub fn snapshot_soon(&mut self, machine: Machine) {
         let node = &self.nodes[&machine];
         let is_wanted = node.snapshots.as_ref().is_some_and(SnapshotWorker::is_wanted);
@@ -63,14 +65,14 @@ impl World {
         }
     }
 
-    /// A tick passed: the worker looks by itself for what is due, from time to time.
+    /// Wakes the worker once per `LOOK_MICROS`. Called on every clock tick.
     pub fn wake_snapshots(&mut self, machine: Machine) {
         if self.micros() % LOOK_MICROS < TICK.as_micros() as u64 {
             self.schedule_snapshot_step(machine);
         }
     }
 
-    /// The worker's clock skips the wait for its next look.
+    /// Advances the worker's clock to its next wake-up, and schedules a step.
     pub(super) fn hurry_snapshots(&mut self, machine: Machine) {
         self.nodes.get_mut(&machine).unwrap().skipped += Duration::from_micros(LOOK_MICROS);
         self.schedule_snapshot_step(machine);
@@ -88,7 +90,7 @@ impl World {
         self.after(micros, Action::Snapshot { machine, life });
     }
 
-    /// The snapshots' worker takes a step.
+    /// Runs one step of the snapshot worker.
     pub fn snapshot_step(&mut self, machine: Machine, life: u64) {
         let now = self.now();
         let Some(node) = self.nodes.get_mut(&machine) else { return };
@@ -105,7 +107,7 @@ impl World {
                 && let Some(store) = &loaded.store
             {
                 self.checks.copies.snapshot(machine, store.applied());
-                // It may have given up a sound store for this one.
+                // Check that the node did not discard a correct store to load this snapshot.
                 self.check_discarded();
                 self.memory.tainted.extend(is_damaged(&store.view()).then_some(machine));
             }
@@ -123,8 +125,8 @@ impl World {
         self.snapshot_soon(machine);
     }
 
-    /// How long one peer needs for the pieces that were sent since the repair. It paces them by
-    /// its own clock, which may be the slowest.
+    /// Returns how long one sender would need for all snapshot chunks sent since healing. Senders
+    /// limit their rate by their own clocks, so this assumes the slowest clock.
     pub fn time_for_transfers(&self) -> Duration {
         let millis = self.transfers.values().sum::<u64>() * 1_000 / PIECES_PER_SECOND;
         Duration::from_millis(millis * 1_000 / self.rates.values().copied().min().unwrap_or(1_000))
@@ -157,7 +159,8 @@ impl World {
         }
     }
 
-    /// A process starts: a crash may have come between a snapshot and the news of it.
+    /// Reports a starting process's snapshot to the checks. The process may have crashed after
+    /// writing the snapshot but before reporting it.
     pub fn find_snapshots(&mut self, machine: Machine) {
         let driver = self.nodes[&machine].driver.as_ref();
         let status =
@@ -167,8 +170,8 @@ impl World {
         }
     }
 
-    /// Looks at what a machine appends to its log: before this goes on from a snapshot, the
-    /// snapshot must be durable.
+    /// Checks that a snapshot is durable before the log records a truncation or an installation
+    /// that depends on it.
     pub fn check_truncation(&mut self, machine: Machine, records: &[Record<Bytes>]) {
         let covers = records.iter().filter_map(|record| match record {
             Record::TruncationPoint(first) => Some(first.previous()),
@@ -189,7 +192,7 @@ impl World {
         }
     }
 
-    /// All snapshots of a machine are damaged, while its node runs. Returns the newest one's slot.
+    /// Corrupts all snapshots of a running machine, and returns the slot of the newest.
     pub fn damage_snapshots(&mut self, machine: Machine) -> Option<Slot> {
         self.atlas.damage(machine);
         let disk = &self.nodes[&machine].disk;
@@ -198,7 +201,7 @@ impl World {
         files.iter().filter_map(|file| slot_of(file)).max()
     }
 
-    /// A piece of a snapshot leaves while transfers are cut: perhaps its connection breaks.
+    /// During a `CutTransfers` fault, randomly breaks the connection that carries a snapshot chunk.
     pub fn cut_transfer(&mut self, link: (Machine, Machine), message: &PeerMessage) {
         let is_piece = matches!(message, PeerMessage::Snapshot(SnapshotMessage::Piece { .. }));
         if is_piece && self.micros() < self.cuts_transfers && self.random.per_mille(CUT_PER_MILLE) {
@@ -207,9 +210,10 @@ impl World {
         }
     }
 
-    /// The size of each log whose entries go into snapshots, in hundredths of its data.
+    /// Returns the size of each learner's log, in the unit of `LOG_PERCENT_MAX`. Skips cluster
+    /// versions without snapshots.
     fn log_percents(&self) -> impl Iterator<Item = u64> {
-        // The no-ops of a change come at once, so they may all lie between two snapshots.
+        // A membership change adds a burst of no-ops, which may all fall between two snapshots.
         let has_changed = self.checks.members.newest().1.number.0 > 1;
         let burst = if has_changed { u64::from(self.shape.window) * SLOT_BYTES } else { 0 };
         let spared = 4 * self.shape.segment_bytes + self.shape.snapshot_after.max(burst);
@@ -221,12 +225,13 @@ impl World {
         })
     }
 
-    /// Checks and notes how much room the logs take. A change of the members may have filled a
-    /// whole window a moment ago, so the snapshot that is being written is waited for.
+    /// Checks and records the sizes of the logs. It waits for any snapshot in progress, because a
+    /// recent membership change may have added many no-ops.
     pub fn measure_logs(&mut self) {
         let machines: Vec<Machine> = self.nodes.keys().copied().collect();
         let are_short = |world: &mut World| {
-            // A real node has a thread for this, which does not wait for the next write.
+            // A real node deletes segments on a background thread, without waiting for the next
+            // write.
             for machine in &machines {
                 if world.is_up(*machine) {
                     world.remove_segments(*machine);

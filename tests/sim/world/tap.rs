@@ -1,5 +1,5 @@
-//! A log that lets the checks see every record on its way to the disk, whatever disk that is, and
-//! tells when the driver waited for the disk itself.
+//! A wrapper around a log that copies every appended record for the simulator's checks. It also
+//! detects blocking disk reads by the node's event loop (the driver).
 
 use bytes::Bytes;
 use paxos_ssh::disk::{Log, LogDamage, LogError};
@@ -16,7 +16,7 @@ pub type Appended = Arc<Mutex<Vec<Record<Bytes>>>>;
 /// Whether the driver read from the disk since the last check.
 pub type Waited = Arc<AtomicBool>;
 
-/// See the module's documentation.
+/// Forwards all calls to the log `L`, and records appends and blocking reads.
 pub struct Tap<L> {
     log: L,
     appended: Appended,

@@ -1,5 +1,5 @@
-//! The time that a node's work takes. A turn blocks the node for as long as its work lasts. Work
-//! for other threads ends later, while the node goes on.
+//! Simulates CPU time. An event loop iteration, called a *turn*, blocks the node in proportion to
+//! its work. Work on background threads completes later, while the node keeps running.
 
 use crate::checks::Machine;
 use crate::world::node::Offloaded;
@@ -7,23 +7,24 @@ use crate::world::{Action, World};
 use paxos_ssh::internal::node::Event;
 use paxos_ssh::node::state::world::AppliedSlot;
 
-/// A shorter turn blocks nothing: it is lost among the delays of messages.
+/// Shorter turns do not block the node, because they are negligible compared with message delays.
 const BLOCKS_FROM_MICROS: u64 = 200;
 
-/// Until a thread runs.
+/// The delay before a thread starts running.
 const START_MICROS: u64 = 20;
 
-/// During faults, so many threads in a thousand wait for a processor, for a time between these.
+/// While faults are injected, the probability that a background thread has to wait for a CPU, and
+/// the range of waiting times.
 const STARVED_PER_MILLE: u64 = 60;
 const STARVED_MICROS: (u64, u64) = (10_000, 1_500_000);
 
-/// The work of a slot that changes no row, such as a no-op in which nothing expires. Real nodes
-/// keep such a no-op on their own thread, and each change of the members adds a window of them. So
-/// outside faults these slots are never delayed, even at a starved node.
+/// The work of a slot that changes no row, such as a no-op in which nothing expires. After the
+/// faults are healed, these slots are never delayed, even on a CPU-starved node. Real nodes apply
+/// them on the event loop's thread, and each membership change adds many of them.
 const EMPTY_SLOT_WORK: u64 = 1;
 
 impl World {
-    /// Puts the end of the work that a process has given to other threads on the clock.
+    /// Schedules the completion of the tasks that a process has passed to background threads.
     pub(super) fn start_threads(&mut self, machine: Machine) {
         let node = self.nodes.get_mut(&machine).unwrap();
         let started = std::mem::take(&mut *node.offloaded.lock().unwrap());
@@ -39,7 +40,8 @@ impl World {
                     }
                     ("large slots", work, deliver)
                 }
-                // It runs at the end of its time, so that it can be stopped. It may read all keys.
+                // The read is executed only at the end of its delay, so that it can be cancelled.
+                // The delay assumes that it visits every key.
                 Offloaded::Read(read) => {
                     let store = node.driver.as_ref().and_then(|driver| driver.store());
                     ("large reads", store.map_or(0, |store| store.view().count()), read)
@@ -66,7 +68,8 @@ impl World {
         self.event(machine, Event::Resume);
     }
 
-    /// After a turn: the process is busy with its work, and then has another turn if it wants one.
+    /// Marks the process as busy for the duration of its last turn, and schedules another turn if
+    /// needed.
     pub(super) fn spend_turn(&mut self, machine: Machine) {
         let Some(node) = self.nodes.get_mut(&machine) else { return };
         let Some(driver) = &mut node.driver else { return };
@@ -80,7 +83,7 @@ impl World {
         }
     }
 
-    /// The process takes in what has come meanwhile, as one batch.
+    /// Ends the busy period, and delivers the events that arrived during it as one batch.
     pub(super) fn end_turn(&mut self, machine: Machine, life: u64) {
         let Some(node) = self.nodes.get_mut(&machine).filter(|node| node.life == life) else {
             return;

@@ -1,4 +1,4 @@
-//! Clients that hold leases and locks: they renew, vanish, and revoke.
+//! Simulated clients that acquire leases and locks, and then renew, revoke or abandon them.
 
 use super::watchers::{WAIT_MILLIS, follow};
 use super::{Desk, unexpected};
@@ -13,7 +13,7 @@ use std::rc::Rc;
 
 const LOCK: &[u8] = b"x/m";
 
-/// A lease, and until when its holder trusts it, in real time.
+/// A granted lease. Its holder considers it valid until the real time `until`.
 struct Held<'a> {
     desk: &'a Desk,
     id: LeaseId,
@@ -35,7 +35,8 @@ impl Held<'_> {
         held
     }
 
-    /// The grant and the join in one command, once the cluster is at a version for that.
+    /// Grants a lease and joins the lock's queue in one command. Returns `None` if the cluster
+    /// version does not support that.
     async fn contend(desk: &Desk, holders: u64) -> Option<(Held<'_>, TxnResult)> {
         let (id, ttl_seconds) = (LeaseId(-desk.unique().cast_signed()), 2 + desk.below(3));
         desk.checks().leases.asked(id, ttl_seconds);
@@ -56,7 +57,8 @@ impl Held<'_> {
         Some((held, joined))
     }
 
-    /// Its clock is half a percent slower than the fastest of the cluster.
+    /// Sets `until` for a grant or renewal that was sent at `micros`. The holder's clock runs 0.5%
+    /// slower than the fastest node's clock.
     fn trust_from(&mut self, micros: u64) {
         let rate = self.desk.rate * 995 / 1_000;
         self.until = micros + trusted_millis(self.ttl_seconds) * 1_000_000 / rate;
@@ -66,7 +68,7 @@ impl Held<'_> {
         self.desk.now.get() < self.until
     }
 
-    /// One attempt. False if the lease is gone.
+    /// Makes one renewal attempt. Returns false if the lease no longer exists.
     async fn renew(&mut self) -> bool {
         let (desk, request) = (self.desk, Request::RenewLease(self.id));
         let sent = desk.sent();
@@ -91,7 +93,7 @@ impl Held<'_> {
         let _may_have_ended = self.desk.write(&Request::RevokeLease(self.id)).await;
     }
 
-    /// None if the lease is gone.
+    /// Runs a transaction. Returns `None` if the lease no longer exists.
     async fn txn(&self, txn: Txn) -> Option<TxnResult> {
         let request = Request::txn(txn);
         match self.desk.write(&request).await {
@@ -102,7 +104,8 @@ impl Held<'_> {
     }
 }
 
-/// Of two keys that it puts under a lease, one is put again without it, and must outlive it.
+/// Attaches two keys to a lease, and then detaches one of them. Only the detached key may outlive
+/// the lease.
 pub(super) async fn lease(desk: Rc<Desk>) {
     let [leased, freed] = ["leased", "freed"].map(|name| format!("x/l/{}/{name}", desk.id));
     loop {
@@ -133,8 +136,9 @@ pub(super) async fn lease(desk: Rc<Desk>) {
     }
 }
 
-/// Puts a key with a TTL, and then takes it from its lease. From cluster version 5 on that ends the
-/// lease, unless another key joins it in the same transaction.
+/// Puts a key with a TTL, which creates a lease, and then overwrites or deletes the key. From
+/// cluster version 5, this must also remove the lease, unless the same transaction attaches another
+/// key to it.
 pub(super) async fn announce(desk: Rc<Desk>) {
     let [key, heir] = ["key", "heir"].map(|name| format!("x/a/{}/{name}", desk.id));
     let put = Op::put_with(&key, "", Attach::Ttl(3));
@@ -150,7 +154,7 @@ pub(super) async fn announce(desk: Rc<Desk>) {
         let joins = desk.per_mille(300);
         let mut operations = vec![if desk.per_mille(500) { put.clone() } else { Op::delete(&key) }];
         operations.extend(joins.then(|| Op::put_with(&heir, "", Attach::Lease(id))));
-        // The lease may have run out.
+        // This may fail if the lease has already expired.
         let is_applied = desk.write(&Request::txn(Txn::of(operations))).await.is_ok();
         let exists = desk.insist(&Request::ShowLease { id, keys: false }, None).await.is_ok();
 
@@ -170,17 +174,18 @@ pub(super) async fn announce(desk: Rc<Desk>) {
     }
 }
 
-/// Takes one lock again and again, as one of `holders`.
+/// Repeatedly acquires a lock that allows up to `holders` holders.
 pub(super) async fn contend(desk: Rc<Desk>, holders: u64) {
     loop {
-        // Older clients take two steps at any version.
+        // Sometimes act like an older client, which grants the lease and joins the queue in
+        // separate requests.
         let at_once = if desk.per_mille(700) { Held::contend(&desk, holders).await } else { None };
         let (mut held, joined) = match at_once {
             Some((held, joined)) => (held, Some(joined)),
             None => (Held::grant(&desk).await, None),
         };
         let mut contender = Contender::among(LOCK, held.id, holders);
-        // Some stall while they wait, so that their leases end.
+        // Sometimes stop renewing while waiting, so that the lease expires.
         let renews = desk.per_mille(800);
         if let Some(token) = wait(&mut held, &mut contender, joined, renews).await
             && held.is_trusted()
@@ -196,7 +201,8 @@ pub(super) async fn contend(desk: Rc<Desk>, holders: u64) {
                     break;
                 }
             }
-            // It is cut off, and believes in the lock for as long as it may.
+            // Simulate a partitioned holder, which never releases the lock and uses it until its
+            // deadline.
             if desk.per_mille(150) {
                 continue;
             }
@@ -206,7 +212,8 @@ pub(super) async fn contend(desk: Rc<Desk>, holders: u64) {
     }
 }
 
-/// The token; none if its key is gone.
+/// Waits for the lock and returns its fencing token, or `None` if the client's lock key was
+/// deleted.
 async fn wait(
     held: &mut Held<'_>,
     contender: &mut Contender,

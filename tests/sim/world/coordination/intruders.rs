@@ -1,4 +1,5 @@
-//! Clients that ask for what must be refused.
+//! Simulated clients that send requests which the cluster must reject: they use another user's
+//! lease, or exceed the work budget of a transaction.
 
 use super::worst::{WIDTH, nested, user};
 use super::{Desk, unexpected};
@@ -10,7 +11,8 @@ use paxos_ssh::store::outcome::Refusal;
 use paxos_ssh::store::request::{Request, Response};
 use std::rc::Rc;
 
-/// With fewer keys, a transaction over the budget is too long for a narrow line.
+/// The minimum number of keys for `exceed_budget`. With fewer keys, the transaction would need so
+/// many comparisons that it would be too large for a slow link.
 const KEYS_MIN: u64 = 200;
 
 pub(super) async fn intrude(desk: Rc<Desk>) {
@@ -24,7 +26,7 @@ pub(super) async fn intrude(desk: Rc<Desk>) {
     }
 }
 
-/// One user is granted a lease, and another one tries to renew or revoke it.
+/// Grants a lease as one user, and tries to renew or revoke it as another user.
 async fn use_foreign_lease(desk: &Desk) {
     let id = LeaseId(-desk.unique().cast_signed());
     desk.caller.replace(user("owner"));
@@ -42,7 +44,8 @@ async fn use_foreign_lease(desk: &Desk) {
     }
 }
 
-/// Compares the keys that are never deleted too often. False while there are too few of them.
+/// Sends a transaction that compares more rows than its budget allows. It uses keys that are never
+/// deleted. Returns false if there are not enough such keys yet.
 async fn exceed_budget(desk: &Desk) -> bool {
     let keys = KeyRange::prefix("c");
     let mut read = RangeRead::new(keys.clone());

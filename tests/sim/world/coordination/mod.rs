@@ -1,5 +1,7 @@
-//! The clients of cluster version 4. Each is an `async` function that the world polls; it leaves a
-//! request on its [`Desk`], and finds the answer there.
+//! Simulated clients for transactions, watches, leases and locks, which need cluster version 4.
+//!
+//! Each client, called an *actor*, is an `async` function that the simulator polls. The actor and
+//! the simulator exchange requests and responses through a shared [`Desk`].
 
 mod holders;
 mod intruders;
@@ -26,30 +28,30 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-/// From one look at the desk to the next.
+/// The range of intervals at which an actor is polled.
 const LOOK_MICROS: (u64, u64) = (1_000, 12_000);
 
-/// So many requests go to another node although the last one was served.
+/// The probability that an actor switches to a random node after a successful request.
 const MOVES_PER_MILLE: u64 = 100;
 
-/// What a client and the world share.
+/// The state shared between an actor and the simulator.
 pub struct Desk {
     id: u64,
     caller: RefCell<Caller>,
-    /// Of its requests; none for that of all other clients.
+    /// The actor's request timeout, or `None` for the default.
     timeout: Cell<Option<Duration>>,
     random: RefCell<Random>,
     checks: Rc<RefCell<Coordination>>,
-    /// Real time, and the highest revision that any client was told.
+    /// The real time in microseconds. `floor` is the highest revision that any client has received.
     now: Cell<u64>,
     floor: Rc<Cell<u64>>,
-    /// What the fastest clock counts in a microsecond, in nanoseconds.
+    /// The speed of the fastest clock, in nanoseconds per real microsecond.
     rate: u64,
     is_leaving: Cell<bool>,
     wakes_at: Cell<u64>,
     last_number: Cell<u64>,
     request: RefCell<Option<(Request, Option<String>)>>,
-    /// Inside, none if the attempt has failed, or its outcome is unknown.
+    /// The response. `Some(None)` means that the attempt failed or that its outcome is unknown.
     answer: RefCell<Option<Option<Answered>>>,
 }
 
@@ -66,7 +68,7 @@ impl Desk {
         self.checks.borrow_mut()
     }
 
-    /// A number that no other call gives, to any client.
+    /// Returns a number that is unique across all calls and actors.
     fn unique(&self) -> u64 {
         self.last_number.set(self.last_number.get() + 1);
         self.last_number.get() * 100 + self.id
@@ -85,7 +87,7 @@ impl Desk {
         .await;
     }
 
-    /// One attempt. None unless the store has answered.
+    /// Makes one attempt. Returns `None` if no response or refusal came from the store.
     async fn try_once(
         &self,
         request: &Request,
@@ -105,7 +107,8 @@ impl Desk {
         }
     }
 
-    /// Asks until a store of cluster version 4 answers. A write needs an id for that.
+    /// Retries until the store responds and the cluster version supports the request. A write needs
+    /// a request id to be retried safely.
     async fn insist(&self, request: &Request, id: Option<&str>) -> Result<Response, Refusal> {
         loop {
             match self.try_once(request, id).await {
@@ -128,14 +131,14 @@ fn unexpected(request: &Request, answer: &Result<Response, Refusal>) -> ! {
 struct Actor {
     desk: Rc<Desk>,
     work: Pin<Box<dyn Future<Output = ()>>>,
-    /// Whether the history waits for it to end.
+    /// Whether the simulation must wait for this actor to finish.
     must_end: bool,
     machine: Option<Machine>,
-    /// The attempt under way, and when it is given up.
+    /// The attempt in progress, and its deadline.
     waiting: Option<(Pending<Answered>, u64)>,
 }
 
-/// All of them; none where one has ended.
+/// All actors of a simulation. A finished actor is replaced by `None`.
 #[derive(Default)]
 pub struct Actors {
     all: Vec<Option<Actor>>,
@@ -143,7 +146,7 @@ pub struct Actors {
 }
 
 impl World {
-    /// Starts the clients that the shape has.
+    /// Starts the actors that the simulation's parameters specify.
     pub(super) fn add_actors(&mut self) {
         let load = self.shape.coordination;
         for _ in 0..load.transactors {
@@ -175,7 +178,8 @@ impl World {
         }
     }
 
-    /// Half of them may write only their own keys, so that the right to a lease is judged.
+    /// Starts an actor. Half of the actors may write only under `ROOT`, which exercises the
+    /// permission checks on leases.
     fn add_actor<F: Future<Output = ()> + 'static>(
         &mut self,
         must_end: bool,
@@ -254,7 +258,7 @@ impl World {
         self.send_request_of(Caller::new("client", None), to, request, None, self.deadline(to))
     }
 
-    /// The deadline is on the node's clock.
+    /// Sends a request as `caller`. The deadline refers to the receiving node's clock.
     pub fn send_request_of(
         &mut self,
         caller: Caller,
@@ -269,7 +273,8 @@ impl World {
         pending
     }
 
-    /// Watchers read on to the end. All others go home, and renew nothing any more.
+    /// Stops all actors, so that no lease is renewed any more. Watchers first read their remaining
+    /// events.
     pub fn dismiss_actors(&mut self) {
         for place in &mut self.actors.all {
             place.take_if(|actor| !actor.must_end);

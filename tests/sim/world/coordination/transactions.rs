@@ -1,4 +1,5 @@
-//! Clients that run random transactions over a few shared keys, and compact at times.
+//! Simulated clients that run random transactions on a few shared keys, and occasionally compact
+//! the revision history.
 
 use super::{Desk, unexpected};
 use crate::checks::coordination::transactions::SHARED;
@@ -13,10 +14,10 @@ use std::time::Duration;
 
 const KEYS: [&str; 6] = ["a", "a/1", "a/2", "b", "b/1", "c"];
 
-/// How far back a read of the past goes at most.
+/// The maximum age of a historical read, in revisions.
 const PAST_REVISIONS: u64 = 60;
 
-/// An impatient reader's timeout is between these.
+/// The range of timeouts that `read_impatiently` uses.
 const PATIENCE_MILLIS: (u64, u64) = (20, 120);
 
 fn shared(name: &str) -> Bytes {
@@ -33,12 +34,12 @@ pub(super) fn draw_range(desk: &Desk) -> KeyRange {
     }
 }
 
-/// Draws one transaction.
+/// Generates one random transaction.
 struct Drawing<'a> {
     desk: &'a Desk,
-    /// The revisions that it may read.
+    /// The range of revisions that the transaction may read.
     past: (u64, u64),
-    /// The oldest one that it does read.
+    /// The oldest revision that the transaction reads.
     oldest: Option<u64>,
 }
 
@@ -47,7 +48,7 @@ impl Drawing<'_> {
         self.past.1.saturating_sub(self.desk.below(PAST_REVISIONS)).max(self.past.0)
     }
 
-    /// It changes only keys among `free`, each once.
+    /// Generates a transaction that modifies only keys in `free`, each at most once.
     fn txn(&mut self, free: &mut Vec<Bytes>, depth: u64) -> Txn {
         let compares = (0..self.desk.below(3)).map(|_| self.compare()).collect();
         let mut other = free.clone();
@@ -110,7 +111,7 @@ impl Drawing<'_> {
     }
 }
 
-/// Waits for cluster version 4, and answers a revision of it.
+/// Waits until the cluster supports transactions (version 4), and returns the current revision.
 pub(super) async fn first_revision(desk: &Desk) -> u64 {
     let request = Request::txn(Txn::default());
     match desk.insist(&request, None).await {
@@ -121,7 +122,7 @@ pub(super) async fn first_revision(desk: &Desk) -> u64 {
 
 pub(super) async fn transact(desk: Rc<Desk>) {
     let first = first_revision(&desk).await;
-    // Half of them number their writes in a session, as the Rust client does.
+    // Half of the clients number their writes within a session, as the Rust client does.
     let (has_session, compacts) = (desk.per_mille(500), desk.per_mille(300));
     let (mut nonce, mut sequence) = (desk.unique(), 0);
     loop {
@@ -156,7 +157,8 @@ pub(super) async fn transact(desk: Rc<Desk>) {
     }
 }
 
-/// Begins new reads during a change of leaders, when all other clients wait for old requests.
+/// Reads with a short timeout, so that new reads start during an election while all other clients
+/// are blocked on earlier requests.
 pub(super) async fn read_impatiently(desk: Rc<Desk>) {
     first_revision(&desk).await;
     let millis = desk.random.borrow_mut().between(PATIENCE_MILLIS.0, PATIENCE_MILLIS.1);
@@ -177,7 +179,7 @@ pub(super) async fn read_impatiently(desk: Rc<Desk>) {
     }
 }
 
-/// What is read at the revision of a compaction is still there.
+/// Compacts up to `revision`, and checks that this revision itself can still be read.
 pub(super) async fn compact(desk: &Desk, revision: u64) {
     if desk.write(&Request::Compact(revision)).await.is_ok() {
         let mut read = RangeRead::new(KeyRange::Prefix(shared("")));

@@ -1,4 +1,4 @@
-//! Clients that undo recent changes of the shared keys while others write them.
+//! Simulated clients that undo recent changes to shared keys while other clients write those keys.
 
 use super::transactions::first_revision;
 use super::{Desk, unexpected};
@@ -14,13 +14,14 @@ use paxos_ssh::store::request::{Request, Response};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// How far back an undo goes at most.
+/// The maximum number of revisions that an undo goes back.
 const REVISIONS: u64 = 8;
 
-/// The revision of what each key holds, by the last change that was read.
+/// The latest revision of each key that was seen while planning the undo, or `None` for a deleted
+/// key.
 type Seen = BTreeMap<Bytes, Option<u64>>;
 
-/// None if it is compacted.
+/// Reads one page of the change history. Returns `None` if that part has been compacted.
 async fn page(desk: &Desk, asked: &Lookback) -> Option<Changes> {
     let request = Request::History(Box::new(asked.clone()));
     match desk.insist(&request, None).await {
@@ -42,7 +43,7 @@ async fn plan(desk: &Desk, goal: Goal) -> Option<(Undo, Seen)> {
     Some((undo, seen))
 }
 
-/// Each row that the revision has replaced must be one that the plan saw.
+/// Checks that the undo at `revision` overwrote only values that were seen during planning.
 async fn check(desk: &Desk, revision: u64, seen: &Seen) {
     let mut asked = Lookback::new(KeyRange::prefix(SHARED));
     (asked.from, asked.last) = (Some(Position::at(revision)), Some(revision));

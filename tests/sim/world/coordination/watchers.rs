@@ -1,4 +1,4 @@
-//! Clients that follow keys, at any node, and fall behind at times.
+//! Simulated clients that watch keys through random nodes, and occasionally fall behind.
 
 use super::transactions::{compact, draw_range, first_revision};
 use super::{Desk, unexpected};
@@ -26,8 +26,8 @@ pub(super) async fn watch(desk: Rc<Desk>) {
     }
 }
 
-/// Compacts, and watches from that revision or one just before it. A watcher that keeps up hardly
-/// ever meets the start of the history.
+/// Compacts the history, and then watches from the compaction revision or just before it. This
+/// tests a boundary that an up-to-date watcher rarely reaches.
 pub(super) async fn replay(desk: Rc<Desk>) {
     let (first, watcher) = (first_revision(&desk).await + 1, desk.unique());
     loop {
@@ -45,7 +45,8 @@ pub(super) async fn replay(desk: Rc<Desk>) {
     }
 }
 
-/// One poll. False if the history was too short; then it goes on from the oldest revision.
+/// Polls a watch once and checks the events. If the start revision was compacted, moves the watch
+/// to the oldest available revision and returns false.
 pub(super) async fn follow(desk: &Desk, poll: &mut Poll) -> bool {
     let request = Request::Watch(poll.clone());
     match desk.insist(&request, None).await {

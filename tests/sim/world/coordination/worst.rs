@@ -1,7 +1,8 @@
-//! The worst client, and the holders that must keep their leases beside it.
+//! The *worst client*, which sends the most expensive requests possible, and the normal clients
+//! that must keep their leases despite it.
 //!
-//! It may write only under its own prefix. Each of its connections sends one kind of costly
-//! request, as fast as it gets answers or gives up.
+//! The worst client may write only under its own prefix. Each of its connections repeats one kind
+//! of request as soon as the previous request completes or times out.
 
 use super::{Desk, unexpected};
 use crate::checks::violated;
@@ -16,34 +17,36 @@ use paxos_ssh::store::request::{Request, Response};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Its name.
+/// The worst client's user name.
 pub const WORST: &str = "worst";
 
-/// Keys that it compares and reads: more than a small slot may visit.
+/// The number of keys that are compared and read. It is enough for the request to count as large,
+/// and to run on a background thread.
 pub const COMPARED_KEYS: usize = 5_000;
 
-/// Keys whose values it keeps: a mebibyte in all.
+/// The number of keys that `keep_values` rewrites. Their values total one mebibyte.
 const KEPT_KEYS: usize = 16;
 const KEPT_VALUE_BYTES: usize = 64 << 10;
 
-/// Keys that it deletes at once, by their range or with their lease.
+/// The number of keys deleted at once, by a range deletion or by revoking their lease.
 pub const DELETED_KEYS: usize = 5_000;
 
-/// Its own lease. Those that the cluster picks are positive.
+/// The worst client's lease. The id is negative, because ids assigned by the cluster are positive.
 const OWN_LEASE: LeaseId = LeaseId(-1);
 
-/// A connection that gives up early sends its next request early.
+/// The timeouts from which each connection picks one. A short timeout raises the request rate.
 const TIMEOUT_MILLIS: [u64; 3] = [200, 2_000, 60_000];
 
-/// Three levels of so many operations are legal.
+/// The number of operations per level of a nested transaction. Three such levels are within the
+/// limits.
 pub(super) const WIDTH: usize = 42;
 
-/// A new connection of a user who may write under its name and a slash.
+/// Returns a new connection for a user who may write only keys under `NAME/`.
 pub fn user(name: &str) -> Caller {
     Caller::new(name, Some(&[KeyRange::prefix(format!("{name}/"))]))
 }
 
-/// A transaction with these operations, nested as deep as their number needs.
+/// Builds a transaction from the operations, nesting them so that no level has more than `WIDTH`.
 pub(super) fn nested(mut operations: Vec<Op>) -> Request {
     while operations.len() > WIDTH {
         operations = operations.chunks(WIDTH).map(|some| Op::Txn(Txn::of(some.to_vec()))).collect();
@@ -51,12 +54,12 @@ pub(super) fn nested(mut operations: Vec<Op>) -> Request {
     Request::txn(Txn::of(operations))
 }
 
-/// Writes so many keys without values under a prefix.
+/// Builds a request that writes `count` keys with empty values under `prefix`.
 pub fn fill(prefix: &str, count: usize, lease: Attach) -> Request {
     nested((0..count).map(|at| Op::put_with(format!("{prefix}{at}"), "", lease)).collect())
 }
 
-/// Makes the keys that [`compare`], [`keep_values`] and the reads need.
+/// Returns the requests that create the keys for [`compare`], [`keep_values`] and the reads.
 pub fn preparations() -> [Request; 2] {
     let large = |at| Op::put(format!("worst/kept/{at}"), vec![7; KEPT_VALUE_BYTES]);
     [
@@ -65,7 +68,8 @@ pub fn preparations() -> [Request; 2] {
     ]
 }
 
-/// As many compares of all its keys as the budget allows, and `more`.
+/// Builds a transaction that compares all prepared keys as often as the work budget allows, plus
+/// `more` times, and then runs `last`.
 pub fn compare(more: usize, last: Op) -> Request {
     let keys = KeyRange::prefix("worst/compared/");
     let compare = Compare { keys, relation: Relation::Greater, target: Target::Version(0) };
@@ -74,7 +78,8 @@ pub fn compare(more: usize, last: Op) -> Request {
     nested(compares.chunks(WIDTH).map(inner).chain([last]).collect())
 }
 
-/// A few hundred bytes that add a mebibyte to the history.
+/// Builds a request of a few hundred bytes that adds a mebibyte to the revision history, by
+/// rewriting keys with their current values.
 pub fn keep_values() -> Request {
     let keep = |at| {
         let key = format!("worst/kept/{at}").into();
@@ -83,7 +88,7 @@ pub fn keep_values() -> Request {
     nested((0..KEPT_KEYS).map(keep).collect())
 }
 
-/// Sends a request again and again. Each answer must be as expected, and is counted.
+/// Sends a request in a loop. Each response must satisfy `is_right`, and is counted under `name`.
 async fn repeat(
     desk: Rc<Desk>,
     name: &'static str,
@@ -113,7 +118,7 @@ async fn delete_ranges(desk: Rc<Desk>) {
     }
 }
 
-/// Its large leases are revoked, or run out.
+/// Repeatedly creates a lease with many keys, and revokes it unless it expires first.
 async fn end_large_leases(desk: Rc<Desk>) {
     let fill = fill("worst/leased/", DELETED_KEYS, Attach::Lease(OWN_LEASE));
     loop {
@@ -146,7 +151,7 @@ async fn guess(desk: Rc<Desk>, leases: Vec<LeaseId>) {
     }
 }
 
-/// Renews after a third of the TTL, and at once after an attempt without an answer.
+/// Renews a lease every third of its TTL, and retries immediately after a failed attempt.
 async fn renew(desk: Rc<Desk>, id: LeaseId) {
     let request = Request::RenewLease(id);
     loop {
@@ -167,19 +172,20 @@ async fn renew(desk: Rc<Desk>, id: LeaseId) {
 }
 
 impl World {
-    /// Starts a client that renews this lease of its user.
+    /// Starts a client that renews the lease `id` as the user `name`.
     pub fn add_holder(&mut self, name: &str, id: LeaseId) {
         self.add_actor_of(user(name), false, |desk| renew(desk, id));
     }
 
-    /// Starts the worst client, after its [`preparations`]. It guesses the ids of these leases.
+    /// Starts the worst client, which needs the keys from [`preparations`]. It also tries to use
+    /// `leases`, which belong to other users.
     pub fn add_worst_client(&mut self, leases: Vec<LeaseId>) {
         let mut sorted = RangeRead::new(KeyRange::prefix("worst/compared/"));
         (sorted.sort_by, sorted.limit) = (SortBy::Value, Some(1));
         let (write, read) = (Op::put("worst/done", ""), Op::get("worst/done"));
         let is_refused = |answer: &Result<_, _>| matches!(answer, Err(Refusal::OverBudget(_)));
         let mut add = |name, request: Request, is_right| {
-            // As in swarm testing, a seed leaves some kinds out and has more of others.
+            // Swarm testing: each seed omits some kinds of request and sends more of others.
             for _ in 0..self.random.below(4) {
                 let request = request.clone();
                 self.add_actor_of(user(WORST), false, |desk| repeat(desk, name, request, is_right));

@@ -1,16 +1,17 @@
-//! Everything that can be run, by name. To add a scenario, write a function and list it here.
+//! The list of all simulator scenarios and tests. To add a scenario, write a function and list it
+//! here.
 
 use crate::runner::Runner;
 use crate::scenarios::{elections, health, histories, links, members, requests, sites, storage};
 use crate::{checks, command_line, finished, harness, runner, world};
 
-/// A function and its path. It panics if it finds something wrong.
+/// A test function and its module path. The function panics on failure.
 pub struct Named<F> {
     pub name: &'static str,
     pub run: F,
 }
 
-/// Runs once for each seed.
+/// A test that runs one simulation per seed.
 pub type Scenario = Named<fn(&Runner)>;
 
 macro_rules! named {
@@ -22,7 +23,7 @@ macro_rules! named {
     };
 }
 
-/// The first one is the default.
+/// All scenarios. The first is the default.
 pub const SCENARIOS: &[Scenario] = named![
     histories::safe_under_faults_and_live_after_healing,
     histories::one_seed_is_one_history,
@@ -122,7 +123,7 @@ pub const SCENARIOS: &[Scenario] = named![
     storage::stores::a_node_with_a_damaged_snapshot_starts_and_votes,
 ];
 
-/// Tests that take no seeds, most of them of the simulator itself. Only `cargo test` runs them.
+/// Tests that take no seeds. Most of them test the simulator itself. Only `cargo test` runs them.
 pub const TESTS: &[Named<fn()>] = named![
     elections::connectivity::only_among_three_the_leader_keeps_its_quorum,
     requests::bounds::leadership_transfer_requests_do_not_pile_up,
@@ -142,7 +143,7 @@ pub const TESTS: &[Named<fn()>] = named![
     harness::no_test_is_hidden_behind_an_attribute,
 ];
 
-/// The scenario with this name, or the only one whose name contains it.
+/// Returns the scenario called `name`, or else the only scenario whose name contains `name`.
 pub fn scenario(name: &str) -> Result<&'static Scenario, String> {
     let matching: Vec<&Scenario> = SCENARIOS.iter().filter(|one| one.name.contains(name)).collect();
     if let Some(exact) = matching.iter().find(|one| one.name == name) {

@@ -5,7 +5,7 @@ use clap::{CommandFactory as _, Parser, value_parser};
 use std::ops::Range;
 use std::path::Path;
 
-/// Leaves room to add the offsets of hunts to a seed.
+/// The upper limit for seeds. It prevents overflow when `--hunt` adds offsets to a seed.
 const SEED_MAX: u64 = u64::MAX / 2;
 
 const EXAMPLES: &str = "\
@@ -81,7 +81,7 @@ fn parse_seeds(text: &str) -> Result<Seeds, &'static str> {
 }
 
 impl Options {
-    /// The seeds that were asked for, if any were.
+    /// Returns the seeds given on the command line, or `None` if there are none.
     pub fn seeds(&self) -> Result<Option<Range<u64>>, String> {
         let first = self.start.unwrap_or(0);
         let seeds = match &self.seeds {
@@ -111,8 +111,8 @@ impl Options {
     }
 }
 
-/// Whether the arguments are for `paxos-sim` and not for the test harness: the executable has that
-/// name, or it was given a flag that the harness does not have.
+/// Returns whether to run as `paxos-sim` instead of as a test harness. That is the case if the
+/// executable is called `paxos-sim`, or if it got a flag that only `paxos-sim` has.
 pub fn is_for_the_program() -> bool {
     let mut words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
     let command = Options::command();
@@ -122,7 +122,7 @@ pub fn is_for_the_program() -> bool {
     is_named || words.any(|word| flags.iter().any(|flag| word.split('=').next() == Some(flag)))
 }
 
-/// Listed in `catalog`.
+/// Tests that are registered in `catalog.rs`, because this binary has its own test harness.
 pub mod tests {
     use super::*;
 

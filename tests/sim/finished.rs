@@ -1,8 +1,9 @@
-//! The record of seeds that are done, which `--resume` reads.
+//! The file that records which seeds have passed, so that `--resume` can skip them.
 //!
-//! A line is `BUILD SCENARIO FIRST END`: each of these seeds was clean. With `whole` after it, the
-//! checks of their totals passed too. `BUILD` is a hash of the executable, because another build
-//! may make other histories.
+//! Each line has the form `BUILD SCENARIO FIRST END`, and means that every seed in `FIRST..END`
+//! passed. The suffix `whole` means that the checks on the range's aggregate statistics passed too.
+//! `BUILD` is a hash of the executable, because the same seed may behave differently in another
+//! build.
 
 use sha2::{Digest as _, Sha256};
 use std::fs::File;
@@ -15,14 +16,16 @@ use std::sync::Arc;
 #[derive(Clone)]
 pub struct Finished {
     file: Arc<File>,
-    /// What its lines begin with.
+    /// The `BUILD SCENARIO` prefix of the relevant lines.
     key: String,
-    /// Ranges of earlier runs by their first seed, and whether each passed as a whole.
+    /// The seed ranges of earlier runs, sorted by first seed. The flag is set if the aggregate
+    /// checks passed too.
     earlier: Vec<(Range<u64>, bool)>,
 }
 
 impl Finished {
-    /// Opens the file `finished` in the program's folder. Earlier runs count only with `resume`.
+    /// Opens the file `finished` in the executable's directory. Earlier runs are loaded only if
+    /// `resume` is set.
     pub fn beside_the_program(scenario: &str, resume: bool) -> Result<Finished, String> {
         let unreadable = |error| format!("cannot read this program to identify its build: {error}");
         let program = std::env::current_exe().map_err(unreadable)?;
@@ -50,12 +53,13 @@ impl Finished {
         Ok(Finished { file: Arc::new(file), key, earlier })
     }
 
-    /// Whether each of these seeds was clean in an earlier run.
+    /// Returns whether each of these seeds passed in an earlier run.
     pub fn is_clean(&self, seeds: &Range<u64>) -> bool {
         covers(self.earlier.iter().map(|(range, _)| range), seeds)
     }
 
-    /// Whether all these seeds were in earlier runs that passed as a whole.
+    /// Returns whether all these seeds belong to earlier runs that also passed their aggregate
+    /// checks.
     pub fn has_passed(&self, seeds: &Range<u64>) -> bool {
         covers(self.earlier.iter().filter(|(_, whole)| *whole).map(|(range, _)| range), seeds)
     }
@@ -81,7 +85,7 @@ fn covers<'a>(sorted: impl Iterator<Item = &'a Range<u64>>, seeds: &Range<u64>) 
     sorted.fold(seeds.start, extend) >= seeds.end
 }
 
-/// Listed in `catalog`.
+/// Tests that are registered in `catalog.rs`, because this binary has its own test harness.
 pub mod tests {
     use super::*;
 

@@ -1,8 +1,8 @@
-//! The simulator under `cargo test`: each scenario is a test, with a slice of its seeds. With
-//! `PAXOS_TEST_ALL_SEEDS` set, as by `.ci/run`, it has all of them.
+//! Runs the simulator under `cargo test`. Each scenario becomes a test that runs a fraction of its
+//! seeds, or all of them if `PAXOS_TEST_ALL_SEEDS` is set, as it is in `.ci/run`.
 //!
-//! A scenario runs in a process of its own, by the command that a person would type. That captures
-//! its output, and keeps a planted bug away from the other tests.
+//! Each scenario runs in a child process, through the normal command line. This captures its
+//! output, and keeps a deliberately enabled bug from affecting other tests.
 
 use crate::catalog::{SCENARIOS, TESTS};
 use libtest_mimic::{Arguments, Failed, Trial};
@@ -43,7 +43,8 @@ fn run_child(flags: [&str; 2], shows_output: bool) -> Result<(), Failed> {
     Err(format!("{}{}", String::from_utf8_lossy(&printed), output.status).into())
 }
 
-/// Without the standard harness, the compiler silently drops a function that is marked as a test.
+/// Checks that no simulator file uses `#[test]`. Without the standard harness, the compiler
+/// silently drops such functions.
 pub fn no_test_is_hidden_behind_an_attribute() {
     let mut paths = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/sim")];
     while let Some(path) = paths.pop() {

@@ -1,12 +1,12 @@
-//! `paxos-sim`: a whole cluster in one thread. It runs the production driver, core, store and
-//! codecs over a faulty network, faulty disks and drifting clocks. A seed gives the same history
-//! every time.
+//! `paxos-sim` simulates a whole cluster in one thread. It runs the production driver, Paxos core,
+//! store and codecs with a faulty network, faulty disks and drifting clocks. The same seed always
+//! produces the same execution, which is called a *history*.
 //!
 //! `world` is the simulated cluster, `checks` has one file for each property that must hold, and
-//! `scenarios` has what is run. `scripts/sim` builds the program and runs it.
+//! `scenarios` contains the test cases. `scripts/sim` builds and runs the simulator.
 //!
-//! To Cargo this is a test target with a `main` of its own. So `cargo install` leaves it out, and
-//! one build serves both the command line and `cargo test` (see `harness`).
+//! The simulator is a Cargo test target with its own `main`. As a result, `cargo install` skips it,
+//! and one build serves both the command line and `cargo test` (see `harness`).
 
 mod catalog;
 mod checks;
@@ -32,7 +32,7 @@ use std::ops::Range;
 use std::process::ExitCode;
 use std::sync::atomic::Ordering;
 
-/// With the allocator of the C library, an eighth of a history's time goes to it.
+/// Replaces the C library's allocator, which would take an eighth of the simulation time.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -115,7 +115,8 @@ fn run_scenario(options: &Options, runner: &Runner) -> bool {
             true
         }
         Err(panic) => {
-            // Any other panic comes from a check of all seeds together.
+            // A panic without `FailedSeeds` comes from an aggregate check, so all seeds must be
+            // replayed.
             let failed = panic.downcast_ref::<FailedSeeds>().map(|failed| &failed.replay);
             print_replay(options, failed.or(runner.seeds.as_ref()));
             false
@@ -134,7 +135,7 @@ fn print_replay(options: &Options, seeds: Option<&Range<u64>>) {
     }
 }
 
-/// Takes the place of `planted.rs` in a build without planted bugs.
+/// A stub for `planted.rs` in builds without the deliberate bugs of the `planted` feature.
 #[cfg(not(feature = "planted"))]
 mod planted {
     use crate::command_line::Options;

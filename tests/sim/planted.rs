@@ -1,14 +1,14 @@
-//! Hunts for planted bugs: the simulator must find each wrong variant of the program
-//! (`src/planted`).
+//! Checks that the simulator finds every planted bug, that is, every deliberate bug in
+//! `src/planted`.
 //!
-//! A hunt begins with the schedule that was written for its bug, if there is one. Then come a few
-//! random histories, elections among five nodes, partitions, restored old logs, and more random
-//! histories. It ends at the first finding. Each bug is hunted from several starting seeds, and the
-//! score is the median number of seeds that it took. With `--ordinary`, a hunt has only the random
-//! histories.
+//! A *hunt* enables one bug and runs simulations until one fails. It starts with any *schedule*
+//! (scripted scenario) that targets the bug. It continues with a few random simulations, five-node
+//! elections, partitions, restores of old logs, and more random simulations. With `--ordinary`, it
+//! runs only the random simulations. Each bug is hunted from several starting seeds, and its score
+//! is the median number of seeds needed.
 //!
-//! A finding counts only if the same seed is clean without the bug. That control runs after all
-//! hunts for the bug, because a bug is in force in the whole process.
+//! A failure counts only if the same seed passes without the bug. These control runs come after all
+//! hunts for the bug, because enabling a bug affects the whole process.
 
 use crate::command_line::Options;
 use crate::runner::{in_parallel, panic_text};
@@ -26,52 +26,52 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, PanicHookInfo, catch_unwind};
 
-/// Bugs that are known to be missed, and why that is so for now. Whoever makes one of them found
-/// takes its row out; any other that is missed fails the test.
+/// The bugs that the simulator is known to miss, with the reason. The test fails if a listed bug is
+/// found or an unlisted bug is missed.
 const EXPECTED_MISSED: &[(Bug, &str)] = &[];
 
-/// Histories of a hunt at most, by default. Some bugs need a rare coincidence.
+/// The default limit on random simulations per hunt. Some bugs need a rare coincidence.
 const HISTORIES: u64 = 10_000;
 
-/// Hunts begin so many seeds apart.
+/// The distance between the starting seeds of two hunts.
 const APART: u64 = 1_000_000;
 
-/// Elections whose numbers are looked at together.
+/// The number of elections whose ballot counts are checked together.
 const ELECTIONS: u64 = 60;
 
-/// Partitions of each kind that are tried.
+/// The number of seeds for each kind of partition.
 const PARTITIONS: u64 = 6;
 
-/// Old copies of a directory that are put back.
+/// The number of seeds that restore an old backup of a data directory.
 const OLD_LOGS: u64 = 6;
 
-/// Histories of each schedule.
+/// The number of seeds for each schedule.
 const SCHEDULED: u64 = 4;
 
-/// Histories before the other kinds of tests: most bugs show in these.
+/// The number of random simulations that run before the specialized tests. They find most bugs.
 const FIRST_HISTORIES: u64 = 50;
 
 thread_local! {
-    /// Where this thread panicked last.
+    /// The source file of this thread's last panic.
     static PANICKED_IN: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
-/// What a hunt looks at in one go.
+/// One test case of a hunt, with its seed.
 #[derive(Debug, Clone, Copy)]
 enum Place {
     History(u64),
     Election(u64),
-    /// The numbers of all elections from this seed on.
+    /// Checks the ballot counts of `ELECTIONS` elections, starting at this seed.
     Elections(u64),
     Partitions(u64),
-    /// A directory is put back as it once was.
+    /// Restores an old backup of a node's data directory.
     Amnesia(u64),
-    /// Which of the schedules, and its seed.
+    /// An index into `schedules::ALL`, and a seed.
     Schedule(usize, u64),
 }
 
 impl Place {
-    /// Every place of a hunt that begins at this seed, in order.
+    /// Returns the test cases of a hunt that starts at seed `first`, in order.
     fn all(bug: Bug, first: u64, histories: u64) -> impl Iterator<Item = Place> {
         let elections = (first..first + ELECTIONS).map(Place::Election);
         let partitions = (first..first + PARTITIONS).map(Place::Partitions);
@@ -102,7 +102,7 @@ impl Place {
         }
     }
 
-    /// Panics if something is wrong there.
+    /// Runs the test case, and panics if it fails.
     fn visit(self) {
         match self {
             Place::History(seed) => drop(ordinary(seed, &Tape::off())),
@@ -117,29 +117,29 @@ impl Place {
         }
     }
 
-    /// What is wrong there, if anything is.
+    /// Runs the test case, and returns its failure if there is one.
     fn finding(self) -> Option<Finding> {
         let panic = catch_unwind(AssertUnwindSafe(|| self.visit())).err()?;
         Some(Finding::new(&panic_text(&*panic), &PANICKED_IN.take()))
     }
 }
 
-/// How many ballots an election among five takes.
+/// Returns how many ballots five nodes need to elect a leader.
 fn elect(seed: u64) -> u64 {
     let mut world = World::new(seed, Shape::calm(5), &Tape::off());
     world.run_until_stable_leader();
     world.checks.elections.campaigns()
 }
 
-/// What was found, and what found it.
+/// A failure: the name of the check, and its message.
 struct Finding {
     check: String,
     what: String,
 }
 
 impl Finding {
-    /// Checks say their name in brackets first. What does not is an assertion in a line of code:
-    /// of the program's, most likely.
+    /// Parses a panic message. Messages from checks start with the check's name in brackets. Any
+    /// other message comes from an assertion, most likely in production code.
     fn new(text: &str, file: &str) -> Finding {
         let named = text.strip_prefix('[').and_then(|text| text.split_once("] "));
         let (check, what) = match named {
@@ -151,9 +151,9 @@ impl Finding {
     }
 }
 
-/// What a hunt came back with.
+/// The result of a successful hunt.
 struct Catch {
-    /// Seeds that were tried, the one with the finding included.
+    /// The number of seeds tried, including the seed that failed.
     seeds: u64,
     place: Place,
     finding: Finding,
@@ -166,12 +166,12 @@ fn hunt(bug: Bug, first: u64, histories: u64, is_ordinary: bool) -> Option<Catch
         .find_map(|(place, seeds)| Some(Catch { seeds, place, finding: place.finding()? }))
 }
 
-/// What came of all hunts for one bug.
+/// The results of all hunts for one bug.
 struct Score {
     bug: Bug,
     hunts: u64,
     caught: Vec<Catch>,
-    /// Catches that are none: there the program fails without the bug.
+    /// The failures that do not count, because they also occur without the bug.
     unsound: Vec<String>,
 }
 
@@ -207,7 +207,7 @@ impl Score {
         self.caught.len() as u64 == self.hunts
     }
 
-    /// The checks that caught it, and how often.
+    /// Returns how often each check caught the bug.
     fn checks(&self) -> BTreeMap<&str, u64> {
         let mut checks = BTreeMap::new();
         for catch in &self.caught {
@@ -216,7 +216,7 @@ impl Score {
         checks
     }
 
-    /// Seeds that a hunt took in the median.
+    /// Returns the median number of seeds that a hunt needed.
     fn median(&self) -> u64 {
         let seeds: Vec<u64> = self.caught.iter().map(|catch| catch.seeds).collect();
         percentile(&seeds, 500)
@@ -239,7 +239,7 @@ impl Score {
         format!("{name:<26} {took}{by}")
     }
 
-    /// What is not as it should be.
+    /// Returns a message for each unexpected result.
     fn complaints(&self) -> Vec<String> {
         let name = self.bug.name();
         let expected = EXPECTED_MISSED.iter().find(|(bug, _)| *bug == self.bug);
@@ -254,7 +254,8 @@ impl Score {
     }
 }
 
-/// Which check caught how many bugs; one that two checks caught, in two hunts, counts for both.
+/// Prints how many bugs each check caught. A bug counts for every check that caught it in some
+/// hunt.
 fn print_table(scores: &[Score]) {
     let mut caught: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for score in scores {
@@ -268,7 +269,8 @@ fn print_table(scores: &[Score]) {
     }
 }
 
-/// Findings are what is wanted here, and told in one line each: of a panic only its place is kept.
+/// A panic hook that records the source file and prints nothing. Panics are expected during a hunt,
+/// and each is summarized in one line later.
 fn keep_place(panic: &PanicHookInfo<'_>) {
     let file = panic.location().map_or("an unknown file", |location| location.file());
     PANICKED_IN.set(file.to_owned());
@@ -284,7 +286,7 @@ fn named(name: &str) -> Result<Bug, String> {
     found.ok_or_else(|| format!("no bug is named {name}; there are: {}", names().join(", ")))
 }
 
-/// Puts the bug with this name in force.
+/// Enables the bug with this name.
 pub fn plant_named(name: &str) -> Result<(), String> {
     named(name).map(|bug| plant(Some(bug)))
 }

@@ -1,4 +1,5 @@
-//! The simulation's own source of randomness: SplitMix64, seeded, nothing from outside.
+//! The simulator's deterministic random number generator (SplitMix64). Its output depends only on
+//! the seed.
 
 #[derive(Clone)]
 pub struct Random(u64);
@@ -16,17 +17,17 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// Evenly from `0..bound`.
+    /// Returns a uniformly distributed number in `0..bound`.
     pub fn below(&mut self, bound: u64) -> u64 {
         self.next() % bound.max(1)
     }
 
-    /// Evenly from `low..=high`.
+    /// Returns a uniformly distributed number in `low..=high`.
     pub fn between(&mut self, low: u64, high: u64) -> u64 {
         low + self.below(high - low + 1)
     }
 
-    /// True so often per thousand.
+    /// Returns true with a probability of `chance` in 1000.
     pub fn per_mille(&mut self, chance: u64) -> bool {
         self.below(1000) < chance
     }

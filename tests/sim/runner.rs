@@ -1,4 +1,4 @@
-//! Runs seeds on several threads, one world on each, and reports those that fail.
+//! Runs a scenario's seeds in parallel, one simulation per thread, and reports the seeds that fail.
 
 use crate::finished::Finished;
 use crate::stats::Stats;
@@ -10,32 +10,33 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{Scope, ScopedJoinHandle};
 
-/// Seeds that are recorded as finished together.
+/// Progress is recorded for `--resume` in batches of this many seeds.
 const BATCH: u64 = 500;
 
-/// A slice has one in so many of a scenario's seeds, up to a limit.
+/// `--slice` divides a scenario's number of seeds by this value, and runs at most
+/// `SLICE_SEEDS_MAX`.
 const SLICE_PART: u64 = 10;
 const SLICE_SEEDS_MAX: u64 = 50;
 
-/// Stack of a thread; the search of histories goes as deep as they are long.
+/// The stack size of a thread. The linearizability search recurses once per operation.
 const STACK_BYTES: usize = 64 << 20;
 
 /// How a scenario is to be run.
 #[derive(Clone)]
 pub struct Runner {
-    /// Without these, each scenario has its own default.
+    /// The seeds to run, or `None` for the scenario's default seeds.
     pub seeds: Option<Range<u64>>,
-    /// Whether only the beginning of that default is run.
+    /// Whether to run only the first few of the default seeds.
     pub is_slice: bool,
     pub threads: u64,
     /// Whether the remaining seeds still run after one has failed.
     pub keep_going: bool,
     pub finished: Option<Finished>,
-    /// How many seeds, from the failing one on, are needed to replay a failure.
+    /// How many consecutive seeds, starting with the failing seed, are needed to replay a failure.
     pub replayed: u64,
 }
 
-/// What a scenario unwinds with once its failing seeds have been reported.
+/// The panic payload of a scenario whose failing seeds have already been reported.
 pub struct FailedSeeds {
     pub replay: Range<u64>,
 }
@@ -44,7 +45,7 @@ pub struct FailedSeeds {
 type Failure = (u64, String);
 
 impl Runner {
-    /// The seeds that were asked for, or the first `default` ones.
+    /// Returns the requested seeds, or else `0..default`, shortened if `is_slice` is set.
     pub fn seeds(&self, default: u64) -> Range<u64> {
         let slice = default.div_ceil(SLICE_PART).min(SLICE_SEEDS_MAX);
         self.seeds.clone().unwrap_or(0..if self.is_slice { slice } else { default })
@@ -111,7 +112,8 @@ impl Runner {
         (results.into_iter().flatten().collect(), failures)
     }
 
-    /// Runs the first failing seed again to print its last events, lists all, and unwinds.
+    /// If any seed failed, reruns the first such seed to print its last events, lists all failures,
+    /// and panics.
     fn end_if_failed(&self, failures: &[Failure], each: &dyn Fn(u64, &Tape)) {
         let Some(&(first, ref what)) = failures.first() else { return };
         let tape = Tape::told();
@@ -159,7 +161,7 @@ pub fn in_parallel<T: Send>(
     results.into_iter().map(|(_, result)| result).collect()
 }
 
-/// Starts a thread whose stack is large enough for a world.
+/// Starts a thread whose stack is large enough for a simulation.
 pub fn spawn<'scope>(
     scope: &'scope Scope<'scope, '_>,
     work: impl FnOnce() + Send + 'scope,
@@ -174,7 +176,7 @@ pub fn panic_text(panic: &(dyn Any + Send)) -> String {
     text.unwrap_or("a panic without a message").to_owned()
 }
 
-/// Listed in `catalog`.
+/// Tests that are registered in `catalog.rs`, because this binary has its own test harness.
 pub mod tests {
     use super::*;
 

@@ -1,5 +1,6 @@
-//! Schedules that could end a cluster's work for good, or have something executed twice. Each is a
-//! test of its own module, and a place in which planted bugs are hunted.
+//! Maps planted bugs (the deliberate bugs in `src/planted`) to the scripted scenarios that target
+//! them. `--hunt` runs these scenarios first. They set up situations that could stall a cluster
+//! permanently or execute a request twice, and they also run as normal tests.
 
 use crate::scenarios::elections::{bad_hub, full_votes, slow_disk};
 use crate::scenarios::health::loads;
@@ -13,10 +14,10 @@ use crate::scenarios::storage::{log_reads, snapshot_installs, store_limit, store
 use crate::tape::Tape;
 use paxos_ssh::planted::Bug;
 
-/// Goes through one history, and panics if something is wrong in it.
+/// A scripted scenario. It runs one seed, and panics on failure.
 type Schedule = fn(u64, &Tape);
 
-/// Each of them, and the planted bugs that it was written for.
+/// Each scenario, with the planted bugs that it was written to find.
 pub const ALL: &[(Schedule, &[Bug])] = &[
     (
         changes::schedule,

@@ -1,62 +1,68 @@
-//! What a run amounts to, in numbers.
+//! Statistics of a simulator run.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// See the module's documentation. Sums do not depend on the order of seeds.
+/// The statistics of one or more seeds. Totals do not depend on the order of the seeds.
 #[derive(Debug, Default, Clone)]
 pub struct Stats {
     pub seeds: u64,
     pub acknowledged: u64,
     pub reads: u64,
-    /// Requests that were asked again, elsewhere.
+    /// Requests that clients retried, possibly at another node.
     pub repeated: u64,
-    /// Operations in histories of registers, and those of unknown outcome.
+    /// Operations checked for linearizability. `unknown` counts those with an unknown outcome.
     pub operations: u64,
     pub unknown: u64,
-    /// Histories whose search took too long.
+    /// Linearizability searches that were abandoned because they took too long.
     pub given_up: u64,
     pub simulated: Duration,
     pub events: u64,
     pub delivered: u64,
     pub lost: u64,
     pub doubled: u64,
-    /// Histories in which a proposer ran twice, and how often that was noticed.
+    /// Simulations in which a proposer ran on two machines. `clashes` counts the detections of such
+    /// a clone.
     pub clones: u64,
     pub clashes: u64,
-    /// How often a proposer took its own last life for another.
+    /// How often a restarted proposer mistook its previous process for a clone.
     pub false_clashes: u64,
-    /// Acceptors that lost what was durable, and did not know.
+    /// Acceptors that silently lost durable data.
     pub voters_forgot: u64,
-    /// Acceptors that lost a pledge which a peer had seen, and were fenced.
+    /// Acceptors that were barred from voting because they lost a promise or vote that a peer had
+    /// seen.
     pub fenced: u64,
     pub faults: BTreeMap<&'static str, u64>,
-    /// How often the promises of cluster version 4 were checked.
+    /// How often each guarantee of transactions, watches, leases and locks was checked.
     pub coordination: BTreeMap<&'static str, u64>,
-    /// Machines that refused a damaged log or lost it.
+    /// Machines that lost their log, or refused to start because it was damaged.
     pub lost_machines: u64,
-    /// Snapshots that nodes took, and those that they went on from.
+    /// Snapshots taken. `installed` counts the snapshots installed from peers.
     pub snapshots: u64,
     pub installed: u64,
     /// Configurations that were chosen.
     pub changes: u64,
-    /// New nodes that came to vote.
+    /// Joining nodes that became voters.
     pub joined: u64,
-    /// Histories that reached the newest cluster version, and their void entries.
+    /// Simulations that reached cluster version 4 or later. `void` counts the late entries of old
+    /// leaders that were ignored.
     pub at_newest_version: u64,
     pub void: u64,
-    /// Nodes that were slower than the clients after the repair, and were reported.
+    /// Simulations in which a node could not keep up with the load after healing, and was reported
+    /// as lagging.
     pub left_lagging: u64,
-    /// The most work of one turn, and the most memory of one history.
+    /// The most work done in one event loop iteration. The next field is the peak size of a store's
+    /// revision history.
     pub turn_work_max: u64,
     pub history_bytes_max: u64,
-    /// Bytes of a log, in hundredths of what its store has.
+    /// The size of each log, as a percentage of its store's size plus a fixed allowance.
     pub log_percent: Vec<u64>,
     pub campaigns_after_healing: Vec<u64>,
-    /// Until the first write was acknowledged after healing, and until every node had served.
+    /// The time from healing to the first acknowledged write. The next field is the time until
+    /// every node had served requests.
     pub millis_until_served: Vec<u64>,
     pub millis_until_all_served: Vec<u64>,
-    /// Answered requests that were repeated, and answered the same.
+    /// Completed requests that were retried and got the same response.
     pub confirmed: u64,
     pub deepest: BTreeMap<&'static str, usize>,
 }
@@ -107,7 +113,7 @@ impl Stats {
         }
     }
 
-    /// For people.
+    /// Prints a human-readable summary.
     pub fn print(&self, took: Duration) {
         let simulated = self.simulated.as_secs_f64();
         println!(
@@ -161,7 +167,7 @@ impl Stats {
     }
 }
 
-/// Median, 99th and 99.9th percentile, and the largest.
+/// Formats the median, the 99th and 99.9th percentiles, and the maximum.
 pub fn distribution(values: &[u64]) -> String {
     if values.is_empty() {
         return "none".to_owned();
@@ -175,7 +181,7 @@ pub fn distribution(values: &[u64]) -> String {
     )
 }
 
-/// What so many in a thousand do not exceed.
+/// Returns a quantile of `values`. For example, a `per_mille` of 500 gives the median.
 pub fn percentile(values: &[u64], per_mille: usize) -> u64 {
     let mut sorted = values.to_vec();
     sorted.sort_unstable();

@@ -1,5 +1,6 @@
-//! What is written down of a history: everything, to compare two runs byte by byte, or what a
-//! person wants to read of a failure. Usually nothing, for speed; a seed that failed is run again.
+//! The event trace of a simulation. It can record everything, to compare two runs byte by byte, or
+//! only a readable list of the last events, to explain a failure. Tracing is normally off for
+//! speed, and a failing seed is rerun with tracing on.
 
 use paxos_ssh::node::observe::recorder::Recorded;
 use paxos_ssh::node::observe::story;
@@ -11,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// Lines for people that are kept: the last ones before the failure.
+/// The number of most recent lines that a readable trace keeps.
 const TOLD_MAX: usize = 400;
 
 /// Set by `--notes`.
@@ -22,7 +23,7 @@ enum Reel {
     Told(VecDeque<String>),
 }
 
-/// See the module's documentation. Clones write on one tape, which outlives a world that panics.
+/// A handle to a trace. Clones share the trace, so it survives a panic of the simulation.
 #[derive(Clone, Default)]
 pub struct Tape(Option<Arc<Mutex<Reel>>>);
 
@@ -37,12 +38,13 @@ impl Tape {
         Tape(Some(Arc::new(Mutex::new(Reel::Raw(String::new())))))
     }
 
-    /// Keeps the last lines of what nodes recorded and what was done to them, in order of time.
+    /// Keeps the most recent node events and injected faults, in chronological order.
     pub fn told() -> Tape {
         Tape(Some(Arc::new(Mutex::new(Reel::Told(VecDeque::new())))))
     }
 
-    /// Whether the nodes' recorders are to be read after each event.
+    /// Returns whether the simulator should copy the nodes' recorded events into this trace after
+    /// each step.
     pub fn wants_recorders(&self) -> bool {
         self.0.as_ref().is_some_and(|reel| matches!(*reel.lock().unwrap(), Reel::Told(_)))
     }
@@ -52,7 +54,8 @@ impl Tape {
         self.0.as_ref().is_some_and(|reel| matches!(*reel.lock().unwrap(), Reel::Raw(_)))
     }
 
-    /// What was done to the nodes. With `--notes` it also goes to standard error.
+    /// Records an action of the simulator, such as a fault. With `--notes`, also prints it to
+    /// standard error.
     pub fn note(&self, micros: u64, line: &str) {
         if PRINTS_NOTES.load(Ordering::Relaxed) {
             eprintln!("{micros:>9} {line}");
@@ -69,12 +72,12 @@ impl Tape {
         }
     }
 
-    /// What a node recorded.
+    /// Adds a node's recorded events to a readable trace.
     pub fn tell(&self, micros: u64, machine: &str, recorded: &[Recorded], columns: Columns) {
         let Some(reel) = &self.0 else { return };
         if let Reel::Told(lines) = &mut *reel.lock().unwrap() {
             for recorded in recorded {
-                // Lines for people show no numbers.
+                // The event number is 0, because the readable format does not show it.
                 let name = |id: NodeId| id.to_string();
                 let mut event = story::to_event((0, recorded), machine, name);
                 event.at = Moment::since_epoch(Duration::from_micros(micros));
@@ -83,7 +86,7 @@ impl Tape {
         }
     }
 
-    /// Everything that is kept.
+    /// Returns the contents of the trace.
     pub fn text(&self) -> String {
         let Some(reel) = &self.0 else { return String::new() };
         match &*reel.lock().unwrap_or_else(std::sync::PoisonError::into_inner) {

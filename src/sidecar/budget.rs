@@ -19,9 +19,11 @@ use bytes::Bytes;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The total limit for request bodies and responses. It keeps a sidecar within the 128 MiB of
-/// `k8s/examples/application.yaml`, allowing for one response over the limit, the copies that
-/// parsers make, and the process's base memory.
+/// The total memory limit for request bodies and responses.
+///
+/// `k8s/examples/application.yaml` gives the sidecar 128 MiB. This limit is much lower, because the
+/// sidecar also needs memory for the process itself and for the copies that parsers make. In
+/// addition, one response may take the total over the limit.
 const MEMORY_BYTES_MAX: usize = 40 << 20;
 
 /// The limits of the individual accounts within the total. Request bodies have the lowest limit,

@@ -29,8 +29,9 @@ use std::time::Duration;
 /// still has time to complete.
 const LEFT_PART: u32 = 4;
 
-/// How far a tenant may run ahead of its rate limit in `Gate::spare`. This is enough to retry all
-/// writes made during a typical timeout.
+/// The burst size of the allowance in `Gate::spare`: a tenant may make as many writes at once as
+/// its rate limit allows in this time. That is enough to retry all writes made during a typical
+/// timeout.
 const SPARE_AHEAD: Duration = Duration::from_secs(10);
 
 type OwnStore<'a> = Option<&'a Store<MemoryEngine>>;
@@ -44,8 +45,9 @@ struct Held {
 #[derive(Default)]
 pub(crate) struct Gate {
     rates: Rates,
-    /// A second allowance for each tenant. It is used for retries, and for lock releases that this
-    /// node cannot verify because it has no store.
+    /// A second rate allowance for each tenant, which lets retries skip the queue. A node without a
+    /// store also uses it for writes that look like lock releases, because such a node cannot
+    /// verify that they are.
     spare: Rates,
     held: BTreeMap<Ticket, Held>,
     turns: Turns<Ticket>,
@@ -99,8 +101,9 @@ impl Gate {
 
     /// Returns whether the request releases a lock or revokes a lease.
     ///
-    /// The form of the key is not enough to decide this: an ordinary key such as `jobs/1` looks
-    /// like a lock key, and its deletion must not overtake a queued put of the same key.
+    /// A lock is released by deleting its key, `NAME/<lease id>`. An ordinary key such as `jobs/1`
+    /// has the same form, so further checks are needed. Otherwise the deletion of an ordinary key
+    /// could overtake a queued put of that key.
     fn is_release(&self, request: &Request, caller: &Caller, store: OwnStore<'_>) -> bool {
         if let (Request::RevokeLease(id), Some(store)) = (request, store) {
             return store.may_renew(*id, caller.requester()) == Some(true);

@@ -1,23 +1,28 @@
 //! The memory budget for request ids, which the store keeps in order to deduplicate retried writes.
 //!
-//! Ids have their own allowance of one eighth of `store_bytes_max`, in addition to that limit. They
-//! may also borrow memory that the data does not use, up to half of the limit. A store therefore
-//! stays within 9/8 of its limit. Ids block new data for at most two minutes, which is how long the
-//! store guarantees to keep an id.
+//! The store limit (`store_bytes_max`) applies to data. Ids get an extra allowance of one eighth of
+//! that limit, so data and ids together stay within 9/8 of the limit. Ids may also borrow memory
+//! that the data does not use, up to half of the limit. Borrowed memory is unavailable for new data
+//! until the ids are dropped. That takes at most two minutes, which is how long the store
+//! guarantees to keep an id.
 //!
 //! The node that receives a write enforces the budget. The state machine must not enforce it,
 //! because nodes with different settings would diverge.
 //!
-//! Below cluster version 4, the newest ids never expire, and older ids are evicted only by writes.
-//! At those versions, ids never count towards the data limit, and a new id is always admitted if it
-//! evicts an old id.
+//! Below cluster version 4, waiting does not free any ids: the newest ids never expire, and older
+//! ids are evicted only by new writes. At those versions, ids therefore never count towards the
+//! store limit, and a new id is always admitted if it evicts an old id.
 //!
-//! When the ids approach their limit in bytes or in number, the tenants that hold the most ids are
-//! refused first (see [`Stake`]). Lock releases are refused later, and tenants with few ids last.
+//! A *tenant* is a client certificate, or one user behind a certificate. As the ids approach their
+//! limit in bytes or in number, writes are refused in this order (see [`Stake`]):
 //!
-//! A client with its own session needs no stored ids, but the session keeps the outcome of each
-//! write until the client acknowledges it. While outcomes use too much memory, a write is admitted
-//! only if its session has few unacknowledged writes, or its tenant holds few outcomes.
+//! 1. Ordinary writes of the tenants that hold the most ids.
+//! 2. Lock releases of those tenants.
+//! 3. Writes of *light users*, which are tenants that hold few ids.
+//!
+//! A client with its own session needs no stored ids. Instead, the session stores the outcome of
+//! each write until the client acknowledges it. While these outcomes use too much memory, a write
+//! is admitted only if its session or its tenant has few stored outcomes.
 
 use super::ledger::Ledger;
 use crate::disk::engine::MemoryEngine;
@@ -38,38 +43,39 @@ const OWN_PART: u64 = 8;
 /// Ids may borrow up to the store limit divided by this number.
 const BORROWED_PART: u64 = 2;
 
-/// Nodes that admit writes concurrently may exceed the budget by the store limit divided by this
-/// number.
+/// Several nodes can admit writes at the same time, and together exceed the budget. The tolerated
+/// excess is `store limit / EXCESS_PART`.
 const EXCESS_PART: u64 = 16;
 
-/// Data must leave `1 / KEPT_FREE_PART` of the limit free for new ids, however much the ids have
-/// already borrowed.
+/// Data is refused early enough that `store limit / KEPT_FREE_PART` bytes stay free for new ids.
+/// This holds even if the ids have already borrowed memory.
 const KEPT_FREE_PART: u64 = 128;
 
-/// A tenant may still release locks until it holds this many times the number of ids that still
-/// fit.
+/// A tenant may release locks while `ids it holds < RELEASE_TIMES * ids that still fit`.
 const RELEASE_TIMES: u64 = 128;
 
-/// A tenant with fewer ids than this is a light user. It corresponds to one lock every two seconds.
+/// A tenant with fewer ids than this is a light user. A client that takes one lock every two
+/// seconds holds about this many ids.
 const FEW_IDS: u64 = 180;
 
-/// Replaces [`RELEASE_TIMES`] for light users. They need a limit too, because one certificate could
-/// make up any number of users.
+/// A light user may write while `ids it holds < FEW_TIMES * ids that still fit` (compare
+/// [`RELEASE_TIMES`]). Light users need a limit too, because the holder of one certificate could
+/// invent any number of users.
 const FEW_TIMES: u64 = 512;
 
-/// A tenant with at most this many outcomes is a light user. It corresponds to four batches with
-/// the usual window size.
+/// A tenant with at most this many stored outcomes is a light user. This is enough for four
+/// concurrent batches, each with the usual number of writes in flight.
 const FEW_OUTCOMES: u64 = 1024;
 
 /// The estimated memory of one id: two rows, each with a UUID and a client name.
 const ID_BYTES: u64 = 400;
 
-/// Outcomes may use one eighth of the store limit, or this many bytes if that is more. This is
-/// enough for a few sessions with full windows.
+/// Stored outcomes may use `max(store limit / 8, OUTCOMES_BYTES_MIN)` bytes. The minimum is enough
+/// for a few sessions that each have as many writes in flight as they may.
 const OUTCOMES_BYTES_MIN: u64 = 8 << 20;
 
-/// Every session may always keep this many outcomes. That is 10 MB for the maximum number of
-/// sessions.
+/// Every session may keep this many outcomes, even when memory is short. With the maximum number of
+/// sessions, these outcomes take 10 MB in total.
 const OUTCOMES_ALWAYS_KEPT: u64 = 16;
 
 /// Compares the memory used by a store's request ids with the store limit.

@@ -1,9 +1,11 @@
 //! Per-tenant accounting of request ids, stored write outcomes, and locks taken while the store is
 //! full.
 //!
-//! A tenant is a client certificate, or one user behind a certificate. The store's rows record at
-//! most the certificate, so each node tracks the tenants in memory as it applies commands. After a
-//! restart the ledger undercounts, and a tenant can take its share of the remaining capacity.
+//! A tenant is a client certificate, or one user behind a certificate. The store's rows do not
+//! record the user, so each node keeps this ledger in memory and updates it as it applies commands.
+//!
+//! A restart loses the ledger, so some earlier usage is no longer counted. A tenant that had
+//! already used its share can then take a new share of the capacity that is still free.
 
 use crate::disk::engine::MemoryEngine;
 use crate::store::Store;
@@ -15,7 +17,8 @@ use crate::tenants::shares::Shares;
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
 
-/// A user's ids are counted in one entry per period of this many nanoseconds.
+/// The length of a counting period, in nanoseconds. All request ids that a user adds during one
+/// period share one ledger entry.
 const ID_PERIOD: u64 = REQUEST_ID_KEPT_MIN / 12;
 
 /// The maximum number of entries in one `Book`. An entry takes about 200 bytes.
@@ -146,8 +149,8 @@ impl Ledger {
 
     /// Returns the tenant's usage of a lock reserve of `reserve` bytes, and the bytes still free.
     pub(crate) fn locks(&self, tenant: &Tenant, reserve: u64) -> (Stake, u64) {
-        /// The minimum size of a lease or a leased key. Capping the reserve with it ensures that
-        /// every row gets a ledger entry.
+        /// The minimum size of a lease or a leased key. The reserve is capped at `ENTRIES_MAX` rows
+        /// of this size, so that it never holds more rows than the ledger can track.
         const ROW_BYTES_MIN: u64 = 300;
         let reserve = reserve.min(ENTRIES_MAX as u64 * ROW_BYTES_MIN);
         (self.locks.stake(tenant), reserve.saturating_sub(self.locks.shares.total() as u64))

@@ -82,11 +82,11 @@ const LOW_PERCENT: u64 = 80;
 /// or restarted since.
 const TELL_EVERY: Duration = Duration::from_secs(5);
 
-/// A node also repeats its report when its store size has changed by `1 / STEPS` of the limit,
-/// because nodes without a store have no other source for that size.
+/// A node also repeats its report when the size of its store has changed by `limit / STEPS`. Nodes
+/// without a store learn the size only from these reports.
 const STEPS: u64 = 64;
 
-/// The store may exceed its limit by `1 / EXCESS_PART`. See the module documentation.
+/// The store may exceed its limit by `limit / EXCESS_PART`. See the module documentation.
 const EXCESS_PART: u64 = 8;
 
 /// An error message suggests pruning empty leases once leases use `1 / LEASES_PART` of the store.
@@ -103,8 +103,9 @@ pub(crate) struct Admission {
     /// The last report sent to peers, and its time. `None` unless this node is low on space.
     told: Option<(MemberSpace, Duration)>,
     ledger: Ledger,
-    /// The smallest store limit in the cluster. Set only if, at the last tick, the store was nearly
-    /// full or held many unacknowledged write outcomes.
+    /// The smallest store limit in the cluster, while memory is short, and otherwise `None`. Memory
+    /// is short if the store is nearly full or holds many unacknowledged write outcomes. Updated on
+    /// each tick.
     pressed_limit: Option<u64>,
     pub(crate) quotas: Quotas,
 }
@@ -390,8 +391,11 @@ impl Admission {
         }
     }
 
-    /// Filters forwarded commands. Drops those that add data to a store far over its limit, and
-    /// drops or refuses those whose request id does not fit.
+    /// Filters the commands that another node has forwarded.
+    ///
+    /// If the store is far over its limit, commands that add data are dropped. A command whose
+    /// request id does not fit is replaced with a refusal, or dropped if the cluster version is too
+    /// old for that.
     pub(crate) fn hold_back(
         &self,
         commands: &mut Vec<Bytes>,

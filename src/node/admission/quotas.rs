@@ -17,8 +17,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// When a quota is nearly used up, at most this many reservations are reduced by the current size
-/// of their keys. The remaining reservations count in full.
+/// The maximum number of reservations that are compared with the store when a quota is nearly used
+/// up. A reservation covers the full new size of a key, so an existing key is counted twice. The
+/// comparison corrects for this, and any further reservations count in full.
 const COMPARED_MAX: usize = 256;
 
 /// The maximum number of keys with a reservation under one quota. It is far above the number of
@@ -28,8 +29,8 @@ const PROMISES_MAX: usize = 128 * 1024;
 /// The space reserved for the pending writes to one key.
 #[derive(Default)]
 struct Promise {
-    /// The largest size that any of the writes gives the key. The current size is not subtracted,
-    /// because the key may be deleted first.
+    /// The size of the key and its value in the largest pending write. The key's current size is
+    /// not subtracted, because the key may be deleted before that write is applied.
     bytes: u64,
     writes: usize,
     until: Duration,
@@ -85,8 +86,8 @@ impl Quotas {
         !self.quotas.is_empty() && !self.sizes(request).is_empty()
     }
 
-    /// Returns each key that the request puts under a quota, with its largest size in any branch of
-    /// the transaction.
+    /// Returns the keys that the request puts and that are subject to a quota, each with its new
+    /// size. If a transaction has several puts of one key, the largest size is returned.
     fn sizes<'a>(&self, request: &'a Request) -> BTreeMap<&'a [u8], u64> {
         let mut sizes = BTreeMap::new();
         request.parts(&mut |part| {
@@ -126,7 +127,8 @@ impl Quotas {
     }
 
     /// Reserves space without checking the quotas. Every admitted write needs a reservation,
-    /// because [`Quotas::settle`] cannot tell which writes made one.
+    /// because [`Quotas::settle`] releases one for every write, and would otherwise release that of
+    /// another write.
     pub(crate) fn promise(&mut self, request: &Request, deadline: Duration) {
         for (key, size) in self.sizes(request) {
             let it = self.promises.entry(key.to_vec()).or_default();

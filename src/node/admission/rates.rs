@@ -1,8 +1,8 @@
 //! Rate limits on the writes of each tenant at this node. A tenant is a client certificate, or one
 //! user behind a certificate.
 //!
-//! The cost of a write is converted to a delay, which is charged after the write is admitted. A
-//! write of any size can therefore pass, and the tenant's next write waits for the delay.
+//! A write is admitted first and charged afterwards: the tenant's next write is delayed by
+//! `cost / rate`. No write is therefore too large to pass the limit.
 
 use crate::config::tenants::Rate;
 use crate::store::leases::scope::LoginName;
@@ -11,12 +11,13 @@ use crate::tenants::Tenant;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How far a tenant may run ahead of its rate limit. This is ten ticks, which is too short a burst
-/// to affect other tenants.
+/// The burst size: a tenant may keep writing until its accumulated delay exceeds this time. A burst
+/// this short (ten ticks) does not affect other tenants.
 const BURST: Duration = Duration::from_millis(100);
 
-/// This many units of work (see `store::cost`) are charged as one write. At a limit of 200 writes
-/// per second, the most expensive transactions then keep the stores busy less than 1% of the time.
+/// This many units of work (see `store::cost`) are charged as one write. With this value, a tenant
+/// limited to 200 writes per second keeps the stores busy less than 1% of the time, even if it
+/// sends only the most expensive transactions.
 const WORK_PER_WRITE: u64 = 128;
 
 struct Account {

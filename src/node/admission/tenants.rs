@@ -26,12 +26,12 @@ use crate::tenants::Resource;
 /// The lock reserve is the store limit divided by this number. It is in addition to the limit.
 const LOCKS_PART: u64 = 100;
 
-/// A larger request is not treated as a lock request. This size allows for a long lock name and the
-/// address of an election candidate.
+/// The maximum size of a request that counts as taking a lock. It is enough for a long lock name
+/// plus the address that a candidate publishes in an election.
 const LOCK_BYTES_MAX: u64 = 4096;
 
-/// Returns the lock key (`NAME/<lease id>`) that the request puts, provided that the key is
-/// attached to the lease in its name and the request adds no other key.
+/// Returns the lock key that the request puts, if any. A lock key has the form `NAME/<lease id>`
+/// and is attached to that lease. Returns `None` if the request also puts another key.
 fn contender(request: &Request) -> Option<&[u8]> {
     if let Request::Contend { contender, .. } = request {
         return Some(contender.key());
@@ -114,8 +114,9 @@ impl Admission {
                 self.ledger.note_lock(client.tenant(), row, of_lease, now);
                 bytes = bytes.saturating_sub(of_lease);
             }
-            // A recorded key can still grow: a larger value may have been admitted before the key
-            // existed.
+            // Charge a key that is new, or that has grown since it was charged. Updates may not use
+            // the reserve, but a key can still grow: two puts may both be admitted before the key
+            // exists, and the second may have a larger value.
             let takes_room = |key: &&[u8]| {
                 store.size_and_origin(key).is_some_and(|(_, created)| {
                     match self.ledger.lock_bytes(key) {

@@ -70,9 +70,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         else {
             return;
         };
-        // A peer newly reports that its connection for large messages to the leader is stalled.
-        // Whether the leader steps down also depends on this node's connection, so probe it now. It
-        // may be idle, with the next regular probe seconds away.
+        // If the peer has just reported that its large messages do not reach the leader, test
+        // whether this node's large messages do. The leader needs both results to decide whether to
+        // step down. On an idle connection, the next regular probe could be seconds away.
         let before = self.network.outlook.condition(from, now);
         if let Some(leader) = replica.status().leader.filter(|id| *id != self.node.id())
             && condition.stalled_lanes.contains(&leader)

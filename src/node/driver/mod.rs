@@ -121,7 +121,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         let Parts { id, cluster, mut log, recovered, peers, world, bounds, metrics, .. } = parts;
         let Parts { judge, snapshots, loaded, snapshot_after, .. } = parts;
         let (chosen, end, memory) = (recovered.chosen, recovered.end, Memory::new(&recovered));
-        // The previous process may have exited before it recorded this snapshot in the log.
+        // Ignore a snapshot that is ahead of the log. The previous process may have saved the
+        // snapshot, and exited before recording it in the log.
         let loaded = loaded.filter(|loaded| loaded.head.point.slot <= chosen);
         let numbers = metrics.snapshots.clone();
         let mut snapshots = NodeSnapshots::new(id, snapshots, loaded.as_ref(), end, numbers);
@@ -169,7 +170,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         })
     }
 
-    /// Sets the size from which the store is dropped before a peer's snapshot is loaded. For tests.
+    /// Sets the size at which a store counts as large. A node drops a large store before it loads a
+    /// peer's snapshot. For tests.
     pub fn set_large_store(&mut self, bytes: u64) {
         self.snapshots.set_large_store(bytes);
     }
@@ -364,11 +366,12 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         }
     }
 
-    /// Returns the event, unless it is a read or write and this node belongs to no cluster. Such a
-    /// request is refused at once.
+    /// Refuses a client's read or write if this node never joined a cluster or has been removed.
+    /// Returns the event if it was not refused.
     fn unless_refused(&self, event: Event, now: Duration) -> Option<Event> {
         match self.node.replica() {
-            // Never refused: the reader could equally have loaded the published view itself.
+            // A request for the store's view is never refused, because readers can also load that
+            // view without going through the driver.
             _ if matches!(event, Event::View(_)) => Some(event),
             None => event.refuse(RequestError::no_genesis),
             Some(_) if self.removal.was_known_at(now) => event.refuse(removal::refusal),
@@ -442,7 +445,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         }
     }
 
-    /// Fences this acceptor if a peer has seen a pledge from it that its log has lost.
+    /// Handles a peer's report of the highest pledge that it has seen from this acceptor. If the
+    /// local log lacks that pledge, the log has lost data, and the acceptor is fenced (stops
+    /// voting).
     fn on_rollback_check(&mut self, from: NodeId, seen: HighestPledge, now: Duration) {
         self.network.outlook.alive(from, now);
         let Some((replica, effects)) = self.node.protocol() else { return };
@@ -494,8 +499,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             None => self.node.why_unanswered(),
         };
         self.removal.follow(&self.node);
-        // After this node's removal, pending requests get one election timeout, and usually
-        // complete.
+        // Once this node has been removed from the cluster, it waits one election timeout before it
+        // fails its pending requests. They usually complete in that time.
         if self.removal.was_known_at(now.saturating_sub(self.network.election_timeout())) {
             self.handout.give_up();
             self.upstream.give_up();

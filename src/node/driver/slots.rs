@@ -68,7 +68,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         applied.withdraw();
         while let Some(executed) = self.node.apply_next() {
             self.follow_slot(executed);
-            // The next slot will compact the history, so let this slot's results be read first.
+            // Applying the next slot will compact the history. End the turn first, so that the
+            // results of this slot can still be read from the history.
             if self.store().is_some_and(Store::is_history_over_limit) {
                 self.node.applied.backlog.end_turn_early();
             }

@@ -11,11 +11,12 @@ use crate::paxos::ballot::NodeId;
 use crate::wire::peer::store_call::StoreCall;
 
 impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
-    /// Installs a peer's snapshot that is now durable on this node, if it is still ahead of the
-    /// local state.
+    /// Installs a snapshot that was downloaded from a peer and saved to disk, unless this node has
+    /// caught up in the meantime.
     ///
-    /// No slot may be applied until the installation is complete, because this node's pending
-    /// writes may have been executed in the slots that the snapshot skips.
+    /// The snapshot makes this node skip slots, and some of its pending writes may have been
+    /// executed in those slots. The installation accounts for these writes, so it must complete
+    /// before any later slot is applied.
     pub(super) fn install(&mut self, loaded: Loaded) {
         if self.snapshots.rejects(&loaded, &self.node) {
             return free_elsewhere(loaded);
@@ -66,9 +67,10 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// whose outcomes this node never saw.
     fn skipped_slots(&mut self) {
         self.admission.loaded(&self.node);
-        // A session's id is the slot that opened it. This node may have learned its session from a
-        // peer that is ahead of the new store. In that case none of the session's writes were
-        // skipped, and this node will apply them all itself.
+        // Check whether this node's session was opened after the new store's last slot. (A
+        // session's id is the slot that opened it.) That can happen if the node learned the id from
+        // a peer that is further ahead. The skipped slots then contain no writes of the session, so
+        // no outcome was missed.
         let is_later = matches!(
             self.handout.ask_outcomes(),
             StoreCall::AskOutcomes { session, .. } if session.0 > self.applied().0

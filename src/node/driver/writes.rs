@@ -46,8 +46,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.leave_gate(now);
     }
 
-    /// Admits a write, or queues it until its rate limit or a peer's check for free space lets it
-    /// proceed. The write has already passed any check that `on_write` requires.
+    /// Admits a write, or queues it if it must wait. A write waits if its client is over the rate
+    /// limit, or if a peer must first check for free space. The checks of `on_write` must already
+    /// have passed.
     #[inline]
     pub(super) fn enter_gate(&mut self, write: Write, now: Duration) {
         let Driver { node, gate, admission, network, .. } = self;

@@ -101,8 +101,9 @@ pub(super) fn unreached(
     ];
     // Requirements that fail regardless of the addresses are checked elsewhere.
     let needs = Vec::from_iter(needs.into_iter().filter(|need| is_met(need, seen.iter())));
-    // Only changing an address or removing a live acceptor can take a connection away. Other
-    // changes may be an attempt to repair connectivity.
+    // Check that the cluster would survive the loss of the leader only if the change can remove a
+    // connection, by changing an address or removing a live acceptor. Other changes are exempt,
+    // because they may be an attempt to repair connectivity.
     let leaves = |id| network.answers(id, node.now()) && next.acceptors().all(|stays| stays != id);
     let may_unlink = any_moves || now.acceptors().any(leaves);
     let failure = absent(&seen, &needs)
@@ -142,8 +143,8 @@ fn unlinked(seen: &[Seen<'_>], needs: &[Need<'_>], when: &str) -> Option<Failure
     Some(Failure::new(Code::ConditionFailed, message, hint))
 }
 
-/// Repeats the `unlinked` check without the leader, provided that the remaining nodes are enough to
-/// run the cluster.
+/// Runs the `unlinked` check as if the leader had failed. Returns `None` if the remaining nodes
+/// would be too few to run the cluster anyway.
 fn unlinked_without(leader: NodeId, seen: &[Seen<'_>], needs: &[Need<'_>]) -> Option<Failure> {
     let others =
         Vec::from_iter(seen.iter().filter(|it| it.id != leader && it.is_present()).cloned());

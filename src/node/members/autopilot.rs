@@ -25,17 +25,19 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tracing::info;
 
-/// How often the leader evaluates the rules. Short, because the cluster gains no fault tolerance
-/// until both changes of a replacement are done.
+/// How often the leader evaluates the rules. A replacement takes two membership changes, and
+/// restores fault tolerance only after the second. A short interval lets the second change follow
+/// quickly.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// A longer gap between evaluations means that this process was paused. Such a gap is not counted
-/// as time in which members were unresponsive.
+/// If more than this time passes between two evaluations, this process is assumed to have been
+/// paused. The pause is not added to the time for which members have been unresponsive.
 const LOOK_GAP_MAX: Duration = Duration::from_millis(500);
 
-/// How long the members' silence timers survive without a leader. A short gap is normal, because a
-/// membership change needs a new ballot. A longer gap means that the quorum was lost, and
-/// unresponsive nodes may just be restarting.
+/// After this long without a leader, the autopilot forgets how long each member has been
+/// unresponsive. A short time without a leader is normal, because each membership change needs a
+/// new election. A longer time means that the quorum was lost, and the unresponsive nodes may just
+/// be restarting.
 const LEADERLESS_MAX: Duration = Duration::from_secs(5);
 
 /// Watches the acceptors, and decides when to replace one.
@@ -133,7 +135,8 @@ impl Autopilot {
                 Ok(replacement) => self.replace(replacement, members, node, network, recorder),
                 Err(why) => {
                     self.decision = why.to_string();
-                    // These two reasons occur between the changes of one replacement.
+                    // `Changing` and `JustElected` are normal between the two changes of a
+                    // replacement. Any other reason means that the replacement is over.
                     let goes_on = matches!(why, Idle::Changing | Idle::JustElected);
                     self.reported.take_if(|_| !goes_on);
                 }

@@ -4,9 +4,10 @@
 //! A replacement takes two membership changes. First a learner is promoted to acceptor, and then
 //! the dead acceptor is demoted. In this order, the live acceptors always form a quorum.
 //!
-//! If the number of acceptors is even, the dead acceptor is demoted at once, because 2n acceptors
-//! tolerate no more failures than 2n - 1. This rule also performs the second change of a
-//! replacement, so a leader elected between the two changes needs no record of the first.
+//! If the number of acceptors is even, the dead acceptor is demoted without promoting a learner,
+//! because 2n acceptors tolerate no more failures than 2n - 1. If the number is odd, the promotion
+//! makes it even, and the same rule then causes the demotion. A leader that is elected between the
+//! two changes can therefore finish the replacement without knowing that one was started.
 //!
 //! Nothing is changed while several acceptors are missing. The likely cause is then the leader's
 //! network or a site outage, and the cluster could lose its quorum during the replacement.
@@ -29,7 +30,8 @@ pub(super) const REPLACE_EVERY: Duration = Duration::from_secs(300);
 pub(crate) struct Seen {
     /// How long the member has been unresponsive, or `None` if it responds.
     pub(crate) silent: Option<Duration>,
-    /// Whether the member's votes count: its voter generation matches the configuration.
+    /// Whether the member's votes count. They do not if it has lost the log with which it became an
+    /// acceptor.
     pub(crate) votes: bool,
     /// How many chosen slots the member is behind.
     pub(crate) lacks: u64,

@@ -100,7 +100,8 @@ pub(super) fn idle_voter(
 }
 
 /// Returns an error unless enough acceptors of `next` are available to elect a leader. An acceptor
-/// counts if it responds and has the voter generation that `next` lists for it.
+/// counts if it responds and its voter generation matches `next`. The generation identifies the
+/// acceptor's log, so it no longer matches if that log was lost.
 fn no_quorum(
     next: &Configuration,
     answers: &impl Fn(NodeId) -> bool,
@@ -142,8 +143,8 @@ fn last_store(
         if *id == node.id() {
             return node.applied.store().is_some();
         }
-        // The learners of the first configuration start with a store, and need not have reported
-        // it.
+        // In the first configuration, every learner starts with a store. So assume that a learner
+        // has a store unless it has reported otherwise.
         let is_silent = network.outlook.peer(*id).is_none_or(|peer| peer.keeps_store.is_none());
         let has_one = network.outlook.has_reported_store(*id) || (is_silent && now.number.0 == 1);
         has_one && network.answers(*id, node.now())
@@ -171,8 +172,9 @@ fn last_store(
     let dropped = network.copies.dropped(node);
     let (holding, lacking): (Vec<NodeId>, Vec<NodeId>) =
         staying().partition(|id| has_store(id) && holds(*id, dropped, node, network));
-    // If the departing store is disputed (it differs from another store), the other learners get no
-    // snapshot until it is gone, so one copy has to suffice.
+    // A store is disputed if it differs from another store. While the departing store is disputed,
+    // the other learners cannot get a snapshot, so waiting would not produce more copies. Require
+    // only one copy in that case.
     let needed = if is_disputed { 1 } else { copies_needed(next, staying().count()) };
     let is_short = holding.len() < needed && dropped > Slot(0) && !planted!(LastCopyLeaves);
     is_short.then(|| {
@@ -190,9 +192,11 @@ fn last_store(
     })
 }
 
-/// Returns whether a learner has applied `slot` and would still have it after a crash. Below
-/// cluster version 4, learners report only their snapshots as durable, so a healthy disk is
-/// accepted as evidence too.
+/// Returns whether a learner has applied `slot` and would still have it after a crash.
+///
+/// Below cluster version 4, a learner reports the slot of its snapshot, but not how much of its log
+/// is durable. At those versions, a learner that has the slot and a healthy disk is assumed to have
+/// stored it.
 fn holds(id: NodeId, slot: Slot, node: &Node<impl World>, network: &Network<impl Peers>) -> bool {
     let is_durable = network.copies.durable(id) >= slot;
     if id == node.id() {

@@ -27,12 +27,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// How often a node with an outdated configuration tries another peer for the missing entries, in
-/// addition to normal catch-up. Any single peer may be down or have no log.
+/// While this node's configuration is outdated, it requests the missing log entries from a
+/// different peer at this interval, in addition to normal catch-up. It rotates through the peers
+/// because any one of them may be down or have no log.
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
-/// How often a learner reports whether it has a store. A lost report can delay the removal of
-/// another learner by this long.
+/// How often a learner reports whether it has a store. The leader needs this report before it
+/// removes another learner, so a lost report can delay a removal by this long.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 
 /// The nodes to stay connected to. Empty on a node that never joined a cluster.
@@ -160,8 +161,9 @@ impl ContactList {
         self.ask_the_next(node, network);
     }
 
-    /// Schedules a learner's report of whether it has a store. After the first membership change,
-    /// the learner role no longer implies a store. The report is periodic because messages can be
+    /// Schedules this learner's report of whether it has a store. The cluster's original learners
+    /// start with a store, but a learner that is added later must first build one. Reports
+    /// therefore begin with the first membership change, and are repeated because messages can be
     /// lost.
     fn report_store(&mut self, node: &Node<impl World>, network: &mut Network<impl Peers>) {
         let Some(newest) = node.newest().filter(|newest| newest.number.0 > 1) else { return };

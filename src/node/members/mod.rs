@@ -3,12 +3,13 @@
 //! The node that received the request keeps resending it to the leader until the change takes
 //! effect, the change is refused, or the client's deadline passes. The leader keeps no state per
 //! request, and compares the change with the newest configuration each time. It is therefore safe
-//! to repeat a command, and for the leader to change midway, even as a result of the request
-//! itself.
+//! to repeat a command. A request also survives a change of leader, which the request itself may
+//! cause.
 //!
 //! A request changes the membership at most once. The leader first responds with the number of the
-//! current configuration, and later proposes the change only if that configuration is still the
-//! newest. A delayed request thus cannot undo a later change.
+//! current configuration. The node includes that number when it resends the request, and the leader
+//! proposes the change only if that configuration is still the newest. A delayed request thus
+//! cannot undo a later change.
 
 mod address_check;
 pub(crate) mod autopilot;
@@ -50,8 +51,9 @@ const ASK_EVERY: Duration = Duration::from_millis(20);
 /// A pending membership change requested by a client of this node.
 struct Waiting {
     asked: ChangeMembers,
-    /// The configuration that the change is based on, as reported by the leader. Once this is set,
-    /// the change may have been made.
+    /// The configuration that the change is based on, as reported by the leader. The leader
+    /// proposes the change only after this number is sent back to it. So while this is `None`,
+    /// nothing has been changed.
     follows: Option<ConfigurationNumber>,
     tried: Option<Duration>,
     /// Why the request is still waiting, for the timeout message.
@@ -258,7 +260,8 @@ impl Members {
         };
         let newest = replica.configurations().newest();
         let number = newest.number;
-        // Ignore the voter generation of an unresponsive node, which may have lost its log since.
+        // A voter generation identifies a node's log. Ignore the generation of an unresponsive
+        // node, because the node may have lost that log since its last report.
         let answers = |id: NodeId| id == node.id() || network.answers(id, node.now());
         let voter = |id| replica.generation_of(id).filter(|_| answers(id));
         let next = match change.next(replica.configurations(), voter) {

@@ -13,8 +13,8 @@ pub(crate) struct Campaigns {
     is_successor: bool,
     /// The last node that refused to reconnect after its connection was lost.
     refused: Option<NodeId>,
-    /// The cause to report for the next campaign, unless it is a transfer or this node already
-    /// leads.
+    /// The default cause for the next campaign. It is overridden if leadership is being transferred
+    /// to this node, or if this node campaigns while it is already the leader.
     next: CampaignCause,
 }
 

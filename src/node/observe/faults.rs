@@ -16,13 +16,14 @@ use crate::paxos::message::DiskHealth;
 use crate::wire::peer::condition::Condition;
 use std::time::Duration;
 
-/// A link that stays up this long is known to carry small packets, because by default keepalives
-/// close a dead link after eight seconds. Followers need this test, since they exchange no
-/// heartbeats.
+/// By default, keepalives close a dead link after eight seconds. A link that is still up after this
+/// longer time must therefore be delivering small packets. Two followers have no other evidence of
+/// that, because they exchange no heartbeats.
 const KEEPALIVES_NOTICE: Duration = Duration::from_secs(10);
 
-/// A disk is slow if its syncs take this many times the median of the other acceptors. An acceptor
-/// that reports no sync time is assumed to take [`SYNC_TOLD_FROM`].
+/// A disk is slow if its sync time is at least this many times the median sync time of the other
+/// acceptors. Acceptors do not report sync times below [`SYNC_TOLD_FROM`], so that value is assumed
+/// when there is no report.
 const SLOW_DISK_TIMES: u64 = 5;
 
 /// This many disconnects in a row are a fault. A key rotation or an address change causes fewer.
@@ -86,8 +87,9 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         self.node.replica().is_some_and(|replica| replica.is_leading())
     }
 
-    /// Reports a peer's full or stalled disk. The leader uses heartbeat acknowledgements for this,
-    /// because they arrive sooner than fault reports, and older versions send them too.
+    /// Reports a peer's full or stalled disk. The leader takes the disk's state from the peer's
+    /// heartbeat acknowledgements. They arrive sooner than fault reports, and are also sent by
+    /// peers that run older versions.
     fn failing_disk(&self, id: NodeId, name: &str) -> Option<(String, String)> {
         let disk = if self.leads() {
             self.network.outlook.peer(id)?.disk
@@ -194,8 +196,9 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         ))
     }
 
-    /// Reports a peer's stalled bulk lanes. A follower shows only the lanes to itself, because a
-    /// single faulty host stalls many lanes.
+    /// Reports the stalled bulk lanes from a peer to other nodes. The leader shows all of them. A
+    /// follower shows only the lane to itself, because one faulty host would otherwise fill every
+    /// node's status with stalled lanes.
     fn stalled_lanes_from(&self, from: &str, stalled: &[NodeId]) -> Option<(String, String)> {
         let shown = stalled.iter().filter(|to| self.leads() || **to == self.node.id());
         let to = shown.map(|to| self.node.name(*to)).reduce(|all, to| format!("{all} and {to}"))?;

@@ -18,8 +18,9 @@ use std::time::Duration;
 /// A node lags if it lacks a slot that was chosen this long ago: the default timeout of a read.
 pub(super) const LAGS_AFTER: Duration = Duration::from_secs(5);
 
-/// A node also lags if it stays this far behind for the whole of [`LAGS_AFTER`]. Every linearizable
-/// read at that node takes this long, so clients with short timeouts always fail.
+/// A node also lags if it stays at least this far behind for a period of [`LAGS_AFTER`]. A
+/// linearizable read must wait for the node to catch up, so clients with short timeouts would
+/// always fail at such a node.
 const TRAILS_BY: Duration = Duration::from_secs(1);
 
 /// How often the highest chosen slot is sampled.
@@ -105,7 +106,8 @@ impl Lag {
         lags.then_some(age.max(TRAILS_BY))
     }
 
-    /// Returns whether a lagging node is behind in its log, and not only in applying the log.
+    /// Returns whether a lagging node has yet to receive the chosen entries, as opposed to having
+    /// received but not applied them.
     pub(super) fn is_log_behind(&self, chosen: Slot, now: Duration) -> bool {
         self.age(chosen, now) + NOTE_EVERY >= TRAILS_BY
     }

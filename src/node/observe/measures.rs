@@ -23,9 +23,9 @@ use std::time::Duration;
 /// loop produces only a few.
 const NOTES_MAX: usize = 1024;
 
-/// The minimum interval between log lines about refusing the same peer for the same reason. A
-/// removed node that is still running, or a node waiting to become a voter, is refused several
-/// times a second.
+/// Refusals of a peer's messages are logged at most once in this interval, for each peer and
+/// reason. Some peers are refused several times a second, such as a removed node that is still
+/// running, or a node waiting to become a voter.
 const REFUSED_EVERY: Duration = Duration::from_secs(60);
 
 /// Counts what the driver does.

@@ -104,8 +104,8 @@ pub struct NodeStatus {
     pub cluster_version: Option<u16>,
 }
 
-/// A certificate that expires sooner than this is reported, because renewal normally happens much
-/// earlier.
+/// The status warns about a certificate with less than this time left. Certificates are normally
+/// renewed much earlier.
 const CERTIFICATE_LEFT_MIN_SECONDS: i64 = 7 * 24 * 3600;
 
 impl NodeStatus {

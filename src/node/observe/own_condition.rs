@@ -1,8 +1,8 @@
 //! Detects this node's own faults, and reports them to its peers as a `Condition`.
 //!
 //! A healthy node sends nothing. A node with a fault reports it to the acceptors and proposers once
-//! a second. A leader reports to all nodes with a role, and to all members if its proposals are
-//! stuck.
+//! a second. If that node is the leader, it also reports to the learners. If the leader's proposals
+//! cannot reach a quorum, it reports to every member, including those without a role.
 
 use super::faults::stalled_peers;
 use super::lag::Lag;
@@ -95,8 +95,8 @@ impl OwnCondition {
     }
 }
 
-/// Returns whether a fault has appeared or cleared. A change only in the measured values waits for
-/// the next periodic report.
+/// Returns whether a fault has appeared or cleared. Changes in measured values, such as the sync
+/// time, do not count, and are sent with the next periodic report.
 fn is_news(now: &Condition, before: &Condition) -> bool {
     let faults = |it: &Condition| Condition {
         sync_millis: it.sync_millis.map(|_| 0),

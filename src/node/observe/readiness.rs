@@ -1,9 +1,11 @@
 //! Determines whether this node is ready, meaning that it would serve a linearizable read in time.
 //!
 //! Lag is measured in seconds and not in slots, because a few large slots can take minutes to
-//! transfer over a slow link. While the store is applying one expensive slot, only the log's
-//! progress counts. Such a slot pauses every store at once, and a load balancer would otherwise
-//! drop all nodes.
+//! transfer over a slow link.
+//!
+//! A slot that is expensive to apply delays the stores of all nodes at the same time. If that delay
+//! counted as lag, every node would become unready, and a load balancer would drop them all. So
+//! while the store applies such a slot, lag is measured on the log instead of the store.
 
 use super::lag::{LAGS_AFTER, Lag, newest_chosen, position};
 use crate::node::state::network::Network;
@@ -15,7 +17,7 @@ use crate::wire::peer::condition::Condition;
 use std::fmt;
 use std::time::Duration;
 
-/// A node becomes unready when its lag has been at least [`LAGS_AFTER`] for this long.
+/// A node becomes unready if its lag reaches [`LAGS_AFTER`] and then stays that high for this long.
 const LATE_FOR: Duration = Duration::from_secs(2);
 
 /// Why reads would fail at a node that knows a leader.
@@ -29,8 +31,8 @@ pub enum Unready {
     Stuck,
     /// The node's leader cannot deliver a batch to a quorum.
     LeaderStuck,
-    /// The node has no store, and every node with a store is down, lagging, or unable to send to
-    /// it.
+    /// The node has no store, and cannot use the store of any peer. Each peer that has a store is
+    /// down, is lagging, or cannot send large messages to this node.
     NoStore,
 }
 
@@ -133,8 +135,8 @@ fn obstacle(node: &Node<impl World>, network: &Network<impl Peers>) -> Option<Un
     if replica.status().leader.and_then(condition).is_some_and(|leader| leader.is_stuck) {
         return Some(Unready::LeaderStuck);
     }
-    // Ignore a store that only lags behind its own log. It may be applying an expensive slot, which
-    // delays all stores alike.
+    // A peer still counts as usable if its log is current and only its store lags. It may be
+    // applying an expensive slot, which delays all stores alike.
     let is_useless = |it: &Condition| it.is_log_behind || it.stalled_lanes.contains(&node.id());
     let mut stores = node.newest()?.learners().filter(|id| *id != node.id()).peekable();
     let needs_one = node.applied.store().is_none() && stores.peek().is_some();

@@ -122,8 +122,8 @@ impl Recalled {
 pub(crate) struct Recorder {
     ring: VecDeque<Recorded>,
     end: u64,
-    /// Events about slots up to this one are missing: they preceded the recorder or fell out of the
-    /// ring.
+    /// Events about slots up to this one may be missing. They happened before recording began, or
+    /// have been evicted from the ring.
     forgotten: Slot,
 }
 
@@ -194,7 +194,8 @@ impl Recorder {
                 let gist = Gist::new(What::Accepted, Some(ballot), slots, Detail::None);
                 return self.keep(at, Direction::Sent, Peers::One(me), gist);
             }
-            // These only accompany messages, which `sent` handles.
+            // These notes only announce outgoing messages, and `sent` decides whether to record
+            // those.
             Note::Proposed { .. } | Note::ReadRound => return,
         };
         self.keep(at, Direction::Local, peers, gist);

@@ -134,9 +134,11 @@ fn electors(
     newest.acceptors().filter(|id| is_up(id) && !voteless.contains(id)).collect()
 }
 
-/// Returns the acceptors that cannot vote, because their voter generation does not match the
-/// configuration. A follower checks only itself: its information about the other acceptors dates
-/// from the last election, and they may have been replaced since.
+/// Returns the acceptors that cannot vote because their log is lost or outdated. Such an acceptor
+/// does not report the voter generation (the id of its log) that the configuration lists.
+///
+/// A follower checks only itself. Its information about the other acceptors dates from the last
+/// election, and they may have been replaced since.
 fn voteless(
     newest: &Configuration,
     status: &replica::Status,
@@ -172,9 +174,12 @@ fn members(
         .iter()
         .map(|(id, member)| {
             let peer = network.outlook.peer(*id).unwrap_or(&unknown);
-            // Only a leader, or a node that is sending pre-votes, can expect messages from all
-            // members. A follower expects them only from its leader. A node without a role gets few
-            // messages even from the leader, so its replica decides when the leader has timed out.
+            // Decide whether silence from this member is suspicious:
+            //
+            // - A follower expects regular messages only from its leader.
+            // - A leader, or a node that is sending pre-votes, expects responses from all members.
+            // - A node without a role gets few messages, even from the leader, so it treats all
+            //   silence as normal here. The Paxos core still detects when its leader has timed out.
             let silence = match status.leader {
                 Some(leader) if leader == *id && !is_client => Silence::OfLeader,
                 Some(_) if !leads => Silence::Natural,

@@ -7,8 +7,8 @@ use std::time::Duration;
 /// The typical sync time is the median of this many syncs, so that one slow sync is not a fault.
 const SYNCS: usize = 5;
 
-/// How long a sync sample stays valid. While a session is open, even an idle cluster makes `SYNCS`
-/// syncs in this time.
+/// How long a sync sample stays valid. This is long enough to collect `SYNCS` samples even in an
+/// idle cluster, provided that a session is open.
 const SYNC_COUNTS: Duration = Duration::from_secs(20);
 
 /// A gap this long between ticks means that the thread was not running. No iteration of the event
@@ -17,8 +17,9 @@ const HELD_UP_FROM: Duration = Duration::from_millis(50);
 
 const WINDOW: Duration = Duration::from_secs(1);
 
-/// How many recent windows are kept. The node is short of CPU if, in most of them, its thread was
-/// delayed at least half of the time. A single long pause counts as only one window.
+/// How many recent one-second windows are kept. A window is bad if the thread was delayed for at
+/// least half of it, and the node is short of CPU if most windows are bad. A single long pause
+/// counts as only one bad window.
 const WINDOWS: usize = 9;
 const SHORT_FROM_PERCENT: u8 = 50;
 

@@ -29,8 +29,8 @@ pub(crate) const HISTORY_KEEP_DEFAULT: Duration = Duration::from_secs(15 * 60);
 /// How far the history's age may exceed `history_keep`, so that compactions are infrequent.
 const AGE_STEP: Duration = Duration::from_secs(30);
 
-/// The status warns if a lack of memory shortens the history below this, because a watcher may be
-/// disconnected for that long.
+/// The status warns if the memory limit leaves the history covering less than this time. A watcher
+/// may be disconnected for this long, and needs the history in order to resume.
 const SHORT_BELOW: Duration = Duration::from_secs(5 * 60);
 
 /// The history may use at most the store limit divided by this number.
@@ -39,16 +39,18 @@ const STORE_PART: u64 = 4;
 /// Even when the store is full, the history may use an extra `1 / RESERVE_PART` of the store limit.
 const RESERVE_PART: u64 = 16;
 
-/// How many changes are sampled, evenly spaced by size, to find the tenant that wrote the most.
+/// How many changes are sampled to find the tenant that wrote the most history. The samples are
+/// taken at equal byte intervals, so that large changes count more.
 const SAMPLES: u64 = 61;
 
-/// While there is no replicated limit, expensive writes wait if the history exceeds its budget by
-/// this many bytes.
+/// Expensive writes must wait while the history exceeds its budget by this many bytes. This applies
+/// only until a memory limit has been replicated through the log.
 const EXCESS_BYTES_MAX: u64 = 16 << 20;
 
-/// When the history exceeds its budget by this many bytes, compactions run back to back. This is
-/// well below `EXCESS_BYTES_MAX`, because writes in flight and writes from nodes without a store
-/// cannot be held back.
+/// When the history exceeds its budget by this many bytes, compactions run back to back. They start
+/// well before writes are held back at `EXCESS_BYTES_MAX`, because the history can grow even after
+/// that point. Writes that are already in flight, or that come from nodes without a store, are not
+/// held back.
 const PRESSING_BYTES: u64 = EXCESS_BYTES_MAX / 4;
 
 /// The default of `history_bytes_max`.
@@ -142,9 +144,12 @@ impl<'a> HistoryBudget<'a> {
         limit.or_else(|| self.first_to_keep(keep, node.time()).map(Upkeep::Compact))
     }
 
-    /// Returns this node's limit if it should replace the replicated limit. That is the case if it
-    /// is lower, or if the node that set the replicated limit has changed its setting or is no
-    /// longer a learner.
+    /// Returns this node's limit if it should replace the replicated limit. It should in these
+    /// cases:
+    ///
+    /// - There is no replicated limit, or this node's limit is lower.
+    /// - This node set the replicated limit, and its setting has changed since.
+    /// - The node that set the replicated limit is no longer a learner.
     fn limit_to_name(&self, node: &Node<impl World>) -> Option<HistoryLimit> {
         let own = HistoryLimit { node: node.id(), bytes: self.fixed_bytes_max };
         let newest = node.newest().filter(|newest| newest.keeps_store(own.node))?;

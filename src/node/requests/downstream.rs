@@ -35,8 +35,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// How long outcomes are pushed to a downstream node after its last poll. While it has pending
-/// writes, it polls twenty times in this period.
+/// How long this node keeps pushing outcomes to a downstream node after that node's last poll. A
+/// downstream node with pending writes polls twenty times in this period.
 const SUBSCRIPTION: Duration = Duration::from_secs(1);
 
 /// The maximum number of views pinned for paginated listings. It applies per downstream node, so
@@ -52,15 +52,17 @@ const VIEW_KEPT: Duration = Duration::from_secs(30);
 /// node retries every half second, and releases the view once it has the page.
 const ENDED_KEPT: Duration = Duration::from_secs(5);
 
-/// How long the token of a released view is remembered. Otherwise a retry that was still in flight
-/// would create a new view, which no node would release.
+/// How long the token (request id) of a finished listing is remembered, so that delayed retries can
+/// be ignored. Such a retry would otherwise pin a new view, which the downstream node would never
+/// release.
 const LEFT_REMEMBERED: Duration = Duration::from_secs(1);
 
-/// The maximum number of remembered tokens. Forgetting a token may pin a view for half a minute.
+/// The maximum number of remembered tokens. If a token does not fit, a delayed retry may pin a view
+/// until `VIEW_KEPT` has passed.
 const LEFT_MAX: usize = 1024;
 
-/// The maximum bytes of keys and values in one response. This is a fraction of the frame limit, and
-/// such responses use a separate connection.
+/// The maximum bytes of keys and values in one response. This is well below the maximum frame size.
+/// These responses use a separate connection, so they do not delay consensus messages.
 const FOUND_BYTES_MAX: usize = 1 << 20;
 
 /// A downstream node that is waiting for the outcomes of its writes.
@@ -194,8 +196,8 @@ impl Downstreams {
         if !is_served || self.askers.contains_key(&(from, token)) {
             return None;
         }
-        // The inverted node id is too large to collide with the connection number of a local
-        // client.
+        // Use the bitwise complement of the node id as the connection number. It is too large to
+        // collide with the connection number of a local client.
         let caller = Caller::on(!from.0, question.requester.clone(), question.insight.clone());
         self.askers.insert((from, token), caller.clone());
         let answers = Arc::clone(&self.answers);

@@ -1,10 +1,13 @@
 //! Makes the leader notice an overload that it would otherwise miss.
 //!
-//! Each forwarded write carries its remaining time, and the leader detects overload when a write
-//! expires in its queue. With high latency or a slow clock, the leader overestimates that time, and
-//! may keep committing writes whose clients have just timed out. So after each such late write,
-//! this node understates the remaining time of its next write. If the leader drops that write, it
-//! is resent with its true remaining time.
+//! Each forwarded write carries the time left until its deadline. The leader detects overload when
+//! that time runs out while the write is in its queue. With high network latency or a slow clock,
+//! the leader believes that more time is left than really is. It may then keep committing writes
+//! whose clients have just timed out, without ever detecting the overload.
+//!
+//! So when a write is applied after its client has timed out, this node sends its next write with a
+//! shortened time. If the leader is overloaded, that write expires in its queue. This node then
+//! resends the write with its true remaining time.
 
 use std::time::Duration;
 

@@ -18,12 +18,13 @@ use std::time::Duration;
 /// only one leader to move, so a long queue means that a client is sending requests in a loop.
 const TRANSFERS_WAITING_MAX: usize = 64;
 
-/// The wait before the first retry, in election timeouts; it doubles with each retry. The leader
-/// pauses writes during an attempt, for one election timeout if the successor does not campaign.
+/// The wait before the first retry, in election timeouts. It doubles with each retry. Retries are
+/// spaced out because the leader pauses writes during each attempt. If the successor does not
+/// campaign, that pause lasts one election timeout.
 const REPEAT_ELECTIONS: u32 = 2;
 
-/// The maximum number of retries. It is enough for a link to reconnect, and further retries could
-/// move leadership after the client has given up.
+/// The maximum number of retries. Together they take long enough for a broken link to reconnect.
+/// Further retries could move leadership after the client has given up.
 const REPEATS_MAX: u32 = 3;
 
 struct Waiting {

@@ -12,12 +12,15 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// The maximum number of pending writes of one user. The total for all users stays below a
-/// session's window of sequence numbers, so that one slow write does not block the rest.
+/// The maximum number of pending writes of one user.
+///
+/// All users' writes share the node's session, whose sequence numbers may run only a limited
+/// distance ahead of its oldest pending write. The total for all users is kept below that distance,
+/// so that one slow write does not block the rest.
 pub(crate) const WRITES_MAX: usize = 4096;
 
-/// Separate permits for lock releases, because a user's rate-limited writes may hold all of its
-/// write permits.
+/// The number of permits reserved for lock releases. Without them, a rate-limited user could not
+/// release a lock while its queued writes held all of its write permits.
 const RELEASES_MAX: usize = 256;
 
 /// The maximum number of pending reads. Each takes a few hundred bytes.
@@ -43,7 +46,7 @@ const COUNTED_FROM_BYTES: usize = 1024;
 /// The estimated memory of one decoded comparison or operation of a transaction.
 const PART_MEMORY: usize = 200;
 
-/// How long the status reports a pool after it has refused a request.
+/// After a pool has refused a request, the node's status shows a warning for this long.
 const REFUSAL_SHOWN_FOR: Duration = Duration::from_secs(3);
 
 /// One of a connection's reserved permits for lease renewals.

@@ -33,8 +33,8 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// The longest time that a forwarded watch poll may block. It is well below the time after which
-/// the serving node counts as stuck.
+/// The longest time that a forwarded watch poll may wait for events. It must be short, or this node
+/// would conclude that the serving node is stuck, and fail over.
 const PASSED_ON_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The tokens of forwarded queries count up from here, so that they do not collide with those of
@@ -89,8 +89,8 @@ enum Subject {
 enum Stage {
     /// The result of a store's check.
     Verdict,
-    /// The keys of lease `id`, after which the `others` are fetched. This is the fallback for a
-    /// peer whose version does not support checks.
+    /// The list of keys attached to lease `id`. The leases in `others` are queried next. If the
+    /// peer is too old to run checks, this node fetches the keys and checks the permissions itself.
     LeaseKeys { id: LeaseId, others: BTreeSet<LeaseId> },
 }
 
@@ -290,8 +290,10 @@ impl Questions {
         self.mailbox.push(Next::Ask(Job::new(request, purpose, caller, write.deadline, reply)));
     }
 
-    /// Starts an empty linearizable read. Its completion shows that a store has applied all chosen
-    /// writes, so that timed-out writes need no longer count against the write window.
+    /// Starts an empty linearizable read, in order to free capacity in the write window (the limit
+    /// on writes in flight). Writes that timed out still count against the window, because the
+    /// stores may yet have to apply them. Once this read completes, a store has applied every write
+    /// that was chosen before it.
     pub(crate) fn clear_window(&self, now: Duration) {
         let mailbox = self.mailbox.clone();
         let reply = Box::new(move |answer: Result<Answer, RequestError>| {
@@ -313,8 +315,9 @@ impl Questions {
     ) {
         let Some(store) = node.applied.store() else { return self.pass_on(job, node, upstream) };
         let is_linearizable = match job.question.request.facts().effect {
-            // Trust the local store, as `renewals` does. Waiting for a read index could take as
-            // long as applying an expensive slot.
+            // If the local store permits the renewal, do not wait for a read index. `renewals`
+            // trusts the local store in the same way. The wait could delay the renewal for as long
+            // as an expensive slot takes to apply.
             Effect::Renew(id) if store.may_renew(id, job.caller.requester()) == Some(true) => {
                 Consistency::Local
             }
@@ -323,7 +326,8 @@ impl Questions {
             Effect::Stream(scan) => scan.consistency,
             Effect::Write { .. } | Effect::Watch(_) | Effect::Renew(_) => Consistency::Local,
         } == Consistency::Linearizable;
-        // Only an up-to-date store may report that a revision or version has not been reached yet.
+        // The query may need a revision or cluster version that this store has not reached. The
+        // store may just be lagging, so it must catch up before it refuses the query.
         let may_lag =
             job.question.revisions().is_some_and(|(_, highest)| store.revision() < highest)
                 || store.cluster_version() < HISTORY_VERSION;

@@ -40,7 +40,8 @@ const RUNNING_OF_CERTIFICATE_MAX: usize = RUNNING_MAX / 4 * 3;
 const RUNNING_OF_USER_MAX: usize = RUNNING_MAX / 2;
 const RUNNING_OF_CONNECTION_MAX: usize = RUNNING_OF_USER_MAX / 2;
 
-/// A large read that pins compacted history is restarted once it has run for this long.
+/// A large read's view can keep history in memory that the store has since compacted. To free that
+/// memory, such a read is restarted on a new view once it has run for this long.
 const COMPACTED_KEPT: Duration = Duration::from_secs(1);
 
 /// A large read as the driver sees it.

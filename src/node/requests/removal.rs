@@ -27,8 +27,10 @@ pub(crate) enum Removal {
 impl Removal {
     /// Derives the state from the log at startup.
     ///
-    /// A new node knows only the first configuration. If it restarts partway through catching up,
-    /// it looks like a removed node, and refuses requests until it learns that it is a member.
+    /// A node counts as removed if its newest configuration does not list it. The first
+    /// configuration is an exception, because every joining node starts from it. A joining node
+    /// that restarts while catching up may have a later configuration that does not list it yet. It
+    /// then refuses requests until it reaches the configuration that adds it.
     pub(crate) fn at_start(node: &Node<impl World>) -> Removal {
         match node.newest() {
             Some(newest) if newest.member(node.id()).is_some() => Removal::Member,

@@ -1,13 +1,14 @@
 //! Renews leases through the log, batching many renewals into one entry.
 //!
-//! A renewal is acknowledged only by the entry that was created for it, because an older entry
-//! would make the holder overestimate its lease. So each entry identifies this process and a batch,
-//! and no renewal joins a batch that was already sent. Renewals bypass the write window and
-//! admission control.
+//! A client assumes that its lease was renewed after it sent the request. If an earlier entry
+//! acknowledged the renewal, the lease would expire sooner than the client expects. A renewal
+//! therefore never joins a batch that was already sent, and is acknowledged only by the entry of
+//! its own batch. To make that possible, each entry carries the id of this process and a batch
+//! number. Renewals bypass backpressure and admission control.
 //!
 //! If the local store denies permission for a renewal, the store may just be lagging. Such a
-//! renewal waits with the next batch, without being included in the entry, and is checked again
-//! when that batch has been applied.
+//! renewal is left out of the next entry, but waits until that entry has been applied. The store is
+//! then up to date, and the permission is checked again.
 
 use super::job::Job;
 use super::pools::RENEWALS_MAX;
@@ -39,9 +40,11 @@ const BATCH_LEASES_MAX: usize = 1024;
 /// The normal limit on batches in flight. At this limit, new renewals accumulate in the next batch.
 const BATCHES_MAX: usize = 4;
 
-/// How long a batch may accumulate before it is sent despite `BATCHES_MAX`. No batch completes
-/// while an expensive slot is being applied. A renewal that has not reached the leader by the end
-/// of that slot could be delayed by the next expensive slot too.
+/// After this long, the next batch is sent even if `BATCHES_MAX` batches are in flight.
+///
+/// This matters while the store applies an expensive slot, because no batch completes in that time.
+/// If renewals waited here until that slot was done, another expensive write could get into the log
+/// ahead of them and delay them again.
 const BATCH_GROWS_FOR: Duration = Duration::from_millis(100);
 
 /// The hard limit on batches in flight, including those sent because of `BATCH_GROWS_FOR`.

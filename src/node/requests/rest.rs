@@ -1,21 +1,26 @@
-//! A cooldown for expensive writes. After one slot has paused the store for a long time, a node
-//! waits before it submits another expensive write.
+//! A cooldown between expensive writes.
+//!
+//! While a store applies an expensive write, it can apply nothing else. This is called a *pause*.
+//! After a long pause, a node waits before it submits another expensive write.
 //!
 //! Each node may have one expensive write in flight. Without a cooldown, the stores would apply
-//! such writes back to back, and a lease renewal could wait behind one from every node.
+//! these writes back to back, and a lease renewal could have to wait for an expensive write from
+//! every node.
 //!
-//! All stores apply the same slots, so all nodes start their cooldowns together. Each node picks a
-//! random length. The write of the first node to finish is usually chosen before the other nodes
-//! finish, and starts a new cooldown for them.
+//! All stores apply the same writes, so all nodes start their cooldowns together. To keep them from
+//! also ending together, each cooldown has a random length. The node with the shortest cooldown
+//! submits its write first. That write usually pauses the stores while the other nodes are still
+//! waiting, so those nodes start a new cooldown instead of submitting their writes.
 
 use std::time::Duration;
 
-/// A shorter pause causes no cooldown, because it delays other requests no more than a slow disk
-/// does. Imports therefore never cause a cooldown.
+/// The shortest pause that causes a cooldown. A shorter pause delays other requests no more than a
+/// slow disk does. The writes of a bulk import stay below this threshold, so cooldowns do not slow
+/// an import down.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 
-/// Longer pauses are capped at this value, so that a cooldown takes only a small part of the
-/// default timeout.
+/// When the cooldown is computed, a longer pause counts as only this long. This keeps the cooldown
+/// well below the default request timeout.
 const PAUSE_COUNTED_MAX: Duration = Duration::from_millis(500);
 
 /// A cooldown lasts between 1 and `1 + SPREAD` times as long as the pause that caused it.

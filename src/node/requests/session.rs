@@ -15,8 +15,9 @@ use crate::store::sessions::SESSION_TTL;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// A session that has not been confirmed for this long is treated as possibly expired. This is half
-/// of its idle timeout, which leaves time for the next command to arrive.
+/// If nothing has shown for this long that the session is alive, it is treated as possibly expired.
+/// This is only half of the session's idle timeout, because the next command needs time to reach
+/// the store.
 const DOUBTFUL_AFTER: Duration = Duration::from_nanos(SESSION_TTL / 2);
 
 #[derive(Debug)]
@@ -58,8 +59,8 @@ impl NodeSession {
         }
     }
 
-    /// Builds the command that opens a session. A retry ignores `nonce`, and reuses the first
-    /// attempt's.
+    /// Builds the command that opens a session. If a session is already being opened, the command
+    /// repeats the nonce of that attempt, and the `nonce` argument is ignored.
     pub(crate) fn open(&mut self, nonce: u128, now: Duration) -> Command {
         self.tried = Some(now);
         let nonce = match self.state {
@@ -116,8 +117,8 @@ impl NodeSession {
         true
     }
 
-    /// Records that the session was still alive at `sent`, because a command first sent then was
-    /// executed.
+    /// Records that a command was executed under this session. `sent` is when the command was first
+    /// sent, so the session was still alive at that time.
     pub(crate) fn used(&mut self, sent: Duration) {
         self.proven = self.proven.max(sent);
     }

@@ -42,8 +42,9 @@ fn requester_in_log(write: &Write, node: &Node<impl World>) -> Requester {
     Requester { user: user.clone(), scope: scope.as_ref().filter(is_judged).cloned(), login }
 }
 
-/// Returns the operation to record in the log entry. Below cluster version 5, a lease grant loses
-/// its note, because older nodes would skip an entry that has a note.
+/// Returns the operation to record in the log entry. Below cluster version 5, the client's
+/// descriptive note is removed from a lease grant, because older nodes would skip an entry that has
+/// one.
 fn operation_in_log(write: &Write, node: &Node<impl World>) -> Operation {
     let mut operation = write.operation.clone();
     if let Operation::Request(request) = &mut operation
@@ -110,8 +111,9 @@ impl Handout {
     /// session. If it is false, the writes that were already submitted fail with an unknown
     /// outcome.
     ///
-    /// The time since a write was submitted proves nothing: clocks stop while a machine is
-    /// suspended, and a session is evicted early when there are too many sessions.
+    /// Even a recently submitted write may have been executed before the session expired. Clocks
+    /// stop while a machine is suspended, and a session is evicted early when there are too many
+    /// sessions.
     fn change_session(&mut self, is_certain: bool, node: &mut Node<impl World>) {
         self.session.lost();
         if !is_certain {
@@ -210,9 +212,12 @@ impl Handout {
         }
     }
 
-    /// Handles a request that the Paxos core has rejected. If the leader's queue was full and half
-    /// of the write's timeout has passed, the write fails, unless another copy may still be
-    /// proposed.
+    /// Handles a request that the Paxos core has rejected. The request is normally retried, but a
+    /// write fails with `busy` if all of these hold:
+    ///
+    /// - The leader's queue was full.
+    /// - Half of the write's timeout has passed.
+    /// - No earlier attempt of the write can still be proposed.
     pub(crate) fn rejected(&mut self, token: u64, why: Rejection, now: Duration) {
         self.requests.returned(token);
         let waiting = self.requests.writes.get(&token).filter(|_| why == Rejection::QueueFull);
@@ -280,8 +285,9 @@ impl Handout {
     /// Submits the writes that no leader has received, and retries those pending for at least
     /// `retry`, with exponential backoff.
     ///
-    /// A write is not considered lost while this node is the leader, because its own proposer holds
-    /// the write, or while messages to the leader are still queued for sending.
+    /// A submitted write is not retried while this node is the leader, because the local proposer
+    /// still has it. Nor is it retried while messages to the leader are queued, because it may be
+    /// among them.
     pub(crate) fn hand_out_again(
         &mut self,
         retry: Duration,
@@ -357,8 +363,9 @@ impl Handout {
             outlook.follow();
         }
         if leadership.is_some() {
-            // The replica sends its unflushed commands to the new leader anyway, so they need
-            // resubmitting only if the new leader is this node.
+            // Writes submitted since the last flush are still buffered in the replica, which will
+            // forward them to the new leader. Skip those writes, unless the new leader is this
+            // node.
             let sent = if status.leading.is_some() { node.now() } else { node.flushed() };
             self.hand_out_all(sent, node);
             self.requests.elected(node.now());

@@ -18,8 +18,8 @@ pub(crate) trait Waits {
     fn is_over(&self, now: Duration) -> bool;
 }
 
-/// Pending requests by token. Dereferences to a read-only map. The requests are boxed, because a
-/// B-tree moves the neighbouring values on each removal.
+/// Pending requests by token. Dereferences to a read-only map. The requests are boxed to make
+/// removals cheap, because each removal from a B-tree moves the neighbouring values.
 pub(crate) struct Table<T>(BTreeMap<u64, Box<T>>);
 
 impl<T> Default for Table<T> {

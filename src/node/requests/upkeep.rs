@@ -22,8 +22,8 @@ use std::time::Duration;
 /// replicated time may be lost in a restart.
 const TICK_EVERY: Duration = Duration::from_secs(4);
 
-/// The interval between timestamps while leases exist. It must be short, because at most two
-/// seconds of each gap count towards lease expiry.
+/// The interval between timestamps while leases exist. A gap between two timestamps ages a lease by
+/// at most two seconds, so longer gaps would make leases expire late.
 const LEASE_TICK_EVERY: Duration = Duration::from_millis(500);
 
 /// The interval between timestamps on a leader without a store, which cannot see what is due to
@@ -31,7 +31,8 @@ const LEASE_TICK_EVERY: Duration = Duration::from_millis(500);
 const BLIND_TICK_EVERY: Duration = Duration::from_secs(1);
 
 /// The interval between maintenance commands, which are repeated because they may be lost. Each
-/// `DropRequestIds` removes a thousand ids, so ids are removed faster than clients may add them.
+/// `DropRequestIds` command removes a thousand request ids. At this interval, that removes ids
+/// faster than clients are allowed to add them.
 const PROPOSE_EVERY: Duration = Duration::from_millis(100);
 
 /// The maintenance that this node's store needs.
@@ -70,7 +71,8 @@ impl UpkeepTimer {
                 Some(Upkeep::Version(store.cluster_version()))
             }
             Some(_) => history,
-            // Any node with a store proposes this, because the leader may have no store to check.
+            // Every node with a store proposes this. A leader without a store cannot see that a
+            // lease has expired.
             None if store.has_lease_due(store.time()) => Some(Upkeep::EndLeases),
             None => (needs_memory_of_ids && store.has_old_request_ids(store.time()))
                 .then_some(Upkeep::DropRequestIds),

@@ -39,30 +39,31 @@ use std::time::Duration;
 /// upstream pushes outcomes, so polling only recovers lost messages and checks that it is alive.
 const ASK_EVERY: Duration = Duration::from_millis(50);
 
-/// The minimum silence before a failover: three unanswered polls. The silence accumulates across
-/// requests, even if each of them times out sooner.
+/// The lower bound of the *silence timeout*, after which this node fails over from an upstream that
+/// does not respond. It covers three polls. Silence adds up across requests, so requests with
+/// shorter timeouts also lead to a failover.
 const UPSTREAM_PATIENCE: Duration = Duration::from_millis(175);
 
-/// The maximum silence before a failover. The limit doubles with each consecutive failover, because
-/// the network itself may be slow.
+/// The upper bound of the silence timeout. The timeout doubles with each consecutive failover,
+/// because the network itself may be slow.
 const UPSTREAM_PATIENCE_MAX: Duration = Duration::from_secs(4);
 
-/// The upstream may be silent for this many times its last response time.
+/// The silence timeout is this many times the upstream's last response time.
 const ANSWERS_PER_PATIENCE: u32 = 4;
 
-/// The minimum time without an expected result before the upstream counts as stuck. It is long
-/// enough to send a full page over a slow link, and short enough that a request with the usual
-/// timeout can still succeed at the next upstream.
+/// The lower bound of the *stuck timeout*: how long this node waits for a result before the
+/// upstream counts as stuck. It is long enough to send a full page over a slow link. It also leaves
+/// a request with the usual timeout enough time to succeed at the next upstream.
 const STUCK_AFTER: Duration = Duration::from_secs(2);
 
 /// The stuck timeout is at least this many election timeouts, to allow for electing a leader.
 const STUCK_ELECTIONS: u32 = 2;
 
-/// The stuck timeout is at least this many times the limit on silence.
+/// The stuck timeout is at least this many times the silence timeout.
 const STUCK_PATIENCES: u32 = 4;
 
-/// How often the stuck timeout doubles (to 16 s or more) if successive upstreams are all stuck. The
-/// cause then lies elsewhere, and each failover aborts the open listings.
+/// The stuck timeout doubles with each consecutive stuck upstream, at most this many times. If all
+/// upstreams are stuck, failing over does not help, and only aborts the open listings.
 const STUCK_DOUBLINGS_MAX: u32 = 3;
 
 /// The interval at which an unanswered lookup is resent.
@@ -79,7 +80,8 @@ const LIST_IDLE_MAX: Duration = Duration::from_secs(600);
 /// The maximum number of forwarded watches per user. Each is resent twice a second.
 const POLLS_MAX: usize = 16 * 1024;
 
-/// A watch takes an extra permit per this many key bytes, so that resends cannot fill the link.
+/// A watch takes one extra permit for every `POLL_BYTES` of its keys. This limits the bytes that
+/// are resent, which could otherwise saturate the link.
 const POLL_BYTES: usize = 256;
 
 /// The permits for forwarded watches.
@@ -511,8 +513,9 @@ impl Upstream {
                     self.patience = (took * ANSWERS_PER_PATIENCE).min(UPSTREAM_PATIENCE_MAX);
                 }
                 if node.applied.store().is_some() {
-                    // Trust only the local store. If this node learned that its session had expired
-                    // before it had applied that session's writes, it would execute them twice.
+                    // Ignore the peer's outcomes. It could report the session as expired before the
+                    // local store has applied the session's writes. This node would then resubmit
+                    // those writes, and they would be executed twice.
                     return;
                 }
                 let is_opened = handout.session_opened(session, nonce, node);

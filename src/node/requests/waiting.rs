@@ -44,8 +44,8 @@ const NAMED_WRITE_PROPOSED_WITHIN: Duration = Duration::from_nanos(REQUEST_ID_PR
 /// How many times the retry interval of a write may double.
 const RETRY_DOUBLINGS_MAX: u32 = 2;
 
-/// Caps a write's measured delivery time at the equivalent of 100 KB/s. A connection that was busy
-/// for longer was probably carrying other writes too.
+/// A large write is assumed to reach the leader in at most this time per byte (100 KB/s). Its
+/// delivery time is measured as how long the connection stays busy, which can include other writes.
 const DELIVERY_PER_BYTE_MAX: Duration = Duration::from_micros(10);
 
 /// A pending write.
@@ -61,7 +61,8 @@ pub(crate) struct WaitingWrite {
     pub(super) handed_out: u32,
     /// When the write was last submitted.
     pub(crate) tried: Option<Duration>,
-    /// For a large write: the time of the last attempt, and how long it took to send to the leader.
+    /// For a large write: when it was last submitted, and how long it then took to reach the
+    /// leader.
     delivery: Option<(Duration, Duration)>,
     /// When the write was first submitted, under any sequence number.
     pub(super) first_tried: Option<Duration>,
@@ -238,8 +239,10 @@ impl Requests {
         self.window.rests = rests;
     }
 
-    /// Returns whether to start a linearizable read to unblock the held writes. Timed-out writes
-    /// count against the window until such a read shows that a store has caught up with them.
+    /// Returns whether to start a linearizable read in order to unblock the held writes.
+    ///
+    /// A write that timed out still counts against the window, because the stores may yet have to
+    /// apply it. It stops counting when the read completes, which shows that a store has caught up.
     pub(crate) fn begin_clearing(&mut self) -> bool {
         !self.held.is_empty() && self.window.begin_clearing()
     }
@@ -511,8 +514,8 @@ impl Requests {
     /// Returns the writes that are not in flight or appear to be lost. A write appears lost after
     /// `patience`, which doubles with each attempt. If `patience` is `None`, no write appears lost.
     ///
-    /// A large write is allowed its own delivery time plus `copies` times as much. The leader has
-    /// to send it to every node, over a link that may be just as slow.
+    /// If a large write took time `t` to reach the leader, it is given at least `t * (1 + copies)`.
+    /// The leader must send it on to `copies` nodes, and each of those transfers may also take `t`.
     pub(super) fn lost_writes(
         &mut self,
         patience: Option<Duration>,
@@ -526,9 +529,11 @@ impl Requests {
         due.collect()
     }
 
-    /// Returns the groups of reads to submit or retry, including groups that already have a read
-    /// index. That index may be a slot proposed by a leader that has since failed. The next leader
-    /// starts at a lower slot, and an idle cluster would never reach the index.
+    /// Returns the groups of reads to submit or retry.
+    ///
+    /// A group is retried even if it already has a read index. The index may be a slot whose
+    /// proposal was lost when its leader failed. In an idle cluster, no new write would fill that
+    /// slot, so the reads would wait until they timed out.
     pub(super) fn due_reads(&self, stale: Duration) -> Vec<u64> {
         let is_due = |group: &WaitingReads| {
             group.tried.is_none_or(|tried| tried <= stale)
@@ -570,8 +575,8 @@ mod tests {
         assert!(requests.due_reads(Duration::from_secs(1)).is_empty());
     }
 
-    /// Otherwise a response meant for a crashed process could confirm a read of the restarted
-    /// process, with a stale read index.
+    /// If tokens were reused after a restart, a late response to the old process could give a new
+    /// read a stale read index.
     #[test]
     fn no_token_is_one_of_an_earlier_life() {
         let (mut first, mut second) = (Requests::new(1 << 40), Requests::new(1 << 50));

@@ -24,7 +24,8 @@ pub(super) const WATCH_WORK: usize = 32;
 const SEARCH_WORK: usize = 4;
 
 /// The maximum number of history clones in the backlog. A new clone is needed whenever a compaction
-/// removes unmatched changes. Clones pin memory, so above this limit the oldest is matched at once.
+/// removes unmatched changes. Clones pin memory, so if there are too many, the changes in the
+/// oldest clone are matched immediately, regardless of the budget.
 const BACKLOG_MAX: usize = 4;
 
 /// The work spent on one activity in the current turn. The last step may exceed [`TURN_WORK`].
@@ -44,7 +45,7 @@ impl Budget {
 /// Changes that are not matched yet.
 struct Unmatched {
     history: History,
-    /// The first revision to match in this clone. `last` is the last, inclusive.
+    /// The revisions to match in this clone are `first..=last`.
     first: u64,
     last: u64,
 }
@@ -67,8 +68,8 @@ pub(super) struct Matcher {
     /// The changes up to this revision were matched, or are in the backlog.
     seen: u64,
     backlog: VecDeque<Unmatched>,
-    /// A fully matched clone. It may be the last owner of many changes, so it is freed
-    /// incrementally.
+    /// A history clone whose changes have all been matched. Dropping it could free many changes at
+    /// once and stall the event loop, so it is freed a little in each turn.
     spent: Option<History>,
     pub(super) runs: SortedRuns,
     pub(super) order: KeyOrder,

@@ -26,7 +26,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The limit on the total size of all watches' range bounds. Without it, they could take 800 MB.
+/// The limit on the total size of the start and end keys of all watches. Without this limit, these
+/// keys could take 800 MB.
 const KEY_BYTES_MAX: usize = 32 << 20;
 
 /// A watch that is more than this many changes behind goes into a separate queue, so that it does
@@ -45,7 +46,8 @@ const LAGGING_FROM: u64 = 5_000_000_000;
 /// After this long without a leader, polls fail so that clients fail over to another node.
 const LEADERLESS_MAX: Duration = Duration::from_secs(1);
 
-/// The time charged for one response. It exceeds the real cost, so that time is left for writes.
+/// The time that the throttle (`Pace`) charges for one response. It is more than a response really
+/// takes, so that the event loop has time left for writes.
 const ANSWER_COST: Duration = Duration::from_micros(500);
 
 /// Responses are not throttled until their accumulated charge exceeds this.
@@ -95,8 +97,8 @@ impl Queue {
 
 #[derive(Clone, Copy)]
 enum Progress {
-    /// No change since `given` has matched. The matcher will wake the watch for a change at or
-    /// after this revision.
+    /// The watch has no unread events. The matcher will wake it for a change at or after this
+    /// revision.
     Quiet(u64),
     /// The watch may have unread events, starting at this position.
     Behind(Position),
@@ -114,8 +116,8 @@ struct Cursor {
     reply: Option<Reply<Answered>>,
     /// The error with which to fail the pending poll when it is next served.
     refusal: Option<fn() -> RequestError>,
-    /// When the pending poll times out with an empty page or, if there is no poll, when the cursor
-    /// expires.
+    /// While a poll is pending, the time at which it returns an empty page. Otherwise, the time at
+    /// which the cursor expires.
     until: Duration,
     /// The end of the cooldown. No events are sent before then, unless the poll times out.
     rests_until: Duration,
@@ -800,8 +802,8 @@ mod tests {
                 part.iter().map(|it| Op::put(key(*it), "")).collect(),
             )));
         }
-        // The first watches cause the history to be sorted by key. Later watches use that order
-        // after compactions.
+        // The watches of the first rounds build an index of the history by key. The later rounds
+        // check that the index still works after compactions.
         for (round, from) in [1, 1, 1, 150, 400].into_iter().enumerate() {
             crowd.apply(&Contents { upkeep: Some(Upkeep::Compact(from)), ..Contents::default() });
             let (watchers, before) = (round * 50..(round + 1) * 50, crowd.answers);

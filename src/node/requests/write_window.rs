@@ -19,31 +19,33 @@ use crate::store::operation::Operation;
 use crate::store::request::Request;
 use std::time::Duration;
 
-/// The minimum window size: the capacity of the leader's pipeline, which a smaller window would
-/// leave idle.
+/// The minimum window size. It equals the bytes that the leader can have in flight, so a smaller
+/// window would leave the leader partly idle.
 const WINDOW_BYTES_MIN: u64 = BATCHES_IN_FLIGHT_MAX as u64 * (256 << 10);
 
-/// Timeouts are capped at the default when the window is sized. Otherwise a client with a long
+/// The window is sized so that latency stays a fraction of the writes' timeouts. For this purpose,
+/// a timeout counts as at most this long (the default timeout). Otherwise a client with a long
 /// timeout could build a queue at the leader that makes other clients time out.
 const TIMEOUT_COUNTED_MAX: Duration = Duration::from_secs(5);
 
-/// The window grows while latency is at most `1 / EARLY_PART` of the timeout. This leaves a margin,
-/// because the window can double before the higher latency is observed.
+/// The window grows while latency is at most `timeout / EARLY_PART`. That is half the latency at
+/// which it shrinks, because the window can double before the effect on latency is observed.
 const EARLY_PART: u32 = 8;
 
-/// The window shrinks when latency exceeds `1 / LATE_PART` of the timeout.
+/// The window shrinks when latency exceeds `timeout / LATE_PART`.
 const LATE_PART: u32 = 4;
 
-/// A shrinking window aims for a latency of `1 / AIM_PART` of the timeout, between the two
-/// thresholds.
+/// When the window shrinks, its target latency is `timeout / AIM_PART`. This lies between the
+/// thresholds for growing and shrinking.
 const AIM_PART: u32 = 5;
 
-/// The limit on work in flight: as much as one iteration of the event loop applies. Plain writes
-/// count as zero work.
+/// The limit on the total work of the writes in flight. It equals the work that a store does in one
+/// iteration of the event loop. A plain write, such as a single put, counts as zero work.
 const WINDOW_WORK: u64 = TURN_WORK_MAX;
 
-/// Returns how much of the window a write of `bytes` uses. `alpha` is the number of slots that the
-/// leader may have in flight.
+/// Returns how much of the window a write uses: its `bytes`, plus a fixed charge for its slot.
+/// `alpha` is the number of slots that the leader may have in flight. The charge is set so that
+/// `alpha` empty writes fill the minimum window.
 fn cost(bytes: usize, alpha: u64) -> u64 {
     bytes as u64 + WINDOW_BYTES_MIN / alpha.max(1)
 }
@@ -86,8 +88,8 @@ pub(crate) struct WriteWindow {
     work: u64,
     /// The work of writes that timed out in flight, and that the stores may still have to apply.
     abandoned: u64,
-    /// The part of `abandoned` to release when the pending linearizable read succeeds, which proves
-    /// that a store has caught up.
+    /// The value of `abandoned` when the pending linearizable read began. If the read succeeds, a
+    /// store has caught up with the log, and this amount is subtracted from `abandoned`.
     clearing: Option<u64>,
     /// Whether writes with nonzero work must wait for a compaction of the history.
     pub(super) waits_for_history: bool,
@@ -164,7 +166,9 @@ impl WriteWindow {
         self.latency = took;
         let timeout = timeout.min(TIMEOUT_COUNTED_MAX);
         if took > timeout / LATE_PART {
-            // Summed over a full window of writes, this scales the size by target latency / `took`.
+            // The write was too slow. Shrink its share of the window from `cost` to
+            // `cost * target / took`, where `target` is `timeout / AIM_PART`. For example, if every
+            // write in the window takes twice the target, the window is halved.
             let kept = u128::from(cost) * (timeout / AIM_PART).as_nanos() / took.as_nanos();
             self.size = self.size.saturating_sub(cost - kept as u64).max(WINDOW_BYTES_MIN);
         } else if took <= timeout / EARLY_PART && 2 * self.used >= self.size {

@@ -25,17 +25,18 @@ use std::time::Duration;
 /// the timeouts do not all fire at once.
 const LATE_TICKS_MAX: u32 = 4;
 
-/// The interval between status updates grows by one tick for every this many members. Building the
-/// status takes time for each member, so this keeps the cost per tick constant. Even in the largest
-/// cluster, the status is less than a second old.
+/// The status is published at most once every `1 + members / MEMBERS_PER_TICK` ticks. Building it
+/// takes time for each member, so this keeps the average cost per tick constant. Even in the
+/// largest cluster, the status is less than a second old.
 const MEMBERS_PER_TICK: usize = 64;
 
 /// While only heartbeats arrive, the status is published once per this many ticks.
 const IDLE_TICKS: usize = 10;
 
-/// With this many requests pending, more usually arrive just after the driver wakes. The driver
-/// then yields once, unless a tick is due, so that those requests join the same batch and share its
-/// messages.
+/// The node counts as busy when this many requests are pending. On a busy node, more requests
+/// usually arrive just after the driver wakes. The driver therefore yields once before it takes a
+/// batch, so that it can send those requests in the same messages. It does not yield if a tick is
+/// due.
 const BUSY_REQUESTS: usize = 4;
 
 /// Classifies an event for the watchdog, which reports what a stalled loop was doing.
@@ -126,9 +127,9 @@ impl<L: Log, P: Peers, W: World> Runner<L, P, W> {
                 tokio::task::yield_now().await;
             }
             let open = self.inbox.take_batch(&mut batch);
-            // Tick before handling the events. A tick checks for backlogged links, and this batch's
-            // messages would look like a backlog, because the links cannot send until the batch
-            // ends.
+            // Tick before handling the events, because a tick checks the links for unsent messages.
+            // The messages that this batch produces cannot be sent until the batch ends, so a later
+            // tick would mistake them for a backlog.
             self.beat.busy(Work::Ticking);
             let ticked = self.tick(&mut next_tick);
             if ticked || timer.is_elapsed() {

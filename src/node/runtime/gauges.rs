@@ -15,8 +15,9 @@ use std::time::Duration;
 /// Sets the metrics that describe the node's present state.
 pub(crate) struct Gauges {
     metrics: Arc<Metrics>,
-    /// The name and metrics of each other member, in the order of the status. `None` until the
-    /// members are known, and until then the metrics list the peers from the settings.
+    /// The name and metrics of each other member, in the same order as in the status. This is
+    /// `None` until the members are known. In the meantime, the exported metrics list the peers
+    /// from the settings.
     peers: Option<Vec<(String, OnePeer)>>,
 }
 

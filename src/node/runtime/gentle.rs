@@ -1,9 +1,9 @@
 //! Low-priority threads for large client requests, so that these requests do not starve the node of
 //! CPU.
 
-/// With this `nice` increment, a thread gets one ninth of the CPU share of a normal thread. All of
-/// a node's low-priority threads together then weigh about as much as one normal thread, such as
-/// the thread that applies a large slot.
+/// The `nice` increment of a low-priority thread. It gives the thread one ninth of the CPU share of
+/// a normal thread. A node limits the number of these threads, so all of them together get about as
+/// much CPU as one normal thread.
 #[cfg(target_os = "linux")]
 const GENTLE_NICE: i32 = 10;
 

@@ -33,9 +33,9 @@ use tracing::debug;
 /// The capacity of the incoming queue. A node normally gets two or three messages per round.
 const ARRIVALS_MAX: usize = 64;
 
-/// The maximum number of messages handled per round: forty times the usual number, and a few
-/// milliseconds of work. If a thousand nodes start at once, those that get no response try other
-/// peers.
+/// The maximum number of messages handled per round. This is forty times the usual number, and
+/// takes a few milliseconds. The limit can be reached if a thousand nodes start at once. A node
+/// whose message is dropped then tries another peer.
 const TAKEN_PER_ROUND_MAX: u32 = 128;
 
 const ROUND: Duration = Duration::from_secs(ROUND_SECONDS);

@@ -1,13 +1,13 @@
 //! The handle through which async tasks send requests to the driver and read its published state.
 //!
-//! The handle is cheap to clone. The driver publishes the node's status and a view of the store,
-//! which are read here without a lock, even while the driver is busy or stuck. The exception is
-//! that the view is withdrawn while the driver applies slots, and readers then wait for it.
+//! The handle is cheap to clone. The driver publishes the node's status and a view of the store.
+//! The handle reads both without a lock, even while the driver is busy or stuck. However, the
+//! driver withdraws the view while it applies slots, and readers must then wait for the next view.
 //!
-//! The driver completes every request by its deadline, unless the driver itself is stuck. Reads and
-//! writes have no timer here for that case, because their callers (such as `api`) already have a
-//! timer, and a second would double the timer cost of each request. Requests that are rare, or
-//! whose callers have no timer, do get a timer here.
+//! The driver completes every request by its deadline, unless the driver itself is stuck. To cover
+//! that case, the handle sets its own timer for requests that are rare or whose callers have no
+//! timer. It sets none for reads and writes: their callers (such as `api`) already have a timer,
+//! and a second timer would add cost to every request.
 
 use super::gossip::GossipView;
 use super::inbox::Inbox;
@@ -273,8 +273,8 @@ impl NodeHandle {
                 return Ok(Sight::Here(Arc::new(view.without_history())));
             }
         }
-        // No read barrier here: the remote node handles that, and the deadline, with the first
-        // query.
+        // No read barrier is needed here. The first query carries `linearizable` and the deadline
+        // to the remote node, which enforces both.
         let token = self.reads.token();
         Ok(Sight::Elsewhere(Borrowed {
             node: self.clone(),
@@ -487,8 +487,8 @@ impl Borrowed {
         let found = answered(answer, deadline).await.unwrap_or_else(|why| Err(why.into()))?;
         let before = self.revision.swap(found.revision, Ordering::Relaxed);
         if page > 0 && before != found.revision {
-            // After a failover and a failback, the remote node may hold a different view for this
-            // token.
+            // The revision changed between pages. If this node switched to another remote node and
+            // back, the first node may have created a new view for the same token.
             return Err(list_lost());
         }
         self.page.store(if found.ended { 0 } else { page + 1 }, Ordering::Relaxed);

@@ -42,9 +42,10 @@ struct Lanes {
     peers: VecDeque<Event>,
     clients: VecDeque<Event>,
     urgent: VecDeque<Event>,
-    /// Counts the requests queued without a permit from the request pools. It decreases for every
-    /// request that the driver takes, so such requests are accepted no faster than the driver
-    /// works.
+    /// Limits the requests that hold no permit from the request pools. Queuing such a request adds
+    /// one, and the driver subtracts one for every request that it takes, with or without a permit.
+    /// Once the counter is at its limit, new requests are accepted only as fast as the driver takes
+    /// requests.
     unplaced: usize,
     closed: bool,
     /// The driver's waker, while it is waiting. Only the first event of a batch has to wake it.

@@ -40,8 +40,8 @@ pub(crate) fn keep_links(
                     let Ok(()) = changed else { return };
                     known.clone_from(&contacts.borrow_and_update().links);
                     ever_known.extend(known.iter().map(|peer| peer.id));
-                    // Report these connections again: the driver did not track them until the peers
-                    // became contacts.
+                    // These peers from the controller's list are now known to the driver. Report
+                    // their connections again, because the driver did not track them before.
                     for peer in named.extract_if(.., |peer| ever_known.contains(&peer.id)) {
                         links.report_link(peer.id);
                     }

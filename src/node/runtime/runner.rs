@@ -11,8 +11,8 @@ use tracing::{error, info, warn};
 pub use crate::released::v0_4::status::Runner;
 
 /// The watchdog reports the loop as stalled if one batch of events takes this long. Even a full
-/// inbox takes far less on any machine, and followers would have timed out on a leader much
-/// earlier.
+/// inbox takes far less time on any machine. If a leader stalled for this long, its followers would
+/// already have started an election.
 const TURN_MAX: Duration = Duration::from_secs(2);
 
 /// Returns the watchdog settings for the event loop. The loop runs on every tick, so it is never

@@ -12,8 +12,10 @@ use std::time::Duration;
 /// an idle cluster, and keeps a single request from moving the leader.
 const IDLE_WRITES: f64 = 1.0;
 
-/// Returns the mean latency over all requests if `leader` were the leader. Returns `None` if its
-/// round-trip time is unknown for a surveyed node, or is known for too few acceptors to elect it.
+/// Returns the mean latency over all requests if `leader` were the leader.
+///
+/// Returns `None` if measurements are missing. The estimate needs the round-trip time from `leader`
+/// to each node in `sites`, and to enough acceptors to win an election.
 pub(super) fn mean_latency(
     leader: NodeId,
     sites: &BTreeMap<NodeId, Site>,

@@ -13,7 +13,7 @@ use crate::wire::peer::sites::Reason;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A transfer must reduce the mean latency by at least `1 / GAIN_PART`.
+/// A transfer must reduce the mean latency by at least `current latency / GAIN_PART`.
 const GAIN_PART: u32 = 3;
 
 /// A transfer must save at least this much latency, which rules out transfers within one site.
@@ -37,8 +37,7 @@ pub(crate) struct Placement {
     /// The cost of each eligible node as leader: its latency in milliseconds, plus any zone
     /// penalty. The replica uses these costs whenever it picks a successor.
     pub(crate) costs: BTreeMap<NodeId, u64>,
-    /// The nodes that would be a better leader than this node, each with the time since which that
-    /// holds.
+    /// The nodes that would be a better leader than this node, and when each of them became better.
     better: BTreeMap<NodeId, Duration>,
     looked: Duration,
     /// The highest chosen slot at each of the last evaluations, oldest first.
@@ -89,8 +88,8 @@ impl Placement {
             self.better.insert(to, since);
             due.push((cost, since, to, reason));
         }
-        // Other candidates must wait longer than the best, so they win only if the best is
-        // unstable.
+        // Every candidate except the best must wait a quarter longer. Such a candidate therefore
+        // wins only if the best candidate does not keep its advantage for `GAIN_LASTS`.
         let best = due.iter().map(|it| it.0).min()?;
         due.retain(|(cost, since, ..)| {
             now >= *since + GAIN_LASTS + if *cost == best { Duration::ZERO } else { GAIN_LASTS / 4 }

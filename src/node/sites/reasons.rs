@@ -15,8 +15,8 @@ use crate::wire::peer::sites::{Placed, Reason, SiteMessage};
 use crate::wire::show::placement::{PlacementReason, PlacementReport};
 use std::time::Duration;
 
-/// The minimum interval between attempts at an automatic transfer. Each pauses writes for a few
-/// round trips.
+/// The minimum interval between attempts at an automatic transfer. Each attempt pauses writes for a
+/// few round trips.
 const MOVE_EVERY: Duration = Duration::from_secs(600);
 
 /// How often the reason is resent, because messages can be lost and nodes can restart.
@@ -76,8 +76,8 @@ impl Reasons {
         self.update_report(node);
     }
 
-    /// Forgets the reason if the leader has changed. A leader keeps its reason when it only takes a
-    /// new ballot, as after a membership change.
+    /// Forgets the reason if the leader has changed. The reason is kept if this node is the leader
+    /// and is re-elected under a new ballot, which happens after a membership change.
     fn follow_leader(&mut self, node: &Node<impl World>) {
         let Some((known, replica)) = self.known.as_mut().zip(node.replica()) else { return };
         let status = replica.status();

@@ -29,8 +29,8 @@ pub(super) const SURVEY_EVERY: Duration = Duration::from_secs(1);
 /// How long a survey and its responses stay valid. This tolerates a few lost messages.
 const SURVEY_COUNTS: Duration = Duration::from_secs(5);
 
-/// The maximum number of nodes that are surveyed because they forward requests. With hundreds of
-/// such nodes, these serve as a sample.
+/// Besides the proposers and acceptors, the leader surveys up to this many nodes that have
+/// forwarded requests to it. If more nodes forward requests, the surveyed nodes serve as a sample.
 const REQUESTERS_MAX: usize = 32;
 
 /// How long a node is still surveyed after its last forwarded request.

@@ -26,12 +26,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tracing::error;
 
-/// The longest interval between comparisons. It leaves five minutes for writing the snapshots, so
-/// that stores are compared every hour.
+/// The longest interval between two requests for a comparison. Stores should be compared every
+/// hour, and five minutes of that hour are left for writing the snapshots.
 const COMPARE_EVERY: Duration = Duration::from_secs(55 * 60);
 
-/// The interval between comparisons while a store that could settle a dispute has no snapshot at
-/// the disputed slot. Writing a large snapshot takes about this long.
+/// The interval between comparisons during a dispute. A store can help to settle the dispute only
+/// if it has a snapshot at the same slot as the others, so new snapshots are requested until it
+/// does. Writing a large snapshot takes about this long.
 const COMPARE_IN_DISPUTE_EVERY: Duration = Duration::from_secs(60);
 
 /// Sends this node's reports about its store, handles the peers' reports, and requests comparisons.
@@ -227,8 +228,9 @@ impl Comparison {
         match self.held.newest().filter(|_| has_store) {
             Some(_) if own.is_install_unlogged() => None,
             Some(held) if self.has_flags => Some(StoreClaim::Snapshot(held)),
-            // Before version 4 a report cannot mark a store as a copy, so peers would count it as
-            // independent evidence.
+            // This store was copied from a peer, and shares any corruption of that peer's store.
+            // Below version 4 a report cannot say so, and would count as a second vote for that
+            // peer's data.
             Some(_) if self.held.may_echo_source() => None,
             Some(held) => {
                 Some(StoreClaim::Snapshot(Holding { is_copy: false, is_disputed: false, ..held }))
@@ -250,8 +252,9 @@ impl Comparison {
         is_due.then(|| network.copies.durable(node.id()))
     }
 
-    /// Sends the periodic report if it is due, and returns whether it was due. Reports of new
-    /// snapshots do not reset the timer, because under load it would then never fire.
+    /// Sends the periodic report if it is due, and returns whether it was due. The extra report
+    /// after each new snapshot does not reset the timer. Under load, snapshots are so frequent that
+    /// the timer would otherwise never fire.
     pub(super) fn tell_again(
         &mut self,
         own: &OwnSnapshots,
@@ -295,9 +298,9 @@ impl Comparison {
         }
     }
 
-    /// Requests a snapshot from all stores at a common slot, if one is needed. If `own` is set,
-    /// this node needs a snapshot at or after that slot. A follower passes its need on to the
-    /// leader.
+    /// On the leader, makes all stores take a snapshot at the same slot, if a comparison is due or
+    /// some node needs a snapshot. If `own` is set, this node needs a snapshot at or after that
+    /// slot. A follower only forwards `own` to the leader.
     pub(super) fn ask_for_snapshots(
         &mut self,
         own: Option<Slot>,
@@ -340,9 +343,9 @@ impl Comparison {
         self.held.stores().iter().any(|id| keeps_up(*id) && !has_told(*id))
     }
 
-    /// Returns whether this node's store is in doubt, so that peer `to` may only get a snapshot
-    /// that a majority has confirmed. A peer that needs no store is exempt, because it uses only
-    /// the header.
+    /// Returns whether peer `to` may only get a snapshot that a majority of the stores has
+    /// confirmed. That is the case while this node's store may be corrupted. A peer that needs no
+    /// store is exempt, because it uses only the snapshot's header.
     pub(super) fn withholds(
         &self,
         to: NodeId,
@@ -359,10 +362,13 @@ impl Comparison {
 
     /// Returns the members from which this node must not accept a snapshot with data.
     ///
-    /// During a dispute, only peers that know their own store is disputed are acceptable, because
-    /// they send an older, confirmed snapshot. Catching up must remain possible, since the quorum
-    /// that ends the dispute may need this node's vote. A node with an outdated configuration
-    /// cannot know whether the dispute has ended, so it leaves the decision to the sender.
+    /// During a dispute, a recent snapshot may be corrupted. This node cannot refuse all snapshots,
+    /// though: ending the dispute may need its vote, so it must be able to catch up. It accepts
+    /// snapshots from the peers that report their own store as disputed, because those peers send
+    /// only an older snapshot that a majority has confirmed.
+    ///
+    /// If this node's configuration is outdated, it cannot know whether the dispute has ended. It
+    /// then relies on the sender to withhold a disputed snapshot.
     pub(super) fn shunned(&self, node: &Node<impl World>) -> BTreeSet<NodeId> {
         let mut shunned = self.held.outvoted_peers();
         if self.dispute.is_open() && knows_members(node) && !planted!(DisputedSnapshotSent) {
@@ -403,8 +409,9 @@ impl Comparison {
         self.held.is_in_doubt() && !self.held.stores().contains(&node.id())
     }
 
-    /// Records that a peer's snapshot was discarded. If the old store still exists, undoes marking
-    /// it as a copy.
+    /// Records that a peer's snapshot was discarded instead of installed. The local store was
+    /// already marked as a copy of the peer's store, so the mark is removed if that store still
+    /// exists.
     pub(super) fn not_installed(&mut self, node: &Node<impl World>, disk: &mut dyn Snapshots) {
         if node.applied.store().is_some() {
             self.held.not_copied();

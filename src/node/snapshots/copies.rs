@@ -22,8 +22,9 @@ use tracing::{error, warn};
 /// A truncation point that is not chosen within this time is proposed again.
 const PROPOSE_AGAIN_AFTER: Duration = Duration::from_secs(2);
 
-/// How often the leader checks whether nodes without a store may truncate. The interval is short,
-/// because a node that reports a full disk has only half a log segment left.
+/// How often the leader checks whether nodes without a store may truncate their logs. A node
+/// reports a full disk when it has space for only half a log segment, so the leader must react
+/// quickly.
 const RELEASE_EVERY: Duration = Duration::from_millis(100);
 
 /// Decides, on the leader, when nodes without a store may truncate their logs.
@@ -33,8 +34,8 @@ pub(super) struct Release {
     looked: Duration,
     /// The slot of the last proposed truncation, and the time of the proposal.
     proposed: (Slot, Duration),
-    /// Set if a full disk forced this leader to allow truncation up to this slot, although too few
-    /// stores hold a snapshot of it.
+    /// The slot of a forced truncation, while too few stores hold a snapshot that covers it. The
+    /// leader forces a truncation when a node without a store runs out of disk space.
     too_few_copies: Option<Slot>,
 }
 

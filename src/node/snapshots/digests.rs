@@ -35,8 +35,8 @@ pub(crate) struct HeldSnapshots {
     peers: BTreeMap<NodeId, Holding>,
     /// The peers whose store differs from this node's, and the last slot at which it did.
     differing: BTreeMap<NodeId, Slot>,
-    /// The differing peers whose store was not a copy when it differed. If such a peer later
-    /// reports a copy, its store has been replaced.
+    /// The peers in `differing` whose store was not a copy when the difference was found. If such a
+    /// peer later reports that its store is a copy, it must have replaced the differing store.
     originals: BTreeSet<NodeId>,
     /// The slot and source of the snapshot that this store was copied from. Cleared once another
     /// store confirms the copy.
@@ -119,8 +119,9 @@ impl HeldSnapshots {
         others.filter(move |id| self.backed_at < slot && !has_told(id))
     }
 
-    /// Returns whether this node's store is a copy whose digest could help its source outvote
-    /// another store.
+    /// Returns whether this node's store is a copy whose digest could create a false majority. The
+    /// copy and its source would count as two votes against a third store, even if the source is
+    /// corrupted.
     pub(super) fn may_echo_source(&self) -> bool {
         let Some((copied, source)) = self.copy.filter(|_| self.stores.len() > 2) else {
             return false;
@@ -230,8 +231,11 @@ impl HeldSnapshots {
         }
     }
 
-    /// Returns whether a store other than the source agrees with this copy. If that store or the
-    /// source is itself a copy, they may share an origin, so all stores must then agree.
+    /// Returns whether this node's copy is confirmed, meaning that it matches a third store besides
+    /// its source.
+    ///
+    /// If the third store or the source is itself a copy, all three may descend from the same
+    /// corrupted store. In that case, the copy is confirmed only if all stores match.
     fn is_confirmed(&self, (copied, source): (Slot, NodeId)) -> bool {
         let agrees = |id: &NodeId| {
             let peer = self.peers.get(id);
@@ -265,8 +269,8 @@ impl HeldSnapshots {
         if !self.stores.contains(&peer) || self.peers.insert(peer, held) == Some(held) {
             return false;
         }
-        // The peer has replaced its differing store, and this node missed the report that it was
-        // dropped.
+        // If the peer's differing store was an original and is now a copy, the peer has replaced
+        // it. This node missed the report of that, so forget the difference here.
         let is_later = self.differing.get(&peer).is_some_and(|slot| *slot < held.slot);
         if is_later && held.is_copy && !held.is_disputed && self.originals.contains(&peer) {
             self.differing.remove(&peer);

@@ -18,8 +18,8 @@ use std::time::Duration;
 /// seconds.
 const GRACE: Duration = TELL_EVERY;
 
-/// How long a peer's digest stays valid below cluster version 4, allowing for two lost reports.
-/// Digests must expire there, because older nodes do not report that they have dropped their store.
+/// How long a peer's digest stays valid, allowing for two lost reports. Digests expire only below
+/// cluster version 4, where a node does not report that it has dropped its store.
 const DIGEST_COUNTS: Duration = TELL_EVERY.saturating_mul(3);
 
 /// The state of a dispute between stores.

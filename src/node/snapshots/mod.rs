@@ -67,8 +67,8 @@ pub(crate) struct NodeSnapshots {
     changes: StoreChanges,
     release: Release,
     repair: LogRepair,
-    /// Identifies the store at the last tick, so that its views can be closed if it has been
-    /// replaced.
+    /// Identifies the store that this node had at the last tick. If the store has been replaced
+    /// since, the views of the old store must be closed.
     viewed: Option<ViewOrigin>,
     /// Why the last snapshot could not be written or installed, if it failed.
     problem: Option<String>,
@@ -127,7 +127,8 @@ impl NodeSnapshots {
         self.changes.rebuild().and_then(StoreRebuild::slot)
     }
 
-    /// Sets the size from which the store is dropped before a peer's snapshot is loaded.
+    /// Sets the size at which a store counts as large. A node drops a large store before it loads a
+    /// peer's snapshot.
     pub(crate) fn set_large_store(&mut self, bytes: u64) {
         self.changes.set_large_store(bytes);
     }
@@ -223,8 +224,9 @@ impl NodeSnapshots {
         self.viewed = origin;
     }
 
-    /// Truncates the log, unless the stores are in dispute. The entries are still needed then: a
-    /// lagging store cannot get a new snapshot, and the local store may be discarded.
+    /// Truncates the log, unless the stores are in dispute. During a dispute, new snapshots are
+    /// withheld, so a lagging store can catch up only from the log. The local store may also be
+    /// discarded, so its snapshot is no substitute for the entries.
     fn truncate(&mut self, node: &mut Node<impl World>, network: &Network<impl Peers>) {
         let is_awaited = |slot| self.comparison.awaits_digests(slot, node, network);
         self.own.await_comparison(node.now(), is_awaited);
@@ -236,7 +238,8 @@ impl NodeSnapshots {
         }
     }
 
-    /// If this node needs the stores to take a new snapshot, returns the lowest slot that would do.
+    /// If this node needs the stores to take a new snapshot, returns the slot that the snapshot
+    /// must cover.
     fn wanted(&self, node: &Node<impl World>) -> Option<Slot> {
         match self.changes.rebuild() {
             Some(StoreRebuild::Fetching(from)) => {

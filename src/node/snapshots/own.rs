@@ -29,17 +29,19 @@ const WRITING_MAX: usize = 8;
 /// download may thus take five snapshot intervals. See [`left_out_max`] for large stores.
 const LEFT_OUT_MAX: u32 = 4;
 
-/// The size from which a store counts as large. For a smaller store, five snapshot intervals are
-/// less than a gigabyte of log.
+/// The size from which a store counts as large. A smaller store can afford to skip `LEFT_OUT_MAX`
+/// snapshots, because its log grows by less than a gigabyte in that time.
 const LARGE_STORE_BYTES: u64 = 3 * SNAPSHOT_AFTER;
 
 /// How long truncation waits for the other stores' digests: about the time to write a large
 /// snapshot.
 const COMPARED_WITHIN: Duration = Duration::from_secs(60);
 
-/// Returns how many snapshots may be skipped, so that the log stays within twice the size of a
-/// large store. From cluster version 4 on, the log grows by the store's size between snapshots.
-/// Before that, it grows by a quarter of that size.
+/// Returns how many consecutive snapshots may be skipped. Skipping a snapshot delays truncation,
+/// and the log of a large store must stay within twice the store's size.
+///
+/// From cluster version 4 on, the log grows by the store's size between snapshots, so only one may
+/// be skipped. At older versions it grows by a quarter of that size, so more may be skipped.
 fn left_out_max(cluster_version: u16, store_bytes: u64) -> u32 {
     let is_long = cluster_version >= COORDINATION_VERSION && store_bytes >= LARGE_STORE_BYTES;
     if is_long { 1 } else { LEFT_OUT_MAX }
@@ -83,9 +85,10 @@ struct Truncation {
 
 /// The snapshots that this node writes and keeps.
 pub(super) struct OwnSnapshots {
-    /// Snapshots that may be written only when the log is durable up to the given position. At
-    /// startup, a snapshot that is ahead of the log is deleted, and other nodes might already have
-    /// truncated those entries.
+    /// Snapshots that must not be written until the log is durable up to the given position.
+    ///
+    /// Once a snapshot is written, other nodes may truncate the entries that it covers. But a
+    /// restart deletes a snapshot that is ahead of the log, so those entries could then be lost.
     unlogged: VecDeque<(LogPosition, Snapshot)>,
     writing: BTreeMap<Slot, Writing>,
     newest: Option<Newest>,
@@ -105,8 +108,9 @@ impl OwnSnapshots {
     /// Creates the state at startup. `loaded` is the snapshot that the node starts from, if any,
     /// and `end` is the end of the log.
     pub(super) fn new(loaded: Option<&Loaded>, end: LogPosition) -> OwnSnapshots {
-        // Repeat the truncation, in case the previous process exited before logging it. For a
-        // snapshot without rows, only the log knows how far it is safe to truncate.
+        // Repeat the truncation, in case the previous process exited before logging it. A
+        // header-only snapshot holds no data, so it does not justify truncating any further than
+        // the log already records.
         let truncation = loaded.map(|loaded| {
             let snapshot = loaded.head.point.slot;
             let covers = if loaded.store.is_some() { snapshot } else { Slot(0) };
@@ -148,8 +152,8 @@ impl OwnSnapshots {
     /// downloading an older snapshot (`is_read`), because truncation would remove the entries that
     /// the peer needs next.
     pub(super) fn admits(&mut self, due: &Due, is_read: bool) -> bool {
-        // A former learner's snapshot may be the only copy of its data, so a header-only snapshot
-        // must not replace it yet.
+        // If this node used to be a learner, its last snapshot may be the only copy of the data.
+        // Replace it with a header-only snapshot only once the stores cover a later slot.
         let may_hold_rows = self.newest.is_some_and(|newest| due.covers <= newest.slot);
         if due.snapshot.store.is_none() && may_hold_rows {
             return false;
@@ -179,8 +183,8 @@ impl OwnSnapshots {
         if planted!(TruncatedBeforeSnapshot) {
             self.truncation = Some(Truncation { snapshot: slot, covers, is_overdue: true });
         }
-        // Keep the oldest queued snapshot. With a slow log, always replacing it would mean that
-        // none is ever written.
+        // Replace only the second queued snapshot. If new snapshots also replaced the first, a slow
+        // log might never catch up with it, and no snapshot would be written.
         if self.unlogged.len() > 1 {
             self.unlogged.pop_back();
         }
@@ -204,8 +208,8 @@ impl OwnSnapshots {
         }
     }
 
-    /// Records that a snapshot is durable. The previous snapshot's truncation stops waiting for
-    /// digests.
+    /// Records that a snapshot is durable. If the truncation for the previous snapshot is still
+    /// waiting for the other stores' digests, it may now proceed.
     pub(super) fn taken(&mut self, slot: Slot, bytes: u64, now: Duration) {
         let written = self.writing.remove(&slot);
         self.writing = self.writing.split_off(&slot);
@@ -221,8 +225,10 @@ impl OwnSnapshots {
     }
 
     /// Allows truncation up to the newest snapshot, once `is_awaited` returns false for its slot or
-    /// the wait times out. If the stores turn out to differ, a healthy but lagging store can catch
-    /// up only from the log.
+    /// the wait times out.
+    ///
+    /// Truncation waits for the other stores' digests, because the snapshot is withheld from peers
+    /// if the digests differ. A lagging store can then catch up only from the log.
     pub(super) fn await_comparison(&mut self, now: Duration, is_awaited: impl Fn(Slot) -> bool) {
         let Some((Truncation { snapshot, .. }, since)) = self.uncompared else { return };
         if !is_awaited(snapshot) || now >= since + COMPARED_WITHIN {

@@ -39,8 +39,8 @@ const PATIENCE_MIN: Duration = Duration::from_secs(2);
 /// The maximum time to wait for a chunk. On a 1 Mbit/s link, a chunk takes eight seconds.
 const PATIENCE_MAX: Duration = Duration::from_secs(64);
 
-/// A penalty on the time per chunk of a peer that sent nothing, which ranks it behind all peers
-/// that did send.
+/// This penalty is added to a peer's measured time per chunk if the peer sent nothing. The peer
+/// then ranks behind every peer that did send a chunk.
 const MUTE: Duration = PATIENCE_MAX;
 
 /// The timeout for a chunk is this many times the duration of the previous chunk.
@@ -49,9 +49,8 @@ const PIECES_PER_PATIENCE: u32 = 4;
 /// The number of chunks over which a peer's speed is measured.
 const PIECES_MEASURED: u64 = 16;
 
-/// If the source takes longer than this per chunk, the download switches to a peer that is more
-/// than twice as fast, or is untried. At the senders' rate limit, a chunk takes a tenth of this
-/// time.
+/// A source is slow if it takes longer than this per chunk, which is ten times as long as at full
+/// speed. The download then switches to a peer that is untried or more than twice as fast.
 const SLOW_PIECE: Duration = Duration::from_millis(300);
 
 /// The timeout for verifying and loading a complete snapshot. It is a hundred times the time needed
@@ -182,8 +181,8 @@ impl Incoming {
             && end.is_some_and(|end| end <= self.file_bytes)
     }
 
-    /// Accepts a chunk, and returns the chunks that can now be written in order. If all requested
-    /// chunks but the next have arrived, that chunk is assumed lost and is requested again.
+    /// Accepts a chunk, and returns the chunks that can now be written in order. If the earliest
+    /// requested chunk is the only one still missing, it is assumed lost and is requested again.
     fn take_in(
         &mut self,
         piece: SnapshotPiece,
@@ -230,9 +229,11 @@ impl SnapshotTransfer {
         needs_rows(node) && self.shunned.contains(&peer)
     }
 
-    /// Returns the slot and the sender if the final chunk of a snapshot with rows has arrived since
-    /// the last call. That chunk holds the digest of all rows, so the new store will match its
-    /// sender's store.
+    /// Returns the snapshot's slot and the sender of its final chunk, if that chunk has arrived
+    /// since the last call. Header-only snapshots are not reported.
+    ///
+    /// The chunks may come from several peers, but the final chunk holds the digest of all rows.
+    /// The new store therefore counts as a copy of the store that sent this chunk.
     pub(super) fn take_source(&mut self) -> Option<(Slot, NodeId)> {
         self.source.take()
     }
@@ -289,8 +290,9 @@ impl SnapshotTransfer {
         // `sources` may be empty if all members known to this node are gone. `hint` is the
         // fallback.
         let sources = self.sources(node, network);
-        // Prefer a peer with a store even if only the header is needed. This node's log then lines
-        // up with a full snapshot, in case the node is promoted to learner.
+        // Prefer a peer with a store even if only the header is needed. This node's log then starts
+        // right after a snapshot that has data. If the node later becomes a learner, it can build
+        // its store from that snapshot and its own log.
         let stores = || sources.iter().copied().filter(|id| has_store(*id, node, network));
         let store = stores().find(|id| *id == hint).or_else(|| stores().next());
         let first = sources.iter().position(|id| *id == store.unwrap_or(hint)).unwrap_or(0);
@@ -341,8 +343,8 @@ impl SnapshotTransfer {
         let sources = self.sources(node, network);
         let has_none = |id: &NodeId| self.pace(*id) == Duration::MAX;
         let next = self.quickest(&sources).filter(|next| !has_none(next));
-        // Give up if only silent peers might still have this snapshot, or they would be retried for
-        // ever.
+        // Give up if the peers that respond do not have this snapshot, and all others are silent.
+        // Otherwise the silent peers would be retried for ever.
         let others_have_none = sources.iter().any(has_none)
             && sources.iter().all(|id| *id == from || self.pace(*id) > MUTE);
         let next = next.filter(|_| !others_have_none);
@@ -478,8 +480,8 @@ fn needs_rows(node: &Node<impl World>) -> bool {
     node.applied.store().is_some() || node.lacks_store()
 }
 
-/// Returns whether a peer is a learner or has reported a store. It may have been promoted in a slot
-/// that this node is missing.
+/// Returns whether a peer is a learner or has reported a store. The configuration alone is not
+/// enough, because the peer may have become a learner in a slot that this node is missing.
 fn has_store(peer: NodeId, node: &Node<impl World>, network: &Network<impl Peers>) -> bool {
     node.newest().is_some_and(|newest| newest.learners().any(|id| id == peer))
         || network.outlook.peer(peer).is_some_and(|peer| peer.keeps_store == Some(true))

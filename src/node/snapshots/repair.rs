@@ -16,9 +16,9 @@ use crate::paxos::ballot::Slot;
 use crate::store::versions::SNAPSHOTS_VERSION;
 use std::time::Duration;
 
-/// How long to wait for all slots of a damaged segment to be chosen, so that one snapshot can cover
-/// them. The wait is limited, because they may never be chosen while a peer needs the unreadable
-/// entry.
+/// How long to wait for all slots of a damaged segment to be chosen, so that one snapshot can
+/// replace the whole segment. The wait must be limited: choosing those slots may need the vote of a
+/// peer that cannot catch up, because it needs the unreadable entry.
 const CHOSEN_WITHIN: Duration = Duration::from_secs(1);
 
 /// The delay before retrying a snapshot that could not be written.
@@ -80,8 +80,8 @@ impl LogRepair {
     /// damage.
     pub(super) fn wanted(&self, newest: Option<Newest>, node: &Node<impl World>) -> Option<Slot> {
         let target = self.0.filter(|_| node.applied.store().is_none())?.target(node)?;
-        // This node keeps its current snapshot until the stores have a newer one, so request a
-        // later slot.
+        // This node truncates only when the stores have a snapshot that is newer than its own. So
+        // request a slot after its own snapshot, even if the damage is earlier.
         Some(target.max(newest.map_or(Slot(0), |newest| newest.slot.next())))
     }
 

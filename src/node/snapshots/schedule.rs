@@ -29,13 +29,13 @@ use std::collections::VecDeque;
 /// constantly. Replaying this much at startup takes less than a second.
 pub const SNAPSHOT_AFTER: u64 = 64 << 20;
 
-/// Below cluster version 4, the store's size is divided by this number to get the snapshot
-/// interval.
+/// Below cluster version 4, a snapshot is due after `store size / STORE_PARTS` bytes of entries.
+/// From version 4 on, this interval is the full size of the store and its history, so snapshots
+/// write about as much as the log does.
 ///
-/// From version 4 on, the interval is the full size of the store and its history, so snapshots
-/// write about as much as the log does. The interval is rounded down to a multiple of
-/// `SNAPSHOT_AFTER`, so that a corrupted store that lost a few bytes is still compared at the same
-/// slots.
+/// The interval is rounded down to a multiple of `SNAPSHOT_AFTER`. A corrupted store whose size is
+/// slightly off then still takes its snapshots at the same slots as the other stores, and can be
+/// compared with them.
 const STORE_PARTS: u64 = 4;
 
 /// The overhead counted for each slot, in addition to its command. This must never change, because

@@ -11,12 +11,12 @@ use crate::paxos::ballot::Slot;
 use std::time::Duration;
 use tracing::info;
 
-/// A store of at least this size is dropped before a peer's snapshot is loaded. Two smaller stores
-/// fit into the memory that a node keeps free for buffers.
+/// A store of at least this size is dropped before a peer's snapshot is loaded. Below this size,
+/// the old store and the new store both fit into the memory that a node keeps free for buffers.
 const LARGE_STORE_BYTES: u64 = 64 << 20;
 
-/// If the download stalls for this long, a node that dropped its store reloads it from disk. This
-/// is several times as long as switching to another peer takes.
+/// If a node has dropped its store and the download then stalls for this long, the node reloads the
+/// store from its own disk. This leaves time to try several other peers first.
 const STANDSTILL_MAX: Duration = Duration::from_secs(10);
 
 /// Whether the store has been dropped to free memory for a peer's snapshot. This happens at most
@@ -122,8 +122,9 @@ impl StoreChanges {
 
     /// Starts or cancels a rebuild, depending on whether this node is a learner without a store.
     pub(super) fn follow_role(&mut self, node: &mut Node<impl World>) -> Option<RoleChange> {
-        // A joining node starts with a store. If it has no role, it stops following the log, and
-        // may never see its configuration take effect. So drop the store here.
+        // Every joining node starts with a store. A non-learner normally drops that store when its
+        // configuration takes effect. But a node without a role stops following the log, and may
+        // never see that happen, so its store is dropped here.
         let is_client = node.replica().is_some_and(|now| now.is_client() && !now.is_outdated());
         if is_client && node.newest().is_some_and(|newest| newest.member(node.id()).is_some()) {
             node.applied.drop_store();

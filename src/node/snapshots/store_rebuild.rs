@@ -51,7 +51,8 @@ pub(crate) struct Replay {
     /// The snapshot that the store started from, if any.
     pub(crate) base: Option<Newest>,
     /// The entries that the node has applied since the pending log read began. Without this buffer,
-    /// the new store would stay one read behind for as long as clients write.
+    /// each read would miss the entries that arrived during it, and the new store would never catch
+    /// up while clients write.
     recent: Vec<(Slot, Arc<Entry<Bytes>>)>,
     asked: Option<Duration>,
     unanswered: u32,
@@ -88,8 +89,8 @@ impl StoreRebuild {
         }
     }
 
-    /// Returns the next log read to start, if any. Only one chunk is read at a time, to limit the
-    /// delay for votes.
+    /// Returns the next log read to start, if any. Only one chunk is read at a time, so that the
+    /// rebuild does not hold up this node's votes for long.
     pub(crate) fn next_read(&mut self, node: &Node<impl World>) -> Option<LogRead> {
         let StoreRebuild::Replaying(replay) = self else { return None };
         let (now, first, chosen) = (node.now(), replay.applied.slot().next(), node.applied.slot());

@@ -45,8 +45,8 @@ pub fn take_up(
     consumed(&path)
 }
 
-/// Returns the records to append. If the log is fenced or has no voter generation, it first adopts
-/// the generation that the recovery assigns to this node.
+/// Returns the records to append. If this node cannot vote (it is fenced or was never a voter), the
+/// first records make it a voter, with the identity that the recovery assigns to it.
 fn records(
     recovered: &Recovered<Bytes>,
     me: NodeId,

@@ -24,9 +24,9 @@ use std::time::Duration;
 /// all in-flight batches of all peers.
 const PLEDGES_WAITING_MAX: usize = 16 * 1024;
 
-/// How long chosen entries may stay unsynced if no pledge triggers a sync. They must be synced even
-/// in an idle cluster, because a departing node is stopped only after the other nodes hold the log
-/// durably.
+/// How long chosen entries may stay unsynced if no pledge triggers a sync. A node that leaves the
+/// cluster is stopped only after the other nodes have synced their logs. Without this timer, that
+/// might never happen in an idle cluster.
 const LEARNED_SYNC_AFTER: Duration = Duration::from_secs(1);
 
 /// Entries that are chosen, and whose records are not durable yet.
@@ -178,8 +178,7 @@ impl<L: Log> AcceptorLog<L> {
         Some(held)
     }
 
-    /// Records this acceptor's durable vote for its own node's proposal, if `note` reports such a
-    /// vote.
+    /// If `note` reports that this node has durably voted for its own proposal, records the vote.
     pub(crate) fn note(&mut self, note: &Note) {
         if let Note::AcceptedItself { ballot, generation, first, last } = *note {
             self.own_votes.cast(Pledge::Accepted { ballot, generation, first, last });

@@ -100,7 +100,7 @@ pub(crate) struct Applied {
     cluster_version: u16,
     judge: Judge,
     views: Arc<ArcSwapOption<StoreView>>,
-    /// Whether the published status still omits the store, so that the view must stay published.
+    /// Set until the status shows a new store. Until then, only the view reveals it to readers.
     is_store_new: bool,
     bundles: watch::Sender<Option<Published>>,
     /// The snapshot schedule, or `None` if this node never joined a cluster.
@@ -304,7 +304,7 @@ impl Applied {
         self.large.take_if(|large| large.is_done())?.take()
     }
 
-    /// Applies slots up to this loop iteration's work limit, treating all stamps as another node's.
+    /// Applies slots up to this loop iteration's work limit. Each stamp resets the cluster clock.
     pub(crate) fn apply_backlog(&mut self, now: Duration, offload: impl Fn(SlotTask)) {
         while let Some(prepared) = self.prepare(&offload) {
             self.apply(prepared, Some(now));
@@ -460,8 +460,7 @@ impl Applied {
         self.cluster_version
     }
 
-    /// Records a cluster version reported by a store. A node without a role has no log to read it
-    /// in.
+    /// Records a cluster version reported by a peer's store, for nodes that do not follow the log.
     pub(crate) fn learn_version(&mut self, version: u16) {
         self.shown_version = self.shown_version.max(version);
     }
@@ -507,8 +506,9 @@ impl Applied {
         self.store.as_ref().map(Store::view)
     }
 
-    /// Unpublishes the view until the next [`Applied::publish`]. This speeds up writes, which must
-    /// copy the tree nodes on their path as long as a view shares the tree.
+    /// Unpublishes the view until the next [`Applied::publish`], to speed up writes. The store is a
+    /// copy-on-write tree, so while a view exists, a write must copy the tree nodes that it
+    /// changes.
     pub(crate) fn withdraw(&self) {
         if self.store.is_some() && !self.is_store_new {
             self.views.store(None);
@@ -543,8 +543,8 @@ impl Applied {
 fn contents(entry: &Entry<Bytes>, has_store: bool) -> Contents {
     let Payload::Command(bytes) = &entry.payload else { return Contents::default() };
     let (mark, inner) = split_mark(bytes);
-    // The submitting node's codec validated the command, so no version writes a command that fails
-    // to decode here. If decoding does fail, every node treats the command as a no-op.
+    // Decoding should never fail, because the submitting node has validated the command. If it does
+    // fail, every node treats the command as a no-op.
     let inner = bytes.slice_ref(inner);
     if (has_store || publishes_bundle(&inner))
         && let Ok(command) = decode_command(&inner)

@@ -2,12 +2,13 @@
 //! that has elapsed since.
 //!
 //! Replicated time must never run faster than real time. So whenever the node applies a timestamp
-//! from another leader, it resets the estimate, even backwards. Otherwise, if the leader lost time
-//! in a restart, a follower's estimate would stay ahead, and replicated time would jump when that
-//! follower became leader.
+//! from another leader, it resets its estimate to that timestamp, even if the estimate moves
+//! backwards. This matters because a restarted leader resumes from the last timestamp in its log,
+//! and so falls behind its followers' estimates. Without the reset, replicated time would jump
+//! forward when one of those followers became leader.
 //!
-//! A leader does not reset the estimate for its own timestamps. They are already one commit latency
-//! old when they are applied, so time would stand still under load.
+//! A leader does not reset the estimate for its own timestamps. Each reset would lose the time that
+//! the entry took to commit, so under constant load replicated time would stand still.
 //!
 //! All local times are readings of [`World::steady`](super::world::World::steady).
 

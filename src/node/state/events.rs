@@ -258,8 +258,8 @@ pub enum Event {
     LinkDown {
         /// The peer.
         peer: NodeId,
-        /// Whether the peer's host refused to reconnect at once, which suggests that the process
-        /// died.
+        /// Whether an immediate attempt to reconnect was refused, which suggests that the peer's
+        /// process has died.
         refused: bool,
         /// The transport's error message.
         error: String,

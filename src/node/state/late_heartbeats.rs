@@ -23,7 +23,8 @@ use std::time::Duration;
 const STANDS_IN_FOR: Duration = Duration::from_secs(4);
 
 /// A link counts as saturated if bytes arrive in this many different ticks while a heartbeat is
-/// late. If the peer was merely paused, its bytes arrive all at once.
+/// late. One tick would not be enough, because a peer that was only paused also delivers a single
+/// burst of bytes when it resumes.
 const FULL_FROM_TICKS: u32 = 3;
 
 /// How long a link counts as saturated after saturation was detected.
@@ -37,8 +38,7 @@ struct Last {
     came: Duration,
     /// When `statement` was last delivered.
     delivered: Duration,
-    /// The count of bytes received from the peer, as of the last tick in which its message was
-    /// late.
+    /// The total bytes received from the peer. Sampled on each tick while its next message is late.
     socket_bytes: Option<u64>,
     /// The number of ticks in which `socket_bytes` grew. `arrived` is the time of the last such
     /// tick.

@@ -2,12 +2,12 @@
 //! bandwidth from this node to a quorum that excludes the leader.
 //!
 //! Followers normally send each other no data, so only a test can show whether a follower would be
-//! a faster leader. The test sends padding, and doubles its size until a round takes long. This way
-//! a slow link carries only the first round, and a link that allows short bursts is not mistaken
-//! for a fast link.
+//! a faster leader. The test sends padding in rounds, and doubles the amount until a round takes
+//! `LONG_ROUND`. Starting small keeps the test from flooding a slow link. The larger rounds expose
+//! a link that is fast only for short bursts.
 //!
-//! A node that stepped down because of its links also runs the test, so that leadership can return
-//! once they recover.
+//! A former leader that stepped down because of slow links also runs the test, so that leadership
+//! can return to it once its links recover.
 
 use super::network::Network;
 use super::node::Node;
@@ -19,7 +19,8 @@ use crate::wire::peer::condition::Condition;
 use crate::wire::peer::envelope::PeerMessage;
 use std::time::Duration;
 
-/// The size of the largest round. With a resolution of one tick, it measures rates up to 100 MB/s.
+/// The size of the largest round. A round is timed in ticks of 10 ms, so the highest rate that the
+/// test can measure is about 100 MB/s.
 const ROUND_BYTES_MAX: usize = 1 << 20;
 
 /// A round that takes this long is the last.
@@ -58,9 +59,11 @@ pub(crate) struct LineTest {
     last: Option<(NodeId, Duration)>,
     /// The measured bandwidth in bytes per second, and the time of the measurement.
     result: Option<(u64, Duration)>,
-    /// The bandwidth last measured while this node was the leader and its links delayed batches.
+    /// The bandwidth that this node last measured as leader, when its links were too slow for its
+    /// proposals.
     slow_rate: u64,
-    /// Whether this node has stepped down, and no later test measured far more than `slow_rate`.
+    /// Set when this node steps down because of slow links. Cleared when a test measures a
+    /// bandwidth far above `slow_rate`.
     pub(crate) has_slow_lines: bool,
 }
 
@@ -109,7 +112,8 @@ impl LineTest {
         } else if took < LONG_ROUND && bytes < ROUND_BYTES_MAX {
             self.round = begin(2 * bytes, *left_out, node, network);
         } else {
-            // As leader, this node would share its bandwidth among all nodes with a role.
+            // The test sent only to `peers`, but a leader sends to every other node with a role.
+            // Scale the rate down to what each of those nodes would get.
             let all = node.replica().map_or(0, |it| it.configurations().participants().len());
             let share = peers.len() as f64 / all.saturating_sub(1).max(1) as f64;
             let rate = (bytes as f64 * share / took.as_secs_f64()) as u64;

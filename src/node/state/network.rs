@@ -140,8 +140,9 @@ impl<P: Peers> Network<P> {
 
     /// Records an acceptor's highest pledge, to be sent back to it after a reconnect.
     ///
-    /// If the ballot has changed, the previously recorded pledge is sent back at once. The new
-    /// pledge might come from a rolled-back log, and would overwrite the evidence.
+    /// If the ballot has changed, the previous pledge is sent back at once, before it is forgotten.
+    /// The acceptor's log may have been rolled back between the two pledges, and only the previous
+    /// pledge can reveal that.
     pub(crate) fn remember_pledge(
         &mut self,
         of: NodeId,

@@ -50,8 +50,8 @@ pub(crate) struct Node<W> {
     pub(crate) applied: Applied,
     /// When the replica last sent its batched commands to the leader.
     flushed: Duration,
-    /// When the latest timestamp was applied, provided that this node issued it under its current
-    /// ballot.
+    /// When this node last applied an entry that it timestamped itself, as the current leader.
+    /// Reset to `None` when it applies an entry from another ballot.
     stamped: Option<Duration>,
 }
 
@@ -117,8 +117,8 @@ impl<W: World> Node<W> {
         self.applied.time(self.steady())
     }
 
-    /// Returns when the latest timestamp was applied, provided that this node issued it under its
-    /// current ballot.
+    /// Returns when this node last applied an entry that it timestamped itself, as the current
+    /// leader.
     pub(crate) fn stamped(&self) -> Option<Duration> {
         self.stamped
     }
@@ -201,8 +201,9 @@ impl<W: World> Node<W> {
     /// Gives the log a new voter generation (the identity under which an acceptor votes), unless it
     /// already has a usable one.
     pub(crate) fn become_voter(&mut self) {
-        // The generation is drawn locally for each request, and never supplied by a peer. A delayed
-        // request therefore cannot revive a voter whose promises were lost.
+        // Always pick a new random generation. If the request supplied the generation, a delayed
+        // request could give an old identity back to a node that has since lost its log, and with
+        // it the promises made under that identity.
         let generation = VoterGeneration(self.random());
         if let Some((replica, effects)) = self.protocol() {
             replica.become_voter(generation, effects);
@@ -267,7 +268,8 @@ impl<W: World> Node<W> {
     }
 
     /// Passes the current replicated time to the replica. This must precede every step that may
-    /// propose, because after a stale timestamp the next timestamp would make time jump.
+    /// propose. Otherwise an entry would get a stale timestamp, and replicated time would jump
+    /// forward at the next entry.
     fn read_clock(&mut self) {
         let (applied, has_marks) = (self.applied.slot(), self.applied.has_marks());
         let stamps = Stamps {

@@ -16,9 +16,9 @@ use crate::paxos::rollback::HighestPledge;
 use bytes::Bytes;
 use std::time::Duration;
 
-/// The minimum interval between reports. A rollback by less than this may go unnoticed. Reporting
-/// every vote would be too expensive: each costs a message per peer, and a busy leader casts
-/// thousands per second.
+/// The minimum interval between reports. A rollback may go unnoticed if it loses only the votes
+/// cast since the last report. Reporting every vote would be too expensive: each report costs a
+/// message per peer, and a busy leader casts thousands of votes per second.
 const TELL_EVERY: Duration = Duration::from_secs(1);
 
 /// Decides when to report this node's own votes.
@@ -45,9 +45,9 @@ impl OwnVotes {
 
     /// Takes the vote to report now, if any.
     ///
-    /// The vote is discarded if a pledge with a higher ballot was already sent. The acceptor would
-    /// not remember sending the older vote, and would be fenced when a peer reported that vote
-    /// back.
+    /// The vote is discarded if a pledge with a higher ballot was already sent, because the
+    /// acceptor would then keep no record of sending it. When a peer later echoed the vote, the
+    /// acceptor would wrongly conclude that its log had been rolled back, and stop voting.
     pub(super) fn take_due(&mut self, now: Duration) -> Option<Pledge<Bytes>> {
         let ballot = HighestPledge::of(self.untold.as_ref()?).ballot;
         if self.pledged > Some(ballot) {

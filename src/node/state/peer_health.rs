@@ -23,17 +23,19 @@ const HEARTBEATS_REMEMBERED: usize = 64;
 /// and the longest timeouts are several seconds.
 const PRE_VOTES_REMEMBERED: usize = 64;
 
-/// Acknowledgements that arrive within this interval form one burst, and only the fastest is used.
-/// A peer that was paused acknowledges all missed heartbeats at once, which says nothing about the
-/// network.
+/// Acknowledgements that arrive within this interval form one burst, and only the shortest round
+/// trip of a burst is used. A peer that was paused acknowledges all missed heartbeats at once, and
+/// the longer round trips then measure the pause instead of the network.
 const BURST: Duration = Duration::from_millis(40);
 
 /// Load is assumed to lengthen a round trip by at most this factor.
 const LOAD_FACTOR_MAX: u32 = 8;
 
-/// How long a peer's low-space report stays valid. Reports repeat every five seconds, so this
-/// tolerates one loss. If the final report of free space is lost, writes are needlessly refused for
-/// this long.
+/// How long a peer's report that it is low on space stays valid. The peer repeats the report every
+/// five seconds, so one report may be lost.
+///
+/// When the peer has space again, it says so only once. If that message is lost, this node may keep
+/// refusing writes until the last low-space report expires.
 const SPACE_COUNTS: Duration = Duration::from_secs(11);
 
 /// How long a peer's fault report stays valid. Reports repeat every second.
@@ -72,13 +74,15 @@ pub(crate) struct Peer {
     pub(crate) keeps_store: Option<bool>,
     /// The peer's newest configuration when it reported `keeps_store`.
     said_in: Option<ConfigurationNumber>,
-    /// The last configuration in which the peer may have lacked the learner role, and so dropped
-    /// its store.
+    /// The last configuration in which the peer was not a learner. A non-learner drops its store,
+    /// so `keeps_store` is reliable only if it was reported in a later configuration. If this node
+    /// skipped some configurations, it assumes that the peer was not a learner in them.
     no_learner_in: Option<ConfigurationNumber>,
     /// Whether this node has announced the membership over the current connection.
     is_told: bool,
-    /// Whether to announce the membership even if no connection is known. A connection that came up
-    /// before the peer became a member may have been forgotten.
+    /// Whether to send the membership announcement even while `linked` is `None`. The peer may be
+    /// connected all the same: if it connected before it became a member, `PeerTable::keep` may
+    /// have deleted the record of that connection.
     is_owed: bool,
     /// See [`PeerTable::link`].
     linked: Option<bool>,
@@ -106,16 +110,17 @@ impl Peer {
 }
 
 impl Peer {
-    /// Estimates the round-trip time without load. The mean is used as well as the minimum, because
-    /// the minimum cannot show that a route has become slower.
+    /// Estimates the round-trip time without load, as `max(minimum, mean / LOAD_FACTOR_MAX)`. The
+    /// minimum alone would never rise when a route becomes slower.
     fn link(&self) -> Option<Duration> {
         Some(self.quickest?.max(self.round_trip.mean().unwrap_or_default() / LOAD_FACTOR_MAX))
     }
 
     /// Records the response to a heartbeat or pre-vote that was sent at time `asked`.
     ///
-    /// Even a response to an expired pre-vote is measured. Otherwise nodes whose round trip exceeds
-    /// the minimum timeout would never raise that timeout, and could not elect a first leader.
+    /// The round trip is measured even if the pre-vote has timed out. On a slow network, every
+    /// pre-vote times out at first. Without these samples the timeout would never grow, and no
+    /// leader could be elected.
     fn answered(&mut self, asked: Duration, now: Duration) {
         let took = now.saturating_sub(asked);
         self.distance.add(took, now);
@@ -515,8 +520,9 @@ mod tests {
         assert_eq!(state(&table), (PeerState::Up, Some(Duration::ZERO)), "its greeting was heard");
     }
 
-    /// A leader under load measures long round trips. As a follower it takes no new samples, so
-    /// without a reset its election timeout would stay at ten of those round trips.
+    /// A leader under load measures long round trips, and its election timeout is ten round trips.
+    /// A follower takes no new samples, so without a reset a former leader would keep that long
+    /// timeout.
     #[test]
     fn a_leader_that_follows_forgets_what_load_did_to_its_round_trips() {
         let every = Duration::from_millis(50);

@@ -25,8 +25,10 @@ pub trait Peers {
     /// Returns whether a node (possibly this node) is reachable at the given address, or `None` if
     /// the transport cannot test that. Never blocks.
     fn reach(&self, peer: &PeerAddress) -> Option<Reach>;
-    /// Returns `None` unless `node` (possibly this node) is a dial-out node, which opens its
-    /// connections itself, for example from behind NAT. For such a node, returns the other dial-out
-    /// nodes that it has dialled and is connected to, with their addresses.
+    /// Returns the dial-out nodes that `node` has dialled and is connected to, with their
+    /// addresses. A *dial-out* node opens its connections itself, for example because it is behind
+    /// NAT.
+    ///
+    /// Returns `None` if `node` is not a dial-out node. `node` may be this node.
     fn dialled_by(&self, node: NodeId) -> Option<Vec<(NodeId, String)>>;
 }

@@ -7,8 +7,8 @@ use crate::paxos::ballot::Slot;
 use crate::store::request::Request;
 use std::collections::VecDeque;
 
-/// The index takes at most 512 KiB. A trace also needs the slot's protocol events, and a node
-/// usually drops those sooner.
+/// The number of revisions in the index, which then takes 512 KiB. A larger index would rarely
+/// help: a trace also needs the slot's protocol events, and a node usually drops those sooner.
 pub(crate) const TRACEABLE_WRITES_MAX: usize = 32_768;
 
 /// The most recent slots that changed keys, oldest first, each with the resulting revision.

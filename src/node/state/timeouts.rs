@@ -12,8 +12,8 @@ use std::time::Duration;
 /// The election timeout spans at least this many round trips.
 const ROUND_TRIPS_PER_ELECTION: u32 = 10;
 
-/// The election timeout spans at least this many unloaded round trips to a quorum. The request
-/// timeout is half as long, and so spans two.
+/// The election timeout spans at least this many round trips to a quorum, measured without load.
+/// The request timeout is half the election timeout, so it spans at least two such round trips.
 const DISTANCES_PER_ELECTION: u32 = 4;
 
 /// A disk counts as hung when it has made no progress for an election timeout plus this many
@@ -27,7 +27,8 @@ const ELECTION_TICKS_MIN: u32 = 10;
 /// A sample is capped at this many times the mean.
 const OUTLIER_MEANS: u32 = 4;
 
-/// The cap on a sample is never below this value, which is too small to affect any timeout.
+/// Samples up to this value are never capped, however small the mean is. They are too short to
+/// affect any timeout.
 const OUTLIER_FLOOR: Duration = Duration::from_millis(10);
 
 /// The election timeout spans at least this many intervals between heartbeats.
@@ -43,8 +44,8 @@ pub struct Smoothed {
 
 impl Smoothed {
     /// Adds a sample, capped at a few times the mean. The cap is needed because a paused peer
-    /// acknowledges old heartbeats seconds later, even on a fast network. If the delay persists,
-    /// the mean catches up within a second of heartbeats.
+    /// acknowledges old heartbeats seconds later, even on a fast network. If the network really has
+    /// become slower, the mean still adapts within about a second.
     pub fn add(&mut self, sample: Duration) {
         let sample = sample.min((self.mean * OUTLIER_MEANS).max(OUTLIER_FLOOR));
         if self.samples == 0 {
@@ -62,9 +63,11 @@ impl Smoothed {
         Smoothed { mean, deviation: Duration::ZERO, samples: 1 }
     }
 
-    /// Raises the estimate if necessary, to suit a quorum whose round-trip time is `distance`. A
-    /// follower does not measure heartbeat round trips, and would otherwise abandon its campaign
-    /// before the responses could arrive.
+    /// Raises this round-trip estimate, if necessary, so that the election timeout is at least
+    /// `DISTANCES_PER_ELECTION * distance`. `distance` is the round-trip time to a quorum.
+    ///
+    /// A follower sends no heartbeats, so its own estimate may be too low. Its campaigns would then
+    /// time out before the responses could arrive.
     pub(super) fn at_distance(self, distance: Duration) -> Smoothed {
         let least = distance * DISTANCES_PER_ELECTION / ROUND_TRIPS_PER_ELECTION;
         if self.bound() < least { Smoothed::steady(least) } else { self }
@@ -94,12 +97,13 @@ pub struct Measured {
     pub sync: Smoothed,
 }
 
-/// Computes the protocol timeouts from the measurements. Sync times are ignored: heartbeats never
-/// wait for a disk, and a candidate waits for an acceptor's disk as long as the acceptor responds.
+/// Computes the protocol timeouts from the measurements. Sync times are ignored, because a slow
+/// disk triggers none of these timeouts. Heartbeats never wait for a disk, and a candidate keeps
+/// waiting for a promise as long as the acceptor responds.
 ///
-/// The heartbeat interval comes from the settings, not from measurements. Each follower learns the
-/// normal interval by itself, so a leader that slowed its heartbeats because of some slow links
-/// would appear dead to followers on fast links.
+/// The heartbeat interval comes from the settings, not from measurements. Each follower derives its
+/// election timeout from the intervals that it has seen. If the leader slowed its heartbeats to
+/// suit a slow link, the followers on fast links would time out.
 pub fn timing(timeouts: &Timeouts, measured: &Measured) -> Timing {
     let Timeouts { election, heartbeat, request } = timeouts;
     let election = ticks(silence(measured).clamp(election.min, election.max));

@@ -1,5 +1,6 @@
-//! The backward-compatible version of the controller's `Cluster` type, which holds the released
-//! [`Inventory`] type.
+//! The controller's `Cluster` type as earlier releases defined it, kept for backward compatibility.
+//!
+//! Its `inventory` field uses the [`Inventory`] type of those releases instead of the current type.
 
 use super::calls::saying;
 use super::inventory::{Inventory, NodeSpec};

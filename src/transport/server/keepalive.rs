@@ -18,8 +18,9 @@ const SECOND: Duration = Duration::from_secs(1);
 /// the count when `TCP_USER_TIMEOUT` is set.
 const PROBES_MAX: u32 = 127;
 
-/// Configures `socket` to fail after [`Settings::client_silence_max`] in which either the remote
-/// host does not respond or the client reads none of the pending data.
+/// Makes the kernel close the connection if the client is unresponsive for
+/// [`Settings::client_silence_max`]. A client is unresponsive if its host acknowledges no packets,
+/// or if it stops reading while data is waiting for it.
 pub(super) fn demand(socket: &impl AsFd, settings: &Settings) -> io::Result<()> {
     let every = settings.client_keepalive.max(SECOND);
     let silence = settings.client_silence_max.max(every * 2);

@@ -78,9 +78,10 @@ fn unreadable(what: &str, error: &std::io::Error) -> Failure {
     Failure::new(Code::Internal, format!("cannot read {what}: {error}"), hint)
 }
 
-/// Returns the newest resumable run. `runs` must be sorted newest first. A successful certificate
-/// renewal and all earlier renewals are skipped, so that they do not hide an interrupted
-/// deployment.
+/// Returns the newest run of a command that can be resumed. `runs` must be sorted newest first.
+///
+/// Certificates may have been renewed after a deployment was interrupted, and the deployment must
+/// still be found. The search therefore skips a renewal if it succeeded, or if a later renewal did.
 fn last(runs: impl IntoIterator<Item = Run>) -> Option<Run> {
     let mut is_renewed = false;
     runs.into_iter().find(|run| {

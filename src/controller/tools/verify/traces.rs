@@ -176,9 +176,11 @@ pub struct Probe {
     pub slots: Option<(u64, u64)>,
     /// Each node's retained phase-1 and leadership events.
     pub history: BTreeMap<String, Recording>,
-    /// Each node's recent events, going back to its position in `marks`.
+    /// The recent events of each node. A recording reaches back to the last event that the node
+    /// recorded before the test write.
     pub recordings: BTreeMap<String, Recording>,
-    /// The position of each node's last event before the write, or `None` if it could not be read.
+    /// For each node, the position of the last event that it recorded before the test write. The
+    /// value is `None` if the node's events could not be read at that time.
     pub marks: BTreeMap<String, Option<Mark>>,
     /// Each node's status after the write.
     pub statuses: BTreeMap<String, NodeAnswer>,

@@ -513,9 +513,8 @@ impl Upstream {
                     self.patience = (took * ANSWERS_PER_PATIENCE).min(UPSTREAM_PATIENCE_MAX);
                 }
                 if node.applied.store().is_some() {
-                    // Ignore the peer's outcomes. It could report the session as expired before the
-                    // local store has applied the session's writes. This node would then resubmit
-                    // those writes, and they would be executed twice.
+                    // Ignore the peer. If it reported the session as expired, this node would
+                    // resubmit writes that its store has yet to apply, and execute them twice.
                     return;
                 }
                 let is_opened = handout.session_opened(session, nonce, node);

@@ -4,7 +4,7 @@
 
 # require_different OLD NEW
 require_different() {
-    if cmp -s "$1" "$2"; then fail "$1 and $2 are identical, so there is nothing to upgrade" 69; fi
+    if cmp -s "$1" "$2"; then fail "$1 and $2 are identical, so there is nothing to upgrade" 64; fi
 }
 
 # require_running PROGRAM PID_FILE…: each of these processes must run a copy of the program.

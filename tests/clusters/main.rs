@@ -94,11 +94,6 @@ fn beside_one() -> Share {
     Share::take(if time_limits::are_checked() { PLACES / 2 } else { 1 })
 }
 
-/// Like [`beside_one`], but no other test runs while the limits are checked.
-fn alone_if_timed() -> Share {
-    Share::take(if time_limits::are_checked() { PLACES } else { 1 })
-}
-
 /// For a test that mostly waits.
 fn beside_others() -> Share {
     Share::take(1)

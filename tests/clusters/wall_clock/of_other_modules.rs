@@ -24,6 +24,6 @@ measuring! {
 
 #[test]
 fn a_cluster_lives_on_hosts_over_their_own_sshd() {
-    let _share = crate::alone_if_timed();
+    let _alone = crate::alone();
     hosts::a_cluster_lives_on_hosts_over_their_own_sshd();
 }

@@ -124,9 +124,24 @@ pub fn disturb(cluster: &Cluster, clients: &Clients) {
             }
             // While it comes to itself is when it could tell something old.
             more(ANSWERS_BETWEEN);
-            poll_until(&format!("{victim} is back"), || {
-                cluster.status(victim).filter(|status| status["health"] == "healthy")
-            });
+            wait_until_back(cluster, victim);
         }
     }
+}
+
+/// Waits until a node is healthy. On a busy machine, a node under load is right to report that it
+/// lacks CPU time, so that report is accepted unless the run checks time limits.
+fn wait_until_back(cluster: &Cluster, node: &str) {
+    let mut reported = String::new();
+    poll_until(&format!("{node} is back"), || {
+        let status = cluster.status(node)?;
+        let why = status["why"].as_str().unwrap_or_default();
+        if why != reported {
+            println!("{node}: {why}");
+            why.clone_into(&mut reported);
+        }
+        let lacks_cpu = status["health"] == "degraded" && why.contains("short of processor time");
+        let is_excused = lacks_cpu && !crate::time_limits::are_checked();
+        (status["health"] == "healthy" || is_excused).then_some(())
+    });
 }

@@ -13,7 +13,7 @@
 //! leader.
 
 use crate::node::observe::node_status::NodeStatus;
-use crate::node::observe::readiness::Unready;
+use crate::node::health::readiness::Unready;
 use crate::node::observe::status::{Health as Word, NODE_LOOP, RUNTIME_LOOP, RoleName};
 use crate::node::runtime::handle::NodeHandle;
 use crate::paxos::message::DiskHealth;

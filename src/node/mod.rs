@@ -12,11 +12,13 @@
 //! * [`members`] handles membership changes.
 //! * [`start`] initializes the log.
 //! * [`observe`] produces status reports, metrics and traces.
+//! * `health` determines whether the node and its peers are healthy.
 //! * `admission` checks writes against resource limits before they are proposed.
 //! * `sites` places the leader in a cluster that spans several sites.
 
 mod admission;
 pub mod driver;
+pub(crate) mod health;
 pub mod members;
 pub mod observe;
 pub mod requests;

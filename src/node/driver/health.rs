@@ -3,10 +3,10 @@
 
 use super::Driver;
 use crate::disk::Log;
-use crate::node::observe::faults::Evidence;
+use crate::node::health::faults::Evidence;
+use crate::node::health::link_test::reported;
 use crate::node::observe::node_status::NodeStatus;
 use crate::node::observe::report::{self, Identity};
-use crate::node::state::line_test::reported;
 use crate::node::state::peers::Peers;
 use crate::node::state::world::World;
 use crate::paxos::ballot::NodeId;
@@ -86,7 +86,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     pub(super) fn tick_health(&mut self) {
         self.judge_readiness();
         let may_return = self.survey.is_under_way(self.now());
-        let line_rate = self.line_test.tick(may_return, &self.node, &mut self.network);
+        let line_rate = self.link_test.tick(may_return, &self.node, &mut self.network);
         self.condition.tick(line_rate, &self.lag, &self.node, &mut self.network);
         let mut reported = reported(self.node.id(), self.network.outlook.conditions(self.now()));
         reported.costs = self.placement.costs.clone();

@@ -19,13 +19,14 @@ use crate::disk::snapshots::SnapshotEvent;
 use crate::disk::{Log, ReadBack};
 use crate::node::admission::Admission;
 use crate::node::admission::gate::Gate;
+use crate::node::health::lag::Lag;
+use crate::node::health::link_test::LinkTest;
+use crate::node::health::own_condition::OwnCondition;
+use crate::node::health::readiness::Readiness;
 use crate::node::members::Members;
 use crate::node::members::autopilot::Autopilot;
 use crate::node::members::contacts::Contacts;
-use crate::node::observe::lag::Lag;
 use crate::node::observe::measures::Measures;
-use crate::node::observe::own_condition::OwnCondition;
-use crate::node::observe::readiness::Readiness;
 use crate::node::observe::recorder::Recorder;
 use crate::node::observe::trace::Traces;
 use crate::node::requests::compaction::{HISTORY_BYTES_DEFAULT, HISTORY_KEEP_DEFAULT};
@@ -46,7 +47,6 @@ use crate::node::state::acceptor_log::AcceptorLog;
 use crate::node::state::applied::Foundation;
 pub use crate::node::state::applied::{Judge, StoreView};
 use crate::node::state::events::{Event, RequestError};
-use crate::node::state::line_test::LineTest;
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
 use crate::node::state::own_votes::witnesses;
@@ -100,7 +100,7 @@ pub struct Driver<L, P, W> {
     lag: Lag,
     readiness: Readiness,
     condition: OwnCondition,
-    line_test: LineTest,
+    link_test: LinkTest,
     survey: Survey,
     placement: Placement,
     reasons: Reasons,
@@ -158,7 +158,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             lag: Lag::default(),
             readiness: Readiness::new(),
             condition: OwnCondition::default(),
-            line_test: LineTest::default(),
+            link_test: LinkTest::default(),
             survey: Survey::default(),
             placement: Placement::default(),
             reasons: Reasons::default(),

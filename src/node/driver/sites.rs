@@ -2,7 +2,7 @@
 
 use super::Driver;
 use crate::disk::Log;
-use crate::node::observe::faults::Evidence;
+use crate::node::health::faults::Evidence;
 use crate::node::sites::reasons::shown;
 use crate::node::state::events::Transfer;
 use crate::node::state::peers::Peers;
@@ -33,7 +33,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     pub(super) fn tick_sites(&mut self) {
         let Driver { node, network, handout, survey, .. } = self;
         survey.is_wanted = !self.placement.settings.zone.is_empty();
-        survey.has_slow_lines = self.line_test.has_slow_lines;
+        survey.has_slow_lines = self.link_test.has_slow_lines;
         survey.tick(&mut handout.requests.arrived, node, network);
         let are_long = survey.are_lines_long(node.now());
         if let Some((replica, _)) = node.protocol() {

@@ -4,13 +4,13 @@
 //! The status uses only local knowledge, so it is available even without a quorum, a leader or any
 //! reachable peer.
 
-use super::readiness::Unready;
 use super::status::{
     AutopilotStatus, Gossiped, Health, HttpStatus, MemberStatus, NODE_LOOP, NodeState, PeerState,
     RoleName, SnapshotStatus, StoreStatus,
 };
 use crate::config::{QuorumSizes, live};
 use crate::disk::LOG_WRITER_LOOP;
+use crate::node::health::readiness::Unready;
 use crate::paxos::ballot::{Ballot, ClusterId, NodeId, Slot};
 use crate::paxos::message::DiskHealth;
 use crate::telemetry::watchdog::Stall;

@@ -1,12 +1,12 @@
 //! Builds a node's status from local knowledge alone.
 
-use super::faults::{Evidence, Fault};
 use super::node_status::{NodeStatus, join};
 use super::status::{
     Health, MemberStatus, NodeState, PeerState, RoleName, SnapshotStatus, StoreStatus,
     TransferStatus,
 };
 use crate::node::admission::Admission;
+use crate::node::health::faults::{Evidence, Fault};
 use crate::node::snapshots::NodeSnapshots;
 use crate::node::state::network::{Network, SILENT_ELECTIONS};
 use crate::node::state::node::Node;

@@ -4,7 +4,7 @@
 use super::latency::mean_latency;
 use super::survey::{SURVEY_EVERY, Survey, proposers};
 use crate::config::leader::LeaderSettings;
-use crate::node::observe::faults::Evidence;
+use crate::node::health::faults::Evidence;
 use crate::node::state::peers::Peers;
 use crate::node::state::world::World;
 use crate::paxos::ballot::{NodeId, Slot};

@@ -12,7 +12,6 @@ mod cluster_clock;
 mod distance;
 pub(crate) mod events;
 mod late_heartbeats;
-pub(crate) mod line_test;
 pub(crate) mod network;
 pub(crate) mod node;
 pub(crate) mod own_votes;

@@ -6,7 +6,7 @@
 
 use super::lag::Lag;
 use super::own_condition::SYNC_TOLD_FROM;
-use super::status::{MemberStatus, PeerState};
+use crate::node::observe::status::{MemberStatus, PeerState};
 use crate::node::state::network::{Network, SILENT_ELECTIONS};
 use crate::node::state::node::Node;
 use crate::node::state::peers::Peers;
@@ -33,12 +33,12 @@ const LARGE_PACKETS_LOST: &str =
     "while small messages pass: large packets are lost, or that connection is blocked";
 
 /// What is wrong with a member, and what to do.
-pub(super) struct Fault {
-    pub(super) member: NodeId,
+pub(crate) struct Fault {
+    pub(crate) member: NodeId,
     /// Whether the fault currently prevents the member from voting.
-    pub(super) costs_vote: bool,
-    pub(super) why: String,
-    pub(super) next: String,
+    pub(crate) costs_vote: bool,
+    pub(crate) why: String,
+    pub(crate) next: String,
 }
 
 /// The state from which faults are diagnosed.
@@ -51,7 +51,7 @@ pub(crate) struct Evidence<'a, W, P> {
 
 impl<W: World, P: Peers> Evidence<'_, W, P> {
     /// Returns the faults of the members that are up, including this node.
-    pub(super) fn faults(&self, members: &[MemberStatus]) -> Vec<Fault> {
+    pub(crate) fn faults(&self, members: &[MemberStatus]) -> Vec<Fault> {
         let up = members.iter().filter(|it| it.state == PeerState::Up);
         let mut faults = Vec::new();
         for MemberStatus { id, name, .. } in
@@ -209,7 +209,7 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
 }
 
 /// Returns the peers that receive this node's small messages, but not its large messages.
-pub(super) fn stalled_peers(
+pub(crate) fn stalled_peers(
     node: &Node<impl World>,
     network: &Network<impl Peers>,
 ) -> impl Iterator<Item = NodeId> {

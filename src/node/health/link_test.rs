@@ -9,10 +9,10 @@
 //! A former leader that stepped down because of slow links also runs the test, so that leadership
 //! can return to it once its links recover.
 
-use super::network::Network;
-use super::node::Node;
-use super::peers::Peers;
-use super::world::{TICK, World};
+use crate::node::state::network::Network;
+use crate::node::state::node::Node;
+use crate::node::state::peers::Peers;
+use crate::node::state::world::{TICK, World};
 use crate::paxos::ballot::NodeId;
 use crate::paxos::lanes::{BULK_BYTES, FASTER_TIMES, Reported};
 use crate::wire::peer::condition::Condition;
@@ -53,7 +53,7 @@ struct Round {
 }
 
 #[derive(Default)]
-pub(crate) struct LineTest {
+pub(crate) struct LinkTest {
     round: Option<Round>,
     /// The leader at the start of the last test, and the start time.
     last: Option<(NodeId, Duration)>,
@@ -67,7 +67,7 @@ pub(crate) struct LineTest {
     pub(crate) has_slow_lines: bool,
 }
 
-impl LineTest {
+impl LinkTest {
     /// Advances the test, and returns the bandwidth to report in this node's [`Condition`].
     /// `may_return` is true if leadership could move back to this node.
     pub(crate) fn tick(

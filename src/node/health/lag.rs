@@ -16,7 +16,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 /// A node lags if it lacks a slot that was chosen this long ago: the default timeout of a read.
-pub(super) const LAGS_AFTER: Duration = Duration::from_secs(5);
+pub(crate) const LAGS_AFTER: Duration = Duration::from_secs(5);
 
 /// A node also lags if it stays at least this far behind for a period of [`LAGS_AFTER`]. A
 /// linearizable read must wait for the node to catch up, so clients with short timeouts would
@@ -64,7 +64,7 @@ impl Lag {
         }
     }
 
-    pub(super) fn note(&mut self, now: Duration, slot: Slot) {
+    pub(crate) fn note(&mut self, now: Duration, slot: Slot) {
         if self.noted.back().is_none_or(|last| last.slot < slot && last.when + NOTE_EVERY <= now) {
             if self.noted.len() == NOTES_MAX {
                 self.noted.pop_front();
@@ -78,7 +78,7 @@ impl Lag {
     }
 
     /// Returns a lower bound on how long ago the slot after `slot` was chosen.
-    pub(super) fn age(&self, slot: Slot, now: Duration) -> Duration {
+    pub(crate) fn age(&self, slot: Slot, now: Duration) -> Duration {
         self.first_after(slot).map_or(Duration::ZERO, |noted| now.saturating_sub(noted.when))
     }
 
@@ -98,7 +98,7 @@ impl Lag {
     }
 
     /// Returns how far this node is behind, or `None` if it does not count as lagging.
-    pub(super) fn own(&self, node: &Node<impl World>) -> Option<Duration> {
+    pub(crate) fn own(&self, node: &Node<impl World>) -> Option<Duration> {
         let replica = node.replica().filter(|replica| !replica.is_client())?;
         let age = self.age(position(node, replica.status().chosen), node.now());
         let trails = !age.is_zero() && self.level_at + LAGS_AFTER <= node.now();
@@ -108,12 +108,12 @@ impl Lag {
 
     /// Returns whether a lagging node has yet to receive the chosen entries, as opposed to having
     /// received but not applied them.
-    pub(super) fn is_log_behind(&self, chosen: Slot, now: Duration) -> bool {
+    pub(crate) fn is_log_behind(&self, chosen: Slot, now: Duration) -> bool {
         self.age(chosen, now) + NOTE_EVERY >= TRAILS_BY
     }
 
     /// Describes this node's lag for the status, or returns `None` if it is not lagging.
-    pub(super) fn of_this_node(&self, node: &Node<impl World>) -> Option<String> {
+    pub(crate) fn of_this_node(&self, node: &Node<impl World>) -> Option<String> {
         let (seconds, newest) = (self.own(node)?.as_secs(), self.noted.back()?.slot);
         let at = position(node, node.replica()?.status().chosen);
         Some(format!("{seconds} s: it is at slot {at} of {newest}"))
@@ -121,7 +121,7 @@ impl Lag {
 
     /// Describes the lag of a peer's log, if it is lagging. Only the leader knows the peers'
     /// positions.
-    pub(super) fn of_peer(&self, peer: NodeId, node: &Node<impl World>) -> Option<String> {
+    pub(crate) fn of_peer(&self, peer: NodeId, node: &Node<impl World>) -> Option<String> {
         let replica = node.replica().filter(|it| it.is_leading() && !planted!(LagUnreported))?;
         let (at, newest) = (replica.position_of(peer)?, replica.status().chosen);
         let age = Some(self.age(at, node.now())).filter(|age| *age >= LAGS_AFTER)?;
@@ -131,14 +131,14 @@ impl Lag {
 }
 
 /// Returns the highest slot that this node or its leader knows to be chosen.
-pub(super) fn newest_chosen(status: &Status, network: &Network<impl Peers>) -> Slot {
+pub(crate) fn newest_chosen(status: &Status, network: &Network<impl Peers>) -> Slot {
     let leaders = status.leader.and_then(|leader| network.outlook.peer(leader)?.chosen);
     status.chosen.max(leaders.unwrap_or_default())
 }
 
 /// Returns this node's position as its clients see it: the last applied slot if it has a store, and
 /// otherwise the last chosen slot.
-pub(super) fn position(node: &Node<impl World>, chosen: Slot) -> Slot {
+pub(crate) fn position(node: &Node<impl World>, chosen: Slot) -> Slot {
     if node.applied.store().is_some() { node.applied.slot() } else { chosen }
 }
 

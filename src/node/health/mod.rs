@@ -1,0 +1,15 @@
+//! Determines whether this node and its peers are healthy. None of this affects which values are
+//! chosen.
+//!
+//! * `readiness` determines whether this node can serve reads in time.
+//! * `own_condition` detects this node's own faults from the measurements in `vitals`, and reports
+//!   them to its peers.
+//! * `lag` detects lagging nodes, and `faults` describes nodes that respond but are unhealthy.
+//! * `link_test` measures whether this node would be a faster leader.
+
+pub(crate) mod faults;
+pub(crate) mod lag;
+pub(crate) mod link_test;
+pub(crate) mod own_condition;
+pub(crate) mod readiness;
+mod vitals;

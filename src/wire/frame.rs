@@ -28,7 +28,7 @@ pub const BODY_BYTES_MAX: usize = FRAME_BYTES_MAX - VERSION_AND_KIND_BYTES;
 pub const FRAME_VERSION: u8 = 1;
 
 /// The oldest and the newest supported version of the peer protocol. Both are sent in [`Hello`].
-pub const PROTOCOL_VERSIONS: (u16, u16) = (1, CALL_BACKS_PROTOCOL);
+pub const PROTOCOL_VERSIONS: (u16, u16) = (1, HEALTH_PROTOCOL);
 
 /// The first protocol version with gossip and with reports of low space. Neither is sent to older
 /// peers, which would reject the messages and log a warning.
@@ -49,6 +49,10 @@ pub(crate) const TENANTS_PROTOCOL: u16 = 5;
 /// The first protocol version with call-backs, in which a node that cannot accept connections opens
 /// them on its peers' behalf.
 pub(crate) const CALL_BACKS_PROTOCOL: u16 = 6;
+
+/// The first protocol version in which a node's fault report includes its slow probes, its relay,
+/// damage to its log, and the peers that it cannot reach.
+pub(crate) const HEALTH_PROTOCOL: u16 = 7;
 
 /// The size of a frame's header.
 pub const HEADER_BYTES: usize = 4 + VERSION_AND_KIND_BYTES;

@@ -108,8 +108,8 @@ impl Peers for FakePeers {
         self.sent.lock().unwrap().push(Sent { from: self.sender, to: to.to_vec(), message });
     }
 
-    fn takes_reports(&self, _: NodeId) -> bool {
-        true
+    fn protocol(&self, _: NodeId) -> Option<u16> {
+        Some(paxos_ssh::wire::frame::PROTOCOL_VERSIONS.1)
     }
 
     fn has_expired_certificate(&self) -> bool {

@@ -74,6 +74,7 @@ impl OwnCondition {
             is_stuck: replica.is_stuck(),
             has_given_way: replica.has_given_way(),
             line_rate,
+            ..Condition::default()
         };
         let is_repeated = condition != Condition::default() && now >= self.told + TELL_EVERY;
         if (is_news(&condition, &self.condition) || is_repeated) && !replica.is_client() {
@@ -104,6 +105,8 @@ fn is_news(now: &Condition, before: &Condition) -> bool {
         lag_seconds: it.lag_seconds.map(|_| 0),
         receiving_rate: it.receiving_rate.map(|_| 0),
         line_rate: it.line_rate.map(|_| 0),
+        slow_read_millis: it.slow_read_millis.map(|_| 0),
+        slow_write_millis: it.slow_write_millis.map(|_| 0),
         ..it.clone()
     };
     faults(now) != faults(before)

@@ -12,7 +12,7 @@ use crate::store::request::Response;
 use crate::transport::Lane;
 use crate::transport::peers::routes::Reach;
 use crate::transport::peers::{PeerAddress, Peers as SshLinks};
-use crate::wire::frame::{CONDITIONS_PROTOCOL, PROTOCOL_VERSIONS};
+use crate::wire::frame::PROTOCOL_VERSIONS;
 use crate::wire::peer::envelope::{PeerMessage, encode_peer};
 use crate::wire::peer::snapshot_call::SnapshotMessage;
 use crate::wire::peer::store_call::{StoreAnswer, StoreCall};
@@ -30,24 +30,35 @@ pub struct Departures {
     pub arrivals: Arc<Arrivals>,
 }
 
-impl Peers for Departures {
-    fn send(&mut self, to: &[NodeId], message: PeerMessage) {
-        // Only store requests and responses are encoded per protocol version, and each has a single
-        // recipient.
-        let is_call = matches!(message, PeerMessage::Call(_) | PeerMessage::Answer(_));
-        let protocol = to
-            .first()
-            .filter(|_| is_call)
-            .and_then(|peer| self.arrivals.protocols().get(peer).copied());
-        let body = encode_peer(&message, protocol.unwrap_or(PROTOCOL_VERSIONS.0));
-        let lane = lane(&message, body.len());
-        for peer in to.iter().filter(|peer| self.arrivals.knows(**peer, &message)) {
+impl Departures {
+    /// Encodes the message once, and sends it to each peer that supports its kind.
+    fn send_encoded(&self, to: &[NodeId], message: &PeerMessage, protocol: Option<u16>) {
+        let body = encode_peer(message, protocol.unwrap_or(PROTOCOL_VERSIONS.0));
+        let lane = lane(message, body.len());
+        for peer in to.iter().filter(|peer| self.arrivals.knows(**peer, message)) {
             self.links.send(*peer, lane, body.clone());
         }
     }
+}
 
-    fn takes_reports(&self, peer: NodeId) -> bool {
-        self.arrivals.has_protocol(peer, CONDITIONS_PROTOCOL)
+impl Peers for Departures {
+    fn send(&mut self, to: &[NodeId], message: PeerMessage) {
+        match message {
+            // The encoding of these messages depends on the recipient's protocol version.
+            PeerMessage::Call(_)
+            | PeerMessage::Answer(_)
+            | PeerMessage::Condition(_)
+            | PeerMessage::Sites(_) => {
+                for peer in to {
+                    self.send_encoded(&[*peer], &message, self.protocol(*peer));
+                }
+            }
+            _ => self.send_encoded(to, &message, None),
+        }
+    }
+
+    fn protocol(&self, peer: NodeId) -> Option<u16> {
+        self.arrivals.protocols().get(&peer).copied()
     }
 
     fn has_expired_certificate(&self) -> bool {

@@ -82,10 +82,6 @@ impl Arrivals {
             PeerMessage::Sites(_) => SITES_PROTOCOL,
             _ => return true,
         };
-        self.has_protocol(peer, least)
-    }
-
-    pub(super) fn has_protocol(&self, peer: NodeId, least: u16) -> bool {
         self.protocols().get(&peer).is_some_and(|spoken| *spoken >= least)
     }
 

@@ -107,7 +107,12 @@ fn is_worth_a_move(before: Duration, after: Duration) -> bool {
 fn is_sound(id: NodeId, survey: &Survey, evidence: &Evidence<'_, impl World, impl Peers>) -> bool {
     let (network, now) = (evidence.network, evidence.node.now());
     let is_faultless = |it: &Condition| {
-        Condition { sync_millis: None, line_rate: None, ..it.clone() } == Condition::default()
+        Condition {
+            sync_millis: None,
+            line_rate: None,
+            unreachable_peers: Vec::new(),
+            ..it.clone()
+        } == Condition::default()
     };
     let mut all = network.outlook.conditions(now).map(|(_, it)| it).chain([evidence.own]);
     network.answers(id, now)

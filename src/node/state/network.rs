@@ -21,6 +21,7 @@ use crate::paxos::rollback::HighestPledge;
 use crate::paxos::timing::{IdleWaits, Timing};
 use crate::transport::peers::PeerAddress;
 use crate::transport::peers::routes::Reach;
+use crate::wire::frame::CONDITIONS_PROTOCOL;
 use crate::wire::peer::envelope::PeerMessage;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -62,8 +63,14 @@ impl<P: Peers> Network<P> {
         self.links.send(to, message);
     }
 
+    /// Returns whether the peer is known to support this version of the peer protocol.
+    pub(crate) fn supports(&self, peer: NodeId, protocol: u16) -> bool {
+        self.links.protocol(peer) >= Some(protocol)
+    }
+
+    /// Returns whether the peer understands fault reports. Older versions do not.
     pub(crate) fn takes_reports(&self, peer: NodeId) -> bool {
-        self.links.takes_reports(peer)
+        self.supports(peer, CONDITIONS_PROTOCOL)
     }
 
     pub(crate) fn bulk_lane(&self, peer: NodeId) -> Option<BulkLane> {

@@ -13,8 +13,8 @@ pub trait Peers {
     /// Sends a message to each node in `to`. Never blocks: the message is dropped if a queue is
     /// full.
     fn send(&mut self, to: &[NodeId], message: PeerMessage);
-    /// Returns whether the peer understands fault reports (`Condition`). Older versions do not.
-    fn takes_reports(&self, peer: NodeId) -> bool;
+    /// Returns the protocol version of the peer's latest greeting, or `None` before the first one.
+    fn protocol(&self, peer: NodeId) -> Option<u16>;
     /// Returns whether a certificate that identifies this node to peers and clients has expired.
     fn has_expired_certificate(&self) -> bool;
     /// Returns the peers that still have unsent messages queued.

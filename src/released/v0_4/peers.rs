@@ -11,6 +11,7 @@ use crate::paxos::lanes::BulkLane;
 use crate::transport::Lane;
 use crate::transport::peers::routes::Reach;
 use crate::transport::peers::{PeerAddress, Peers as SshLinks};
+use crate::wire::frame::{CONDITIONS_PROTOCOL, SITES_PROTOCOL};
 use crate::wire::peer::envelope;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -69,8 +70,8 @@ impl<P: Peers> new::Peers for P {
         }
     }
 
-    fn takes_reports(&self, peer: NodeId) -> bool {
-        Peers::takes_reports(self, peer)
+    fn protocol(&self, peer: NodeId) -> Option<u16> {
+        Peers::takes_reports(self, peer).then_some(SITES_PROTOCOL)
     }
 
     fn has_expired_certificate(&self) -> bool {
@@ -122,7 +123,7 @@ impl Peers for Departures {
     }
 
     fn takes_reports(&self, peer: NodeId) -> bool {
-        new::Peers::takes_reports(&self.today(), peer)
+        new::Peers::protocol(&self.today(), peer) >= Some(CONDITIONS_PROTOCOL)
     }
 
     fn has_expired_certificate(&self) -> bool {

@@ -1,11 +1,13 @@
 //! The message in which a node reports its own faults to its peers, and the padding message that
 //! tests a link's bandwidth. A healthy node sends no reports.
 //!
-//! These messages are sent only to peers that support peer protocol 4.
+//! These messages are sent only to peers that support peer protocol 4. Protocol 7 adds a second
+//! layout of the report, with more fields.
 
 use super::message::{disk_kind, disk_of};
 use crate::paxos::ballot::NodeId;
 use crate::paxos::message::DiskHealth;
+use crate::wire::frame::HEALTH_PROTOCOL;
 use crate::wire::{DecodeError, decode, encode, split};
 use serde::{Deserialize, Serialize};
 
@@ -14,14 +16,18 @@ pub use crate::released::v0_4::report::{Report, decode_report, encode_report};
 
 const WHAT: &str = "report of a node's condition";
 
-/// The format version. There is only one so far.
+/// The layout of padding, and of reports to peers that are older than [`HEALTH_PROTOCOL`].
 const VERSION: u8 = 1;
+
+/// The layout of a report that consists of a [`WireCondition`] and a [`WireExtension`].
+const EXTENDED_VERSION: u8 = 2;
 
 /// The kind byte, which must be unique among all peer messages.
 pub(crate) const CONDITION: u8 = 82;
 pub(crate) const PADDING: u8 = 83;
 
-/// The maximum length of `Condition::stalled_lanes`. It exceeds the number of voters in a cluster.
+/// The maximum length of each list in a [`Condition`]. It exceeds the number of voters in a
+/// cluster.
 pub(crate) const STALLED_LANES_MAX: usize = 32;
 
 /// The faults that a node has detected in itself. The default value describes a healthy node.
@@ -50,9 +56,20 @@ pub struct Condition {
     /// bandwidth delays its batches. The other nodes then measure and report their own bandwidth to
     /// a quorum that excludes the leader.
     pub(crate) line_rate: Option<u64>,
+    /// Whether a file of the node's log is damaged or was deleted, so that the node's votes would
+    /// not survive a restart.
+    pub(crate) is_log_damaged: bool,
+    /// The peers to which the node's connection has been down for several seconds.
+    pub(crate) unreachable_peers: Vec<NodeId>,
+    /// The measured time of the node's read probes. Set only while they make it degraded.
+    pub(crate) slow_read_millis: Option<u64>,
+    /// The measured time of the node's write probes. Set only while they make it degraded.
+    pub(crate) slow_write_millis: Option<u64>,
+    /// The peer through which the node reaches the leader, if it cannot do so directly.
+    pub(crate) relay: Option<NodeId>,
 }
 
-/// The fields of [`Condition`], in order.
+/// The fields of [`Condition`] that both layouts have, in order.
 #[derive(Serialize, Deserialize)]
 struct WireCondition(
     u8,
@@ -68,7 +85,17 @@ struct WireCondition(
     Option<u64>,
 );
 
-pub(super) fn encode_condition(it: &Condition, out: &mut Vec<u8>) {
+/// The fields of [`Condition`] that only the second layout has. They are encoded in order.
+#[derive(Default, Serialize, Deserialize)]
+struct WireExtension {
+    is_log_damaged: bool,
+    unreachable_peers: Vec<u64>,
+    slow_read_millis: Option<u64>,
+    slow_write_millis: Option<u64>,
+    relay: Option<u64>,
+}
+
+pub(super) fn encode_condition(it: &Condition, protocol: u16, out: &mut Vec<u8>) {
     let fields = WireCondition(
         disk_kind(it.disk),
         it.sync_millis,
@@ -82,7 +109,17 @@ pub(super) fn encode_condition(it: &Condition, out: &mut Vec<u8>) {
         it.has_given_way,
         it.line_rate,
     );
-    encode(VERSION, CONDITION, &fields, out);
+    if protocol < HEALTH_PROTOCOL {
+        return encode(VERSION, CONDITION, &fields, out);
+    }
+    let extension = WireExtension {
+        is_log_damaged: it.is_log_damaged,
+        unreachable_peers: it.unreachable_peers.iter().map(|id| id.0).collect(),
+        slow_read_millis: it.slow_read_millis,
+        slow_write_millis: it.slow_write_millis,
+        relay: it.relay.map(|id| id.0),
+    };
+    encode(EXTENDED_VERSION, CONDITION, &(fields, extension), out);
 }
 
 pub(super) fn encode_padding(bytes: usize, out: &mut Vec<u8>) {
@@ -92,8 +129,12 @@ pub(super) fn encode_padding(bytes: usize, out: &mut Vec<u8>) {
 
 /// Reads a message of the kind [`CONDITION`].
 pub(crate) fn decode_condition(input: &[u8]) -> Result<Condition, DecodeError> {
-    let (_, fields) = split(WHAT, VERSION, input)?;
-    decode::<WireCondition>(WHAT, fields)?.check()
+    if let Ok((_, fields)) = split(WHAT, VERSION, input) {
+        return decode::<WireCondition>(WHAT, fields)?.check(WireExtension::default());
+    }
+    let (_, fields) = split(WHAT, EXTENDED_VERSION, input)?;
+    let (fields, extension) = decode::<(WireCondition, WireExtension)>(WHAT, fields)?;
+    fields.check(extension)
 }
 
 /// Reads a message of the kind [`PADDING`], and returns the length of the padding.
@@ -106,9 +147,9 @@ pub(crate) fn decode_padding(input: &[u8]) -> Result<usize, DecodeError> {
 }
 
 impl WireCondition {
-    fn check(self) -> Result<Condition, DecodeError> {
-        if self.6.len() > STALLED_LANES_MAX {
-            return Err(DecodeError::invalid(WHAT, "it names too many lanes"));
+    fn check(self, extension: WireExtension) -> Result<Condition, DecodeError> {
+        if self.6.len().max(extension.unreachable_peers.len()) > STALLED_LANES_MAX {
+            return Err(DecodeError::invalid(WHAT, "it names too many peers"));
         }
         Ok(Condition {
             disk: disk_of(self.0)?,
@@ -122,6 +163,11 @@ impl WireCondition {
             is_stuck: self.8,
             has_given_way: self.9,
             line_rate: self.10,
+            is_log_damaged: extension.is_log_damaged,
+            unreachable_peers: extension.unreachable_peers.into_iter().map(NodeId).collect(),
+            slow_read_millis: extension.slow_read_millis,
+            slow_write_millis: extension.slow_write_millis,
+            relay: extension.relay.map(NodeId),
         })
     }
 }
@@ -131,6 +177,21 @@ mod tests {
     use super::*;
     use crate::wire::frame::CONDITIONS_PROTOCOL;
     use crate::wire::peer::envelope::{PeerMessage, decode_peer, encode_peer};
+
+    #[test]
+    fn an_extended_report_keeps_its_layout() {
+        let report = PeerMessage::Condition(Condition {
+            is_log_damaged: true,
+            unreachable_peers: vec![NodeId(3)],
+            slow_read_millis: Some(4),
+            slow_write_millis: Some(5),
+            relay: Some(NodeId(6)),
+            ..Condition::default()
+        });
+        let layout: &[u8] = b"\x02\x52\x92\x9b\x00\xc0\xc0\xc0\xc2\xc0\x90\xc2\xc2\xc2\xc0\
+                              \x95\xc3\x91\x03\x04\x05\x06";
+        assert_eq!(encode_peer(&report, HEALTH_PROTOCOL), layout);
+    }
 
     #[test]
     fn a_report_keeps_its_layout() {
@@ -146,6 +207,7 @@ mod tests {
             is_stuck: true,
             has_given_way: false,
             line_rate: Some(5),
+            ..Condition::default()
         };
         let layouts: [(PeerMessage, &[u8]); 2] = [
             (

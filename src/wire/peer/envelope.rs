@@ -51,7 +51,7 @@ pub fn encode_peer(message: &PeerMessage, protocol: u16) -> Bytes {
         PeerMessage::Trace(message) => trace_call::encode_trace(message, &mut out),
         PeerMessage::Snapshot(message) => snapshot_call::encode_snapshot(message, &mut out),
         PeerMessage::Members(message) => member_call::encode_members(message, &mut out),
-        PeerMessage::Condition(report) => condition::encode_condition(report, &mut out),
+        PeerMessage::Condition(report) => condition::encode_condition(report, protocol, &mut out),
         PeerMessage::Padding(bytes) => condition::encode_padding(*bytes, &mut out),
         PeerMessage::Sites(message) => sites::encode_sites(message, &mut out),
     }

@@ -137,6 +137,7 @@ generators! {
     struct Condition {
         disk, sync_millis, held_up_percent, lag_seconds, is_log_behind, receiving_rate,
         stalled_lanes, has_expired_certificate, is_stuck, has_given_way, line_rate,
+        is_log_damaged, unreachable_peers, slow_read_millis, slow_write_millis, relay,
     }
     enum SiteMessage {
         Survey { are_lines_long }, Probe(sent), Echo(sent), Distances(distances), Placed(placed),

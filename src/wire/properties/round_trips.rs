@@ -17,7 +17,9 @@ use crate::store::request::{Request, Response};
 use crate::store::txn::{Attach, Op, OpResult, TXN_DEPTH_MAX, Txn, TxnResult};
 use crate::store::versions::{NEWEST, TENANTS_VERSION};
 use crate::wire::error::{Failure, general};
-use crate::wire::frame::{PROTOCOL_VERSIONS, QUESTIONS_PROTOCOL, TENANTS_PROTOCOL};
+use crate::wire::frame::{
+    HEALTH_PROTOCOL, PROTOCOL_VERSIONS, QUESTIONS_PROTOCOL, TENANTS_PROTOCOL,
+};
 use crate::wire::log::command::{decode_command, encode_command, request_number};
 use crate::wire::log::marks::*;
 use crate::wire::log::record::{
@@ -165,6 +167,10 @@ fn as_received(mut message: PeerMessage, protocol: u16) -> Option<PeerMessage> {
                 | Answer::Refused(Refusal::OverBudget(_) | Refusal::ForeignLease(_)),
             ..
         }) if protocol < QUESTIONS_PROTOCOL => return None,
+        PeerMessage::Condition(it) if protocol < HEALTH_PROTOCOL => {
+            (it.is_log_damaged, it.unreachable_peers) = Default::default();
+            (it.slow_read_millis, it.slow_write_millis, it.relay) = Default::default();
+        }
         _ => {}
     }
     Some(message)

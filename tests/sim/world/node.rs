@@ -22,6 +22,7 @@ use paxos_ssh::telemetry::metrics::{ConsensusMetrics, LogMetrics};
 use paxos_ssh::telemetry::watchdog::Watchdog;
 use paxos_ssh::transport::peers::PeerAddress;
 use paxos_ssh::transport::peers::routes::Reach;
+use paxos_ssh::wire::frame::{GOSSIP_PROTOCOL, PROTOCOL_VERSIONS};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -47,15 +48,15 @@ impl Peers for SimPeers {
             message,
             PeerMessage::Condition(_) | PeerMessage::Padding(_) | PeerMessage::Sites(_)
         ) {
-            let to = to.iter().filter(|peer| self.takes_reports(**peer));
+            let to = to.iter().filter(|_| self.2);
             self.1.reports.lock().unwrap().extend(to.map(|peer| (*peer, message.clone())));
         } else {
             self.0.lock().unwrap().push((to.to_vec(), message));
         }
     }
 
-    fn takes_reports(&self, _: NodeId) -> bool {
-        self.2
+    fn protocol(&self, _: NodeId) -> Option<u16> {
+        Some(if self.2 { PROTOCOL_VERSIONS.1 } else { GOSSIP_PROTOCOL })
     }
 
     fn has_expired_certificate(&self) -> bool {

@@ -5,15 +5,16 @@
 //! * **Startup**: the log has been read from disk. A node that is waiting for its credentials also
 //!   counts as started.
 //! * **Ready**: the node can serve requests. Its disk responds, it is not far behind the other
-//!   nodes, and it knows a leader. An acceptor must also be able to vote, because rollouts and
-//!   disruption budgets assume that ready nodes count towards the quorum.
+//!   nodes, it knows a leader, and its own linearizable reads succeed. An acceptor must also be able
+//!   to vote, because rollouts and disruption budgets assume that ready nodes count towards the
+//!   quorum.
 //!
 //! Probes read the status that the node's thread last published, and take no long-held lock. They
 //! therefore respond immediately even if the node is overloaded, its disk hangs, or there is no
 //! leader.
 
-use crate::node::observe::node_status::NodeStatus;
 use crate::node::health::readiness::Unready;
+use crate::node::observe::node_status::NodeStatus;
 use crate::node::observe::status::{Health as Word, NODE_LOOP, RUNTIME_LOOP, RoleName};
 use crate::node::runtime::handle::NodeHandle;
 use crate::paxos::message::DiskHealth;
@@ -57,6 +58,7 @@ impl Health {
     pub fn report(&self, probe: Probe) -> ProbeReport {
         let waiting = "waiting for paxos-ctl deploy";
         let check = match (&**self.stage.load(), probe) {
+            (Stage::Runs(node), Probe::Ready) => return report(probe, &node.requested_status()),
             (Stage::Runs(node), _) => return report(probe, &node.node_status()),
             (_, Probe::Live) => Check::new("loops", None),
             (Stage::WaitsForKeys(missing), Probe::Startup) => {
@@ -137,13 +139,15 @@ fn caught_up(status: &NodeStatus) -> Check {
         (None, Some(start @ Unready::Starting)) => {
             status.leader.as_ref().map(|_| start.to_string())
         }
-        (None, Some(Unready::Stuck | Unready::LeaderStuck | Unready::NoStore) | None) => None,
+        (None, _) => None,
     };
     Check::new("caught_up", problem)
 }
 
 fn leader(status: &NodeStatus) -> Check {
-    if let Some(cause @ (Unready::Stuck | Unready::LeaderStuck | Unready::NoStore)) = status.unready
+    if let Some(
+        cause @ (Unready::Stuck | Unready::LeaderStuck | Unready::NoStore | Unready::ReadsFail(_)),
+    ) = status.unready
         && status.health != Word::NoQuorum
     {
         return Check::new("leader", Some(cause.to_string()));

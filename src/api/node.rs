@@ -223,7 +223,7 @@ impl Backend for NodeHandle {
     }
 
     fn status(&self) -> Arc<NodeStatus> {
-        NodeHandle::node_status(self)
+        NodeHandle::requested_status(self)
     }
 
     fn transfer(

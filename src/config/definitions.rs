@@ -332,6 +332,17 @@ pub static DEFINITIONS: &[Definition] = &[
                   history_bytes_max lets them; the shortest value among the nodes counts.",
     },
     Definition {
+        key: "probe_slow_after",
+        kind: Kind::Time(
+            |s| &mut s.probe_slow_after,
+            bounds(millis(100), seconds(5), "a probe is timed in 10 ms ticks, and fails after 5 s"),
+        ),
+        otherwise: Otherwise::Is("1500ms"),
+        reloads: true,
+        meaning: "The time after which a health probe counts as slow; raise it if the sites are \
+                  so far apart that normal requests take this long.",
+    },
+    Definition {
         key: "quotas",
         kind: Kind::Quotas,
         otherwise: Otherwise::Follows("none"),

@@ -414,6 +414,7 @@ mod tests {
             ("store_bytes_max", "2048 Mi", "2048 Mi"),
             ("history_bytes_max", "1MB", "1000000"),
             ("history_keep", "2h", "2h"),
+            ("probe_slow_after", "3s", "3s"),
             ("ssh.login_timeout", "2 Minutes", "2m"),
             ("ssh.login_timeout", "10M", "10m"),
             ("ssh.login_timeout", "120 sec", "120 sec"),

@@ -205,6 +205,8 @@ pub struct Settings {
     pub history_bytes_max: usize,
     /// How long changes stay in the history.
     pub history_keep: Duration,
+    /// The time after which a health probe counts as slow.
+    pub(crate) probe_slow_after: Duration,
     /// Storage quotas and rate limits.
     pub tenants: tenants::TenantLimits,
     /// Settings for the automatic replacement of dead acceptors.
@@ -276,6 +278,7 @@ impl Settings {
             is_store_limit_given: false,
             history_bytes_max: 0,
             history_keep: Duration::ZERO,
+            probe_slow_after: Duration::ZERO,
             tenants: tenants::TenantLimits::default(),
             autopilot: AutopilotSettings::default(),
             leader: leader::LeaderSettings::default(),

@@ -201,6 +201,8 @@ impl Event {
             | new::Event::Condition(..)
             | new::Event::Sites(..)
             | new::Event::Leader(_)
+            | new::Event::ProbeSlowAfter(_)
+            | new::Event::HealthRequested
             | new::Event::Resume => {
                 event.refuse(newer_than_adapter);
                 return None;

@@ -1,6 +1,6 @@
 //! Metrics for partial failures, in which a node is running but is slow or makes no progress.
 
-use super::labelled::Seconds;
+use super::labelled::{Labelled, Seconds};
 use super::metrics::register;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
@@ -8,6 +8,8 @@ use prometheus_client::registry::Registry;
 /// The node's event loop updates these metrics.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ProgressMetrics {
+    pub(crate) service_slow: Gauge,
+    pub(crate) probe: ProbeTimes,
     pub(crate) applied_lag: Seconds,
     pub(crate) follower_lag_bytes: Gauge,
     pub(crate) lanes_stalled: Gauge,
@@ -16,8 +18,22 @@ pub(crate) struct ProgressMetrics {
     pub(crate) acceptors_missing: Gauge,
 }
 
+/// The latest time of each kind of health probe.
+#[derive(Debug, Clone)]
+pub(crate) struct ProbeTimes(pub(crate) Labelled<Seconds>);
+
+impl Default for ProbeTimes {
+    fn default() -> ProbeTimes {
+        ProbeTimes(Labelled::new("kind", ["read", "write"]))
+    }
+}
+
 impl ProgressMetrics {
     pub(super) fn register(&self, r: &mut Registry) {
+        let help = "1 while slow reads or writes make this node degraded";
+        register(r, "service_slow", help, &self.service_slow);
+        let help = "the time of the last health probe, or of the one in flight if that is longer";
+        register(r, "probe_seconds", help, &self.probe.0);
         let help = "for how long the store has lacked a chosen slot";
         register(r, "applied_lag_seconds", help, &self.applied_lag);
         let help = "at the leader: bytes of chosen entries that the slowest follower lacks";

@@ -18,7 +18,7 @@ static MARK: &str =
 
 /// The capability marker, with the name of each [`Capability`]. Readers ignore unknown names.
 static CAPABILITIES: &str = "paxos-supports/1 live-settings store-limit autopilot history \
-                             log-file history-keep leader limits dials-out;";
+                             log-file history-keep leader limits dials-out probes;";
 
 /// The length of the capability marker's prefix, including the trailing space.
 const CAPABILITIES_PREFIX_BYTES: usize = 17;
@@ -68,10 +68,12 @@ pub(crate) enum Capability {
     Limits,
     /// Accepts the setting `dials_out`, and can ask a peer with that setting to connect back.
     DialsOut,
+    /// Accepts the setting `probe_slow_after`.
+    Probes,
 }
 
 impl Capability {
-    const ALL: [Capability; 9] = [
+    const ALL: [Capability; 10] = [
         Self::LiveSettings,
         Self::StoreLimit,
         Self::Autopilot,
@@ -81,6 +83,7 @@ impl Capability {
         Self::Leader,
         Self::Limits,
         Self::DialsOut,
+        Self::Probes,
     ];
 
     /// Returns the name used in the capability marker. A released name must never change.
@@ -95,6 +98,7 @@ impl Capability {
             Self::Leader => "leader",
             Self::Limits => "limits",
             Self::DialsOut => "dials-out",
+            Self::Probes => "probes",
         }
     }
 
@@ -108,7 +112,8 @@ impl Capability {
             | Self::HistoryKeep
             | Self::Leader
             | Self::Limits
-            | Self::DialsOut => None,
+            | Self::DialsOut
+            | Self::Probes => None,
         })
     }
 }

@@ -67,6 +67,7 @@ impl Live {
             inbox.push_news(Event::StoreLimit(settings.store_limit()));
             inbox.push_news(Event::HistoryLimit(settings.history_bytes_max as u64));
             inbox.push_news(Event::HistoryKeep(settings.history_keep));
+            inbox.push_news(Event::ProbeSlowAfter(settings.probe_slow_after));
             inbox.push_news(Event::TenantLimits(settings.tenants.clone()));
             inbox.push_news(Event::Leader(settings.leader.clone()));
             inbox.push_news(Event::Autopilot(settings.autopilot.clone()));

@@ -39,6 +39,7 @@ fn with_known_keys(node: &NodeSpec, program: &Capabilities) -> NodeSpec {
         "history_bytes_max" => program.has(Capability::History),
         "history_keep" => program.has(Capability::HistoryKeep),
         "quotas" | "limits" => program.has(Capability::Limits),
+        "probe_slow_after" => program.has(Capability::Probes),
         "dials_out" => program.has(Capability::DialsOut),
         "log_file_bytes_max" => program.has(Capability::LogFile),
         key if key.starts_with("leader.") => program.has(Capability::Leader),

@@ -24,14 +24,15 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         if self.log.lacks_inodes() {
             status.ails("its file system has no free inodes", "delete files on it: see `df -i`");
         }
+        self.evidence().report_slow_service(&mut status);
         let (durable, autopilot) = (self.log.durable_slot(), self.autopilot.status(self.now()));
         let (unready, placement) = (self.readiness.verdict(), self.reasons.report.clone());
         NodeStatus { durable, autopilot, unready, placement, ..status }
     }
 
     fn evidence(&self) -> Evidence<'_, W, P> {
-        let Driver { node, network, lag, condition, .. } = self;
-        Evidence { node, network, lag, own: condition.get() }
+        let Driver { node, network, lag, condition, service, .. } = self;
+        Evidence { node, network, lag, own: condition.get(), service }
     }
 
     /// Returns whether `status` is still current. Compares only the fields that can change while
@@ -51,11 +52,15 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// Updates this node's replication lag and readiness.
     pub(crate) fn judge_readiness(&mut self) {
         self.lag.tick(&self.node, &self.network);
-        self.readiness.tick(&self.node, &self.network, &self.lag);
+        self.readiness.tick(&self.node, &self.network, &self.lag, &self.service);
     }
 
     pub(crate) fn measure_faults(&self, metrics: &ProgressMetrics) {
         let own = self.condition.get();
+        metrics.service_slow.set(own.is_service_slow().into());
+        for (kind, time) in self.service.times(self.now()) {
+            metrics.probe.0.of(kind).set(time.as_secs_f64());
+        }
         metrics.applied_lag.set(self.readiness.behind().as_secs_f64());
         metrics.follower_lag_bytes.set(self.lag.follower_bytes(&self.node) as i64);
         metrics.lanes_stalled.set(own.stalled_lanes.len() as i64);
@@ -84,10 +89,12 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     }
 
     pub(super) fn tick_health(&mut self) {
+        let Driver { service, node, handout, upstream, questions, .. } = self;
+        service.tick(questions.renewals.waited(node.now()), node, &mut handout.requests, upstream);
         self.judge_readiness();
         let may_return = self.survey.is_under_way(self.now());
         let line_rate = self.link_test.tick(may_return, &self.node, &mut self.network);
-        self.condition.tick(line_rate, &self.lag, &self.node, &mut self.network);
+        self.condition.tick(line_rate, &self.lag, &self.service, &self.node, &mut self.network);
         let mut reported = reported(self.node.id(), self.network.outlook.conditions(self.now()));
         reported.costs = self.placement.costs.clone();
         if let Some((replica, _)) = self.node.protocol() {

@@ -23,6 +23,7 @@ use crate::node::health::lag::Lag;
 use crate::node::health::link_test::LinkTest;
 use crate::node::health::own_condition::OwnCondition;
 use crate::node::health::readiness::Readiness;
+use crate::node::health::service::Service;
 use crate::node::members::Members;
 use crate::node::members::autopilot::Autopilot;
 use crate::node::members::contacts::Contacts;
@@ -98,6 +99,7 @@ pub struct Driver<L, P, W> {
     autopilot: Autopilot,
     upkeep: UpkeepTimer,
     lag: Lag,
+    service: Service,
     readiness: Readiness,
     condition: OwnCondition,
     link_test: LinkTest,
@@ -156,6 +158,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             autopilot,
             upkeep: UpkeepTimer::default(),
             lag: Lag::default(),
+            service: Service::new(),
             readiness: Readiness::new(),
             condition: OwnCondition::default(),
             link_test: LinkTest::default(),
@@ -349,6 +352,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             }
             Event::Leader(settings) => self.placement.settings = settings,
             Event::TenantLimits(limits) => self.set_tenant_limits(&limits),
+            Event::ProbeSlowAfter(bound) => self.service.slow_after = bound,
+            Event::HealthRequested => self.service.requested(now),
             Event::Resume => {}
             Event::Tick => self.tick(now),
         }
@@ -509,7 +514,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.tick_questions(now);
         self.tick_limits(now);
         self.handout.expire(now, &why, own_cause.is_some());
-        self.upstream.expire(now, &why, &mut self.network);
+        if self.upstream.expire(now, &why, &mut self.network) {
+            self.service.requested(now);
+        }
         self.transfers.expire(now, &why);
         self.downstreams.forget_the_gone(now);
         self.traces.expire(now, &self.node);

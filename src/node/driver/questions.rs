@@ -100,7 +100,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             self.questions.clear_window(now);
         }
         let Driver { node, questions, .. } = self;
-        questions.renewals.expire(now, || node.why_unanswered());
+        if questions.renewals.expire(now, || node.why_unanswered()) {
+            self.handout.requests.latencies.write_timeout.get_or_insert_default();
+        }
         questions.reads.expire(now);
         if let Some((store, replica)) = node.applied.store().zip(node.replica()) {
             questions.watches.tick(store, replica.passes_on_to().is_some(), now);

@@ -49,7 +49,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     fn move_leader(&mut self) {
         let Driver { node, network, lag, condition, transfers, .. } = self;
         transfers.keep_moves(|to| self.placement.wants(to) && !self.reasons.is_pinned());
-        let evidence = Evidence { node, network, lag, own: condition.get() };
+        let evidence =
+            Evidence { node, network, lag, own: condition.get(), service: &self.service };
         let Some((to, reason)) = self.placement.tick(&self.survey, &evidence) else { return };
         if transfers.depth().length == 0 && self.reasons.begin_move(node.now()) {
             tracing::info!(to = %node.name(to), why = %shown(reason, node), "moves the leader");

@@ -87,6 +87,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         }
         if let Some(batch) = self.node.applied.renewed() {
             self.questions.renewals.applied(batch, &self.node);
+            self.service.renewed(batch, self.node.now());
         }
         let Some(command) = contents.as_ref().and_then(|it| it.command.as_ref()) else { return };
         let Some(outcome) = outcome else { return self.handout.void(command) };

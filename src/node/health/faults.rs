@@ -6,6 +6,7 @@
 
 use super::lag::Lag;
 use super::own_condition::SYNC_TOLD_FROM;
+use super::service::Service;
 use crate::node::observe::status::{MemberStatus, PeerState};
 use crate::node::state::network::{Network, SILENT_ELECTIONS};
 use crate::node::state::node::Node;
@@ -47,6 +48,7 @@ pub(crate) struct Evidence<'a, W, P> {
     pub(crate) network: &'a Network<P>,
     pub(crate) lag: &'a Lag,
     pub(crate) own: &'a Condition,
+    pub(crate) service: &'a Service,
 }
 
 impl<W: World, P: Peers> Evidence<'_, W, P> {
@@ -76,14 +78,14 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         faults
     }
 
-    fn condition(&self, id: NodeId) -> Option<&Condition> {
+    pub(super) fn condition(&self, id: NodeId) -> Option<&Condition> {
         if id == self.node.id() {
             return Some(self.own);
         }
         self.network.outlook.condition(id, self.node.now())
     }
 
-    fn leads(&self) -> bool {
+    pub(super) fn leads(&self) -> bool {
         self.node.replica().is_some_and(|replica| replica.is_leading())
     }
 

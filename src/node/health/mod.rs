@@ -1,6 +1,8 @@
 //! Determines whether this node and its peers are healthy. None of this affects which values are
 //! chosen.
 //!
+//! * `service` measures reads and writes with `read_probe` and `write_probe`. `series` decides
+//!   whether their times are slow, and `slow_service` describes them.
 //! * `readiness` determines whether this node can serve reads in time.
 //! * `own_condition` detects this node's own faults from the measurements in `vitals`, and reports
 //!   them to its peers.
@@ -11,5 +13,10 @@ pub(crate) mod faults;
 pub(crate) mod lag;
 pub(crate) mod link_test;
 pub(crate) mod own_condition;
+mod read_probe;
 pub(crate) mod readiness;
+mod series;
+pub(crate) mod service;
+mod slow_service;
 mod vitals;
+mod write_probe;

@@ -1,11 +1,12 @@
 //! Detects this node's own faults, and reports them to its peers as a `Condition`.
 //!
 //! A healthy node sends nothing. A node with a fault reports it to the acceptors and proposers once
-//! a second. If that node is the leader, it also reports to the learners. If the leader's proposals
-//! cannot reach a quorum, it reports to every member, including those without a role.
+//! a second. If that node is the leader, it also reports to the learners. A report that affects the
+//! readiness of other nodes goes to every member, including those without a role.
 
 use super::faults::stalled_peers;
 use super::lag::Lag;
+use super::service::Service;
 use super::vitals::Vitals;
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
@@ -49,6 +50,7 @@ impl OwnCondition {
         &mut self,
         line_rate: Option<u64>,
         lag: &Lag,
+        service: &Service,
         node: &Node<impl World>,
         network: &mut Network<impl Peers>,
     ) {
@@ -62,6 +64,8 @@ impl OwnCondition {
             return;
         }
         let (status, sync, lags_by) = (replica.status(), self.vitals.sync(now), lag.own(node));
+        let millis = |time: Duration| time.as_millis() as u64;
+        let is_slow = service.is_slow(now);
         let condition = Condition {
             disk: status.disk,
             sync_millis: (sync >= SYNC_TOLD_FROM).then_some(sync.as_millis() as u64),
@@ -74,6 +78,12 @@ impl OwnCondition {
             is_stuck: replica.is_stuck(),
             has_given_way: replica.has_given_way(),
             line_rate,
+            slow_read_millis: service.slow_read(now).map(millis),
+            slow_write_millis: service.slow_write(now).map(millis),
+            relay: replica.relay(),
+            applies_large_slot: is_slow && node.applied.is_paused(),
+            has_moving_batches: is_slow && replica.has_moving_batches(),
+            has_queued_writes: is_slow && status.queued > status.in_flight,
             ..Condition::default()
         };
         let is_repeated = condition != Condition::default() && now >= self.told + TELL_EVERY;
@@ -82,10 +92,13 @@ impl OwnCondition {
                 let roles = replica.configurations().member(*id).map(|member| member.roles);
                 let decides =
                     roles.is_some_and(|it| it.acceptor.is_some() || it.proposer.is_some());
-                decides || replica.is_leading() || condition.stalled_lanes.contains(id)
+                decides
+                    || replica.is_leading()
+                    || condition.relay == Some(*id)
+                    || condition.stalled_lanes.contains(id)
             };
             let mut to: Vec<NodeId> = peers().filter(is_told).collect();
-            if condition.is_stuck {
+            if condition.is_stuck || condition.has_moving_batches || condition.applies_large_slot {
                 let members = replica.configurations().newest().members().iter();
                 to.extend(members.filter(|(_, it)| it.roles.is_client()).map(|(id, _)| *id));
             }

@@ -8,6 +8,7 @@
 //! while the store applies such a slot, lag is measured on the log instead of the store.
 
 use super::lag::{LAGS_AFTER, Lag, newest_chosen, position};
+use super::service::Service;
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
 use crate::node::state::peers::Peers;
@@ -34,6 +35,8 @@ pub enum Unready {
     /// The node has no store, and cannot use the store of any peer. Each peer that has a store is
     /// down, is lagging, or cannot send large messages to this node.
     NoStore,
+    /// No linearizable read has completed for this many seconds, although a probe is in flight.
+    ReadsFail(u64),
 }
 
 impl fmt::Display for Unready {
@@ -45,6 +48,9 @@ impl fmt::Display for Unready {
                 f.write_str("this node leads, but its large messages reach no quorum")
             }
             Unready::LeaderStuck => f.write_str("the leader's large messages reach no quorum"),
+            Unready::ReadsFail(seconds) => {
+                write!(f, "no linearizable read has completed for {seconds} s")
+            }
             Unready::NoStore => f.write_str("no node with a store can answer this one in time"),
         }
     }
@@ -83,6 +89,7 @@ impl Readiness {
         node: &Node<impl World>,
         network: &Network<impl Peers>,
         lag: &Lag,
+        service: &Service,
     ) {
         let (Some(replica), now) = (node.replica(), node.now()) else { return };
         let status = replica.status();
@@ -95,7 +102,9 @@ impl Readiness {
         };
         self.behind = lag.age(reached, now);
         self.follow(now, reached, newest, status.leader.is_some());
-        self.verdict = obstacle(node, network).or_else(|| self.judge(now));
+        let outage = service.outage(now).filter(|_| !waits_for_load(node, network));
+        let reads_fail = outage.map(|length| Unready::ReadsFail(length.as_secs()));
+        self.verdict = obstacle(node, network).or_else(|| self.judge(now)).or(reads_fail);
     }
 
     fn follow(&mut self, now: Duration, reached: Slot, newest: Slot, has_leader: bool) {
@@ -123,6 +132,19 @@ impl Readiness {
         let stuck = self.verdict.filter(|verdict| *verdict == Unready::Stuck);
         stuck.or((seconds > 0).then_some(Unready::Behind(seconds)))
     }
+}
+
+/// Returns whether reads are waiting for work that delays all nodes alike: a slot that is expensive
+/// to apply, or batches that are still moving to a quorum while no better leader is known.
+fn waits_for_load(node: &Node<impl World>, network: &Network<impl Peers>) -> bool {
+    let Some(replica) = node.replica() else { return false };
+    let (leader, has_store) = (replica.status().leader, node.applied.store().is_some());
+    let explains = |(id, it): (_, &Condition)| {
+        (it.has_moving_batches && Some(id) == leader) || (it.applies_large_slot && !has_store)
+    };
+    node.applied.is_paused()
+        || replica.has_moving_batches()
+        || network.outlook.conditions(node.now()).any(explains)
 }
 
 /// Returns a problem that prevents reads even if this node has caught up.

@@ -7,7 +7,7 @@
 
 use super::answer_budget::AnswerBudget;
 use super::job::Job;
-use super::waiting::Requests;
+use super::waiting::{PROBE_KEY, Requests};
 use crate::disk::engine::MemoryEngine;
 use crate::disk::engine::old_views::{OldView, VIEW_ENDED};
 use crate::node::state::applied::StoreView;
@@ -249,13 +249,16 @@ impl Downstreams {
                 } else if linearizable {
                     // Queue the lookup with the local clients' reads, unless it is already queued.
                     if self.awaited.insert((from, token)) {
+                        let is_probe = matches!(&query, Query::Get { key } if key == PROBE_KEY);
+                        let push =
+                            if is_probe { Requests::push_probe } else { Requests::push_read };
                         let ready = Arc::clone(&self.ready);
                         let deadline = now + patience.min(TIMEOUT_MAX);
                         let reply = Box::new(move |allowed| {
                             let awaited = Awaited { from, place, query, allowed };
                             ready.lock().unwrap_or_else(PoisonError::into_inner).push(awaited);
                         });
-                        requests.push_read(Read { deadline, reply });
+                        push(requests, Read { deadline, reply });
                     }
                     None
                 } else {

@@ -16,6 +16,7 @@ pub(crate) mod compaction;
 pub(crate) mod downstream;
 pub(crate) mod job;
 mod late_writes;
+pub(crate) mod latencies;
 pub(crate) mod leadership_transfer;
 pub(crate) mod pools;
 pub(crate) mod questions;

@@ -60,6 +60,7 @@ struct Waiting {
 
 struct Batch {
     waiting: Vec<Waiting>,
+    made: Duration,
     /// When the batch was last proposed.
     tried: Option<Duration>,
 }
@@ -125,11 +126,11 @@ impl Renewals {
             let waiting = self.unsent.drain(..self.unsent.len().min(BATCH_LEASES_MAX)).collect();
             self.last_batch += 1;
             self.last_batch_made = node.now();
-            self.batches.insert(self.last_batch, Batch { waiting, tried: None });
+            self.batches.insert(self.last_batch, Batch { waiting, made: node.now(), tried: None });
         }
         let (incarnation, now) =
             (*self.incarnation.get_or_insert_with(|| node.random()), node.now());
-        for (number, Batch { waiting, tried }) in &mut self.batches {
+        for (number, Batch { waiting, tried, .. }) in &mut self.batches {
             if is_new_leader || tried.is_none_or(|tried| tried + retry <= now) {
                 *tried = Some(now);
                 let allowed = waiting.iter().filter(|one| one.unjudged.is_none());
@@ -159,8 +160,13 @@ impl Renewals {
         }
     }
 
-    /// Fails the renewals whose deadline has passed.
-    pub(crate) fn expire(&mut self, now: Duration, why: impl Fn() -> String) {
+    /// Returns how long the oldest batch has been in flight.
+    pub(crate) fn waited(&self, now: Duration) -> Duration {
+        now.saturating_sub(self.batches.values().next().map_or(now, |batch| batch.made))
+    }
+
+    /// Fails the renewals whose deadline has passed, and returns whether there were any.
+    pub(crate) fn expire(&mut self, now: Duration, why: impl Fn() -> String) -> bool {
         let is_late = |waiting: &mut Waiting| waiting.deadline <= now;
         let mut late: Vec<Waiting> = Vec::new();
         for batch in self.batches.values_mut() {
@@ -172,11 +178,13 @@ impl Renewals {
             late.extend(unsent.extract_if(.., is_late));
             self.unsent = unsent.into();
         }
+        let has_timeout = !late.is_empty();
         for Waiting { reply, .. } in late {
             reply(Err(RequestError::NoQuorum(format!(
                 "no quorum confirmed the renewal before its deadline ({}); renew again",
                 why()
             ))));
         }
+        has_timeout
     }
 }

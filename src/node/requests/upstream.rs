@@ -13,13 +13,14 @@ use super::pools::RENEWALS_MAX;
 use super::removal;
 use super::submit::Handout;
 use super::table::{Table, Waits};
-use super::waiting::READS_WAITING_MAX;
+use super::waiting::{PROBE_KEY, READS_WAITING_MAX};
 use crate::node::state::caller::Caller;
 use crate::node::state::events::{Lookup, Reply, RequestError};
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
 use crate::node::state::peers::Peers;
 use crate::node::state::probes::{PROBE_EVERY, Probes};
+use crate::node::state::stopwatch::Stopwatch;
 use crate::node::state::world::World;
 use crate::paxos::ballot::NodeId;
 use crate::paxos::depths::Depth;
@@ -145,6 +146,10 @@ impl Waiting {
             if !matches!(question.request, Request::RenewLease(_) | Request::Watch(_)))
     }
 
+    fn is_health_probe(&self) -> bool {
+        matches!(&self.wanted, Wanted::Page { query: Query::Get { key }, .. } if key == PROBE_KEY)
+    }
+
     fn fail(self, error: RequestError) {
         match self.wanted {
             Wanted::Page { reply, .. } => reply(Err(error)),
@@ -163,39 +168,6 @@ impl Waits for Waiting {
     }
 }
 
-/// A stopwatch for the time spent waiting for a response. It pauses, without resetting, while no
-/// request is pending, so that a series of short requests still detects a silent upstream.
-#[derive(Default)]
-struct Vain {
-    since: Option<Duration>,
-    /// The time accumulated before the last pause.
-    before: Duration,
-}
-
-impl Vain {
-    fn goes_on(&mut self, now: Duration) {
-        self.since.get_or_insert(now);
-    }
-
-    fn rests(&mut self, now: Duration) {
-        if let Some(since) = self.since.take() {
-            self.before += now.saturating_sub(since);
-        }
-    }
-
-    /// Resets the stopwatch, and returns the time since it was last resumed.
-    fn ends(&mut self, now: Duration) -> Option<Duration> {
-        let took = self.since.map(|since| now.saturating_sub(since));
-        *self = Vain::default();
-        took
-    }
-
-    /// Returns the total waiting time.
-    fn lasted(&self, now: Duration) -> Duration {
-        self.before + self.since.map_or(Duration::ZERO, |since| now.saturating_sub(since))
-    }
-}
-
 /// The current upstream, and the requests that are waiting for it.
 #[derive(Default)]
 pub(crate) struct Upstream {
@@ -206,7 +178,7 @@ pub(crate) struct Upstream {
     id: Option<NodeId>,
     asked: Option<Duration>,
     /// How long the upstream has left polls unanswered.
-    unanswered: Vain,
+    unanswered: Stopwatch,
     patience: Duration,
     lookups: Table<Waiting>,
     polls: Polls,
@@ -235,6 +207,11 @@ impl Upstream {
     /// Returns the number of pending lookups.
     pub(crate) fn pending(&self) -> usize {
         self.lookups.len()
+    }
+
+    /// Returns whether a listing is open at the upstream while no request is pending.
+    pub(crate) fn is_only_listing(&self) -> bool {
+        !self.begun.is_empty() && self.lookups.is_empty()
     }
 
     pub(crate) fn depth(&self) -> Depth {
@@ -444,7 +421,7 @@ impl Upstream {
         } else if is_stuck {
             self.stuck += 1;
         }
-        self.unanswered = Vain::default();
+        self.unanswered = Stopwatch::default();
         self.unsettled = None;
         if next != self.id {
             self.id = next;
@@ -572,9 +549,17 @@ impl Upstream {
     }
 
     /// Fails overdue lookups. If a client has disconnected, also cancels its work at the upstream.
-    pub(crate) fn expire(&mut self, now: Duration, why: &str, network: &mut Network<impl Peers>) {
+    /// Returns whether a client's lookup timed out.
+    pub(crate) fn expire(
+        &mut self,
+        now: Duration,
+        why: &str,
+        network: &mut Network<impl Peers>,
+    ) -> bool {
+        let mut has_timeout = false;
         for token in self.lookups.tokens(|waiting| waiting.is_over(now)) {
             let Some(waiting) = self.lookups.remove(&token) else { continue };
+            has_timeout |= waiting.deadline <= now && !waiting.is_health_probe();
             if waiting.deadline > now {
                 self.leave_view(token, network);
             }
@@ -583,6 +568,7 @@ impl Upstream {
                      deadline ({why}); try again, or ask a learner: `paxos members` lists them"
             )));
         }
+        has_timeout
     }
 }
 

@@ -9,6 +9,7 @@
 //! was definitely not applied, whereas a submitted write may have been. Only this module tracks
 //! that difference.
 
+use super::latencies::Latencies;
 use super::pools;
 use super::table::{Table, Waits};
 use super::write_window::{Demand, WriteWindow};
@@ -47,6 +48,9 @@ const RETRY_DOUBLINGS_MAX: u32 = 2;
 /// A large write is assumed to reach the leader in at most this time per byte (100 KB/s). Its
 /// delivery time is measured as how long the connection stays busy, which can include other writes.
 const DELIVERY_PER_BYTE_MAX: Duration = Duration::from_micros(10);
+
+/// The key that a node without a store reads as its health probe. The key need not exist.
+pub(crate) const PROBE_KEY: &[u8] = b"\0probe";
 
 /// A pending write.
 pub(crate) struct WaitingWrite {
@@ -134,6 +138,8 @@ impl Waits for WaitingWrite {
 /// A group of reads that share one read-index request.
 struct WaitingReads {
     reads: Vec<Read>,
+    /// Whether the group is a health probe, which counts in no limit or metric of requests.
+    is_probe: bool,
     tried: Option<Duration>,
     /// The read index: the slot that must be applied before the reads are served. If retries return
     /// several indexes, each is valid, so the smallest is kept.
@@ -165,6 +171,7 @@ pub(crate) struct Requests {
     read_groups: BTreeMap<u64, WaitingReads>,
     reads: usize,
     pub(crate) arrived: Arrived,
+    pub(crate) latencies: Latencies,
 }
 
 /// How many requests that need the leader have arrived since the counts were last reset.
@@ -322,11 +329,9 @@ impl Requests {
         if let Some(entered) =
             waiting.entered.filter(|_| waiting.handed_out > 0 && waiting.demand.work <= LARGE_WORK)
         {
-            self.window.measure(
-                waiting.demand.cost,
-                now.saturating_sub(entered),
-                waiting.timeout(),
-            );
+            let took = now.saturating_sub(entered);
+            self.window.measure(waiting.demand.cost, took, waiting.timeout());
+            self.latencies.write = self.latencies.write.max(Some(took));
         }
         self.take_write(token)
     }
@@ -345,15 +350,33 @@ impl Requests {
         self.new_reads.push(read);
     }
 
+    /// Queues a health probe of this node or of a peer. It is submitted on the next tick.
+    pub(crate) fn push_probe(&mut self, read: Read) {
+        if self.read_groups.len() >= READS_WAITING_MAX {
+            return self.push_read(read);
+        }
+        self.add_group(vec![read], true);
+    }
+
+    fn add_group(&mut self, reads: Vec<Read>, is_probe: bool) -> u64 {
+        let token = self.token();
+        self.read_groups.insert(token, WaitingReads { reads, is_probe, tried: None, index: None });
+        token
+    }
+
+    /// Returns how long the oldest pending write has been in the write window.
+    pub(crate) fn oldest_write_waited(&self, now: Duration) -> Duration {
+        let oldest = self.writes.values().next().filter(|waiting| waiting.handed_out > 0);
+        now.saturating_sub(oldest.and_then(|waiting| waiting.entered).unwrap_or(now))
+    }
+
     /// Groups the reads that have arrived since the last call, and returns the group's token.
     pub(super) fn group_reads(&mut self) -> Option<u64> {
         if self.new_reads.is_empty() {
             return None;
         }
-        let token = self.token();
         let reads = std::mem::take(&mut self.new_reads);
-        self.read_groups.insert(token, WaitingReads { reads, tried: None, index: None });
-        Some(token)
+        Some(self.add_group(reads, false))
     }
 
     /// Marks a group of reads as submitted. Returns false if the group is no longer pending.
@@ -458,7 +481,8 @@ impl Requests {
             self.read_groups.iter().filter(|(_, g)| ready(g)).map(|(token, _)| *token).collect();
         for token in tokens {
             if let Some(group) = self.read_groups.remove(&token) {
-                self.reads -= group.reads.len();
+                self.reads -= if group.is_probe { 0 } else { group.reads.len() };
+                self.latencies.has_served_read = true;
                 for read in group.reads {
                     (read.reply)(Ok(()));
                 }
@@ -472,8 +496,11 @@ impl Requests {
         let tokens = self.writes.tokens(|waiting| waiting.is_over(now));
         let overdue: Vec<WaitingWrite> =
             tokens.into_iter().filter_map(|token| self.end_write(token, now)).collect();
-        let on_their_way = overdue.iter().filter(|waiting| waiting.handed_out > 0);
-        on_their_way.for_each(|waiting| self.window.abandon(waiting.demand));
+        for waiting in overdue.iter().filter(|waiting| waiting.handed_out > 0) {
+            self.window.abandon(waiting.demand);
+            let waited = waiting.entered.map(|entered| now.saturating_sub(entered));
+            self.latencies.write_timeout = self.latencies.write_timeout.max(waited);
+        }
         overdue
     }
 
@@ -485,18 +512,17 @@ impl Requests {
 
     /// Removes and returns the reads that have timed out.
     pub(super) fn overdue_reads(&mut self, now: Duration) -> Vec<Read> {
-        let mut late = Vec::new();
-        let mut keep = |reads: &mut Vec<Read>| {
-            for at in (0..reads.len()).rev() {
-                if reads[at].deadline <= now {
-                    late.push(reads.swap_remove(at));
-                }
-            }
-        };
-        keep(&mut self.new_reads);
-        self.read_groups.values_mut().for_each(|group| keep(&mut group.reads));
+        let is_late = |read: &mut Read| read.deadline <= now;
+        let (mut late, mut probes) = (Vec::new(), Vec::new());
+        late.extend(self.new_reads.extract_if(.., is_late));
+        for group in self.read_groups.values_mut() {
+            let list = if group.is_probe { &mut probes } else { &mut late };
+            list.extend(group.reads.extract_if(.., is_late));
+        }
         self.read_groups.retain(|_, group| !group.reads.is_empty());
         self.reads -= late.len();
+        self.latencies.has_read_timeout |= !late.is_empty();
+        late.append(&mut probes);
         late
     }
 

@@ -55,6 +55,8 @@ fn work(event: &Event) -> Work {
         | Event::TenantLimits(_)
         | Event::Autopilot(_)
         | Event::Leader(_)
+        | Event::ProbeSlowAfter(_)
+        | Event::HealthRequested
         | Event::Resume
         | Event::Tick => Work::News,
         Event::Peer(..)

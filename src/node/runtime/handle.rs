@@ -19,7 +19,7 @@ pub(crate) use crate::disk::engine::old_views::{OldView, VIEW_ENDED};
 pub use crate::disk::snapshots::backup::SnapshotStream;
 use crate::node::observe::node_status::{NodeStatus, StatusCell};
 use crate::node::observe::recorder::Recalled;
-use crate::node::observe::status::HttpStatus;
+use crate::node::observe::status::{HttpStatus, RoleName};
 use crate::node::observe::trace::Traced;
 use crate::node::requests::pools::{Places, Pools};
 use crate::node::requests::upstream::list_lost;
@@ -314,6 +314,15 @@ impl NodeHandle {
         self.push(Event::Read(Read { deadline: self.on_node_clock(deadline), reply }))?;
         // No timer here; see the module's documentation.
         answer.await.map_err(|_| RequestError::from(Unanswered::Stopped))?
+    }
+
+    /// Returns the status for a client. A node that neither votes nor may lead starts probing.
+    pub(crate) fn requested_status(&self) -> Arc<NodeStatus> {
+        let status = self.node_status();
+        if status.roles.iter().all(|role| *role == RoleName::Learner) {
+            let _inbox_full = self.inbox.offer_request(Event::HealthRequested);
+        }
+        status
     }
 
     /// Returns the node's status, including any stalled loops. This works even if the driver is

@@ -551,7 +551,7 @@ fn contents(entry: &Entry<Bytes>, has_store: bool) -> Contents {
     {
         return Contents { mark, command: Some(command), upkeep: None, renewal: None };
     }
-    let renewal = has_store.then(|| decode_renewal(&inner)).flatten();
+    let renewal = decode_renewal(&inner);
     Contents { mark, command: None, upkeep: decode_upkeep(&inner).ok(), renewal }
 }
 

@@ -319,6 +319,10 @@ pub enum Event {
     Autopilot(AutopilotSettings),
     /// New settings for leader placement.
     Leader(LeaderSettings),
+    /// A new time after which a health probe is slow.
+    ProbeSlowAfter(Duration),
+    /// A client has requested this node's status or readiness.
+    HealthRequested,
     /// Another thread has finished work for the driver.
     Resume,
     /// One tick passed.

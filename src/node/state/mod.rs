@@ -21,6 +21,7 @@ pub(crate) mod probes;
 pub(crate) mod rebuild_error;
 pub(crate) mod revision_slots;
 pub(crate) mod settings;
+pub(crate) mod stopwatch;
 pub(crate) mod store_copies;
 pub mod timeouts;
 mod value;

@@ -413,7 +413,7 @@ impl PeerTable {
     }
 
     /// Returns the round-trip time within which this node reaches enough acceptors to be elected.
-    pub(super) fn election_distance(
+    pub(crate) fn election_distance(
         &self,
         configuration: &Configuration,
         now: Duration,

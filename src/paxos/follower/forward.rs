@@ -60,6 +60,11 @@ impl<V: Value> Replica<V> {
         self.is_leading().then_some(self.id).or(heard).or(self.election.relay())
     }
 
+    /// Returns the peer through which this node sends its requests, if it cannot use the leader.
+    pub(crate) fn relay(&self) -> Option<NodeId> {
+        self.election.relay()
+    }
+
     pub(in crate::paxos) fn forwards_depth(&self) -> Depth {
         Depth::new("commands for the leader", self.forwards.len(), FORWARD_ENTRIES_MAX)
     }

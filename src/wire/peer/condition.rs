@@ -67,6 +67,21 @@ pub struct Condition {
     pub(crate) slow_write_millis: Option<u64>,
     /// The peer through which the node reaches the leader, if it cannot do so directly.
     pub(crate) relay: Option<NodeId>,
+    /// Whether the node's store is applying an expensive slot. Like the next two fields, it
+    /// explains slow probes, and is set only while there are some.
+    pub(crate) applies_large_slot: bool,
+    /// Whether the node is the leader, its batches are still moving to a quorum, and it knows of no
+    /// better leader.
+    pub(crate) has_moving_batches: bool,
+    /// Whether the node is the leader, and has more writes queued than in flight.
+    pub(crate) has_queued_writes: bool,
+}
+
+impl Condition {
+    /// Returns whether the node's probes make it degraded.
+    pub(crate) fn is_service_slow(&self) -> bool {
+        self.slow_read_millis.is_some() || self.slow_write_millis.is_some()
+    }
 }
 
 /// The fields of [`Condition`] that both layouts have, in order.
@@ -93,6 +108,9 @@ struct WireExtension {
     slow_read_millis: Option<u64>,
     slow_write_millis: Option<u64>,
     relay: Option<u64>,
+    applies_large_slot: bool,
+    has_moving_batches: bool,
+    has_queued_writes: bool,
 }
 
 pub(super) fn encode_condition(it: &Condition, protocol: u16, out: &mut Vec<u8>) {
@@ -118,6 +136,9 @@ pub(super) fn encode_condition(it: &Condition, protocol: u16, out: &mut Vec<u8>)
         slow_read_millis: it.slow_read_millis,
         slow_write_millis: it.slow_write_millis,
         relay: it.relay.map(|id| id.0),
+        applies_large_slot: it.applies_large_slot,
+        has_moving_batches: it.has_moving_batches,
+        has_queued_writes: it.has_queued_writes,
     };
     encode(EXTENDED_VERSION, CONDITION, &(fields, extension), out);
 }
@@ -168,6 +189,9 @@ impl WireCondition {
             slow_read_millis: extension.slow_read_millis,
             slow_write_millis: extension.slow_write_millis,
             relay: extension.relay.map(NodeId),
+            applies_large_slot: extension.applies_large_slot,
+            has_moving_batches: extension.has_moving_batches,
+            has_queued_writes: extension.has_queued_writes,
         })
     }
 }
@@ -189,7 +213,7 @@ mod tests {
             ..Condition::default()
         });
         let layout: &[u8] = b"\x02\x52\x92\x9b\x00\xc0\xc0\xc0\xc2\xc0\x90\xc2\xc2\xc2\xc0\
-                              \x95\xc3\x91\x03\x04\x05\x06";
+                              \x98\xc3\x91\x03\x04\x05\x06\xc2\xc2\xc2";
         assert_eq!(encode_peer(&report, HEALTH_PROTOCOL), layout);
     }
 

@@ -138,6 +138,7 @@ generators! {
         disk, sync_millis, held_up_percent, lag_seconds, is_log_behind, receiving_rate,
         stalled_lanes, has_expired_certificate, is_stuck, has_given_way, line_rate,
         is_log_damaged, unreachable_peers, slow_read_millis, slow_write_millis, relay,
+        applies_large_slot, has_moving_batches, has_queued_writes,
     }
     enum SiteMessage {
         Survey { are_lines_long }, Probe(sent), Echo(sent), Distances(distances), Placed(placed),

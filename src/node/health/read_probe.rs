@@ -1,0 +1,91 @@
+//! Times a small linearizable read, which takes the same path as the reads of this node's clients.
+
+use super::series::{FAILS_AFTER, Series};
+use crate::node::requests::upstream::Upstream;
+use crate::node::requests::waiting::{PROBE_KEY, Requests};
+use crate::node::state::events::{Lookup, Read, Reply};
+use crate::node::state::node::Node;
+use crate::node::state::world::World;
+use crate::wire::peer::store_call::Query;
+use bytes::Bytes;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+/// The interval between probes while they are fast. With `FAILS_AFTER`, it determines how soon an
+/// outage is noticed.
+const PROBE_EVERY: Duration = Duration::from_secs(2);
+
+/// The interval after a slow or refused probe, so that a recovery is noticed quickly.
+const REPEAT_AFTER: Duration = Duration::from_millis(100);
+
+/// The timeout of one attempt. A probe makes attempts until one succeeds.
+const ATTEMPT_MAX: Duration = Duration::from_secs(30);
+
+/// The tokens of forwarded probes count up from here, so that they collide with no other tokens.
+const FIRST_TOKEN: u64 = 1 << 60;
+
+#[derive(Default)]
+pub(super) struct ReadProbe {
+    pub(super) series: Series,
+    /// Receives whether the current attempt succeeded.
+    attempt: Option<Arc<OnceLock<bool>>>,
+    attempts: u64,
+    attempted: Duration,
+    /// When a linearizable read last completed at this node, whether a client's read or a probe.
+    pub(super) served: Duration,
+}
+
+impl ReadProbe {
+    /// Records the result of the current attempt, if it has ended.
+    pub(super) fn collect(&mut self, now: Duration, bound: Duration) {
+        let ended = self.attempt.take_if(|attempt| attempt.get().is_some());
+        if ended.is_some_and(|attempt| attempt.get() == Some(&true)) {
+            self.series.finish(now, bound);
+            self.served = now;
+        }
+    }
+
+    /// Starts an attempt if one is due. `is_urgent` shortens the interval.
+    pub(super) fn start(
+        &mut self,
+        is_urgent: bool,
+        node: &Node<impl World>,
+        requests: &mut Requests,
+        upstream: &mut Upstream,
+    ) {
+        let now = node.now();
+        let repeats = self.series.has_slow_result() || self.series.in_flight(now).is_some();
+        let interval = if is_urgent || repeats { REPEAT_AFTER } else { PROBE_EVERY };
+        // A slow probe could cause a failover to another store, which would abort the listing.
+        if self.attempt.is_some() || now < self.attempted + interval || upstream.is_only_listing() {
+            return;
+        }
+        self.series.start(now);
+        (self.attempts, self.attempted) = (self.attempts + 1, now);
+        let deadline = now + ATTEMPT_MAX;
+        if node.applied.store().is_some() {
+            return requests.push_probe(Read { deadline, reply: self.reply() });
+        }
+        let (token, reply) = (FIRST_TOKEN + self.attempts, self.reply());
+        let query = Query::Get { key: Bytes::from_static(PROBE_KEY) };
+        upstream.look_up(Lookup { token, linearizable: true, page: 0, query, deadline, reply });
+    }
+
+    fn reply<T>(&mut self) -> Reply<T> {
+        let attempt = Arc::clone(self.attempt.insert(Arc::default()));
+        Box::new(move |result| _ = attempt.set(result.is_ok()))
+    }
+
+    /// Discards the results, unless an attempt is in progress.
+    pub(super) fn stop(&mut self) {
+        if self.attempt.is_none() {
+            self.series = Series::default();
+        }
+    }
+
+    /// Returns how long no linearizable read has completed, if the probe has failed.
+    pub(super) fn outage(&self, now: Duration) -> Option<Duration> {
+        let length = self.series.in_flight(now)?.min(now.saturating_sub(self.served));
+        (length >= FAILS_AFTER).then_some(length)
+    }
+}

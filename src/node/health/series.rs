@@ -1,0 +1,123 @@
+//! The recent results of one kind of probe, and the rule that decides whether they are slow.
+
+use std::time::Duration;
+
+/// A probe has failed once it has been in flight for the default timeout of a request.
+pub(crate) const FAILS_AFTER: Duration = Duration::from_secs(5);
+
+/// The number of results that are kept. A series recovers when all of them are fast.
+pub(super) const RESULTS: usize = 3;
+
+/// A series is degraded when this many of its results are slow. One slow probe is normal, for
+/// example after a lost packet.
+const SLOW_RESULTS_MIN: usize = 2;
+
+#[derive(Default)]
+pub(super) struct Series {
+    /// When the probe in flight was started.
+    started: Option<Duration>,
+    /// When the leader last changed, if that happened while the probe was in flight.
+    leader_changed: Option<Duration>,
+    /// The time of each recent probe if it was slow, newest first.
+    slow: [Option<Duration>; RESULTS],
+    is_degraded: bool,
+    last: Duration,
+}
+
+impl Series {
+    pub(super) fn start(&mut self, now: Duration) {
+        self.started.get_or_insert(now);
+    }
+
+    /// Returns how long the current probe has been in flight.
+    pub(super) fn in_flight(&self, now: Duration) -> Option<Duration> {
+        self.started.map(|started| now.saturating_sub(started))
+    }
+
+    /// Returns how long the current probe has been in flight under the current leader.
+    pub(super) fn waited(&self, now: Duration) -> Duration {
+        now.saturating_sub(self.leader_changed.or(self.started).unwrap_or(now))
+    }
+
+    /// Completes the probe in flight, and returns whether it was fast.
+    pub(super) fn finish(&mut self, now: Duration, bound: Duration) -> bool {
+        let took = self.waited(now);
+        (self.started, self.leader_changed) = (None, None);
+        self.record(took, bound);
+        took < bound
+    }
+
+    pub(super) fn record(&mut self, took: Duration, bound: Duration) {
+        self.slow.rotate_right(1);
+        (self.slow[0], self.last) = ((took >= bound).then_some(took), took);
+        let slow = self.slow.iter().flatten().count();
+        self.is_degraded |= slow >= SLOW_RESULTS_MIN || took >= FAILS_AFTER;
+        self.is_degraded &= slow > 0;
+    }
+
+    /// Discards the results. The probe in flight can still fail, because a cluster whose leader
+    /// keeps changing must not appear healthy.
+    pub(super) fn change_leader(&mut self, now: Duration) {
+        let (started, leader_changed) = (self.started, self.started.map(|_| now));
+        *self = Series { started, leader_changed, last: self.last, ..Series::default() };
+    }
+
+    /// Returns whether a recent probe was slow.
+    pub(super) fn has_slow_result(&self) -> bool {
+        self.slow.iter().any(Option::is_some)
+    }
+
+    /// Returns the time of the last probe, or of the probe in flight if that is longer.
+    pub(super) fn time(&self, now: Duration) -> Duration {
+        self.last.max(self.in_flight(now).unwrap_or_default())
+    }
+
+    /// Returns the longest recent time, if the probes make this node degraded.
+    pub(super) fn degraded_time(&self, now: Duration, bound: Duration) -> Option<Duration> {
+        let earlier = self.slow[..RESULTS - 1].iter().flatten().count();
+        let is_slow_again = self.waited(now) >= bound && earlier + 1 >= SLOW_RESULTS_MIN;
+        let has_failed = self.in_flight(now) >= Some(FAILS_AFTER);
+        let longest = self.slow.into_iter().chain([self.in_flight(now)]).flatten().max();
+        longest.filter(|_| self.is_degraded || is_slow_again || has_failed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const BOUND: Duration = Duration::from_millis(1_500);
+
+    #[test]
+    fn every_sequence_of_seven_probes_follows_the_rule() {
+        let kinds = [('f', BOUND / 2), ('s', BOUND), ('x', FAILS_AFTER)];
+        for number in 0..3_usize.pow(7) {
+            let (mut series, mut now) = (Series::default(), Duration::ZERO);
+            let mut history = String::new();
+            for (letter, took) in (0..7).map(|digit| kinds[number / 3_usize.pow(digit) % 3]) {
+                history.push(letter);
+                let since_recovery = history.rsplit("fff").next().unwrap();
+                let expected = ["x", "ss", "sfs"].iter().any(|it| since_recovery.contains(it));
+                series.start(now);
+                now += took;
+                let in_flight = series.degraded_time(now, BOUND).is_some();
+                assert!(letter == 'f' || in_flight == expected, "{history}, before it completes");
+                series.finish(now, BOUND);
+                assert_eq!(series.degraded_time(now, BOUND).is_some(), expected, "{history}");
+            }
+        }
+    }
+
+    #[test]
+    fn new_leaders_clear_a_failure_only_when_one_of_them_serves() {
+        let mut series = Series::default();
+        series.start(Duration::ZERO);
+        for now in (1..=9).map(Duration::from_secs) {
+            series.change_leader(now);
+            assert_eq!(series.degraded_time(now, BOUND).is_some(), now >= FAILS_AFTER);
+        }
+        let now = Duration::from_secs(10);
+        assert!(series.finish(now, BOUND));
+        assert_eq!(series.degraded_time(now, BOUND), None);
+    }
+}

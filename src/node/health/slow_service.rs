@@ -1,0 +1,95 @@
+//! Describes slow probes for the status: first the measured times, and then the likely cause.
+
+use super::faults::Evidence;
+use crate::node::observe::node_status::NodeStatus;
+use crate::node::observe::status::Health;
+use crate::node::state::peers::Peers;
+use crate::node::state::world::World;
+use crate::paxos::ballot::NodeId;
+use crate::wire::peer::condition::Condition;
+use std::time::Duration;
+
+/// The status gives the times of this many nodes, and counts the others.
+const NAMED_MAX: usize = 9;
+
+/// A request takes a few syncs and round trips. Either is a likely cause once this many of them
+/// would make a probe slow.
+const STEPS_PER_REQUEST: u32 = 4;
+
+impl<W: World, P: Peers> Evidence<'_, W, P> {
+    /// Adds this node's slow probes to the status. The leader also adds those of its peers.
+    pub(crate) fn report_slow_service(&self, status: &mut NodeStatus) {
+        let shown = |(id, _): &(NodeId, _)| *id == self.node.id() || self.leads();
+        let mut slow = self.conditions().filter(shown).filter_map(|(id, it)| self.times(id, it));
+        let mut parts: Vec<String> = slow.by_ref().take(NAMED_MAX).collect();
+        if parts.is_empty() || status.health == Health::NoQuorum {
+            return;
+        }
+        let more = slow.count();
+        parts.extend((more > 0).then(|| format!("requests are slow at {more} more nodes")));
+        let unknown = || {
+            let next = "test the links with `paxos-ctl check`, and look at `paxos-ctl logs`";
+            ("no cause is known".to_owned(), next.to_owned())
+        };
+        let cause = self.likely_cause().or_else(|| status.why.is_empty().then(unknown));
+        let (why, next) = cause.unzip();
+        let earlier = |text: &mut String| Some(std::mem::take(text)).filter(|it| !it.is_empty());
+        parts.extend(earlier(&mut status.why).into_iter().chain(why));
+        status.why = parts.join("; ");
+        status.next = Vec::from_iter(earlier(&mut status.next).into_iter().chain(next)).join("; ");
+        status.health = Health::Degraded;
+        status.is_ailing |= self.own.is_service_slow();
+    }
+
+    fn conditions(&self) -> impl Iterator<Item = (NodeId, &Condition)> {
+        let peers = self.network.outlook.conditions(self.node.now());
+        [(self.node.id(), self.own)].into_iter().chain(peers)
+    }
+
+    fn times(&self, id: NodeId, condition: &Condition) -> Option<String> {
+        let seconds = |millis| Duration::from_millis(millis).as_secs_f64();
+        let kinds =
+            [("reads", condition.slow_read_millis), ("writes", condition.slow_write_millis)];
+        let times = kinds
+            .into_iter()
+            .filter_map(|(kind, millis)| Some(format!("{kind} take {:.1} s", seconds(millis?))))
+            .reduce(|reads, writes| format!("{reads} and {writes}"))?;
+        Some(format!("{times} at {}", self.node.name(id)))
+    }
+
+    /// Returns a cause that affects all nodes alike, and a hint. The faults of single nodes are
+    /// already in the status.
+    fn likely_cause(&self) -> Option<(String, String)> {
+        let Evidence { node, network, service, .. } = self;
+        let (replica, step) = (node.replica()?, service.slow_after / STEPS_PER_REQUEST);
+        let (leader, governing) = (replica.status().leader?, replica.governing());
+        let name = node.name(leader);
+        let sync = |id| self.condition(id).and_then(|it| it.sync_millis).unwrap_or(0);
+        let mut syncs: Vec<u64> = governing.acceptors().map(sync).collect();
+        syncs.sort_unstable();
+        let sync = *syncs.get(governing.quorums().phase2() - 1)?;
+        let distance = network.outlook.distance(leader, node.now());
+        let distance = distance.max(network.outlook.election_distance(governing, node.now()));
+        let (why, next) = if Duration::from_millis(sync) >= step {
+            let why = format!("the disks of the fastest quorum take {sync} ms for a sync");
+            (why, "check the acceptors' disks, and any storage that they share")
+        } else if self.conditions().any(|(_, it)| it.applies_large_slot) {
+            let why = "the load is high: the stores are applying a write to many keys".to_owned();
+            (why, "find the client with `paxos users`, and change fewer keys at a time")
+        } else if let Some(distance) = distance.filter(|distance| *distance >= step) {
+            let why = format!("a round trip between the nodes takes {} ms", distance.as_millis());
+            (why, "check the network; if the sites are this far apart, raise probe_slow_after")
+        } else if let Some(rate) = self.condition(leader)?.line_rate.filter(|rate| *rate > 0) {
+            let why = format!(
+                "the links of the leader {name} carry at most {} KB/s, too little for the load",
+                rate.div_ceil(1_000)
+            );
+            (why, "check the leader's links, or find the busiest client with `paxos users`")
+        } else {
+            self.condition(leader).filter(|it| it.has_queued_writes)?;
+            let why = format!("the load is high: writes are queued at the leader {name}");
+            (why, "find the busiest client with `paxos users`")
+        };
+        Some((why, next.to_owned()))
+    }
+}

@@ -1,0 +1,102 @@
+//! Times no-op writes after a client's write or a lease renewal has been slow.
+//!
+//! The no-op is a renewal of no leases. It passes through the leader, the links and the disks like
+//! any write, but it needs no session, changes no data, and is accepted when the store is full.
+//!
+//! Renewals require cluster version 4, and a node without a role does not see its no-op being
+//! applied. In those two cases, the clients' own writes are timed instead.
+
+use super::series::{FAILS_AFTER, RESULTS, Series};
+use crate::node::requests::latencies::Latencies;
+use crate::node::state::node::Node;
+use crate::node::state::world::World;
+use crate::store::leases::Renewal;
+use crate::wire::log::marks::encode_renewal;
+use std::time::Duration;
+
+/// The minimum interval between no-ops, including retries. Each costs every acceptor a disk sync.
+const NOOP_EVERY: Duration = Duration::from_secs(1);
+
+/// A write that times out after this long shows that the service has failed. It is the default
+/// timeout, less the time that the request may have spent on its way to this node.
+const LONG_TIMEOUT: Duration = Duration::from_millis(4_500);
+
+/// How long the result of a client's write counts. A client that keeps retrying with the default
+/// timeout provides its next result within this time.
+const CLIENT_WRITE_COUNTS: Duration = Duration::from_secs(7);
+
+#[derive(Default)]
+pub(super) struct WriteProbe {
+    pub(super) series: Series,
+    /// How many consecutive no-ops must still be fast before probing stops.
+    fast_needed: usize,
+    /// The id of the no-op in flight, which is random.
+    batch: Option<(u64, u64)>,
+    proposed: Duration,
+    /// When a client's write last completed, if such writes are timed instead of no-ops.
+    timed_client: Option<Duration>,
+    /// When a write last exceeded a long timeout, and how long it had waited.
+    timeout: Option<(Duration, Duration)>,
+}
+
+impl WriteProbe {
+    /// Evaluates the clients' writes since the last tick, and proposes a no-op if one is due.
+    /// `waited` is the age of the oldest pending write or renewal.
+    pub(super) fn tick(
+        &mut self,
+        clients: &Latencies,
+        waited: Duration,
+        bound: Duration,
+        node: &mut Node<impl World>,
+    ) {
+        let (Some(replica), now) = (node.replica(), node.now()) else { return };
+        if let Some(took) = clients.write_timeout.filter(|took| *took >= LONG_TIMEOUT) {
+            self.timeout = Some((now, took));
+        }
+        self.timeout.take_if(|(when, _)| now >= *when + CLIENT_WRITE_COUNTS);
+        if replica.is_client() || !node.applied.has_marks() {
+            return self.time_clients(clients, bound, now);
+        }
+        let was_slow = clients.write.max(Some(waited)) >= Some(bound);
+        if was_slow || clients.write_timeout.is_some() || self.timed_client.take().is_some() {
+            self.fast_needed = RESULTS;
+        }
+        let has_route = replica.passes_on_to().is_some();
+        if self.fast_needed > 0 && has_route && now >= self.proposed + NOOP_EVERY {
+            self.series.start(now);
+            self.proposed = now;
+            let batch = *self.batch.get_or_insert_with(|| (node.random(), 0));
+            node.propose(0, encode_renewal(&Renewal { batch, leases: Vec::new() }, FAILS_AFTER));
+        }
+    }
+
+    fn time_clients(&mut self, clients: &Latencies, bound: Duration, now: Duration) {
+        let is_stale = self.timed_client.is_some_and(|when| now >= when + CLIENT_WRITE_COUNTS);
+        if is_stale || self.batch.is_some() {
+            *self = WriteProbe { timeout: self.timeout, ..WriteProbe::default() };
+        }
+        if let Some(took) = clients.write {
+            self.series.record(took, bound);
+            self.timed_client = self.series.has_slow_result().then_some(now);
+        }
+    }
+
+    /// Completes the no-op if it is the batch of renewals that was just applied.
+    pub(super) fn applied(&mut self, batch: (u64, u64), now: Duration, bound: Duration) {
+        if self.batch.take_if(|own| *own == batch).is_some() {
+            let is_fast = self.series.finish(now, bound);
+            self.fast_needed = if is_fast { self.fast_needed.saturating_sub(1) } else { RESULTS };
+        }
+    }
+
+    pub(super) fn change_leader(&mut self, now: Duration) {
+        self.series.change_leader(now);
+        self.timeout = None;
+    }
+
+    /// Returns the longest recent time, if writes make this node degraded. A no-op overtakes the
+    /// leader's queue, so fast no-ops do not outweigh clients' writes that time out.
+    pub(super) fn degraded_time(&self, now: Duration, bound: Duration) -> Option<Duration> {
+        self.series.degraded_time(now, bound).max(self.timeout.map(|(_, took)| took))
+    }
+}

@@ -1,0 +1,36 @@
+//! Measures how long a peer has left requests unanswered.
+
+use std::time::Duration;
+
+/// A stopwatch for the time spent waiting for a response. It pauses, without resetting, while no
+/// request is pending, so that a series of short requests still detects a silent upstream.
+#[derive(Default)]
+pub(crate) struct Stopwatch {
+    since: Option<Duration>,
+    /// The time accumulated before the last pause.
+    before: Duration,
+}
+
+impl Stopwatch {
+    pub(crate) fn goes_on(&mut self, now: Duration) {
+        self.since.get_or_insert(now);
+    }
+
+    pub(crate) fn rests(&mut self, now: Duration) {
+        if let Some(since) = self.since.take() {
+            self.before += now.saturating_sub(since);
+        }
+    }
+
+    /// Resets the stopwatch, and returns the time since it was last resumed.
+    pub(crate) fn ends(&mut self, now: Duration) -> Option<Duration> {
+        let took = self.since.map(|since| now.saturating_sub(since));
+        *self = Stopwatch::default();
+        took
+    }
+
+    /// Returns the total waiting time.
+    pub(crate) fn lasted(&self, now: Duration) -> Duration {
+        self.before + self.since.map_or(Duration::ZERO, |since| now.saturating_sub(since))
+    }
+}

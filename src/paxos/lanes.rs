@@ -1,8 +1,8 @@
-//! Tracks whether large messages are getting through to and from each peer.
+//! Tracks whether messages are getting through to and from each peer.
 //!
-//! Large messages use a separate connection, the *bulk lane*, so heartbeats do not show whether
-//! they arrive. The node's event loop (the driver) reports the state of the lanes at each tick.
-//! This file affects only liveness, never safety.
+//! Small messages use a connection called the *consensus lane*. Large messages use a separate
+//! *bulk lane*, so heartbeats do not show whether they arrive. The node's event loop (the driver)
+//! reports the state of both lanes at each tick. This file affects only liveness, never safety.
 //!
 //! A leader hands over leadership in two cases:
 //!
@@ -40,6 +40,9 @@ const MESSAGE_ELECTIONS: u32 = 32;
 /// timeout used here is the one for idle links.
 const SLOW_ELECTIONS: u32 = 4;
 
+/// If fewer bytes than this are delayed, the cause is latency or packet loss, and not the load.
+const SLOW_BYTES_MIN: usize = 8 << 10;
+
 /// How many times as fast another node must be to outpace the leader. The margin is large because
 /// both rates are rough estimates.
 pub(crate) const FASTER_TIMES: u64 = 4;
@@ -72,15 +75,42 @@ pub struct BulkLane {
     pub snapshot_bytes: u64,
     /// The number of recent disconnections after which reconnecting succeeded immediately.
     pub breaks: u8,
+    /// Like `receipts`, for the consensus lane.
+    #[doc(hidden)]
+    pub consensus_receipts: u64,
+    /// Whether data on the consensus lane has waited for longer than the distance explains.
+    #[doc(hidden)]
+    pub is_consensus_overdue: bool,
 }
 
+/// The progress of one outgoing lane.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
-struct Progress {
+struct Sending {
     receipts: u64,
     /// Consecutive ticks for which the lane has had data to deliver.
     busy: u32,
     /// Ticks for which the lane has been waiting since the last acknowledgement.
     waited: u32,
+}
+
+impl Sending {
+    fn tick(&mut self, receipts: u64, is_waiting: bool) {
+        let has_waited = is_waiting && receipts == self.receipts;
+        self.waited = if has_waited { self.waited.saturating_add(1) } else { 0 };
+        self.busy = if is_waiting { self.busy.saturating_add(1) } else { 0 };
+        self.receipts = receipts;
+    }
+
+    /// Returns whether the lane has delivered part of its queue, and has more to deliver.
+    fn is_moving(&self) -> bool {
+        self.busy - self.waited > 1
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
+struct Progress {
+    consensus: Sending,
+    bulk: Sending,
     /// The highest value of [`BulkLane::received_bytes`] so far. That value drops whenever a
     /// non-Paxos message is completed.
     received_bytes: u64,
@@ -115,9 +145,9 @@ pub(super) struct Lanes {
 }
 
 impl Lanes {
-    /// Returns the ticks for which the lane to `peer` has had data to deliver but made no progress.
+    /// Returns the ticks for which a lane to `peer` has had data to deliver but made no progress.
     pub(super) fn waited(&self, peer: NodeId) -> u32 {
-        self.peers.get(&peer).map_or(0, |progress| progress.waited)
+        self.peers.get(&peer).map_or(0, |it| it.bulk.waited.max(it.consensus.waited))
     }
 
     /// Returns the multiplier for the stuck and outpaced thresholds. It doubles with each recent
@@ -133,7 +163,7 @@ impl Lanes {
 
     /// Resets the stall timer after `peer` reconnects, because the outage explains the wait so far.
     pub(super) fn linked(&mut self, peer: NodeId) {
-        self.peers.entry(peer).and_modify(|progress| progress.waited = 0);
+        self.peers.entry(peer).and_modify(|it| (it.bulk.waited, it.consensus.waited) = (0, 0));
     }
 }
 
@@ -147,10 +177,8 @@ impl<V: Value> Replica<V> {
         self.lanes.peers.retain(|peer, _| peers.contains(peer));
         for (peer, lane) in peers.iter().filter_map(|peer| Some((*peer, lane_of(*peer)?))) {
             let progress = self.lanes.peers.entry(peer).or_default();
-            let has_waited = lane.is_waiting && lane.receipts == progress.receipts;
-            progress.waited = if has_waited { progress.waited.saturating_add(1) } else { 0 };
-            progress.busy = if lane.is_waiting { progress.busy.saturating_add(1) } else { 0 };
-            progress.receipts = lane.receipts;
+            progress.bulk.tick(lane.receipts, lane.is_waiting);
+            progress.consensus.tick(lane.consensus_receipts, lane.is_consensus_overdue);
             let elections = if lane.is_in_message { MESSAGE_ELECTIONS } else { PACKET_ELECTIONS };
             let arriving = election.saturating_mul(elections);
             progress.arriving = progress.arriving.saturating_sub(1).min(arriving);
@@ -164,22 +192,27 @@ impl<V: Value> Replica<V> {
         self.lanes.slow_batch = self.rate_of_slow_batch().map(|rate| (rate, 0)).or(older);
     }
 
-    /// Returns the peers to which large messages are being sent. A retransmission would only queue
-    /// behind those messages.
+    /// Returns the peers to which messages are queued or moving. A retransmission would only queue
+    /// behind those messages. A stalled bulk lane does not count, because small messages bypass it.
     pub(crate) fn receiving_peers(&self) -> impl Iterator<Item = NodeId> {
-        let waiting = self.lanes.peers.iter().filter(|(_, progress)| progress.busy > 0);
-        waiting.map(|(peer, _)| *peer).filter(|peer| self.stalled_for(*peer).is_none())
+        let is_busy = |(peer, it): &(&NodeId, &Progress)| {
+            it.consensus.busy > 0 || (it.bulk.busy > 0 && self.stalled_for(**peer).is_none())
+        };
+        self.lanes.peers.iter().filter(is_busy).map(|(peer, _)| *peer)
     }
 
-    /// Returns whether this node is the leader and is sending large messages. A lane that is only
+    /// Returns whether this node is the leader and is saturating a link. A lane that is only
     /// waiting for a probe to be acknowledged does not count.
     pub(crate) fn leads_with_busy_lane(&self) -> bool {
         let Some(Phase::Leading(leading)) = self.proposer.as_ref().map(|it| &it.phase) else {
             return false;
         };
         let has_large_batch = leading.batches.iter().any(|batch| batch.bytes >= BULK_BYTES);
-        let mut lanes = self.receiving_peers().map(|peer| &self.lanes.peers[&peer]);
-        lanes.any(|lane| has_large_batch || lane.busy - lane.waited > 1)
+        let mut lanes =
+            self.lanes.peers.iter().filter(|(peer, _)| self.stalled_for(**peer).is_none());
+        lanes.any(|(_, Progress { consensus, bulk, .. })| {
+            (has_large_batch && bulk.busy > 0) || bulk.is_moving() || consensus.is_moving()
+        })
     }
 
     /// Returns the ticks without an acknowledgement after which a lane is stalled.
@@ -234,14 +267,20 @@ impl<V: Value> Replica<V> {
     fn rate_of_slow_batch(&self) -> Option<u64> {
         let proposer = self.proposer.as_ref()?;
         let Phase::Leading(leading) = &proposer.phase else { return None };
-        let batch = leading.batches.front().filter(|it| it.bytes_ahead + it.bytes >= BULK_BYTES)?;
+        let batch = leading.batches.front()?;
+        let bytes = Some(batch.bytes_ahead + batch.bytes).filter(|it| *it >= SLOW_BYTES_MIN)?;
         let age = proposer.queue.now() - batch.proposed;
         let bound = self.idle_waits().election.saturating_mul(SLOW_ELECTIONS);
         // A lane that was idle at some point has delivered the batch, so the delay is the disk's.
-        let is_full = |id| self.lanes.peers.get(&id).is_some_and(|lane| lane.busy >= bound);
+        let has_queue = |it: &Progress| {
+            it.consensus.busy >= bound || (bytes >= BULK_BYTES && it.bulk.busy >= bound)
+        };
+        let is_full = |id| self.lanes.peers.get(&id).is_some_and(has_queue);
         let is_slow =
             age >= u64::from(bound) && self.lacks_quorum(|id| !batch.awaits(id) || !is_full(id));
-        is_slow.then(|| (batch.bytes_ahead + batch.bytes) as u64 / age)
+        // The peers test their links with at least `BULK_BYTES`. If fewer bytes counted here, the
+        // same latency would give this node a lower rate than them.
+        is_slow.then(|| bytes.max(BULK_BYTES) as u64 / age)
     }
 
     /// Returns whether this node is the leader and `peer` has much faster links.
@@ -295,7 +334,7 @@ impl<V: Value> Replica<V> {
         self.holders().find(|relay| self.stalled_for(*relay).is_none()).unwrap_or(leader)
     }
 
-    /// Returns the ticks for which the lane to `peer` has made no progress, if the lane is stalled.
+    /// Returns the ticks for which a lane to `peer` has made no progress, if that lane is stalled.
     pub(crate) fn stalled_for(&self, peer: NodeId) -> Option<u32> {
         Some(self.lanes.waited(peer)).filter(|waited| *waited >= self.stalled_after())
     }

@@ -5,7 +5,7 @@
 //! A message that cannot be sent is dropped and counted, and the protocol retransmits it.
 //!
 //! * `link` maintains one outgoing link. `outbox` is the link's queue, and `writer` drains the
-//!   queue.
+//!   queue. `receipts` tracks what the peer has acknowledged.
 //! * `routes` and `last_addresses` provide the addresses to try.
 //! * `dial` opens each connection. If a peer cannot be dialled, `call_back` asks the peer to open
 //!   the TCP connection instead (a *call-back*).
@@ -19,6 +19,7 @@ pub(crate) mod inbound;
 mod last_addresses;
 mod link;
 mod outbox;
+mod receipts;
 pub mod routes;
 pub(crate) mod samples;
 mod writer;
@@ -140,7 +141,17 @@ impl Peers {
         let Member { address, outboxes, .. } = members.get(&peer)?;
         let socket_bytes = self.context.counters.labelled.received_from(&address.borrow().name);
         let breaks = outboxes.iter().map(|outbox| outbox.breaks()).max().unwrap_or(0);
-        Some(BulkLane { socket_bytes, breaks, ..outboxes[Lane::Bulk as usize].receipts.lane() })
+        let [consensus, bulk] =
+            [Lane::Consensus, Lane::Bulk].map(|lane| outboxes[lane as usize].receipts());
+        Some(BulkLane {
+            receipts: bulk.count,
+            is_waiting: bulk.is_waiting(),
+            consensus_receipts: consensus.count,
+            is_consensus_overdue: consensus.is_overdue(tokio::time::Instant::now()),
+            socket_bytes,
+            breaks,
+            ..BulkLane::default()
+        })
     }
 
     /// Returns whether one of this node's own certificates has expired.

@@ -1,12 +1,12 @@
 //! The bounded send queue for one peer and one lane (class of traffic). The node's thread fills the
 //! queue, and the task that owns the connection drains it.
 
-use crate::paxos::lanes::BulkLane;
+use super::receipts::Receipts;
 use crate::transport::counters::Counters;
 use crate::wire::frame::{self, FrameKind};
 use bytes::{Bytes, BytesMut};
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -26,34 +26,9 @@ pub(crate) struct Outbox {
     ready: Notify,
     bytes_max: AtomicUsize,
     counters: Arc<Counters>,
-    pub(super) receipts: Receipts,
+    receipts: Mutex<Receipts>,
     /// The number of recently broken connections, and the time of the last break.
     breaks: Mutex<Option<(u8, Instant)>>,
-}
-
-/// Tracks the peer's acknowledgements (receipts) on a lane, across reconnects. See the `writer`
-/// module.
-#[derive(Debug, Default)]
-pub(super) struct Receipts {
-    count: AtomicU64,
-    /// Whether the lane is connected and every requested receipt has arrived.
-    are_complete: AtomicBool,
-}
-
-impl Receipts {
-    pub(super) fn requested(&self) {
-        self.are_complete.store(false, Ordering::Relaxed);
-    }
-
-    pub(super) fn received(&self, is_last: bool) {
-        self.count.fetch_add(1, Ordering::Relaxed);
-        self.are_complete.store(is_last, Ordering::Relaxed);
-    }
-
-    pub(super) fn lane(&self) -> BulkLane {
-        let is_waiting = !self.are_complete.load(Ordering::Relaxed);
-        BulkLane { receipts: self.count.load(Ordering::Relaxed), is_waiting, ..BulkLane::default() }
-    }
 }
 
 #[derive(Debug, Default)]
@@ -85,6 +60,10 @@ impl Outbox {
     pub(super) fn breaks(&self) -> u8 {
         let breaks = *self.breaks.lock().expect("no holder of this lock panics");
         breaks.filter(|(_, last)| last.elapsed() < BREAKS_COUNT).map_or(0, |(count, _)| count)
+    }
+
+    pub(super) fn receipts(&self) -> MutexGuard<'_, Receipts> {
+        self.receipts.lock().expect("no holder of this lock panics")
     }
 
     fn lock(&self) -> MutexGuard<'_, OutboxState> {
@@ -120,9 +99,7 @@ impl Outbox {
         let dropped = state.bodies.len();
         *state = OutboxState { up, ..OutboxState::default() };
         drop(state);
-        // The lane only counts as healthy again once the peer has acknowledged a probe on the new
-        // connection.
-        self.receipts.requested();
+        self.receipts().reset();
         self.counters.frames_dropped_down.add(dropped as u64);
     }
 

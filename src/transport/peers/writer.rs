@@ -10,6 +10,9 @@
 //! response, called a *receipt*, therefore proves that the packet arrived. On a new or idle
 //! connection the writer sends a *probe*, which is a request padded to several full IP packets.
 //!
+//! The consensus lane uses receipts too, because values of up to 64 KiB can saturate it. For small
+//! writes it requests them at a limited rate, so that they add little to the cost of a request.
+//!
 //! The snapshot lane also uses receipts, because a keepalive queued behind snapshot data would time
 //! out.
 
@@ -55,6 +58,13 @@ const FIRST_BYTES: usize = 1024;
 /// drops large packets before a large value has to be sent.
 const PROBE_EVERY: Duration = Duration::from_secs(5);
 
+/// On the consensus lane, a receipt is requested at this interval while values are being sent,
+/// which is assumed from [`FIRST_BYTES`] on. It equals the default interval between heartbeats.
+const BUSY_RECEIPT_EVERY: Duration = Duration::from_millis(50);
+
+/// The interval between receipts while the consensus lane carries little more than heartbeats.
+const QUIET_RECEIPT_EVERY: Duration = Duration::from_secs(2);
+
 /// The sending end of one connection.
 pub(super) struct Writer<'a> {
     lane: Lane,
@@ -66,6 +76,8 @@ pub(super) struct Writer<'a> {
     /// The number of bytes written since the last request for a receipt.
     bytes: usize,
     next_probe: Instant,
+    /// When the last receipt was requested.
+    requested: Instant,
 }
 
 impl<'a> Writer<'a> {
@@ -76,7 +88,16 @@ impl<'a> Writer<'a> {
         outbox: &'a Outbox,
     ) -> Writer<'a> {
         let (awaited, next_probe) = (FuturesUnordered::new(), Instant::now());
-        Writer { lane, connection, channel, outbox, awaited, bytes: 0, next_probe }
+        Writer {
+            lane,
+            connection,
+            channel,
+            outbox,
+            awaited,
+            bytes: 0,
+            next_probe,
+            requested: next_probe,
+        }
     }
 
     /// Sends messages until a write fails or stalls for `limit`, and returns the reason.
@@ -103,7 +124,8 @@ impl<'a> Writer<'a> {
     async fn wait(&mut self) -> Result<(), String> {
         let busy = self.outbox.until_busy();
         match self.lane {
-            Lane::Consensus => busy.await,
+            Lane::Consensus if self.awaited.is_empty() => busy.await,
+            Lane::Consensus => self.collect_during(busy).await,
             Lane::Bulk => _ = self.collect_during(timeout_at(self.next_probe, busy)).await,
             Lane::Snapshots => {
                 self.collect_during(timeout(UNUSED_MAX, busy)).await.map_err(|_| UNUSED)?;
@@ -119,8 +141,7 @@ impl<'a> Writer<'a> {
         beat: &Beat,
     ) -> Result<(), String> {
         let slice_bytes = match self.lane {
-            Lane::Consensus => bytes.len(),
-            Lane::Bulk => RECEIPT_AFTER_BYTES,
+            Lane::Consensus | Lane::Bulk => RECEIPT_AFTER_BYTES,
             Lane::Snapshots => SLICE_BYTES,
         };
         let is_announced =
@@ -133,14 +154,15 @@ impl<'a> Writer<'a> {
             // The write needs a timeout, because a peer can respond to keepalives without reading
             // any data.
             let writing = self.channel.write.data_bytes(slice);
-            let written = match self.lane {
-                Lane::Bulk | Lane::Snapshots => self.while_confirmed(writing, limit, beat).await,
-                Lane::Consensus => timeout(limit, writing).await.ok(),
+            let written = if self.awaited.is_empty() {
+                timeout(limit, writing).await.ok()
+            } else {
+                self.while_confirmed(writing, limit, beat).await
             };
             written
                 .ok_or_else(|| format!("the peer took nothing of what was sent for {limit:?}"))?
                 .map_err(|error| error.to_string())?;
-            if self.lane != Lane::Consensus && self.bytes >= RECEIPT_AFTER_BYTES {
+            if self.is_receipt_due() {
                 self.request_receipt(&[]);
             }
             if self.lane == Lane::Snapshots && !bytes.is_empty() {
@@ -148,6 +170,16 @@ impl<'a> Writer<'a> {
             }
         }
         Ok(())
+    }
+
+    fn is_receipt_due(&self) -> bool {
+        let interval = match self.bytes {
+            RECEIPT_AFTER_BYTES.. => return true,
+            FIRST_BYTES.. => BUSY_RECEIPT_EVERY,
+            _ if self.awaited.is_empty() => QUIET_RECEIPT_EVERY,
+            _ => return false,
+        };
+        self.lane == Lane::Consensus && self.requested.elapsed() >= interval
     }
 
     /// Sends a probe, unless an outstanding receipt is already testing the lane.
@@ -161,9 +193,10 @@ impl<'a> Writer<'a> {
     /// Requests a receipt. The request is sent when [`Writer::next_receipt_or`] first polls it,
     /// before any further data.
     fn request_receipt(&mut self, padding: &'static [u8]) {
-        self.outbox.receipts.requested();
+        self.requested = Instant::now();
+        self.outbox.receipts().requested(self.requested);
         self.awaited.push(Box::pin(self.connection.receipt(padding)));
-        (self.bytes, self.next_probe) = (0, Instant::now() + PROBE_EVERY);
+        (self.bytes, self.next_probe) = (0, self.requested + PROBE_EVERY);
     }
 
     /// Waits for `write` as long as receipts keep arriving. Returns `None` after `limit` without
@@ -200,7 +233,7 @@ impl<'a> Writer<'a> {
             biased;
             Some(is_answered) = self.awaited.next() => {
                 if is_answered {
-                    self.outbox.receipts.received(self.awaited.is_empty());
+                    self.outbox.receipts().received(Instant::now());
                 }
                 None
             }

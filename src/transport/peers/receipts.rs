@@ -1,0 +1,72 @@
+//! Tracks a peer's acknowledgements (receipts) on one lane. The `writer` module requests them.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// A receipt is overdue after this many of the connection's shortest round trips, plus `SLACK`.
+const ROUND_TRIPS: u32 = 2;
+
+/// Allows for scheduling delays. It is less than the shortest timeout for resending a proposal.
+const SLACK: Duration = Duration::from_millis(40);
+
+#[derive(Debug, Default)]
+pub(super) struct Receipts {
+    /// The number of receipts so far, across reconnects.
+    pub(super) count: u64,
+    /// When each outstanding receipt was requested. The channel's window limits their number.
+    outstanding: VecDeque<Instant>,
+    /// The shortest time that a receipt has taken on the current connection.
+    quickest: Option<Duration>,
+}
+
+impl Receipts {
+    pub(super) fn requested(&mut self, now: Instant) {
+        self.outstanding.push_back(now);
+    }
+
+    pub(super) fn received(&mut self, now: Instant) {
+        let Some(requested) = self.outstanding.pop_front() else { return };
+        let took = now - requested;
+        (self.count, self.quickest) =
+            (self.count + 1, Some(took.min(self.quickest.unwrap_or(took))));
+    }
+
+    /// Forgets the connection, which has closed or was replaced.
+    pub(super) fn reset(&mut self) {
+        *self = Receipts { count: self.count, ..Receipts::default() };
+    }
+
+    /// Returns whether a receipt is outstanding, or the current connection has delivered none yet.
+    pub(super) fn is_waiting(&self) -> bool {
+        self.quickest.is_none() || !self.outstanding.is_empty()
+    }
+
+    /// Returns whether data has waited for longer than the distance to the peer explains.
+    pub(super) fn is_overdue(&self, now: Instant) -> bool {
+        let expected = self.quickest.unwrap_or_default() * ROUND_TRIPS + SLACK;
+        self.outstanding.front().is_some_and(|requested| now > *requested + expected)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_queue_makes_receipts_overdue_and_distance_does_not() {
+        for round_trip in [0, 1, 40, 400].map(Duration::from_millis) {
+            let (mut receipts, start) = (Receipts::default(), Instant::now());
+            receipts.requested(start);
+            receipts.received(start + round_trip);
+            assert!(!receipts.is_waiting());
+            let sent = start + round_trip;
+            receipts.requested(sent);
+            assert!(!receipts.is_overdue(sent + round_trip));
+            let late = sent + Duration::from_secs(1);
+            assert!(receipts.is_overdue(late));
+            receipts.reset();
+            assert!(receipts.is_waiting() && !receipts.is_overdue(late), "nothing is queued");
+        }
+    }
+}

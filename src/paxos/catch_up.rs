@@ -161,7 +161,7 @@ impl<V: Value> Replica<V> {
     fn is_on_its_way(&self) -> bool {
         let CatchUp { asked, from, ended, was_level, overtaken: (_, batches), .. } = self.catch_up;
         let sender = if asked.0 == 0 {
-            self.election.leader().map(|(leader, _)| leader).filter(|_| was_level && batches == 0)
+            self.passes_on_to().filter(|_| was_level && batches == 0)
         } else {
             from.filter(|_| !ended && batches < OVERTAKEN_MAX)
         };

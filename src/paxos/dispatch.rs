@@ -531,8 +531,9 @@ impl<V: Value> Replica<V> {
             return Err(Offence::Malformed);
         };
         self.learner.hear(from, chosen);
-        if hears.is_some() && from != self.id {
-            self.election.heard_by(from);
+        if let Some(ballot) = hears.filter(|_| from != self.id) {
+            let is_poor = self.election.relay().is_some_and(|(it, _)| !self.is_good_relay(it));
+            self.election.heard_by(from, ballot, is_poor && self.is_good_relay(from));
         }
         let Some(generation) = generation else { return Ok(()) };
         self.check_voter(from, generation)?;

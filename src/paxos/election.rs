@@ -65,9 +65,9 @@ pub struct Election {
     leader: Option<Leader>,
     phase: Phase,
     round: u64,
-    /// The relay to use while this node has no leader, and the ticks since the relay last reported
-    /// having one.
-    relay: Option<(NodeId, u32)>,
+    /// The relay to use while this node has no leader, the ballot of the relay's leader, and the
+    /// ticks since the relay reported it.
+    relay: Option<(NodeId, Ballot, u32)>,
     taking_over: Option<TakingOver>,
     /// The number of elections that this node has skipped since it last had a leader.
     left_to_others: u32,
@@ -159,9 +159,9 @@ impl Election {
         matches!(self.phase, Phase::PreVoting { .. })
     }
 
-    /// Returns a node that can reach the leader while this node cannot.
-    pub(super) fn relay(&self) -> Option<NodeId> {
-        self.relay.map(|(node, _)| node)
+    /// Returns a node that can reach the leader while this node cannot, and the leader's ballot.
+    pub(super) fn relay(&self) -> Option<(NodeId, Ballot)> {
+        self.relay.map(|(node, ballot, _)| (node, ballot))
     }
 
     /// Records a message from a leader. Returns true if the leader is new or had timed out.
@@ -266,7 +266,7 @@ impl Election {
     /// Advances the timers of a non-leader by one tick. Returns the leader if it has just timed
     /// out.
     pub(super) fn age(&mut self) -> Option<NodeId> {
-        if let Some((_, silent)) = &mut self.relay {
+        if let Some((_, _, silent)) = &mut self.relay {
             *silent += 1;
             if *silent > self.timing.election * RELAY_ELECTIONS {
                 self.relay = None;
@@ -324,10 +324,16 @@ impl Election {
         }
     }
 
-    /// Records that `other` can reach a leader. It becomes the relay if this node has no leader.
-    pub(super) fn heard_by(&mut self, other: NodeId) {
-        if self.leader().is_none() {
-            self.relay = Some((other, 0));
+    /// Records that `other` can reach the leader of `ballot`. It becomes the relay if this node has
+    /// no leader. A relay that responded to the previous pre-vote is replaced only by a better one,
+    /// because each change resends the pending requests.
+    pub(super) fn heard_by(&mut self, other: NodeId, ballot: Ballot, is_better: bool) {
+        let interval = self.timing.election + self.timing.request;
+        let stays = self.relay.is_some_and(|(relay, known, silent)| {
+            relay != other && known >= ballot && silent <= interval && !is_better
+        });
+        if self.leader().is_none() && !stays {
+            self.relay = Some((other, ballot, 0));
         }
     }
 

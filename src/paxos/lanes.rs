@@ -125,6 +125,10 @@ pub(crate) struct Reported {
     pub(crate) cut_off: BTreeSet<NodeId>,
     /// The peers that have problems which would make them poor leaders.
     pub(crate) ailing: BTreeSet<NodeId>,
+    /// The peers that lag, or that have no working connection to the leader themselves.
+    pub(crate) poor_relays: BTreeSet<NodeId>,
+    /// The peers that use this node as their relay, and keep up with the entries that it sends.
+    pub(crate) relayed: BTreeSet<NodeId>,
     /// Each peer's measured bandwidth to a quorum that excludes the leader, in bytes per tick.
     pub(crate) rates: BTreeMap<NodeId, u64>,
     /// Each peer's placement cost as leader; lower is better. Empty in a single-site cluster.
@@ -140,6 +144,8 @@ pub(super) struct Lanes {
     gave_way: Option<(u32, u32)>,
     /// The transfer rate of the last batch that the network delayed, and the ticks since then.
     slow_batch: Option<(u64, u32)>,
+    /// The relay that this node uses although it receives heartbeats.
+    pub(super) detour: Option<NodeId>,
     pub(super) reported: Reported,
     pub(super) idle_waits: Option<IdleWaits>,
 }
@@ -242,6 +248,7 @@ impl<V: Value> Replica<V> {
 
     pub(crate) fn set_reported(&mut self, reported: Reported) {
         self.lanes.reported = reported;
+        self.select_detour();
     }
 
     fn lacks_quorum(&self, counts: impl Fn(NodeId) -> bool) -> bool {
@@ -323,15 +330,6 @@ impl<V: Value> Replica<V> {
         let reached = governing.acceptors().filter(|id| self.lanes.waited(*id) < wait_max).count();
         let is_cut_off = reached < governing.quorums().phase2() && self.election.leader().is_none();
         (self.has_given_way() || is_cut_off) && !planted!(StuckNodeLeadsAgain)
-    }
-
-    /// Returns the next hop for commands to `leader`: the leader itself, or a relay if the lane to
-    /// the leader is stalled.
-    pub(super) fn way_to(&self, leader: NodeId) -> NodeId {
-        if self.stalled_for(leader).is_none() {
-            return leader;
-        }
-        self.holders().find(|relay| self.stalled_for(*relay).is_none()).unwrap_or(leader)
     }
 
     /// Returns the ticks for which a lane to `peer` has made no progress, if that lane is stalled.

@@ -232,9 +232,9 @@ impl<V: Value> Replica<V> {
         let request = Statement::ReadIndexRequest { origin: self.id, token: token.0, hops: 0 };
         if self.proposer.as_ref().is_some_and(|p| !matches!(p.phase, Phase::Idle)) {
             self.reads.push(Reader { origin: self.id, token: token.0, via: self.id });
-        } else if let Some((leader, ballot)) = self.election.leader() {
+        } else if let (Some((leader, ballot)), None) = (self.election.leader(), self.lanes.detour) {
             effects.say(leader, self.direct_question(token.0, ballot).unwrap_or(request));
-        } else if let Some(relay) = self.election.relay() {
+        } else if let Some(relay) = self.passes_on_to() {
             effects.say(relay, request);
         } else {
             effects.reject(token, Rejection::NoLeader);
@@ -506,6 +506,7 @@ impl<V: Value> Replica<V> {
         let chosen = self.learner.chosen();
         if chosen > before {
             effects.append(Record::Chosen(chosen));
+            self.relay_chosen(before.next(), effects);
             if let Some(acceptor) = &mut self.acceptor {
                 acceptor.forget(chosen);
             }

@@ -95,7 +95,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         let may_return = self.survey.is_under_way(self.now());
         let line_rate = self.link_test.tick(may_return, &self.node, &mut self.network);
         self.condition.tick(line_rate, &self.lag, &self.service, &self.node, &mut self.network);
-        let mut reported = reported(self.node.id(), self.network.outlook.conditions(self.now()));
+        let leader = self.replica().and_then(|it| it.status().leader.or(it.relayed_leader()));
+        let mut reported =
+            reported(self.node.id(), leader, self.network.outlook.conditions(self.now()));
         reported.costs = self.placement.costs.clone();
         if let Some((replica, _)) = self.node.protocol() {
             replica.set_reported(reported);

@@ -72,6 +72,7 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
                 add(false, self.expired_certificate(id, name));
             }
             add(self.is_log_behind(id), self.lagging(id, name));
+            add(false, self.relayed(id, name));
             add(false, self.slow_disk(id, name));
             add(false, self.short_of_processor(id, name));
         }
@@ -143,6 +144,23 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         let why =
             format!("{name} is short of processor time: it is held up for {percent} % of the time");
         Some((why, format!("check the load, the processor limit and the swapping at {name}")))
+    }
+
+    fn relayed(&self, id: NodeId, name: &str) -> Option<(String, String)> {
+        let Evidence { node, service, .. } = self;
+        let replica = node.replica()?;
+        let relay = if id == node.id() {
+            replica.relay().filter(|_| service.is_served_by_relay(node.now()))
+        } else {
+            self.condition(id)?.relay
+        };
+        let relay = node.name(relay?);
+        let leader = node.name(replica.status().leader.or(replica.relayed_leader())?);
+        let why = format!(
+            "{name} sends its requests through {relay}, because its link to the leader {leader} \
+             does not work"
+        );
+        Some((why, format!("test the link between {name} and {leader}: `paxos-ctl check`")))
     }
 
     fn expired_certificate(&self, id: NodeId, name: &str) -> Option<(String, String)> {

@@ -39,6 +39,8 @@ pub struct NodeStatus {
     pub state: NodeState,
     /// The id and name of the leader, if this node knows one.
     pub leader: Option<(NodeId, String)>,
+    /// The peer through which this node reaches the leader, if its own link does not work.
+    pub relay: Option<String>,
     /// The highest ballot that this node has promised or leads under.
     pub ballot: Ballot,
     /// All slots up to this one are known to be chosen.
@@ -119,6 +121,7 @@ impl NodeStatus {
             roles: Vec::new(),
             state: NodeState::Client,
             leader: None,
+            relay: None,
             ballot: Ballot::ZERO,
             chosen: Slot(0),
             applied: Slot(0),

@@ -69,7 +69,8 @@ pub(crate) fn status(
     let electors = electors(newest, &members, &voteless);
     let reachable = electors.iter().filter(|id| can_vote(**id, &faults, &status, node)).count();
     let name = |id| Some((id, replica.configurations().member(id)?.name.clone()));
-    let leader = status.leader.and_then(name);
+    let relay = replica.relay().filter(|_| evidence.service.is_served_by_relay(node.now()));
+    let leader = status.leader.or(relay.and(replica.relayed_leader())).and_then(name);
     let mut ailments = ailments(&status);
     ailments.extend(membership_ailment(node, newest));
     let others = voteless.iter().filter(|id| **id != node.id());
@@ -93,7 +94,8 @@ pub(crate) fn status(
     let health = if newest.member(node.id()).is_some() { health } else { Health::NoQuorum };
     NodeStatus {
         cluster_id: identity.cluster_id,
-        state: state(&status, &roles),
+        state: state(&status, leader.is_some(), &roles),
+        relay: relay.map(|id| node.name(id)),
         roles,
         leader,
         ballot: status.ballot,
@@ -219,11 +221,11 @@ fn without_log(blank: NodeStatus) -> NodeStatus {
     }
 }
 
-fn state(status: &replica::Status, roles: &[RoleName]) -> NodeState {
+fn state(status: &replica::Status, has_leader: bool, roles: &[RoleName]) -> NodeState {
     if status.leading.is_some() {
         NodeState::Leader
     } else if roles.contains(&RoleName::Proposer) {
-        let candidate = status.campaigning && status.leader.is_none();
+        let candidate = status.campaigning && !has_leader;
         if candidate { NodeState::Candidate } else { NodeState::Follower }
     } else if roles.contains(&RoleName::Acceptor) {
         NodeState::Acceptor

@@ -299,10 +299,7 @@ impl Handout {
         let is_held = replica.is_leading()
             || replica.passes_on_to().is_some_and(|leader| backlogged.contains(&leader));
         let patience = Some(retry).filter(|_| !is_held || planted!(ForwardedTwiceAtOnce));
-        // If the connection for large messages is stalled, the write never arrived. Allow no extra
-        // delivery time, so that it is resent by another route at once.
-        let is_stalled = replica.passes_on_to().and_then(|to| replica.stalled_for(to)).is_some();
-        let copies = if is_stalled { 0 } else { replica.configurations().participants().len() };
+        let copies = replica.configurations().participants().len();
         let writes = self.requests.lost_writes(patience, copies as u32, now);
         self.hand_out_these(writes, now.saturating_sub(retry), node);
     }
@@ -353,8 +350,8 @@ impl Handout {
     ) {
         let Some(replica) = node.replica() else { return };
         let status = replica.status();
-        let relay = replica.passes_on_to().map(|relay| (relay, Ballot::ZERO));
-        let leadership = status.leader.map(|leader| (leader, status.ballot)).or(relay);
+        let ballot = status.leader.map_or(Ballot::ZERO, |_| status.ballot);
+        let leadership = replica.passes_on_to().map(|next| (next, ballot));
         if leadership == self.leadership {
             return;
         }

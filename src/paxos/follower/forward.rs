@@ -30,12 +30,12 @@ impl<V: Value> Replica<V> {
             // Send urgent commands separately, or they would wait behind large writes on the bulk
             // lane.
             let urgent = forwards.extract_if(.., |command| command.is_urgent()).collect();
-            self.send_in_parts(urgent, to, effects);
+            Self::send_in_parts(urgent, to, effects);
         }
-        self.send_in_parts(forwards, to, effects);
+        Self::send_in_parts(forwards, to, effects);
     }
 
-    fn send_in_parts(&self, forwards: Vec<V>, to: NodeId, effects: &mut Effects<V>) {
+    fn send_in_parts(forwards: Vec<V>, to: NodeId, effects: &mut Effects<V>) {
         let mut forwards = forwards.into_iter().peekable();
         while let Some(first) = forwards.next() {
             let mut bytes = first.weight();
@@ -46,23 +46,8 @@ impl<V: Value> Replica<V> {
             }) {
                 commands.push(next);
             }
-            // Only large messages need a relay when the bulk lane to the leader is stalled.
-            let is_large = commands.iter().map(V::weight).sum::<usize>() >= SMALL_BYTES_MAX;
-            let to = if is_large { self.way_to(to) } else { to };
             effects.say(to, Statement::Forward { commands, hops: 0 });
         }
-    }
-
-    /// Returns the node to send requests to. This is the leader, which may be this node. If this
-    /// node cannot reach the leader, it is a relay that can.
-    pub fn passes_on_to(&self) -> Option<NodeId> {
-        let heard = self.election.leader().map(|(leader, _)| leader);
-        self.is_leading().then_some(self.id).or(heard).or(self.election.relay())
-    }
-
-    /// Returns the peer through which this node sends its requests, if it cannot use the leader.
-    pub(crate) fn relay(&self) -> Option<NodeId> {
-        self.election.relay()
     }
 
     pub(in crate::paxos) fn forwards_depth(&self) -> Depth {

@@ -2,4 +2,5 @@
 
 pub(crate) mod direct_read;
 pub(super) mod forward;
+mod relay;
 pub(crate) mod two_votes;

@@ -118,7 +118,7 @@ macro_rules! convert_status {
 
         impl From<NodeStatus> for new::NodeStatus {
             fn from(it: NodeStatus) -> Self {
-                Self { $($field: it.$field,)* unready: None, placement: None }
+                Self { $($field: it.$field,)* relay: None, unready: None, placement: None }
             }
         }
     };

@@ -1,0 +1,76 @@
+//! Selects the *relay*: a peer that forwards this node's requests while its own connection to the
+//! leader delivers nothing.
+//!
+//! A node that receives no heartbeats finds its relay by pre-votes (see `election`). A node that
+//! does receive them uses a relay while a lane to or from the leader is stalled. The bulk lane is
+//! probed with full packets, so the node returns to the leader only when such packets pass again.
+//!
+//! The relay also sends the node each entry as soon as it is chosen, so a request costs one extra
+//! hop each way. Proposals and votes are never relayed, because the relay could forge them.
+
+use crate::paxos::ballot::{NodeId, Slot};
+use crate::paxos::effects::Effects;
+use crate::paxos::learner::Tail;
+use crate::paxos::message::{Statement, Value};
+use crate::paxos::replica::Replica;
+
+impl<V: Value> Replica<V> {
+    /// Returns the node to send requests to. This is the leader, which may be this node. If this
+    /// node cannot reach the leader, it is a relay that can.
+    pub fn passes_on_to(&self) -> Option<NodeId> {
+        match self.election.leader() {
+            _ if self.is_leading() => Some(self.id),
+            Some((leader, _)) => Some(self.lanes.detour.unwrap_or(leader)),
+            None => self.election.relay().map(|(relay, _)| relay),
+        }
+    }
+
+    /// Returns the peer through which this node sends its requests, unless that is the leader.
+    pub(crate) fn relay(&self) -> Option<NodeId> {
+        let leader = self.status().leader.or_else(|| self.relayed_leader());
+        self.passes_on_to().filter(|next| Some(*next) != leader)
+    }
+
+    /// Returns the leader that the relay reports, while this node receives no heartbeats.
+    pub(crate) fn relayed_leader(&self) -> Option<NodeId> {
+        self.governing().proposer(self.election.relay()?.1.number.proposer())
+    }
+
+    fn is_cut_off_from(&self, peer: NodeId) -> bool {
+        self.stalled_for(peer).is_some() || self.lanes.reported.cut_off.contains(&peer)
+    }
+
+    /// Returns whether `peer` has working connections to both this node and the leader.
+    pub(in crate::paxos) fn is_good_relay(&self, peer: NodeId) -> bool {
+        !self.is_cut_off_from(peer)
+            && !self.unreachable.contains(&peer)
+            && !self.lanes.reported.poor_relays.contains(&peer)
+    }
+
+    /// Selects the relay to use although heartbeats arrive. Keeps the current relay if it works,
+    /// because each change resends the pending requests.
+    pub(in crate::paxos) fn select_detour(&mut self) {
+        let leader = self.election.leader().filter(|(leader, _)| self.is_cut_off_from(*leader));
+        self.lanes.detour = leader.and_then(|_| {
+            let good = self.holders().filter(|peer| self.is_good_relay(*peer));
+            good.min_by_key(|peer| Some(*peer) != self.lanes.detour)
+        });
+    }
+
+    /// Sends the newly chosen entries, from `first` on, to the peers that use this node as their
+    /// relay. A peer that misses some of them fetches those as usual.
+    pub(in crate::paxos) fn relay_chosen(&self, mut first: Slot, effects: &mut Effects<V>) {
+        let (chosen, truncation_point) = (self.learner.chosen(), self.truncation_point);
+        while !self.lanes.reported.relayed.is_empty()
+            && first <= chosen
+            && let Tail::Entries(entries) = self.learner.tail(first)
+        {
+            let next = Slot(first.0 + entries.len() as u64);
+            // With `more`, the receiver does not take this for the end of a response to its fetch.
+            let fetched =
+                Statement::Fetched { first, entries, chosen, truncation_point, more: true };
+            effects.say_to_all(self.lanes.reported.relayed.iter().copied().collect(), fetched);
+            first = next;
+        }
+    }
+}

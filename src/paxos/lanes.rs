@@ -9,7 +9,7 @@
 //! * A batch is *stuck*: it has waited for a long time, and cannot reach a quorum without acceptors
 //!   whose lanes are stalled. A large value that is still moving over a slow link is not stuck.
 //!   Neither is a value that has arrived and is waiting for disks.
-//! * The leader is *outpaced*: its links delay batches, and another node has measured much higher
+//! * The leader is *outpaced*: its links delay requests, and another node has measured much higher
 //!   bandwidth to a quorum that excludes the leader.
 
 use super::ballot::NodeId;
@@ -131,6 +131,8 @@ pub(crate) struct Reported {
     pub(crate) relayed: BTreeSet<NodeId>,
     /// Each peer's measured bandwidth to a quorum that excludes the leader, in bytes per tick.
     pub(crate) rates: BTreeMap<NodeId, u64>,
+    /// An upper bound on this leader's own bandwidth, while its links make the service slow.
+    pub(crate) own_rate: Option<u64>,
     /// Each peer's placement cost as leader; lower is better. Empty in a single-site cluster.
     pub(crate) costs: BTreeMap<NodeId, u64>,
 }
@@ -267,7 +269,7 @@ impl<V: Value> Replica<V> {
         if self.lacks_quorum(|id| self.stalled_for(id).is_none() && !cut_off.contains(&id)) {
             return Some(0);
         }
-        self.lanes.slow_batch.map(|(rate, _)| rate)
+        self.lanes.slow_batch.map(|(rate, _)| rate).or(self.lanes.reported.own_rate)
     }
 
     /// Returns the bytes per tick of the oldest batch in flight, if the network is delaying it.

@@ -199,6 +199,7 @@ impl Event {
             | new::Event::HistoryKeep(_)
             | new::Event::TenantLimits(_)
             | new::Event::Condition(..)
+            | new::Event::LinkTest(..)
             | new::Event::Sites(..)
             | new::Event::Leader(_)
             | new::Event::ProbeSlowAfter(_)

@@ -3,8 +3,8 @@
 
 use super::Driver;
 use crate::disk::Log;
+use crate::node::health::comparison::reported;
 use crate::node::health::faults::Evidence;
-use crate::node::health::link_test::reported;
 use crate::node::observe::node_status::NodeStatus;
 use crate::node::observe::report::{self, Identity};
 use crate::node::state::peers::Peers;
@@ -93,11 +93,13 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         service.tick(questions.renewals.waited(node.now()), node, &mut handout.requests, upstream);
         self.judge_readiness();
         let may_return = self.survey.is_under_way(self.now());
-        let line_rate = self.link_test.tick(may_return, &self.node, &mut self.network);
+        let line_rate =
+            self.link_test.tick(may_return, &self.service, &self.node, &mut self.network);
         self.condition.tick(line_rate, &self.lag, &self.service, &self.node, &mut self.network);
         let leader = self.replica().and_then(|it| it.status().leader.or(it.relayed_leader()));
         let mut reported =
             reported(self.node.id(), leader, self.network.outlook.conditions(self.now()));
+        reported.own_rate = self.evidence().own_rate(self.condition.receiving_rate());
         reported.costs = self.placement.costs.clone();
         if let Some((replica, _)) = self.node.protocol() {
             replica.set_reported(reported);

@@ -327,6 +327,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             Event::Transfer(transfer) => self.transfers.request(transfer, Reason::Operator, node),
             Event::ChangeMembers(asked) => self.members.request(asked, node, network),
             Event::Members(from, message) => self.members.on_message(from, message, node, network),
+            Event::LinkTest(from, test) => self.link_test.on_message(from, test, node, network),
             Event::Condition(from, condition) => self.on_condition(from, condition, now),
             Event::Sites(from, message) => self.on_sites(from, message),
             Event::TakeSnapshot(taken) => (taken.reply)(Ok(node.applied.snapshot())),

@@ -87,6 +87,12 @@ impl Lag {
         self.first_after(slot).map_or(0, |noted| self.bytes - noted.bytes)
     }
 
+    /// Returns the bytes of entries that were chosen per second, over the last `period`.
+    pub(super) fn chosen_rate(&self, period: Duration, now: Duration) -> u64 {
+        let before = self.noted.iter().rfind(|noted| noted.when + period <= now);
+        ((self.bytes - before.map_or(0, |noted| noted.bytes)) as f64 / period.as_secs_f64()) as u64
+    }
+
     /// Returns the lag in bytes of the slowest responsive follower, or zero if this node is not the
     /// leader.
     pub(crate) fn follower_bytes(&self, node: &Node<impl World>) -> u64 {

@@ -1,5 +1,5 @@
-//! A bandwidth test that a follower runs when the leader reports slow links. It measures the
-//! bandwidth from this node to a quorum that excludes the leader.
+//! A bandwidth test that a proposer runs when its own probes are slow, or when the leader reports
+//! slow links. It measures the bandwidth, both ways, to a quorum that excludes the leader.
 //!
 //! Followers normally send each other no data, so only a test can show whether a follower would be
 //! a faster leader. The test sends padding in rounds, and doubles the amount until a round takes
@@ -9,19 +9,17 @@
 //! A former leader that stepped down because of slow links also runs the test, so that leadership
 //! can return to it once its links recover.
 
+use super::service::Service;
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
 use crate::node::state::peers::Peers;
 use crate::node::state::world::{TICK, World};
 use crate::paxos::ballot::NodeId;
-use crate::paxos::lanes::{BULK_BYTES, FASTER_TIMES, Reported};
-use crate::wire::peer::condition::Condition;
+use crate::paxos::lanes::{BULK_BYTES, FASTER_TIMES};
+use crate::wire::frame::HEALTH_PROTOCOL;
 use crate::wire::peer::envelope::PeerMessage;
+use crate::wire::peer::link_test::{TEST_BYTES_MAX, TestTransfer};
 use std::time::Duration;
-
-/// The size of the largest round. A round is timed in ticks of 10 ms, so the highest rate that the
-/// test can measure is about 100 MB/s.
-const ROUND_BYTES_MAX: usize = 1 << 20;
 
 /// A round that takes this long is the last.
 const LONG_ROUND: Duration = Duration::from_millis(400);
@@ -46,9 +44,11 @@ struct Round {
     /// The peers that receive the padding, each with its count of delivery receipts before the
     /// round.
     peers: Vec<(NodeId, u64)>,
+    /// The peers whose padding has yet to arrive at this node.
+    awaited: Vec<NodeId>,
     /// How many peers must confirm delivery.
     needed: usize,
-    /// The leader, if it is excluded from the test because it reported slow links.
+    /// The leader, if it is excluded from the test because the service is slow.
     left_out: Option<NodeId>,
 }
 
@@ -68,11 +68,12 @@ pub(crate) struct LinkTest {
 }
 
 impl LinkTest {
-    /// Advances the test, and returns the bandwidth to report in this node's [`Condition`].
+    /// Advances the test, and returns the bandwidth to report in this node's `Condition`.
     /// `may_return` is true if leadership could move back to this node.
     pub(crate) fn tick(
         &mut self,
         may_return: bool,
+        service: &Service,
         node: &Node<impl World>,
         network: &mut Network<impl Peers>,
     ) -> Option<u64> {
@@ -88,8 +89,8 @@ impl LinkTest {
         if self.last.take_if(|(tested, _)| *tested != leader).is_some() {
             (self.round, self.result) = (None, None);
         }
-        let is_asked =
-            network.outlook.condition(leader, now).is_some_and(|it| it.line_rate.is_some());
+        let is_asked = service.is_slow(now)
+            || network.outlook.condition(leader, now).is_some_and(|it| it.line_rate.is_some());
         let may_lead = replica.governing().member(node.id())?.roles.proposer.is_some();
         let retests = may_return && self.has_slow_lines && !replica.has_given_way();
         let is_due = |every| self.last.is_none_or(|(_, when)| now >= when + every);
@@ -101,15 +102,40 @@ impl LinkTest {
         self.result.filter(|(_, when)| now < *when + RESULT_COUNTS).map(|(rate, _)| rate)
     }
 
+    /// Responds to a peer's request for padding, or records the arrival of requested padding.
+    pub(crate) fn on_message(
+        &mut self,
+        from: NodeId,
+        test: TestTransfer,
+        node: &Node<impl World>,
+        network: &mut Network<impl Peers>,
+    ) {
+        if !test.is_response {
+            if node.newest().is_some_and(|newest| newest.takes_part(from)) {
+                network.send(
+                    &[from],
+                    PeerMessage::LinkTest(TestTransfer { is_response: true, ..test }),
+                );
+            }
+        } else if let Some(round) = self.round.as_mut().filter(|it| round_id(it.began) == test.id) {
+            round.awaited.retain(|peer| *peer != from);
+        }
+    }
+
     fn follow_round(&mut self, node: &Node<impl World>, network: &mut Network<impl Peers>) {
-        let Some(Round { bytes, began, peers, needed, left_out }) = &self.round else { return };
+        let Some(Round { bytes, began, peers, awaited, needed, left_out }) = &self.round else {
+            return;
+        };
         let has_confirmed = |(peer, before): &&(NodeId, u64)| {
-            network.bulk_lane(*peer).is_some_and(|lane| lane.receipts > *before && !lane.is_waiting)
+            !awaited.contains(peer)
+                && network
+                    .bulk_lane(*peer)
+                    .is_some_and(|lane| lane.receipts > *before && !lane.is_waiting)
         };
         let (bytes, took) = (*bytes, node.now().saturating_sub(*began).max(TICK));
         if peers.iter().filter(has_confirmed).count() < *needed {
             self.round.take_if(|_| took >= ROUND_MAX);
-        } else if took < LONG_ROUND && bytes < ROUND_BYTES_MAX {
+        } else if took < LONG_ROUND && bytes < TEST_BYTES_MAX {
             self.round = begin(2 * bytes, *left_out, node, network);
         } else {
             // The test sent only to `peers`, but a leader sends to every other node with a role.
@@ -145,35 +171,18 @@ fn begin(
     }
     let to: Vec<NodeId> = peers.iter().map(|(id, _)| *id).collect();
     network.send(&to, PeerMessage::Padding(bytes));
-    Some(Round { bytes, began: node.now(), peers, needed, left_out })
+    let awaited: Vec<NodeId> =
+        to.into_iter().filter(|id| network.supports(*id, HEALTH_PROTOCOL)).collect();
+    let began = node.now();
+    let request = TestTransfer { id: round_id(began), bytes, is_response: false };
+    network.send(&awaited, PeerMessage::LinkTest(request));
+    Some(Round { bytes, began, peers, awaited, needed, left_out })
 }
 
-fn ticks_in_a_second() -> u64 {
+fn round_id(began: Duration) -> u64 {
+    began.as_micros() as u64
+}
+
+pub(super) fn ticks_in_a_second() -> u64 {
     (Duration::from_secs(1).as_micros() / TICK.as_micros()) as u64
-}
-
-/// Summarizes the peers' fault reports for the replica.
-pub(crate) fn reported<'a>(
-    me: NodeId,
-    leader: Option<NodeId>,
-    conditions: impl Iterator<Item = (NodeId, &'a Condition)>,
-) -> Reported {
-    let (mut reported, mut unreached) = (Reported::default(), Vec::new());
-    for (id, it) in conditions {
-        let is_slow = it.held_up_percent.is_some() || it.lag_seconds.is_some();
-        let is_ailing = is_slow || it.has_given_way;
-        reported.cut_off.extend(it.stalled_lanes.contains(&me).then_some(id));
-        reported.ailing.extend((is_ailing || !it.stalled_lanes.is_empty()).then_some(id));
-        let is_cut_off =
-            it.relay.is_some() || leader.is_some_and(|id| it.stalled_lanes.contains(&id));
-        reported.poor_relays.extend((is_cut_off || it.is_log_behind).then_some(id));
-        reported.poor_relays.extend(it.stalled_lanes.iter().filter(|_| Some(id) == leader));
-        reported.relayed.extend((it.relay == Some(me) && !it.is_log_behind).then_some(id));
-        unreached.extend_from_slice(&it.stalled_lanes);
-        let rate = it.line_rate.filter(|_| !is_ailing);
-        reported.rates.extend(rate.map(|rate| (id, rate / ticks_in_a_second())));
-    }
-    // A test measures only outbound bandwidth, so ignore nodes that some peer cannot send to.
-    reported.rates.retain(|id, _| !unreached.contains(id));
-    reported
 }

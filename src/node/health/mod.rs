@@ -7,8 +7,10 @@
 //! * `own_condition` detects this node's own faults from the measurements in `vitals`, and reports
 //!   them to its peers.
 //! * `lag` detects lagging nodes, and `faults` describes nodes that respond but are unhealthy.
-//! * `link_test` measures whether this node would be a faster leader.
+//! * `link_test` measures whether this node would be a faster leader, and `comparison` prepares
+//!   the figures for that decision.
 
+pub(crate) mod comparison;
 pub(crate) mod faults;
 pub(crate) mod lag;
 pub(crate) mod link_test;

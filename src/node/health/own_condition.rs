@@ -39,6 +39,11 @@ impl OwnCondition {
         &self.condition
     }
 
+    /// Returns the bytes per second that this node has recently received from all peers.
+    pub(crate) fn receiving_rate(&self) -> u64 {
+        self.vitals.receiving_rate()
+    }
+
     /// Records the duration of a sync of this node's log.
     pub(crate) fn synced(&mut self, took: Duration, now: Duration) {
         self.vitals.synced(took, now);

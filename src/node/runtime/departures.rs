@@ -93,7 +93,10 @@ pub fn lane(message: &PeerMessage, bytes: usize) -> Lane {
             Lane::Snapshots
         }
         PeerMessage::Padding(_) => Lane::Bulk,
-        PeerMessage::Condition(_) | PeerMessage::Sites(_) => Lane::Consensus,
+        PeerMessage::LinkTest(test) if test.is_response => Lane::Bulk,
+        PeerMessage::LinkTest(_) | PeerMessage::Condition(_) | PeerMessage::Sites(_) => {
+            Lane::Consensus
+        }
         _ if bytes > BULK_BYTES && !planted!(ValuesDelayVotes) => Lane::Bulk,
         // Clients control the size and number of queries, so large queries must not delay votes.
         PeerMessage::Call(StoreCall::Ask { question, .. })

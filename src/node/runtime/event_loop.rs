@@ -66,6 +66,7 @@ fn work(event: &Event) -> Work {
         | Event::TraceMessage(..)
         | Event::SnapshotMessage(..)
         | Event::Condition(..)
+        | Event::LinkTest(..)
         | Event::Sites(..)
         | Event::Members(..) => Work::Message,
         Event::Write(_)

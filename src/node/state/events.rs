@@ -23,6 +23,7 @@ use crate::store::request::{Request, Response};
 use crate::wire::error::Failure;
 use crate::wire::peer::condition::Condition;
 use crate::wire::peer::envelope::PeerMessage;
+use crate::wire::peer::link_test::TestTransfer;
 use crate::wire::peer::member_call::{MemberMessage, MembersChanged};
 use crate::wire::peer::sites::SiteMessage;
 use crate::wire::peer::snapshot_call::SnapshotMessage;
@@ -289,6 +290,8 @@ pub enum Event {
     Members(NodeId, MemberMessage),
     /// A peer's report of its own faults.
     Condition(NodeId, Condition),
+    /// A peer's request or response in a bandwidth test.
+    LinkTest(NodeId, TestTransfer),
     /// A peer's message about latencies between nodes, or about leader placement.
     Sites(NodeId, SiteMessage),
     /// A client's request for a snapshot of the store.
@@ -343,6 +346,7 @@ impl Event {
             PeerMessage::Members(message) => Event::Members(from, message),
             PeerMessage::Condition(condition) => Event::Condition(from, condition),
             PeerMessage::Sites(message) => Event::Sites(from, message),
+            PeerMessage::LinkTest(test) => Event::LinkTest(from, test),
             PeerMessage::Padding(_) => return None,
         })
     }

@@ -58,6 +58,8 @@ pub(crate) struct Peer {
     pub(crate) last_heard: Option<Duration>,
     /// When this node sent the oldest heartbeat or pre-vote that the peer has not responded to.
     asked: Option<Duration>,
+    /// When this node sent the newest heartbeat or pre-vote that the peer has responded to.
+    acknowledged: Duration,
     pub(crate) round_trip: Smoothed,
     distance: Distance,
     /// The shortest round trip since this node became leader.
@@ -116,6 +118,12 @@ impl Peer {
         Some(self.quickest?.max(self.round_trip.mean().unwrap_or_default() / LOAD_FACTOR_MAX))
     }
 
+    /// Returns how much longer than usual the peer is taking to acknowledge this leader's
+    /// heartbeats. They queue behind other traffic in both directions.
+    pub(crate) fn extra_delay(&self, now: Duration) -> Duration {
+        now.saturating_sub(self.acknowledged + self.quickest.unwrap_or_default())
+    }
+
     /// Records the response to a heartbeat or pre-vote that was sent at time `asked`.
     ///
     /// The round trip is measured even if the pre-vote has timed out. On a slow network, every
@@ -123,6 +131,7 @@ impl Peer {
     /// leader could be elected.
     fn answered(&mut self, asked: Duration, now: Duration) {
         let took = now.saturating_sub(asked);
+        self.acknowledged = self.acknowledged.max(asked);
         self.distance.add(took, now);
         match &mut self.burst {
             Some((began, quickest)) if now.saturating_sub(*began) < BURST => {

@@ -59,6 +59,7 @@ impl PeerMessage {
             new::PeerMessage::Snapshot(it) => Ok(Self::Snapshot(it)),
             new::PeerMessage::Members(it) => Ok(Self::Members(it)),
             new::PeerMessage::Condition(it) => Err(Report::Condition(it)),
+            new::PeerMessage::LinkTest(it) => Err(Report::Padding(it.bytes)),
             new::PeerMessage::Padding(it) => Err(Report::Padding(it)),
             new::PeerMessage::Sites(it) => Err(Report::Sites(it)),
         }

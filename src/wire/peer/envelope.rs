@@ -2,6 +2,7 @@
 //! of a `FrameKind::Message` frame, and its second byte selects the module that decodes it.
 
 use super::condition::Condition;
+use super::link_test::{self, TestTransfer};
 use super::member_call::MemberMessage;
 use super::message::{decode_message, encode_message};
 use super::sites::SiteMessage;
@@ -36,6 +37,8 @@ pub enum PeerMessage {
     Condition(Condition),
     /// Filler of the given size, which tests the connection that carries large messages.
     Padding(usize),
+    /// A request for padding, or its response, which tests the link in the opposite direction.
+    LinkTest(TestTransfer),
     /// A message about round-trip times or leader placement.
     Sites(SiteMessage),
 }
@@ -52,6 +55,7 @@ pub fn encode_peer(message: &PeerMessage, protocol: u16) -> Bytes {
         PeerMessage::Snapshot(message) => snapshot_call::encode_snapshot(message, &mut out),
         PeerMessage::Members(message) => member_call::encode_members(message, &mut out),
         PeerMessage::Condition(report) => condition::encode_condition(report, protocol, &mut out),
+        PeerMessage::LinkTest(test) => link_test::encode_test(*test, &mut out),
         PeerMessage::Padding(bytes) => condition::encode_padding(*bytes, &mut out),
         PeerMessage::Sites(message) => sites::encode_sites(message, &mut out),
     }
@@ -85,6 +89,7 @@ pub fn decode_peer(input: &Bytes) -> Result<PeerMessage, DecodeError> {
         Some(&condition::CONDITION) => {
             condition::decode_condition(input).map(PeerMessage::Condition)
         }
+        Some(&link_test::KIND) => link_test::decode_test(input).map(PeerMessage::LinkTest),
         Some(&condition::PADDING) => condition::decode_padding(input).map(PeerMessage::Padding),
         Some(sites::FIRST_KIND..=sites::LAST_KIND) => {
             sites::decode_sites(input).map(PeerMessage::Sites)

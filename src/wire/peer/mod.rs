@@ -20,6 +20,7 @@ pub mod call_back;
 pub mod condition;
 pub(crate) mod envelope;
 pub mod gossip;
+pub(crate) mod link_test;
 pub mod member_call;
 pub mod message;
 mod rollback;

@@ -16,6 +16,7 @@ use crate::wire::error::Failure;
 use crate::wire::peer::call_back::Offer;
 use crate::wire::peer::condition::Condition;
 use crate::wire::peer::envelope::PeerMessage;
+use crate::wire::peer::link_test::TestTransfer;
 use crate::wire::peer::member_call::*;
 use crate::wire::peer::sites::{Distances, Placed, Reason, SiteMessage};
 use crate::wire::peer::snapshot_call::SnapshotMessage;
@@ -50,8 +51,10 @@ generators! {
         Members(message),
         Condition(condition),
         Padding(bytes = padding),
+        LinkTest(test),
         Sites(message),
     }
+    struct TestTransfer { id, bytes = padding, is_response }
     struct HighestPledge { generation, ballot, last }
     struct Offer { calls_back, dialled }
 

@@ -1,0 +1,44 @@
+//! The messages with which a node measures the bandwidth from a peer to itself. They require peer
+//! protocol 7.
+
+use crate::wire::{DecodeError, encode, split};
+
+const WHAT: &str = "test of a link";
+
+const VERSION: u8 = 1;
+
+/// The kind byte, which must be unique among all peer messages.
+pub(super) const KIND: u8 = 100;
+
+/// The most padding that a node may request. A test is timed in ticks of 10 ms, so the highest rate
+/// that it can measure is about 100 MB/s.
+pub(crate) const TEST_BYTES_MAX: usize = 1 << 20;
+
+/// A request for padding, or the response that carries the padding.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TestTransfer {
+    /// Matches a response to its request.
+    pub(crate) id: u64,
+    pub(crate) bytes: usize,
+    pub(crate) is_response: bool,
+}
+
+impl TestTransfer {
+    fn padding(self) -> usize {
+        if self.is_response { self.bytes } else { 0 }
+    }
+}
+
+pub(super) fn encode_test(it: TestTransfer, out: &mut Vec<u8>) {
+    encode(VERSION, KIND, &(it.id, it.bytes, it.is_response), out);
+    out.resize(out.len() + it.padding(), 0);
+}
+
+pub(super) fn decode_test(input: &[u8]) -> Result<TestTransfer, DecodeError> {
+    let (_, mut rest) = split(WHAT, VERSION, input)?;
+    let fields = rmp_serde::from_read(&mut rest).ok();
+    fields
+        .map(|(id, bytes, is_response)| TestTransfer { id, bytes, is_response })
+        .filter(|it| it.bytes <= TEST_BYTES_MAX && it.padding() == rest.len())
+        .ok_or_else(|| DecodeError::invalid(WHAT, "its size is missing, too large or wrong"))
+}

@@ -100,9 +100,9 @@ class BaseWatch(ProcessBound, Generic[T]):
         channel = self._channel
         if channel:
             channel.stop()
-        if self._reading.acquire(False):
+        if (reading := self._reading).acquire(False):
             self._hang_up()
-            self._reading.release()
+            reading.release()
 
     cancel = close
 
@@ -128,7 +128,8 @@ class BaseWatch(ProcessBound, Generic[T]):
 
     async def _next(self, waiting: Waiting, timeout: float | None) -> tuple[T] | None:
         deadline = math.inf if timeout is None else time.monotonic() + max(timeout, 0.001)
-        if not self._reading.acquire(False):
+        reading = self._reading  # A fork replaces the lock, but a green thread continues here.
+        if not reading.acquire(False):
             if self.closed:
                 return None
             raise ValueError("another thread or task already waits for this watch")
@@ -147,7 +148,7 @@ class BaseWatch(ProcessBound, Generic[T]):
         finally:
             if self.closed:
                 self._hang_up()
-            self._reading.release()
+            reading.release()
         return None
 
     async def _read(self, waiting: Waiting, deadline: float) -> tuple[T] | None:

@@ -271,8 +271,9 @@ def test_green_threads(cluster: Cluster, sidecar: Path, key: str, library: str, 
             assert not waiter.result().is_lost()
             with client.register(key + "-me", "v"), client.view(key + "-me") as view:
                 assert next(view).items
-            if (child := os.fork()) == 0:
-                os._exit(client.get(key).value != large)
-            assert os.waitpid(child, 0)[1] == 0
+                if (child := os.fork()) == 0:
+                    time.sleep(1)  # Lets the inherited green threads finish their current wait.
+                    os._exit(client.get(key).value != large)
+                assert os.waitpid(child, 0)[1] == 0
             assert client.import_lines(client.export(key)) >= 1
     """, first=f"import {library}; {library}.{patch}()", PYTHONWARNINGS="ignore")

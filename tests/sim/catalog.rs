@@ -23,7 +23,7 @@ macro_rules! named {
     };
 }
 
-/// All scenarios. The first is the default.
+/// The scenarios that `cargo test` runs. The first is the default.
 pub const SCENARIOS: &[Scenario] = named![
     histories::safe_under_faults_and_live_after_healing,
     histories::one_seed_is_one_history,
@@ -123,6 +123,13 @@ pub const SCENARIOS: &[Scenario] = named![
     storage::stores::a_node_with_a_damaged_snapshot_starts_and_votes,
 ];
 
+/// The scenarios that run only when `--scenario` names them.
+const ON_REQUEST: &[Scenario] = named![health::generated::generated_faults,];
+
+pub fn all_scenarios() -> impl Iterator<Item = &'static Scenario> {
+    SCENARIOS.iter().chain(ON_REQUEST)
+}
+
 /// Tests that take no seeds. Most of them test the simulator itself. Only `cargo test` runs them.
 pub const TESTS: &[Named<fn()>] = named![
     elections::connectivity::only_among_three_the_leader_keeps_its_quorum,
@@ -136,6 +143,14 @@ pub const TESTS: &[Named<fn()>] = named![
     checks::linearizable::tests::results_of_conditions_and_deletes_must_match_the_value,
     checks::linearizable::tests::many_unknown_writes_do_not_make_the_search_long,
     world::network::tests::the_named_partitions_leave_a_node_that_reaches_a_quorum,
+    world::tcp::tests::a_lost_packet_blocks_later_packets_until_the_path_recovers,
+    health::generated::tests::every_dimension_is_drawn,
+    health::generated::tests::one_seed_is_one_plan_and_one_history,
+    health::generated::tests::damage_and_load_stay_within_their_limits,
+    health::generated::tests::the_margin_follows_from_quorums_roles_and_links,
+    health::generated::tests::service_is_required_only_where_a_quorum_certainly_works,
+    health::generated::tests::each_kind_of_violation_is_detected,
+    health::generated::tests::truthful_reports_and_excused_alarms_pass,
     command_line::tests::seeds_are_a_range_or_a_count,
     command_line::tests::wrong_input_is_refused,
     finished::tests::ranges_count_only_for_their_build_and_scenario,
@@ -145,7 +160,7 @@ pub const TESTS: &[Named<fn()>] = named![
 
 /// Returns the scenario called `name`, or else the only scenario whose name contains `name`.
 pub fn scenario(name: &str) -> Result<&'static Scenario, String> {
-    let matching: Vec<&Scenario> = SCENARIOS.iter().filter(|one| one.name.contains(name)).collect();
+    let matching: Vec<&Scenario> = all_scenarios().filter(|one| one.name.contains(name)).collect();
     if let Some(exact) = matching.iter().find(|one| one.name == name) {
         return Ok(exact);
     }

@@ -739,7 +739,7 @@ impl World {
         views.load().is_some().then_some(views)
     }
 
-    fn next_lookup(&mut self, machine: Machine) -> u64 {
+    pub fn next_lookup(&mut self, machine: Machine) -> u64 {
         let node = self.nodes.get_mut(&machine).unwrap();
         node.lookups += 1;
         node.lookups

@@ -41,6 +41,8 @@ struct State {
     durable_names: BTreeMap<PathBuf, usize>,
     /// The unsynced directory changes, which turn `durable_names` into `names`.
     renames: Vec<Rename>,
+    /// A directory that was deleted while the process was running.
+    deleted_directory: Option<PathBuf>,
     random: Random,
     /// If set, all writes fail for lack of space.
     full: bool,
@@ -244,6 +246,11 @@ impl State {
         *left == 0
     }
 
+    fn check_directory(&self, directory: Option<&Path>) -> io::Result<()> {
+        let is_deleted = directory.is_some() && directory == self.deleted_directory.as_deref();
+        if is_deleted { Err(io::ErrorKind::NotFound.into()) } else { Ok(()) }
+    }
+
     fn check_power(&self) -> io::Result<()> {
         if self.operations_left == Some(0) { Err(gone("the power is gone")) } else { Ok(()) }
     }
@@ -271,6 +278,7 @@ impl SimDisk {
             names: BTreeMap::new(),
             durable_names: BTreeMap::new(),
             renames: Vec::new(),
+            deleted_directory: None,
             random: Random::new(seed),
             full: false,
             bytes_max: None,
@@ -448,6 +456,16 @@ impl SimDisk {
         Some(what + ", and are not where they belong")
     }
 
+    /// Deletes a directory as `rm -r` does. Open files lose their names, but can still be read,
+    /// written and synced.
+    pub fn delete_directory(&self, directory: &Path) {
+        let state = &mut *self.state();
+        state.names.retain(|name, _| name.parent() != Some(directory));
+        state.durable_names.retain(|name, _| name.parent() != Some(directory));
+        state.renames.retain(|rename| rename.directory() != Some(directory));
+        state.deleted_directory = Some(directory.to_owned());
+    }
+
     /// Empties the directory.
     pub fn wipe(&self) {
         let state = &mut *self.state();
@@ -467,6 +485,7 @@ impl SimDisk {
             names: state.names.clone(),
             durable_names: state.durable_names.clone(),
             renames: Vec::new(),
+            deleted_directory: None,
             random: state.random.clone(),
             full: false,
             bytes_max: None,
@@ -489,6 +508,7 @@ impl Storage for SimDisk {
     fn list(&self, directory: &Path) -> io::Result<Vec<OsString>> {
         let state = self.state();
         state.check_power()?;
+        state.check_directory(Some(directory))?;
         let within = state.names.keys().filter(|name| name.parent() == Some(directory));
         Ok(within.filter_map(|name| name.file_name()).map(OsString::from).collect())
     }
@@ -505,6 +525,7 @@ impl Storage for SimDisk {
         let name = path.to_owned();
         let handles = Arc::new(());
         let file = self.state().change(|state| {
+            state.check_directory(path.parent())?;
             state.free_deleted();
             let file = state.files.len();
             state.files.push(File { handles: handles.clone(), ..File::default() });
@@ -541,6 +562,7 @@ impl Storage for SimDisk {
 
     fn sync_directory(&self, directory: &Path) -> io::Result<()> {
         self.state().settle(|state| {
+            state.check_directory(Some(directory))?;
             if std::mem::take(&mut state.sync_fails) {
                 return Err(gone("input/output error"));
             }

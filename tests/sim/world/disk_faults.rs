@@ -5,13 +5,14 @@
 
 use crate::checks::{Machine, violated};
 use crate::world::faults::Kind;
-use crate::world::node::StartError;
+use crate::world::node::{LOG, StartError};
 use crate::world::{Action, World};
 use paxos_ssh::disk::log::writer::Step;
 use paxos_ssh::disk::{LAZY_SYNC, LogError, LogEvent};
 use paxos_ssh::internal::node::Event;
 use paxos_ssh::paxos::ballot::VoterGeneration;
 use paxos_ssh::paxos::record::Record;
+use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -28,7 +29,7 @@ const OPERATIONS_MAX: u64 = 30;
 const SOON_MICROS: u64 = 1_000;
 
 /// Speeds up the clock of the background log scrub. Otherwise no simulation would last long enough
-/// to run it.
+/// to run it. Simulations over TCP measure how soon faults are reported, and use the real speed.
 const SCRUB_SPEED: u32 = 10;
 
 /// The range of durations for which a disk ignores syncs.
@@ -98,7 +99,7 @@ impl World {
     pub fn write_lazily(&mut self, machine: Machine) {
         let now = self.now();
         if let Some(reader) = &mut self.nodes.get_mut(&machine).unwrap().reader {
-            reader.scrub(now * SCRUB_SPEED);
+            reader.scrub(if self.shape.has_tcp { now } else { now * SCRUB_SPEED });
         }
         self.wake_snapshots(machine);
         self.remove_segments(machine);
@@ -297,6 +298,13 @@ impl World {
             self.found_anew(machine);
         }
         self.after(length, Action::Restart(machine));
+    }
+
+    /// Deletes the log directory of a running process. If the process exits, it stays down.
+    pub fn delete_log(&mut self, machine: Machine) {
+        self.nodes[&machine].disk.delete_directory(Path::new(LOG));
+        self.atlas.damage(machine);
+        self.atlas.refuse(machine);
     }
 
     /// Wipes a machine at the worst moment: the nodes that have the same entries may crash, just as

@@ -26,6 +26,7 @@ pub mod requests;
 pub mod shape;
 pub mod snapshots;
 pub mod tap;
+pub mod tcp;
 mod threads;
 
 use crate::checks::conduct::{Conduct, Input, Observed};
@@ -43,6 +44,7 @@ use crate::world::network::{Fate, Link, Network, Parcel, Weather};
 use crate::world::node::{SimDriver, SimNode, StartError};
 use crate::world::requests::Pending;
 use crate::world::shape::Shape;
+use crate::world::tcp::Tcp;
 use bytes::Bytes;
 use paxos_ssh::config::StoreLimit;
 use paxos_ssh::internal::node::{Event, Recall, lane};
@@ -109,6 +111,7 @@ pub enum Action {
         link: Link,
         report: PeerMessage,
     },
+    Tcp(tcp::Step),
     Write {
         machine: Machine,
         life: u64,
@@ -205,6 +208,8 @@ pub struct World {
     /// The error of each machine's wall clock, in microseconds.
     pub wall_offsets: BTreeMap<Machine, u64>,
     pub network: Network,
+    /// Carries the messages instead of `network` if `Shape::has_tcp` is set.
+    pub tcp: Tcp,
     /// The links that have not been reconnected since one of their nodes restarted.
     undialled: BTreeSet<Link>,
     asleep: BTreeMap<Machine, Vec<Event>>,
@@ -255,6 +260,7 @@ impl World {
             rates: BTreeMap::new(),
             wall_offsets: BTreeMap::new(),
             network: Network::default(),
+            tcp: Tcp::new(seed, if shape.has_tcp { shape.roles.len() as u64 } else { 0 }),
             undialled: BTreeSet::new(),
             asleep: BTreeMap::new(),
             clients: Clients::default(),
@@ -390,7 +396,10 @@ impl World {
         clocks.wall_micros.store(self.now_micros + offset, Ordering::Relaxed);
     }
 
-    fn show_lanes(&self, machine: Machine) {
+    fn show_lanes(&mut self, machine: Machine) {
+        if self.shape.has_tcp {
+            return self.tick_connections(machine);
+        }
         if self.shape.bytes_per_second.is_none() {
             return;
         }
@@ -751,6 +760,7 @@ impl World {
         match action {
             Action::Deliver { to, from, message } => self.deliver(to, from, message),
             Action::Report { link, report } => self.deliver_report(link, report),
+            Action::Tcp(step) => self.tcp_step(step),
             Action::Write { machine, life } => self.write_step(machine, life),
             Action::Read { machine, life } => self.read_step(machine, life),
             Action::Snapshot { machine, life } => self.snapshot_step(machine, life),
@@ -1051,6 +1061,7 @@ impl World {
         for event in events {
             self.event(machine, event);
         }
+        self.read_sockets(machine);
         self.write_soon(machine);
     }
 
@@ -1077,6 +1088,10 @@ impl World {
                 );
             }
             for peer in to {
+                if self.shape.has_tcp {
+                    self.send_over_tcp((id, peer), &message, bytes);
+                    continue;
+                }
                 for micros in
                     self.transmit((id, peer), &Parcel { message: Some(&message), bytes, lane })
                 {
@@ -1089,10 +1104,9 @@ impl World {
         }
     }
 
-    /// Returns the peer protocol version. Clusters that stay below cluster version 4 use the
-    /// protocol of older releases.
+    /// Returns the peer protocol version.
     fn protocol(&self) -> u16 {
-        if self.shape.version < shape::COORDINATION { GOSSIP_PROTOCOL } else { PROTOCOL_VERSIONS.1 }
+        if self.shape.has_old_protocol() { GOSSIP_PROTOCOL } else { PROTOCOL_VERSIONS.1 }
     }
 
     /// Sends a message, and returns the delay of each delivered copy in microseconds.

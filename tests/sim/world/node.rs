@@ -32,7 +32,7 @@ use std::time::Duration;
 use crate::random::Random;
 use crate::scenarios::members::addresses::is_right;
 use crate::world::disk::SimDisk;
-use crate::world::shape::{COORDINATION, Shape, Speed};
+use crate::world::shape::{Shape, Speed};
 use crate::world::tap::{Appended, Tap, Waited};
 
 pub type SimDriver = Driver<Tap<DiskLog>, SimPeers, SimClock>;
@@ -190,8 +190,7 @@ pub struct SimNode {
     snapshot_after: u64,
     part_bytes: usize,
     large_stores: bool,
-    /// Whether health reports are sent. Clusters that stay below version 4 use an older protocol
-    /// without them.
+    /// Whether health reports are sent. The protocol of older releases has none.
     has_reports: bool,
     speed: Speed,
     /// The node's voter identity in the initial configuration.
@@ -261,7 +260,7 @@ impl SimNode {
             snapshot_after: shape.snapshot_after,
             part_bytes: shape.part_bytes,
             large_stores: shape.large_stores,
-            has_reports: shape.version >= COORDINATION,
+            has_reports: !shape.has_old_protocol(),
             speed: shape.speed,
             generation,
             driver: None,

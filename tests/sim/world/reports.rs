@@ -15,6 +15,10 @@ impl World {
             let encoded = encode_peer(&report, self.protocol());
             assert_eq!(decode_peer(&encoded).as_ref(), Ok(&report), "it changed on its way");
             let (link, bytes) = ((id, peer), encoded.len());
+            if self.shape.has_tcp {
+                self.send_over_tcp(link, &report, bytes);
+                continue;
+            }
             let parcel = Parcel { message: None, bytes, lane: lane(&report, bytes) };
             if matches!(report, PeerMessage::Padding(_)) {
                 self.transmit(link, &parcel);

@@ -188,6 +188,8 @@ pub struct Shape {
     pub aftermath: Vec<Aftermath>,
     /// Whether each step of a process is checked: see `checks::conduct`.
     pub judges_conduct: bool,
+    /// Whether messages travel over ordered connections: see `world::tcp`.
+    pub has_tcp: bool,
 }
 
 /// The first cluster version with transactions, watches and leases.
@@ -354,6 +356,7 @@ impl Shape {
             are_operators_hasty: false,
             aftermath: Vec::new(),
             judges_conduct: false,
+            has_tcp: false,
         };
         let is_apt = |mix: &Mix| mix.proposes && !mix.accepts;
         let apt = (1..).zip(&shape.roles).find(|(_, mix)| is_apt(mix)).map(|(id, _)| id);
@@ -433,6 +436,12 @@ impl Shape {
         }
     }
 
+    /// Returns whether the nodes use the peer protocol of older releases. Clusters that stay below
+    /// cluster version 4 do, unless they run on the model of the current transport.
+    pub fn has_old_protocol(&self) -> bool {
+        self.version < COORDINATION && !self.has_tcp
+    }
+
     /// Returns a shape without faults or clients, in which every node has all roles.
     pub fn calm(nodes: u64) -> Shape {
         let majority = nodes as u16 / 2 + 1;
@@ -472,6 +481,7 @@ impl Shape {
             are_operators_hasty: false,
             aftermath: Vec::new(),
             judges_conduct: false,
+            has_tcp: false,
         }
     }
 

@@ -3,9 +3,10 @@
 //!
 //! `catalogue` defines the faults, `clients` generates requests, and `judge` compares the clients'
 //! results with the health that the nodes report. `scripts/nemesis --health` runs the same checks
-//! on real processes.
+//! on real processes. `generated` draws its faults from a seed instead of the catalogue.
 
 mod catalogue;
 mod clients;
+pub mod generated;
 pub mod judge;
 pub mod loads;

@@ -1,0 +1,109 @@
+//! Tests health reporting and recovery under generated faults.
+//!
+//! `plan` draws a cluster, faults and a load from the seed. `run` executes the plan over simulated
+//! TCP connections, and records a `history`. `checker` validates that history, with the help of an
+//! `oracle` that knows which quorums work.
+
+mod checker;
+mod history;
+mod oracle;
+mod plan;
+mod run;
+pub mod tests;
+
+use crate::runner::{FailedSeeds, Runner, in_parallel, panic_text};
+use checker::{Failure, Findings, check};
+use history::History;
+use plan::{Plan, seconds};
+use std::collections::BTreeMap;
+use std::panic::{catch_unwind, resume_unwind};
+
+const SEEDS: u64 = 2_000;
+
+/// Runs all seeds, even if some fail, and prints one line for each failing seed. A run of a single
+/// seed also prints its timeline.
+pub fn generated_faults(runner: &Runner) {
+    let seeds = runner.seeds(SEEDS);
+    let is_replay = seeds.end - seeds.start == 1;
+    let runs = in_parallel(runner.threads, seeds, |seed| Some((seed, run_seed(seed, is_replay))));
+    print_totals(&runs);
+    if let Some(&(seed, _)) = runs.iter().find(|(_, found)| !found.violations.is_empty()) {
+        resume_unwind(Box::new(FailedSeeds { replay: seed..seed + 1 }));
+    }
+}
+
+fn run_seed(seed: u64, is_replay: bool) -> Findings {
+    let plan = Plan::draw(seed);
+    let (history, findings) = match catch_unwind(|| run::run(seed, &plan)) {
+        Ok(history) => {
+            let findings = check(&plan, &history);
+            (history, findings)
+        }
+        Err(panic) => {
+            let text = panic_text(&*panic).lines().next().unwrap_or_default().to_owned();
+            let violations = vec![(Failure::Panic, (0, text))];
+            (History::default(), Findings { violations, ..Findings::default() })
+        }
+    };
+    if is_replay {
+        print_timeline(&plan, &history, &findings);
+    }
+    let describe = |(failure, (at, what)): &(Failure, (u64, String))| {
+        format!("[{}] at {} {what}", failure.name(), seconds(*at))
+    };
+    let violations: Vec<String> = findings.violations.iter().map(describe).collect();
+    if !violations.is_empty() {
+        let leader = history.samples.first().and_then(|sample| sample.leader);
+        println!(
+            "seed {seed}: {} | {plan}; first leader {} | scripts/sim --scenario generated_faults \
+             --seeds {seed}..{}",
+            violations.join("; "),
+            leader.map_or("unknown".to_owned(), |leader| leader.to_string()),
+            seed + 1
+        );
+    }
+    findings
+}
+
+fn print_timeline(plan: &Plan, history: &History, findings: &Findings) {
+    println!("{plan}\ntime 0 is {} after the nodes started", seconds(history.started));
+    let mut lines = history.timeline(plan);
+    for (failure, (at, what)) in &findings.violations {
+        lines.push((*at, format!("VIOLATION [{}] {what}", failure.name())));
+    }
+    lines.sort_by_key(|(at, _)| *at);
+    for (at, line) in lines {
+        println!("{:>7}  {line}", seconds(at));
+    }
+}
+
+fn print_totals(runs: &[(u64, Findings)]) {
+    let passed = runs.iter().filter(|(_, found)| found.violations.is_empty()).count();
+    println!("{passed} of {} seeds passed", runs.len());
+    for failure in Failure::ALL {
+        let mut by_faults: BTreeMap<String, usize> = BTreeMap::new();
+        for (seed, _) in runs.iter().filter(|run| run.1.violations.iter().any(|it| it.0 == failure))
+        {
+            let mut names: Vec<_> =
+                Plan::draw(*seed).faults.iter().map(|it| it.kind.name()).collect();
+            names.sort_unstable();
+            names.dedup();
+            let name = if names.is_empty() { "no fault".to_owned() } else { names.join(" and ") };
+            *by_faults.entry(name).or_default() += 1;
+        }
+        println!("{}: {}", failure.name(), by_faults.values().sum::<usize>());
+        for (faults, count) in by_faults {
+            println!("{count:>6}  {faults}");
+        }
+    }
+    let outages = runs.iter().flat_map(|(seed, found)| {
+        found.report_delays.iter().map(move |delay| delay.map(|delay| (delay, *seed)))
+    });
+    let mut delays: Vec<(u64, u64)> = outages.clone().flatten().collect();
+    delays.sort_unstable();
+    println!("status reported {} of {} outages", delays.len(), outages.count());
+    if let Some(&(longest, seed)) = delays.last() {
+        let (median, longest) = (seconds(delays[delays.len() / 2].0), seconds(longest));
+        println!("time until the report: median {median}, longest {longest} (seed {seed})");
+    }
+}

@@ -1,0 +1,181 @@
+//! Computes from the plan alone which quorums work, and how many more nodes the cluster can lose.
+//!
+//! The oracle cannot know whether a slow, lossy or intermittently failing part is good enough. It
+//! therefore never requires service through such a part, and never counts it as a lost vote.
+
+use super::plan::{END, Fault, Kind, Plan, ROUND_TRIP_MAX};
+use crate::world::network::Link;
+use crate::world::tcp::links;
+use crate::world::tcp::paths::SEGMENT_BYTES;
+use paxos_ssh::paxos::ballot::NodeId;
+use paxos_ssh::transport::settings::WINDOW_BYTES;
+
+/// After a fault ends, TCP's backoff or a redial may keep a connection unusable for this long.
+pub const RECONNECTED_WITHIN: u64 = 8_000;
+
+/// A disk certainly works if its syncs take at most this many milliseconds.
+const WORKING_SYNC_MAX: u64 = 100;
+
+/// A link certainly works if it can carry this many times the load.
+const SPARE_CAPACITY: u64 = 4;
+
+/// An allowance for heartbeats, probes and small requests on each link, in bytes per second.
+const BACKGROUND_RATE: u64 = 10_000;
+
+/// The election timeout is ten round trips, within these default bounds.
+const ELECTION_TIMEOUT: (u64, u64) = (250, 2_000);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum State {
+    Broken,
+    Uncertain,
+    Working,
+}
+
+/// Whether a node must serve requests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Service {
+    NotRequired,
+    /// Another leader could serve the node. The current leader may stay only while it serves a
+    /// quorum quickly.
+    RequiredAfterFailover,
+    Required,
+}
+
+/// The true state of the cluster at one time.
+pub struct Oracle<'a> {
+    pub plan: &'a Plan,
+    pub now: u64,
+}
+
+/// Returns the longest allowed interruption of service: 5 s plus five election timeouts.
+pub fn resumes_within(plan: &Plan) -> u64 {
+    let round_trips = links(plan.cluster.acceptors).map(|link| plan.round_trip(link, |_| true));
+    let election = 10 * round_trips.max().unwrap_or(0);
+    5_000 + 5 * election.clamp(ELECTION_TIMEOUT.0, ELECTION_TIMEOUT.1)
+}
+
+impl Oracle<'_> {
+    fn certainly_applies(&self, fault: &Fault) -> bool {
+        fault.phases.is_none() && fault.is_active(self.now)
+    }
+
+    fn may_apply(&self, fault: &Fault) -> bool {
+        fault.is_active(self.now) || (fault.begins..END + RECONNECTED_WITHIN).contains(&self.now)
+    }
+
+    fn node(&self, node: NodeId) -> State {
+        let state = |fault: &Fault| match fault.kind {
+            _ if !fault.hits_node(node) || !self.may_apply(fault) => State::Working,
+            Kind::SlowSyncs { millis } if millis <= WORKING_SYNC_MAX => State::Working,
+            Kind::HangingSyncs | Kind::Pause | Kind::DeletedLog
+                if self.certainly_applies(fault) =>
+            {
+                State::Broken
+            }
+            _ => State::Uncertain,
+        };
+        self.plan.faults.iter().map(state).fold(State::Working, Ord::min)
+    }
+
+    /// Returns whether values can be sent in one direction between two nodes.
+    fn direction(&self, (from, to): Link) -> State {
+        let Plan { cluster, load, .. } = self.plan;
+        let limit = |link| self.plan.path(link, |it| self.certainly_applies(it)).packet_bytes_max;
+        if limit((from, to)) < SEGMENT_BYTES || limit((to, from)) == 0 {
+            return State::Broken;
+        }
+        let worst = self.plan.path((from, to), |it| self.may_apply(it));
+        let round_trip = self.plan.round_trip((from, to), |it| self.may_apply(it));
+        let share = worst.bytes_per_second / (cluster.acceptors - 1).max(1);
+        let capacity = share.min(u64::from(WINDOW_BYTES) * 1_000 / round_trip.max(1));
+        let needed = load.bytes_per_second().max(load.value_bytes) + BACKGROUND_RATE;
+        let works = worst.packet_bytes_max == SEGMENT_BYTES
+            && worst.loss_per_mille == 0
+            && round_trip <= ROUND_TRIP_MAX
+            && capacity >= SPARE_CAPACITY * needed;
+        if works { State::Working } else { State::Uncertain }
+    }
+
+    /// Returns the worst state among two nodes and both directions between them.
+    fn pair(&self, one: NodeId, other: NodeId) -> State {
+        let link = self.direction((one, other)).min(self.direction((other, one)));
+        link.min(self.node(one)).min(self.node(other))
+    }
+
+    fn has_working_quorum(&self, leader: NodeId, size: u64) -> bool {
+        let voters =
+            self.plan.cluster.nodes().filter(|it| self.pair(leader, *it) == State::Working);
+        voters.count() as u64 >= size
+    }
+
+    /// Returns whether a node certainly reaches the leader. It must use a relay only if its own
+    /// link delivers nothing.
+    fn reaches(&self, node: NodeId, leader: NodeId) -> bool {
+        let relays = |relay| self.pair(node, relay).min(self.pair(relay, leader)) == State::Working;
+        match self.pair(node, leader) {
+            State::Working => true,
+            State::Uncertain => false,
+            State::Broken => self.plan.cluster.proposers().any(relays),
+        }
+    }
+
+    /// Returns whether `node` must serve requests while `leader` leads.
+    pub fn service(&self, node: NodeId, leader: Option<NodeId>) -> Service {
+        let cluster = &self.plan.cluster;
+        // A witness may keep forwarding its requests to any store that still responds.
+        let is_uncertain = |store| self.pair(node, store) == State::Uncertain;
+        if cluster.is_witness(node) && cluster.proposers().any(is_uncertain) {
+            return Service::NotRequired;
+        }
+        if let Some(leader) = leader.filter(|it| self.has_working_quorum(*it, cluster.phase2)) {
+            return if self.reaches(node, leader) {
+                Service::Required
+            } else {
+                Service::NotRequired
+            };
+        }
+        let is_electable = |it: &NodeId| self.has_working_quorum(*it, cluster.election_quorum());
+        let mut successors = cluster.proposers().filter(is_electable).peekable();
+        if successors.peek().is_some() && successors.all(|it| self.reaches(node, it)) {
+            Service::RequiredAfterFailover
+        } else {
+            Service::NotRequired
+        }
+    }
+
+    /// Returns how many more nodes, whichever they are, the cluster can lose and still elect a
+    /// leader. Returns `None` if it cannot elect one now.
+    pub fn margin(&self) -> Option<u32> {
+        let cluster = &self.plan.cluster;
+        let is_fatal = |lost: &u32| {
+            let is_left =
+                |it: &NodeId| lost >> (it.0 - 1) & 1 == 0 && self.node(*it) != State::Broken;
+            !cluster.proposers().filter(is_left).any(|leader| {
+                let is_linked = |it: &NodeId| self.direction((leader, *it)) != State::Broken;
+                let votes = cluster.nodes().filter(is_left).filter(is_linked).count();
+                votes as u64 >= cluster.election_quorum()
+            })
+        };
+        (0..1 << cluster.acceptors).filter(is_fatal).map(u32::count_ones).min()?.checked_sub(1)
+    }
+
+    /// Returns whether the cluster has fewer spare votes or nodes than its configuration promises.
+    pub fn has_margin_fallen(&self) -> bool {
+        self.plan.cluster.nodes().any(|node| self.node(node) == State::Broken)
+            || self.margin() < Oracle { plan: self.plan, now: 0 }.margin()
+    }
+
+    /// Returns a lower bound for the duration of any write, including a probe: the time until a
+    /// phase-2 quorum has received and synced a proposal of `leader`.
+    pub fn fastest_write(&self, leader: NodeId) -> u64 {
+        let applies = |fault: &Fault| self.certainly_applies(fault);
+        let vote = |node| {
+            let delay = self.plan.path((leader, node), applies).delay_micros / 1_000;
+            delay + self.plan.sync_millis(node, applies)
+        };
+        let mut votes: Vec<u64> = self.plan.cluster.nodes().map(vote).collect();
+        votes.sort_unstable();
+        votes[self.plan.cluster.phase2 as usize - 1]
+    }
+}

@@ -1,0 +1,406 @@
+//! Draws the cluster, the faults and the load of one run from a seed. Times are in milliseconds
+//! since the clients started.
+
+use crate::random::Random;
+use crate::world::network::Link;
+use crate::world::shape::NEWEST;
+use crate::world::tcp::paths::{Bottleneck, Path};
+use paxos_ssh::paxos::ballot::NodeId;
+use paxos_ssh::store::command::VALUE_BYTES_MAX;
+use std::fmt;
+
+/// Faults are switched, requests are sent and nodes are observed at this interval.
+pub const STEP: u64 = 100;
+
+/// The time at which the faults and the load end.
+pub const END: u64 = 35_000;
+
+pub const LOAD_BYTES_MAX: u64 = 50_000_000;
+
+/// The limit on the writers' requests, which keeps a run cheap.
+const WRITES_MAX: u64 = 700;
+
+pub const ROUND_TRIP_MAX: u64 = 400;
+
+/// The range of times at which a fault begins.
+const BEGINS: (u64, u64) = (2_000, 10_000);
+
+/// The range of lengths of the active and the inactive phase of an intermittent fault.
+const PHASE: (u64, u64) = (STEP, 10_000);
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct Plan {
+    pub cluster: Cluster,
+    pub faults: Vec<Fault>,
+    pub load: Load,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct Cluster {
+    pub acceptors: u64,
+    /// The number of nodes that only vote. They have the highest ids; the others have all roles.
+    pub witnesses: u64,
+    pub phase1: u64,
+    pub phase2: u64,
+    /// Each node's site, and that site's share of the round trip to any other site.
+    pub sites: Vec<(u64, u64)>,
+    pub version: u16,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct Fault {
+    pub kind: Kind,
+    pub target: Target,
+    pub direction: Direction,
+    pub begins: u64,
+    /// The lengths of the active and the inactive phase, or `None` for a constant fault.
+    pub phases: Option<(u64, u64)>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub enum Kind {
+    LowBandwidth { bytes_per_second: u64, queue_millis: u64 },
+    RandomLoss { per_mille: u64 },
+    LossBySize { bytes_max: u64 },
+    Delay { millis: u64 },
+    Cut,
+    SlowSyncs { millis: u64 },
+    HangingSyncs,
+    Pause,
+    DeletedLog,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub enum Target {
+    Node(NodeId),
+    /// The link between two nodes for a network fault, and both nodes for any other fault.
+    Pair(NodeId, NodeId),
+    All,
+}
+
+/// The direction of a network fault, as seen from the target's first node.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub enum Direction {
+    Outgoing,
+    Incoming,
+    Both,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct Load {
+    /// The node that each writer uses.
+    pub writers: Vec<NodeId>,
+    pub value_bytes: u64,
+    /// Each writer starts a write at this interval, unless its previous write is still pending.
+    pub interval: u64,
+}
+
+/// Draws a number whose logarithm is uniformly distributed. It uses rejection sampling, because
+/// floating-point functions may differ between platforms.
+fn logarithmic((least, most): (u64, u64), random: &mut Random) -> u64 {
+    loop {
+        let octave = least << random.below(u64::from((most / least).ilog2()) + 1);
+        let number = octave + random.below(octave);
+        if number <= most && random.below(number) < octave {
+            return number;
+        }
+    }
+}
+
+fn pick<T: Copy>(choices: &[T], random: &mut Random) -> T {
+    choices[random.below(choices.len() as u64) as usize]
+}
+
+impl Plan {
+    pub fn draw(seed: u64) -> Plan {
+        // The streams of consecutive seeds overlap unless the seed is mixed first.
+        let random = &mut Random::new(Random::new(seed).next());
+        let cluster = Cluster::draw(random);
+        let mut plan = Plan { load: Load::draw(&cluster, random), cluster, faults: Vec::new() };
+        let count = if random.per_mille(100) { 0 } else { random.between(1, 2) as usize };
+        while plan.faults.len() < count {
+            let fault = Fault::draw(&plan.cluster, random);
+            plan.faults.push(fault);
+            if !plan.is_bearable() || (fault.kind.is_of_network() && plan.cluster.acceptors == 1) {
+                plan.faults.pop();
+            }
+        }
+        plan
+    }
+
+    pub fn deletes_log_of(&self, node: NodeId) -> bool {
+        self.faults.iter().any(|fault| fault.kind == Kind::DeletedLog && fault.hits_node(node))
+    }
+
+    /// Returns whether both quorums and a node with all roles keep their logs.
+    fn is_bearable(&self) -> bool {
+        let intact = || self.cluster.nodes().filter(|node| !self.deletes_log_of(*node));
+        intact().count() as u64 >= self.cluster.election_quorum()
+            && intact().any(|node| !self.cluster.is_witness(node))
+    }
+
+    /// Returns the conditions on a link under the faults that `applies` selects.
+    pub fn path(&self, link: Link, applies: impl Fn(&Fault) -> bool) -> Path {
+        let mut path = Path::local(link);
+        path.delay_micros = path.delay_micros.max(self.cluster.round_trip(link) * 500);
+        for fault in self.faults.iter().filter(|fault| applies(fault)) {
+            let Some(bottleneck) = fault.place_on(link) else { continue };
+            match fault.kind {
+                Kind::LowBandwidth { bytes_per_second, queue_millis }
+                    if bytes_per_second < path.bytes_per_second =>
+                {
+                    let queue_micros = queue_millis * 1_000;
+                    path = Path { bottleneck, bytes_per_second, queue_micros, ..path };
+                }
+                Kind::RandomLoss { per_mille } => {
+                    path.loss_per_mille += per_mille * (1_000 - path.loss_per_mille) / 1_000;
+                }
+                Kind::LossBySize { bytes_max } => {
+                    path.packet_bytes_max = path.packet_bytes_max.min(bytes_max);
+                }
+                Kind::Delay { millis } => path.delay_micros += millis * 1_000,
+                Kind::Cut => path.packet_bytes_max = 0,
+                _ => {}
+            }
+        }
+        path
+    }
+
+    /// Returns the round trip of a link under the faults that `applies` selects.
+    pub fn round_trip(&self, (from, to): Link, applies: impl Fn(&Fault) -> bool) -> u64 {
+        let delay = |link| self.path(link, &applies).delay_micros;
+        (delay((from, to)) + delay((to, from))) / 1_000
+    }
+
+    /// Returns the time of a sync at a node under the faults that `applies` selects.
+    pub fn sync_millis(&self, node: NodeId, applies: impl Fn(&Fault) -> bool) -> u64 {
+        let millis = |fault: &Fault| match fault.kind {
+            Kind::SlowSyncs { millis } if fault.hits_node(node) && applies(fault) => millis,
+            _ => 0,
+        };
+        self.faults.iter().map(millis).max().unwrap_or(0)
+    }
+}
+
+impl Cluster {
+    fn draw(random: &mut Random) -> Cluster {
+        let acceptors = pick(&[1, 2, 3, 3, 3, 3, 3, 4, 5, 5], random);
+        let witnesses = if random.per_mille(400) { random.below(acceptors) } else { 0 };
+        let (mut phase1, mut phase2) = (acceptors / 2 + 1, acceptors / 2 + 1);
+        if random.per_mille(300) {
+            phase1 = random.between(1, acceptors);
+            phase2 = random.between(acceptors + 1 - phase1, acceptors);
+        }
+        let count = if random.per_mille(500) { 1 } else { random.between(2, acceptors.max(2)) };
+        let far = logarithmic((2, ROUND_TRIP_MAX / 2), random);
+        let shares: Vec<u64> = (0..count).map(|_| random.between(far / 2, far)).collect();
+        let sites = (0..).zip(shares).cycle().take(acceptors as usize).collect();
+        let older = random.between(1, u64::from(NEWEST) - 1) as u16;
+        let version = if random.per_mille(300) { older } else { NEWEST };
+        Cluster { acceptors, witnesses, phase1, phase2, sites, version }
+    }
+
+    pub fn nodes(&self) -> impl Iterator<Item = NodeId> + use<> {
+        (1..=self.acceptors).map(NodeId)
+    }
+
+    /// Returns the nodes that have all roles.
+    pub fn proposers(&self) -> impl Iterator<Item = NodeId> + use<> {
+        (1..=self.acceptors - self.witnesses).map(NodeId)
+    }
+
+    pub fn is_witness(&self, node: NodeId) -> bool {
+        node.0 > self.acceptors - self.witnesses
+    }
+
+    /// Returns the number of acceptors that a new leader needs to be elected and to write.
+    pub fn election_quorum(&self) -> u64 {
+        self.phase1.max(self.phase2)
+    }
+
+    pub fn round_trip(&self, (from, to): Link) -> u64 {
+        let [one, other] = [from, to].map(|node| self.sites[node.0 as usize - 1]);
+        if one.0 == other.0 { 0 } else { one.1 + other.1 }
+    }
+}
+
+impl Kind {
+    fn draw(random: &mut Random) -> Kind {
+        match random.below(9) {
+            0 => Kind::LowBandwidth {
+                bytes_per_second: logarithmic((20_000, 5_000_000), random),
+                queue_millis: logarithmic((10, 400), random),
+            },
+            1 => Kind::RandomLoss { per_mille: logarithmic((5, 500), random) },
+            2 => Kind::LossBySize { bytes_max: random.between(500, 1_400) },
+            3 => Kind::Delay { millis: logarithmic((20, 3_000), random) },
+            4 => Kind::Cut,
+            5 => Kind::SlowSyncs { millis: logarithmic((50, 5_000), random) },
+            6 => Kind::HangingSyncs,
+            7 => Kind::Pause,
+            _ => Kind::DeletedLog,
+        }
+    }
+
+    fn is_of_network(self) -> bool {
+        !matches!(
+            self,
+            Kind::SlowSyncs { .. } | Kind::HangingSyncs | Kind::Pause | Kind::DeletedLog
+        )
+    }
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Kind::LowBandwidth { .. } => "low bandwidth",
+            Kind::RandomLoss { .. } => "random loss",
+            Kind::LossBySize { .. } => "loss by size",
+            Kind::Delay { .. } => "delay",
+            Kind::Cut => "cut",
+            Kind::SlowSyncs { .. } => "slow syncs",
+            Kind::HangingSyncs => "hanging syncs",
+            Kind::Pause => "pause",
+            Kind::DeletedLog => "deleted log",
+        }
+    }
+}
+
+impl Fault {
+    fn draw(cluster: &Cluster, random: &mut Random) -> Fault {
+        let (kind, count) = (Kind::draw(random), cluster.acceptors);
+        let one = NodeId(random.between(1, count));
+        let other = NodeId((one.0 + random.below(count - 1)) % count + 1);
+        let target = match random.below(4) {
+            0 => Target::All,
+            1 if one != other => Target::Pair(one, other),
+            _ => Target::Node(one),
+        };
+        let direction = pick(&[Direction::Outgoing, Direction::Incoming, Direction::Both], random);
+        let begins = random.between(BEGINS.0, BEGINS.1) / STEP * STEP;
+        let is_intermittent = kind != Kind::DeletedLog && random.per_mille(333);
+        let mut phase = || logarithmic(PHASE, random) / STEP * STEP;
+        Fault {
+            kind,
+            target,
+            direction,
+            begins,
+            phases: is_intermittent.then(|| (phase(), phase())),
+        }
+    }
+
+    /// Returns the time at which the fault next stops, or `None` if it is not active at `now`.
+    pub fn active_until(&self, now: u64) -> Option<u64> {
+        let age = now.checked_sub(self.begins)?;
+        let until = match self.phases {
+            _ if self.kind == Kind::DeletedLog => u64::MAX,
+            Some((active, inactive)) => END.min(now - age % (active + inactive) + active),
+            None => END,
+        };
+        (now < until).then_some(until)
+    }
+
+    pub fn is_active(&self, now: u64) -> bool {
+        self.active_until(now).is_some()
+    }
+
+    /// Returns whether this is a fault of the node's disk or process.
+    pub fn hits_node(&self, node: NodeId) -> bool {
+        !self.kind.is_of_network()
+            && match self.target {
+                Target::Node(one) => node == one,
+                Target::Pair(one, other) => node == one || node == other,
+                Target::All => true,
+            }
+    }
+
+    /// Returns the part of a link that this fault affects, if any.
+    pub fn place_on(&self, (from, to): Link) -> Option<Bottleneck> {
+        if from == to || !self.kind.is_of_network() {
+            return None;
+        }
+        let outgoing = self.direction != Direction::Incoming;
+        let incoming = self.direction != Direction::Outgoing;
+        match self.target {
+            Target::Node(node) if outgoing && from == node => Some(Bottleneck::Uplink(from)),
+            Target::Node(node) => (incoming && to == node).then_some(Bottleneck::Downlink(to)),
+            Target::Pair(one, other) => {
+                let is_hit = (outgoing && (from, to) == (one, other))
+                    || (incoming && (to, from) == (one, other));
+                is_hit.then_some(Bottleneck::Link((from, to)))
+            }
+            Target::All if outgoing => Some(Bottleneck::Uplink(from)),
+            Target::All => Some(Bottleneck::Downlink(to)),
+        }
+    }
+}
+
+impl Load {
+    fn draw(cluster: &Cluster, random: &mut Random) -> Load {
+        let (count, stores) = (random.between(1, 16), cluster.acceptors - cluster.witnesses);
+        let writers = (0..count).map(|_| NodeId(random.between(1, stores))).collect();
+        // The range extends beyond the limit, so that some runs use exactly the largest value.
+        let limit = VALUE_BYTES_MAX as u64;
+        let value_bytes = logarithmic((100, limit + limit / 8), random).min(limit);
+        let writes_each = WRITES_MAX.min(LOAD_BYTES_MAX / value_bytes) / count;
+        let interval = logarithmic((STEP, 3_000), random).max(END.div_ceil(writes_each));
+        Load { writers, value_bytes, interval: interval.next_multiple_of(STEP) }
+    }
+
+    pub fn bytes_per_second(&self) -> u64 {
+        self.writers.len() as u64 * self.value_bytes * 1_000 / self.interval
+    }
+}
+
+/// Formats milliseconds as seconds.
+pub fn seconds(millis: u64) -> String {
+    format!("{}.{} s", millis / 1_000, millis % 1_000 / 100)
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.kind.name())?;
+        match self.kind {
+            Kind::LowBandwidth { bytes_per_second, queue_millis } => {
+                write!(f, " ({} KB/s, queue of {queue_millis} ms)", bytes_per_second / 1_000)?;
+            }
+            Kind::RandomLoss { per_mille } => write!(f, " ({per_mille} in 1000)")?,
+            Kind::LossBySize { bytes_max } => write!(f, " (above {bytes_max} bytes)")?,
+            Kind::Delay { millis } | Kind::SlowSyncs { millis } => write!(f, " ({millis} ms)")?,
+            Kind::Cut | Kind::HangingSyncs | Kind::Pause | Kind::DeletedLog => {}
+        }
+        let (of_node, of_pair) = match self.direction {
+            _ if !self.kind.is_of_network() => ("at", ("at", "and")),
+            Direction::Outgoing => ("from", ("from", "to")),
+            Direction::Incoming => ("to", ("to", "from")),
+            Direction::Both => ("to and from", ("between", "and")),
+        };
+        match self.target {
+            Target::Node(node) => write!(f, " {of_node} {node}")?,
+            Target::Pair(one, other) => write!(f, " {} {one} {} {other}", of_pair.0, of_pair.1)?,
+            Target::All => write!(f, " {of_node} all nodes")?,
+        }
+        write!(f, " after {}", seconds(self.begins))?;
+        let Some((active, inactive)) = self.phases else { return Ok(()) };
+        write!(f, ", {} on and {} off", seconds(active), seconds(inactive))
+    }
+}
+
+impl fmt::Display for Plan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.faults.is_empty() {
+            f.write_str("no fault; ")?;
+        }
+        self.faults.iter().try_for_each(|fault| write!(f, "{fault}; "))?;
+        let Cluster { acceptors, witnesses, phase1, phase2, version, .. } = self.cluster;
+        let links = crate::world::tcp::links(acceptors);
+        let round_trip = links.map(|link| self.cluster.round_trip(link)).max().unwrap_or(0);
+        let Load { writers, value_bytes, interval } = &self.load;
+        write!(
+            f,
+            "acceptors {acceptors}, witnesses {witnesses}, quorums {phase1} and {phase2}, round \
+             trips up to {round_trip} ms, version {version}; writers {}, each with {value_bytes} \
+             bytes every {}",
+            writers.len(),
+            seconds(*interval)
+        )
+    }
+}

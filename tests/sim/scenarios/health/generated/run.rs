@@ -1,0 +1,235 @@
+//! Executes a plan in the simulator, and records its history.
+
+use super::checker::HEALTHY_WITHIN;
+use super::history::{History, Operation, Outcome, Report, Request, Sample};
+use super::plan::{END, Fault, Kind, Plan, STEP};
+use crate::scenarios::health::clients::{Clients, TTL};
+use crate::tape::Tape;
+use crate::world::World;
+use crate::world::requests::{Pending, TIMEOUT, put};
+use crate::world::shape::{BULKY_SEGMENT_BYTES, COORDINATION, Mix, Shape};
+use crate::world::tcp::{Backlog, links};
+use bytes::Bytes;
+use paxos_ssh::internal::node::{Event, Lookup, NodeStatus, Read, RequestError};
+use paxos_ssh::node::observe::status::Health;
+use paxos_ssh::paxos::ballot::NodeId;
+use paxos_ssh::paxos::message::DiskHealth;
+use paxos_ssh::wire::peer::store_call::Query;
+use std::time::Duration;
+
+/// A generous deadline for the first election and for raising the cluster version.
+const FORMED_WITHIN: Duration = Duration::from_secs(60);
+
+/// Returns a request's result once it has arrived.
+type Poll = Box<dyn Fn() -> Option<Result<(), RequestError>>>;
+
+/// Sends one kind of request to one node at a fixed interval. A client with small requests does
+/// not wait for earlier responses, so it notices quickly when the service resumes.
+struct Client {
+    node: NodeId,
+    operation: Operation,
+    value: Bytes,
+    interval: u64,
+    due: u64,
+    /// The pending requests, each with the time at which it was sent.
+    pending: Vec<(u64, Poll)>,
+}
+
+fn poll<T: Send + 'static>(pending: Pending<T>) -> Poll {
+    Box::new(move || pending.take().map(|result| result.map(drop)))
+}
+
+impl Client {
+    fn work(&mut self, world: &mut World, now: u64, finished: &mut Vec<Request>) {
+        let Client { node, operation, .. } = *self;
+        self.pending.retain(|(sent, poll)| {
+            let outcome = match poll() {
+                Some(Ok(())) => Outcome::Succeeded,
+                Some(Err(RequestError::Busy(why))) => Outcome::Refused(why),
+                Some(Err(error)) => Outcome::Failed(error.to_string()),
+                None if now - sent <= TIMEOUT.as_millis() as u64 => return true,
+                None => Outcome::Failed("no response".to_owned()),
+            };
+            finished.push(Request { node, operation, sent: *sent, ended: now, outcome });
+            false
+        });
+        if now >= self.due && world.is_awake(node) {
+            self.due += (now + 1 - self.due).next_multiple_of(self.interval);
+            if operation != Operation::Load || (self.pending.is_empty() && now < END) {
+                self.pending.push((now, self.send(world)));
+            }
+        }
+    }
+
+    fn send(&self, world: &mut World) -> Poll {
+        let (node, deadline) = (self.node, world.in_time(self.node, TIMEOUT));
+        if self.operation != Operation::Read {
+            let key = if self.operation == Operation::Load { "load" } else { "small" };
+            return poll(world.send_write(node, put(key, self.value.clone()), None, TIMEOUT));
+        }
+        if world.shape.roles[node.0 as usize - 1].learns {
+            let (pending, reply) = Pending::new();
+            world.event(node, Event::Read(Read { deadline, reply }));
+            return poll(pending);
+        }
+        let ((pending, reply), token) = (Pending::new(), world.next_lookup(node));
+        let query = Query::Get { key: "small".into() };
+        let lookup = Lookup { token, page: 0, linearizable: true, query, deadline, reply };
+        world.event(node, Event::Lookup(lookup));
+        poll(pending)
+    }
+}
+
+fn clients(plan: &Plan) -> Vec<Client> {
+    let mut clients = Vec::new();
+    let mut add = |nodes: &[NodeId], operation, bytes: u64, interval: u64| {
+        let value = Bytes::from(vec![7; bytes as usize]);
+        for (index, &node) in (0..).zip(nodes) {
+            let (due, value) = (interval * index / nodes.len() as u64, value.clone());
+            clients.push(Client { node, operation, value, interval, due, pending: Vec::new() });
+        }
+    };
+    let nodes: Vec<NodeId> = plan.cluster.nodes().collect();
+    for operation in Operation::SMALL {
+        add(&nodes, operation, 1, operation.interval());
+    }
+    add(&plan.load.writers, Operation::Load, plan.load.value_bytes, plan.load.interval);
+    clients
+}
+
+/// Starts the cluster, and waits until it has a leader and the planned cluster version.
+fn form(seed: u64, plan: &Plan) -> World {
+    let cluster = &plan.cluster;
+    let roles = |node| if cluster.is_witness(node) { Mix::ACCEPTOR } else { Mix::ALL };
+    let shape = Shape {
+        roles: cluster.nodes().map(roles).collect(),
+        phase1: cluster.phase1 as u16,
+        phase2: cluster.phase2 as u16,
+        version: cluster.version,
+        segment_bytes: BULKY_SEGMENT_BYTES,
+        has_tcp: true,
+        ..Shape::calm(cluster.acceptors)
+    };
+    let mut world = World::new(seed, shape, &Tape::off());
+    world.faulty = false;
+    apply_faults(&mut world, plan, 0);
+    loop {
+        world.rest(Duration::from_secs(1));
+        let is_formed = |status: NodeStatus| {
+            is_ready(&status) && status.cluster_version.is_none_or(|it| it == cluster.version)
+        };
+        if world.common_leader().is_some()
+            && cluster.nodes().all(|node| world.status_at(node).is_some_and(is_formed))
+        {
+            return world;
+        }
+        assert!(world.now() < FORMED_WITHIN, "[liveness] no cluster forms: {:?}", world.statuses());
+    }
+}
+
+/// Puts the links, disks and processes into the state that the plan prescribes for `now`.
+fn apply_faults(world: &mut World, plan: &Plan, now: u64) {
+    let is_active = |fault: &Fault| fault.is_active(now);
+    for link in links(plan.cluster.acceptors) {
+        world.tcp.paths.set(link, plan.path(link, is_active));
+    }
+    for node in plan.cluster.nodes() {
+        let until = |kind| {
+            let faults = plan.faults.iter().filter(|it| it.kind == kind && it.hits_node(node));
+            faults.filter_map(|fault| fault.active_until(now)).max()
+        };
+        world.shape.slow_disks.insert(node.0, plan.sync_millis(node, is_active) * 1_000);
+        if let Some(until) = until(Kind::HangingSyncs) {
+            world.stalls.insert(node, world.micros() + (until - now) * 1_000);
+        }
+        if until(Kind::DeletedLog).is_some() && !world.atlas.is_lost(node) {
+            world.delete_log(node);
+        }
+        if until(Kind::Pause).is_some() {
+            world.freeze(node);
+        } else {
+            world.resume(node);
+        }
+    }
+}
+
+/// Returns whether `/readyz` would succeed. It mirrors the checks in `src/api/health.rs` that can
+/// fail in these runs.
+fn is_ready(status: &NodeStatus) -> bool {
+    status.unready.is_none()
+        && status.leader.is_some()
+        && status.health != Health::NoQuorum
+        && status.disk == DiskHealth::Healthy
+        && status.snapshots.transfer.is_none()
+        && !status.voteless.contains(&status.node)
+}
+
+fn is_replicating(world: &World, leader: NodeId) -> bool {
+    let has_quorum = |worst| {
+        let peers = world.nodes.keys().filter(|peer| **peer != leader);
+        let peers =
+            peers.filter(|peer| world.tcp.backlog((leader, **peer), world.micros()) <= worst);
+        let can_sync =
+            |node: &&NodeId| world.stalls.get(node).is_none_or(|it| *it < world.micros());
+        let voters = peers.chain([&leader]).filter(|it| world.is_awake(**it)).filter(can_sync);
+        voters.count() >= world.shape.phase2.into()
+    };
+    let replica = world.nodes[&leader].driver.as_ref().and_then(|driver| driver.replica());
+    replica.is_some_and(|it| it.status().in_flight > 0)
+        && has_quorum(Backlog::Moving)
+        && !has_quorum(Backlog::Empty)
+}
+
+fn observe(world: &World, holders: &[Clients], at: u64) -> Sample {
+    let report = |node: &NodeId| {
+        let status = world.status_at(*node).filter(|_| world.is_awake(*node))?;
+        let has_lost_lock =
+            holders.iter().any(|it| it.at == *node && world.now() > it.renewed + TTL);
+        let (is_ready, chosen) = (is_ready(&status), status.chosen.0);
+        Some(Report { health: status.health, why: status.why, is_ready, chosen, has_lost_lock })
+    };
+    let leader = world.newest_leader();
+    let is_replicating = leader.is_some_and(|leader| is_replicating(world, leader));
+    Sample { at, leader, is_replicating, reports: world.nodes.keys().map(report).collect() }
+}
+
+/// Returns whether every node with a log serves again, and is as healthy as it can be.
+fn has_recovered(plan: &Plan, history: &History) -> bool {
+    let is_damaged = plan.cluster.nodes().any(|node| plan.deletes_log_of(node));
+    let last = history.samples.last().expect("the run has begun");
+    plan.cluster.nodes().filter(|node| !plan.deletes_log_of(*node)).all(|node| {
+        let serves = |operation| {
+            let recent = history.requests.iter().rev().take_while(|it| it.ended >= END);
+            let mut own = recent.filter(|it| it.node == node && it.operation == operation);
+            own.any(|it| it.sent >= END && it.outcome == Outcome::Succeeded)
+        };
+        last.is_ready(node)
+            && (is_damaged || last.is_healthy(node))
+            && Operation::SMALL.into_iter().all(serves)
+    })
+}
+
+pub fn run(seed: u64, plan: &Plan) -> History {
+    let mut world = form(seed, plan);
+    let with_leases = plan.cluster.proposers().filter(|_| plan.cluster.version >= COORDINATION);
+    let mut holders: Vec<Clients> = with_leases.map(|it| Clients::start(&mut world, it)).collect();
+    let mut clients = clients(plan);
+    let mut history = History { started: world.micros() / 1_000, ..History::default() };
+    for now in (0..=END + HEALTHY_WITHIN).step_by(STEP as usize) {
+        history.samples.push(observe(&world, &holders, now));
+        for client in &mut clients {
+            client.work(&mut world, now, &mut history.requests);
+        }
+        for holder in &mut holders {
+            if world.is_awake(holder.at) && world.now() <= holder.renewed + TTL {
+                holder.renew(&mut world);
+            }
+        }
+        if now >= END && has_recovered(plan, &history) {
+            break;
+        }
+        apply_faults(&mut world, plan, now);
+        world.rest(Duration::from_millis(STEP));
+    }
+    history
+}

@@ -1,0 +1,184 @@
+//! Tests of the generator, the oracle and the checker. They are registered in `catalog.rs`.
+
+use super::checker::{Failure, HEALTHY_WITHIN, check};
+use super::history::{History, Operation, Outcome, Report, Request, Sample};
+use super::oracle::{Oracle, Service};
+use super::plan::{Cluster, Direction, END, Fault, Kind, LOAD_BYTES_MAX, Load, Plan, STEP, Target};
+use super::run::run;
+use crate::world::shape::NEWEST;
+use crate::world::tcp::links;
+use paxos_ssh::node::observe::status::Health;
+use paxos_ssh::paxos::ballot::NodeId;
+use paxos_ssh::store::command::VALUE_BYTES_MAX;
+use std::collections::{BTreeSet, HashSet};
+use std::mem::discriminant;
+
+const N1: NodeId = NodeId(1);
+const N2: NodeId = NodeId(2);
+const N3: NodeId = NodeId(3);
+const BEGINS: u64 = 5_000;
+const THROTTLED: Kind = Kind::LowBandwidth { bytes_per_second: 50_000, queue_millis: 100 };
+
+fn plans() -> impl Iterator<Item = Plan> {
+    (0..5_000).map(Plan::draw)
+}
+
+pub fn every_dimension_is_drawn() {
+    let covers = |first: u64, last: u64, of: &dyn Fn(Plan) -> u64| {
+        assert_eq!(plans().map(of).collect::<BTreeSet<_>>(), (first..=last).collect());
+    };
+    covers(1, 5, &|it| it.cluster.acceptors);
+    covers(0, 4, &|it| it.cluster.witnesses);
+    covers(1, 5, &|it| it.cluster.phase1);
+    covers(1, 5, &|it| it.cluster.phase2);
+    covers(1, NEWEST.into(), &|it| it.cluster.version.into());
+    covers(0, 4, &|Plan { cluster, .. }| {
+        links(cluster.acceptors).map(|it| cluster.round_trip(it).div_ceil(100)).max().unwrap_or(0)
+    });
+    covers(0, 2, &|it| it.faults.len() as u64);
+    covers(1, 16, &|it| it.load.writers.len() as u64);
+    covers(2, 6, &|it| it.load.value_bytes.ilog10().into());
+    assert_eq!(plans().map(|it| it.load.value_bytes).max(), Some(VALUE_BYTES_MAX as u64));
+    let variant = |it: Fault| {
+        (it.kind.name(), discriminant(&it.target), it.direction as u8, it.phases.is_some())
+    };
+    let variants: HashSet<_> = plans().flat_map(|it| it.faults).map(variant).collect();
+    // A deleted log is never intermittent, and never affects all nodes.
+    assert_eq!(variants.len(), 8 * 3 * 3 * 2 + 2 * 3);
+}
+
+pub fn one_seed_is_one_plan_and_one_history() {
+    assert!(plans().eq(plans()));
+    assert_ne!(Plan::draw(1), Plan::draw(2));
+    let lossy = plan(3, &[(Kind::RandomLoss { per_mille: 200 }, Target::All)]);
+    assert_eq!(run(1, &lossy), run(1, &lossy));
+}
+
+pub fn damage_and_load_stay_within_their_limits() {
+    for plan in plans() {
+        assert!(Oracle { plan: &plan, now: END }.margin().is_some(), "{plan}");
+        assert!(plan.cluster.phase1 + plan.cluster.phase2 > plan.cluster.acceptors, "{plan}");
+        let writes = END.div_ceil(plan.load.interval) * plan.load.writers.len() as u64;
+        assert!(writes * plan.load.value_bytes <= LOAD_BYTES_MAX, "{plan}");
+    }
+}
+
+/// Returns a plan with one site, majority quorums and constant faults.
+fn plan(acceptors: u64, faults: &[(Kind, Target)]) -> Plan {
+    let (quorum, sites) = (acceptors / 2 + 1, vec![(0, 0); acceptors as usize]);
+    let (phase1, phase2, direction) = (quorum, quorum, Direction::Both);
+    let fault = |&(kind, target)| Fault { kind, target, direction, begins: BEGINS, phases: None };
+    Plan {
+        cluster: Cluster { acceptors, witnesses: 0, phase1, phase2, sites, version: NEWEST },
+        faults: faults.iter().map(fault).collect(),
+        load: Load { writers: vec![N1], value_bytes: 10_000, interval: 1_000 },
+    }
+}
+
+pub fn the_margin_follows_from_quorums_roles_and_links() {
+    let margin = |plan: &Plan| Oracle { plan, now: BEGINS }.margin();
+    assert_eq!([1, 2, 3, 4, 5].map(|it| margin(&plan(it, &[]))), [0, 0, 1, 1, 2].map(Some));
+    for (fault, expected) in [
+        ((Kind::DeletedLog, Target::Node(N2)), Some(0)),
+        ((Kind::HangingSyncs, Target::Pair(N2, N3)), None),
+        ((Kind::Cut, Target::Pair(N2, N3)), Some(0)),
+        ((THROTTLED, Target::All), Some(1)),
+    ] {
+        assert_eq!(margin(&plan(3, &[fault])), expected, "{fault:?}");
+    }
+    let mut five = plan(5, &[(Kind::Pause, Target::All)]);
+    five.faults[0].phases = Some((1_000, 1_000));
+    assert_eq!(margin(&five), Some(2));
+    (five.cluster.phase1, five.cluster.phase2) = (4, 2);
+    assert_eq!(margin(&five), Some(1));
+    five.cluster.witnesses = 4;
+    assert_eq!(margin(&five), Some(0));
+}
+
+pub fn service_is_required_only_where_a_quorum_certainly_works() {
+    use Service::{NotRequired, Required, RequiredAfterFailover as Failover};
+    let service =
+        |plan: &Plan| [N1, N2, N3].map(|node| Oracle { plan, now: BEGINS }.service(node, Some(N1)));
+    for (fault, expected) in [
+        ((THROTTLED, Target::Node(N1)), [NotRequired, Failover, Failover]),
+        ((THROTTLED, Target::Pair(N1, N2)), [Required, NotRequired, Required]),
+        ((THROTTLED, Target::All), [NotRequired; 3]),
+        ((Kind::Cut, Target::Pair(N1, N2)), [Required; 3]),
+        ((Kind::Cut, Target::Node(N3)), [Required, Required, NotRequired]),
+        ((Kind::Pause, Target::Pair(N2, N3)), [NotRequired; 3]),
+        ((Kind::SlowSyncs { millis: 60 }, Target::All), [Required; 3]),
+    ] {
+        assert_eq!(service(&plan(3, &[fault])), expected, "{fault:?}");
+    }
+    let mut unanimous = plan(3, &[(Kind::Pause, Target::Node(N1))]);
+    unanimous.cluster.phase1 = 3;
+    assert_eq!(service(&unanimous), [NotRequired; 3]);
+}
+
+/// Builds a history of three nodes. From `BEGINS` to `END`, all nodes report `health` and
+/// `is_ready`, and requests take `latency`, or fail if it is `None`.
+fn history(health: Health, is_ready: bool, latency: Option<u64>) -> History {
+    let mut history = History::default();
+    for at in (0..=END + HEALTHY_WITHIN).step_by(STEP as usize) {
+        let (health, is_ready, latency) = if at > BEGINS && at < END {
+            (health, is_ready, latency)
+        } else {
+            (Health::Healthy, true, Some(0))
+        };
+        let report =
+            Report { health, why: String::new(), is_ready, chosen: 0, has_lost_lock: false };
+        let reports = vec![Some(report); 3];
+        history.samples.push(Sample { at, leader: Some(N1), is_replicating: false, reports });
+        for operation in Operation::SMALL.into_iter().filter(|it| at % it.interval() == 0) {
+            history.requests.extend([N1, N2, N3].map(|node| {
+                let outcome =
+                    latency.map_or(Outcome::Failed(String::new()), |_| Outcome::Succeeded);
+                Request { node, operation, sent: at - latency.unwrap_or(0), ended: at, outcome }
+            }));
+        }
+    }
+    history
+}
+
+fn failures(faults: &[(Kind, Target)], history: &History) -> Vec<Failure> {
+    check(&plan(3, faults), history).violations.into_iter().map(|it| it.0).collect()
+}
+
+pub fn each_kind_of_violation_is_detected() {
+    use Health::{Degraded, Healthy};
+    let (all, leader) = ((THROTTLED, Target::All), (THROTTLED, Target::Node(N1)));
+    let disks = (Kind::SlowSyncs { millis: 1_700 }, Target::All);
+    let calm = history(Healthy, true, Some(0));
+    let (mut elected, mut unlocked, mut unready) = (calm.clone(), calm.clone(), calm.clone());
+    elected.samples[200].leader = Some(N2);
+    unlocked.samples[200].reports[1].as_mut().unwrap().has_lost_lock = true;
+    unready.samples.last_mut().unwrap().reports[1].as_mut().unwrap().is_ready = false;
+    for (fault, history, expected) in [
+        (Some(all), history(Healthy, false, None), Failure::Status),
+        (Some(all), history(Healthy, true, Some(3_000)), Failure::Status),
+        (Some(disks), history(Healthy, true, Some(1_800)), Failure::Status),
+        (Some(all), history(Degraded, true, None), Failure::Readiness),
+        (Some((Kind::DeletedLog, Target::Node(N2))), calm, Failure::Margin),
+        (None, history(Degraded, true, Some(0)), Failure::FalseAlarm),
+        (None, elected, Failure::FalseAlarm),
+        (Some(all), unready, Failure::FalseAlarm),
+        (Some(leader), history(Degraded, false, None), Failure::NoResumption),
+        (None, unlocked, Failure::NoResumption),
+    ] {
+        assert_eq!(failures(fault.as_slice(), &history), [expected], "{fault:?}");
+    }
+}
+
+pub fn truthful_reports_and_excused_alarms_pass() {
+    assert_eq!(failures(&[], &history(Health::Healthy, true, Some(0))), []);
+    assert_eq!(failures(&[], &history(Health::Degraded, true, Some(3_000))), []);
+    let cut = check(&plan(3, &[(Kind::Cut, Target::All)]), &history(Health::NoQuorum, false, None));
+    assert_eq!((cut.violations, cut.report_delays), (vec![], vec![Some(STEP); 3]));
+    let mut loaded = history(Health::Degraded, true, None);
+    for sample in &mut loaded.samples {
+        sample.is_replicating = true;
+    }
+    assert_eq!(failures(&[(THROTTLED, Target::All)], &loaded), []);
+    let with_better_leader = failures(&[(THROTTLED, Target::Node(N1))], &loaded);
+    assert_eq!(with_better_leader, [Failure::Readiness, Failure::NoResumption]);
+}

@@ -1,0 +1,176 @@
+//! The life cycle of one connection: keepalives, disconnects and redials. It mirrors `link.rs` and
+//! `dial.rs` in `src/transport/peers`.
+
+use super::lane::{Packet, Receiver, Sender};
+use super::paths::Paths;
+use super::socket::Socket;
+use crate::world::network::Link;
+use paxos_ssh::transport::Lane;
+use paxos_ssh::transport::settings::Settings;
+
+/// The approximate bytes of the request and the response in each round trip of a dial. The key
+/// exchange needs large packets, so a path that loses them also prevents a redial.
+const HANDSHAKE: [(u64, u64); 8] =
+    [(1, 1), (600, 600), (1_250, 1_700), (60, 60), (700, 40), (60, 60), (80, 40), (120, 120)];
+
+/// The round trips of the login. The greeting after them has a timeout of its own.
+const LOGIN_ROUNDS: usize = 5;
+
+/// The delay before a lost packet of the handshake is sent again.
+const HANDSHAKE_RETRY_MICROS: u64 = 1_000_000;
+
+/// A broken connection is redialled this many times before the backoff begins.
+const IMMEDIATE_DIALS: u32 = 7;
+
+/// The count of disconnects is reset after this long without one.
+const BREAKS_COUNT_MICROS: u64 = 15_000_000;
+
+#[derive(Clone, Copy)]
+enum State {
+    Open { silent_since: u64, unanswered_keepalives: usize },
+    Closed { until: u64 },
+    Dialling { round: usize, next: u64, deadline: u64 },
+}
+
+/// The state of the process at the other end.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Process {
+    Running,
+    Paused,
+    Exited,
+}
+
+pub(super) enum Change {
+    Opened,
+    Broke { refused: bool },
+}
+
+/// The data that is lost when a connection breaks.
+#[derive(Default)]
+pub(super) struct Stream {
+    pub(super) sender: Sender,
+    pub(super) receiver: Receiver,
+    pub(super) requests: Socket,
+    pub(super) responses: Socket,
+}
+
+pub(super) struct Connection {
+    pub(super) link: Link,
+    pub(super) lane: Lane,
+    /// Counts the disconnects, so that packets of an earlier stream are ignored.
+    pub(super) epoch: u64,
+    pub(super) stream: Stream,
+    state: State,
+    failed_dials: u32,
+    /// The number of recent disconnects, and the time of the last.
+    breaks: (u8, u64),
+}
+
+impl Connection {
+    /// Creates an open connection. The snapshot lane starts closed, and is dialled on demand.
+    pub(super) fn new(link: Link, lane: Lane) -> Connection {
+        let open = State::Open { silent_since: 0, unanswered_keepalives: 0 };
+        let state = if lane == Lane::Snapshots { State::Closed { until: 0 } } else { open };
+        let stream = Stream::default();
+        Connection { link, lane, epoch: 0, stream, state, failed_dials: 0, breaks: (0, 0) }
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        matches!(self.state, State::Open { .. })
+    }
+
+    pub(super) fn breaks(&self, now: u64) -> u8 {
+        if now < self.breaks.1 + BREAKS_COUNT_MICROS { self.breaks.0 } else { 0 }
+    }
+
+    /// Restarts the keepalive timer, because the peer has responded.
+    pub(super) fn heard(&mut self, now: u64) {
+        self.state = State::Open { silent_since: now, unanswered_keepalives: 0 };
+    }
+
+    /// Ends the backoff, because the peer has connected to this node.
+    pub(super) fn nudge(&mut self) {
+        if let State::Closed { until } = &mut self.state {
+            (*until, self.failed_dials) = (0, self.failed_dials.min(IMMEDIATE_DIALS));
+        }
+    }
+
+    /// Runs the timers of the node that dials.
+    pub(super) fn tick(&mut self, peer: Process, paths: &mut Paths, now: u64) -> Option<Change> {
+        match self.state {
+            State::Open { silent_since, unanswered_keepalives } => {
+                let settings = Settings::default();
+                let refused = peer == Process::Exited && paths.delivers(self.link, 1);
+                let is_due = now >= silent_since + settings.peer_keepalive.as_micros() as u64;
+                if refused || (is_due && unanswered_keepalives >= settings.keepalive_max) {
+                    self.close(now);
+                    return Some(Change::Broke { refused });
+                }
+                if is_due {
+                    self.stream.requests.write(Packet::Keepalive);
+                    let unanswered_keepalives = unanswered_keepalives + 1;
+                    self.state = State::Open { silent_since: now, unanswered_keepalives };
+                }
+                None
+            }
+            State::Closed { until } => {
+                let is_needed = self.lane != Lane::Snapshots || self.stream.sender.outbox_bytes > 0;
+                if is_needed && now >= until {
+                    self.state = State::Dialling { round: 0, next: now, deadline: dial_ends(now) };
+                }
+                None
+            }
+            State::Dialling { deadline, .. } if now >= deadline => {
+                let Settings { redial_min, redial_max, .. } = Settings::default();
+                self.failed_dials += 1;
+                let doublings = self.failed_dials.checked_sub(IMMEDIATE_DIALS);
+                let ceiling = doublings.map(|it| (redial_min * (1 << it.min(16))).min(redial_max));
+                self.close(
+                    now + paths.random.below(ceiling.unwrap_or_default().as_micros() as u64),
+                );
+                None
+            }
+            State::Dialling { .. } if peer == Process::Running => self.dial(paths, now),
+            State::Dialling { round, next, deadline } => {
+                self.state = State::Dialling { round, next: next.max(now), deadline };
+                None
+            }
+        }
+    }
+
+    fn close(&mut self, until: u64) {
+        (self.state, self.stream) = (State::Closed { until }, Stream::default());
+        self.epoch += 1;
+    }
+
+    /// Performs the round trips of the handshake that are due.
+    fn dial(&mut self, paths: &mut Paths, now: u64) -> Option<Change> {
+        let (from, to) = self.link;
+        while let State::Dialling { round, next, deadline } = &mut self.state
+            && *next <= now
+        {
+            let Some(&(request, response)) = HANDSHAKE.get(*round) else {
+                let is_immediate = std::mem::take(&mut self.failed_dials) < IMMEDIATE_DIALS;
+                if is_immediate && self.lane != Lane::Snapshots {
+                    self.breaks = (self.breaks(now).saturating_add(1), now);
+                }
+                self.heard(now);
+                return Some(Change::Opened);
+            };
+            if paths.delivers((from, to), request) && paths.delivers((to, from), response) {
+                if *round == LOGIN_ROUNDS {
+                    *deadline = dial_ends(now);
+                }
+                *round += 1;
+                *next += paths.round_trip(self.link, now);
+            } else {
+                *next += HANDSHAKE_RETRY_MICROS;
+            }
+        }
+        None
+    }
+}
+
+fn dial_ends(now: u64) -> u64 {
+    now + Settings::default().dial_timeout.as_micros() as u64
+}

@@ -1,0 +1,173 @@
+//! What the transport does on an open connection. This is the only file that knows about receipts.
+//!
+//! [`Sender`] mirrors `outbox.rs` and `writer.rs` in `src/transport/peers`. [`Receiver`] mirrors
+//! the counters in `src/node/runtime/links.rs`. Keep them in step with those files.
+
+use super::socket::Socket;
+use paxos_ssh::internal::wire::PeerMessage;
+use paxos_ssh::paxos::lanes::BulkLane;
+use paxos_ssh::transport::Lane;
+use paxos_ssh::transport::settings::{PACKET_BYTES, Settings, WINDOW_BYTES};
+use paxos_ssh::wire::frame::HEADER_BYTES;
+use std::collections::VecDeque;
+
+const RECEIPT_AFTER_BYTES: u64 = PACKET_BYTES as u64;
+const FIRST_BYTES: u64 = 1_024;
+const PROBE_BYTES: u64 = 4_096;
+const PROBE_EVERY_MICROS: u64 = 5_000_000;
+
+/// The header, padding and authentication tag of an SSH packet.
+const SSH_OVERHEAD_BYTES: u64 = 40;
+
+pub(super) struct Frame {
+    message: PeerMessage,
+    bytes: u64,
+}
+
+/// An SSH packet. The last three kinds travel from the receiver to the sender.
+pub(super) enum Packet {
+    /// A part of a frame. Only the last part carries the frame itself.
+    Data(u64, Option<Box<Frame>>),
+    ReceiptRequest {
+        padding: u64,
+    },
+    Keepalive,
+    Receipt,
+    KeepaliveResponse,
+    WindowAdjustment(u64),
+}
+
+impl Packet {
+    pub(super) fn wire_bytes(&self) -> u64 {
+        match self {
+            Packet::Data(bytes, _) | Packet::ReceiptRequest { padding: bytes } => {
+                SSH_OVERHEAD_BYTES + bytes
+            }
+            _ => SSH_OVERHEAD_BYTES,
+        }
+    }
+}
+
+/// The end of a connection at the node that dialled it.
+#[derive(Default)]
+pub(super) struct Sender {
+    /// The queued frames, each with the number of its unwritten bytes.
+    outbox: VecDeque<(u64, Box<Frame>)>,
+    pub(super) outbox_bytes: u64,
+    window_used: u64,
+    bytes_since_request: u64,
+    awaited_receipts: u64,
+    next_probe: u64,
+}
+
+impl Sender {
+    /// Queues a message, or drops it if the outbox is full.
+    pub(super) fn push(&mut self, message: &PeerMessage, bytes: usize) {
+        let bytes = (bytes + HEADER_BYTES) as u64;
+        let fits = self.outbox_bytes + bytes <= Settings::default().outbox_bytes_max as u64;
+        if fits || self.outbox.is_empty() {
+            self.outbox_bytes += bytes;
+            self.outbox.push_back((bytes, Box::new(Frame { message: message.clone(), bytes })));
+        }
+    }
+
+    /// Writes as much to the socket as the SSH window allows, and requests receipts.
+    pub(super) fn write(&mut self, lane: Lane, socket: &mut Socket, now: u64) {
+        if lane == Lane::Bulk && now >= self.next_probe {
+            self.next_probe = now + PROBE_EVERY_MICROS;
+            if self.awaited_receipts == 0 {
+                self.request_receipt(PROBE_BYTES, socket, now);
+            }
+        }
+        while self.window_used < u64::from(WINDOW_BYTES)
+            && let Some((left, frame)) = self.outbox.pop_front()
+        {
+            let is_announced = lane == Lane::Bulk
+                && self.awaited_receipts == 0
+                && left == frame.bytes
+                && left > RECEIPT_AFTER_BYTES;
+            let bytes = left.min(if is_announced { FIRST_BYTES } else { PACKET_BYTES.into() });
+            if bytes < left {
+                self.outbox.push_front((left - bytes, frame));
+                socket.write(Packet::Data(bytes, None));
+            } else {
+                socket.write(Packet::Data(bytes, Some(frame)));
+            }
+            self.outbox_bytes -= bytes;
+            self.window_used += bytes;
+            self.bytes_since_request += bytes;
+            if self.needs_receipt(lane) {
+                self.request_receipt(0, socket, now);
+            }
+        }
+    }
+
+    /// Returns whether a request for a receipt follows the data that was just written.
+    fn needs_receipt(&self, lane: Lane) -> bool {
+        lane != Lane::Consensus && self.bytes_since_request >= RECEIPT_AFTER_BYTES
+    }
+
+    fn request_receipt(&mut self, padding: u64, socket: &mut Socket, now: u64) {
+        socket.write(Packet::ReceiptRequest { padding });
+        self.awaited_receipts += 1;
+        (self.bytes_since_request, self.next_probe) = (0, now + PROBE_EVERY_MICROS);
+    }
+
+    /// Handles a response. `counters` are what this node's driver sees of the peer.
+    pub(super) fn read(&mut self, packet: &Packet, lane: Lane, counters: &mut BulkLane) {
+        match packet {
+            Packet::Receipt => {
+                self.awaited_receipts -= 1;
+                counters.receipts += u64::from(lane == Lane::Bulk);
+            }
+            Packet::WindowAdjustment(bytes) => self.window_used -= bytes,
+            _ => {}
+        }
+    }
+
+    /// Updates the fields of `counters` that describe the current state of the lane.
+    pub(super) fn report(&self, lane: Lane, is_open: bool, counters: &mut BulkLane) {
+        if lane == Lane::Bulk {
+            counters.is_waiting = !is_open || self.awaited_receipts > 0;
+        }
+    }
+}
+
+/// The end of a connection at the node that accepted it.
+#[derive(Default)]
+pub(super) struct Receiver {
+    window_used: u64,
+}
+
+impl Receiver {
+    /// Handles a packet, writes any response to `socket`, and returns a completed message.
+    pub(super) fn read(
+        &mut self,
+        packet: Packet,
+        lane: Lane,
+        socket: &mut Socket,
+        counters: &mut BulkLane,
+    ) -> Option<PeerMessage> {
+        let Packet::Data(bytes, frame) = packet else {
+            let is_keepalive = matches!(packet, Packet::Keepalive);
+            socket.write(if is_keepalive { Packet::KeepaliveResponse } else { Packet::Receipt });
+            return None;
+        };
+        self.window_used += bytes;
+        if self.window_used >= u64::from(WINDOW_BYTES / 2) {
+            socket.write(Packet::WindowAdjustment(std::mem::take(&mut self.window_used)));
+        }
+        match lane {
+            Lane::Consensus => {}
+            Lane::Snapshots => counters.snapshot_bytes += bytes,
+            Lane::Bulk => {
+                let other =
+                    frame.as_ref().filter(|it| !matches!(it.message, PeerMessage::Paxos(_)));
+                counters.received_bytes += bytes;
+                counters.received_bytes -= other.map_or(0, |it| it.bytes);
+                counters.is_in_message = frame.is_none();
+            }
+        }
+        frame.map(|frame| frame.message)
+    }
+}

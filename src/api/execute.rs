@@ -141,6 +141,7 @@ impl<B: Backend> Executor<B> {
                     status::coordination(&self.coordination, is_admin),
                     backup,
                     status.placement.clone().map(Box::new),
+                    status.margin.clone().map(Box::new),
                 ))
             }
             Verb::Health => Ok(Answer::Health(status::health_report(&self.backend().status()))),

@@ -15,7 +15,7 @@ use std::ffi::OsString;
 use std::fs::{File, OpenOptions};
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::io;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
 /// Only the node's user may read the log.
@@ -108,6 +108,12 @@ pub trait Handle: Send + Sync {
 
     /// Makes the next reads come from the disk instead of the page cache, where possible.
     fn drop_cache(&self) {}
+
+    /// Returns the device and inode numbers, which distinguish the file from a copy with the same
+    /// name. Returns `None` if they are unknown.
+    fn identity(&self) -> Option<(u64, u64)> {
+        None
+    }
 }
 
 /// The real file system.
@@ -177,6 +183,10 @@ impl Handle for File {
 
     fn sync(&self) -> io::Result<()> {
         self.sync_data()
+    }
+
+    fn identity(&self) -> Option<(u64, u64)> {
+        self.metadata().ok().map(|it| (it.dev(), it.ino()))
     }
 
     fn drop_cache(&self) {

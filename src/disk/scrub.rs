@@ -4,12 +4,17 @@
 //! The log and the snapshots each have a [`ScrubPace`], which schedules the passes over their
 //! files. [`LogScrub`] verifies the log's segment files with the same code as recovery. Snapshots
 //! are verified in `snapshots::sender`.
+//!
+//! Writes to a deleted file still succeed, so [`LogScrub`] also checks every few seconds that the
+//! segments still have their names.
 
 use super::files::Storage;
 use super::log::queue::Shared;
 use super::log::segment::segment_path;
 use super::log::segment_reader::SegmentReader;
 use super::{LogError, LogOwner};
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +26,9 @@ const PASS_PAUSE_MIN: Duration = Duration::from_secs(30);
 /// After a pass, the scrubber pauses for one second per this many bytes read. This limits the
 /// average rate to about 1% of a slow disk's throughput.
 const BYTES_PER_SECOND: u64 = 1 << 20;
+
+/// The minimum pause between two checks of the segments' names.
+const NAMES_PAUSE_MIN: Duration = Duration::from_secs(3);
 
 /// A step reads about this many bytes.
 const STEP_BYTES: u64 = 1 << 20;
@@ -54,6 +62,8 @@ pub(crate) struct Extent {
     pub last_segment: u64,
     /// Where the durable blocks of the last segment end.
     pub end: u64,
+    /// The identity of the file to which the writer appends, if known.
+    pub open_file: Option<(u64, u64)>,
 }
 
 /// Periodically verifies all segments of a log.
@@ -64,6 +74,7 @@ pub(crate) struct LogScrub {
     storage: Arc<dyn Storage>,
     pace: ScrubPace,
     pass: Option<Pass>,
+    names_checked: Duration,
 }
 
 struct Pass {
@@ -80,7 +91,8 @@ impl LogScrub {
         owner: LogOwner,
         storage: Arc<dyn Storage>,
     ) -> LogScrub {
-        LogScrub { shared, directory, owner, storage, pace: ScrubPace::default(), pass: None }
+        let (pace, pass, names_checked) = Default::default();
+        LogScrub { shared, directory, owner, storage, pace, pass, names_checked }
     }
 
     /// Creates another scrubber for the same log, for use on another thread.
@@ -92,6 +104,10 @@ impl LogScrub {
     /// Verifies the next chunk, starting a pass if one is due. Returns whether a pass is still in
     /// progress.
     pub(super) fn step(&mut self, now: Duration) -> bool {
+        if now >= self.names_checked + NAMES_PAUSE_MIN {
+            self.names_checked = now;
+            self.check_names();
+        }
         let mut pass = match self.pass.take() {
             Some(pass) => pass,
             None if self.pace.is_due(now) => {
@@ -115,9 +131,34 @@ impl LogScrub {
         true
     }
 
+    /// Reports the newest segment that was deleted, or was replaced while it was being written.
+    fn check_names(&self) {
+        let Extent { first_segment, last_segment, open_file, .. } = self.shared.extent();
+        let names = self.storage.list(&self.directory);
+        self.shared.set_directory_missing(names.as_ref().is_err_and(|error| {
+            matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
+        }));
+        // Other errors, such as a lack of file descriptors, say nothing about the files.
+        let Ok(names) = names.map(BTreeSet::from_iter) else { return };
+        for number in (first_segment..=last_segment).rev() {
+            let path = segment_path(&self.directory, number);
+            let is_replaced = |written| {
+                let named = self.storage.open(&path).ok().and_then(|file| file.identity());
+                named.is_some_and(|named| named != written)
+            };
+            if path.file_name().is_some_and(|name| !names.contains(name))
+                || (number == last_segment && open_file.is_some_and(is_replaced))
+            {
+                let why = "the file was deleted or replaced".to_owned();
+                self.shared.found_damage(number, None, &LogError::Corrupt { path, offset: 0, why });
+                return;
+            }
+        }
+    }
+
     /// Reads the next chunk of the current segment. Returns whether the segment has more data.
     fn read(&self, pass: &mut Pass) -> Result<bool, LogError> {
-        let Extent { first_segment: number, last_segment, end } = pass.left;
+        let Extent { first_segment: number, last_segment, end, .. } = pass.left;
         let mut reader = match pass.reader.take() {
             Some(reader) => reader,
             None => self.open(number)?,

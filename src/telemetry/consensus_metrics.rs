@@ -113,7 +113,7 @@ impl ConsensusMetrics {
         register(
             r,
             "quorum_margin",
-            "acceptors reached beyond a quorum; negative: so many are missing",
+            "nodes that can still fail; negative: so many are missing",
             &self.quorum_margin,
         );
         register(r, "members", "members of the cluster", &self.members);

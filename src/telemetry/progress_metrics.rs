@@ -12,6 +12,7 @@ pub(crate) struct ProgressMetrics {
     pub(crate) probe: ProbeTimes,
     pub(crate) applied_lag: Seconds,
     pub(crate) follower_lag_bytes: Gauge,
+    pub(crate) configured_margin: Gauge,
     pub(crate) lanes_stalled: Gauge,
     pub(crate) disk_slow: Gauge,
     pub(crate) processor_short: Gauge,
@@ -38,6 +39,8 @@ impl ProgressMetrics {
         register(r, "applied_lag_seconds", help, &self.applied_lag);
         let help = "at the leader: bytes of chosen entries that the slowest follower lacks";
         register(r, "follower_lag_bytes", help, &self.follower_lag_bytes);
+        let help = "nodes that can fail if the cluster has no other fault";
+        register(r, "quorum_margin_configured", help, &self.configured_margin);
         let help = "members that answer, and to which large messages do not get through";
         register(r, "lanes_stalled", help, &self.lanes_stalled);
         let help = "1 if the log's syncs take far longer than at the other acceptors";

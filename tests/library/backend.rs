@@ -382,6 +382,7 @@ impl Backend for Fake {
             phase2: 2,
             acceptors: 3,
             reachable: 2,
+            margin: None,
             voteless: Vec::new(),
             members: (1..=3).map(member).collect(),
             gossip: Arc::default(),

@@ -56,6 +56,8 @@ struct QueueState {
     damage: Option<(u64, LogDamage)>,
     /// Whether `damage` has changed since the writer last checked it.
     is_damage_new: bool,
+    /// Whether the log's directory was missing at the last check.
+    is_directory_missing: bool,
 }
 
 /// The metadata that the writer keeps for an encoded record until the record is durable.
@@ -86,6 +88,7 @@ impl Shared {
             extent: Extent::default(),
             damage: None,
             is_damage_new: false,
+            is_directory_missing: false,
         };
         let (state, wake) = (Mutex::new(state), Condvar::new());
         let (lacks_room, lacks_inodes, expects_truncation, allows_sparse) = Default::default();
@@ -220,7 +223,22 @@ impl Shared {
     }
 
     pub(crate) fn damage(&self) -> Option<LogDamage> {
-        self.state().damage.map(|(_, damage)| damage)
+        let state = self.state();
+        let missing = LogDamage { unreadable: Slot(0), last: None };
+        state.damage.map(|(_, damage)| damage).or(state.is_directory_missing.then_some(missing))
+    }
+
+    /// Records whether the log's directory is missing. That counts as damage, but starts no repair,
+    /// because a new segment cannot be created.
+    pub(crate) fn set_directory_missing(&self, is_missing: bool) {
+        let was_missing = std::mem::replace(&mut self.state().is_directory_missing, is_missing);
+        if is_missing && !was_missing {
+            self.metrics.unreadable.inc();
+            tracing::error!(
+                "the directory of the log was deleted or moved. Do not restart this node, and see \
+                 PaxosLogDamaged in docs/runbooks.md"
+            );
+        }
     }
 
     /// Acknowledges new damage. Returns the damaged segment, unless `damage_ends_at` has already

@@ -102,6 +102,8 @@ pub struct Writer {
     full: bool,
     /// The last damaged segment that caused an early switch to a new segment.
     left_damaged: Option<u64>,
+    /// The extent that was published last.
+    extent: Option<Extent>,
 }
 
 /// What the next step does.
@@ -133,7 +135,7 @@ impl Writer {
         settings: LogSettings,
         storage: Arc<dyn Storage>,
     ) -> Writer {
-        let writer = Writer {
+        let mut writer = Writer {
             shared,
             directory: directory.to_owned(),
             segment,
@@ -150,15 +152,19 @@ impl Writer {
             spare: None,
             full: false,
             left_damaged: None,
+            extent: None,
         };
         writer.publish_extent();
         writer
     }
 
-    fn publish_extent(&self) {
+    fn publish_extent(&mut self) {
         let (first_segment, last_segment) =
             (self.retention.first_needed(), self.segment.header.number);
-        self.shared.set_extent(Extent { first_segment, last_segment, end: self.segment.offset });
+        let known = self.extent.filter(|it| it.last_segment == last_segment);
+        let open_file = known.map_or_else(|| self.segment.file.identity(), |it| it.open_file);
+        let extent = Extent { first_segment, last_segment, end: self.segment.offset, open_file };
+        self.shared.set_extent(*self.extent.insert(extent));
     }
 
     /// If a segment is damaged, publishes the slot that a snapshot must cover before the segment

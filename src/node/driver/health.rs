@@ -92,6 +92,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         let Driver { service, node, handout, upstream, questions, .. } = self;
         service.tick(questions.renewals.waited(node.now()), node, &mut handout.requests, upstream);
         self.judge_readiness();
+        self.condition.is_log_damaged = self.snapshots.is_log_damaged();
         let may_return = self.survey.is_under_way(self.now());
         let line_rate =
             self.link_test.tick(may_return, &self.service, &self.node, &mut self.network);

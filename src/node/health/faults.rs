@@ -5,6 +5,7 @@
 //! and from this node's *bulk lanes*: the separate connections that carry large messages.
 
 use super::lag::Lag;
+use super::margin::disk_fault;
 use super::own_condition::SYNC_TOLD_FROM;
 use super::service::Service;
 use crate::node::observe::status::{MemberStatus, PeerState};
@@ -15,6 +16,7 @@ use crate::node::state::world::{TICK, World};
 use crate::paxos::ballot::NodeId;
 use crate::paxos::message::DiskHealth;
 use crate::wire::peer::condition::Condition;
+use crate::wire::show::margin::MemberFault;
 use std::time::Duration;
 
 /// By default, keepalives close a dead link after eight seconds. A link that is still up after this
@@ -36,8 +38,6 @@ const LARGE_PACKETS_LOST: &str =
 /// What is wrong with a member, and what to do.
 pub(crate) struct Fault {
     pub(crate) member: NodeId,
-    /// Whether the fault currently prevents the member from voting.
-    pub(crate) costs_vote: bool,
     pub(crate) why: String,
     pub(crate) next: String,
 }
@@ -60,21 +60,21 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
             up.filter(|it| !it.roles.is_empty() || it.id == self.node.id())
         {
             let (id, name) = (*id, if *id == self.node.id() { "this node" } else { name });
-            let mut add = |costs_vote, found: Option<(String, String)>| {
-                faults.extend(found.map(|(why, next)| Fault { member: id, costs_vote, why, next }));
+            let mut add = |found: Option<(String, String)>| {
+                faults.extend(found.map(|(why, next)| Fault { member: id, why, next }));
             };
             if id != self.node.id() {
-                add(true, self.stalled_lane_to(id));
-                add(false, self.breaking_lane_to(id, name));
+                add(self.stalled_lane_to(id));
+                add(self.breaking_lane_to(id, name));
                 let stalled = self.condition(id).map_or(&[][..], |it| &it.stalled_lanes);
-                add(stalled.contains(&self.node.id()), self.stalled_lanes_from(name, stalled));
-                add(true, self.failing_disk(id, name));
-                add(false, self.expired_certificate(id, name));
+                add(self.stalled_lanes_from(name, stalled));
+                add(self.failing_disk(id, name));
+                add(self.expired_certificate(id, name));
             }
-            add(self.is_log_behind(id), self.lagging(id, name));
-            add(false, self.relayed(id, name));
-            add(false, self.slow_disk(id, name));
-            add(false, self.short_of_processor(id, name));
+            add(self.lagging(id, name));
+            add(self.relayed(id, name));
+            add(self.slow_disk(id, name));
+            add(self.short_of_processor(id, name));
         }
         faults
     }
@@ -90,26 +90,20 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         self.node.replica().is_some_and(|replica| replica.is_leading())
     }
 
-    /// Reports a peer's full or stalled disk. The leader takes the disk's state from the peer's
+    /// Returns the state of a peer's disk. The leader takes the disk's state from the peer's
     /// heartbeat acknowledgements. They arrive sooner than fault reports, and are also sent by
     /// peers that run older versions.
-    fn failing_disk(&self, id: NodeId, name: &str) -> Option<(String, String)> {
-        let disk = if self.leads() {
-            self.network.outlook.peer(id)?.disk
+    pub(super) fn disk_of(&self, id: NodeId) -> Option<DiskHealth> {
+        if self.leads() {
+            Some(self.network.outlook.peer(id)?.disk)
         } else {
-            self.condition(id)?.disk
-        };
-        match disk {
-            DiskHealth::Healthy => None,
-            DiskHealth::Stalled => Some((
-                format!("the disk of {name} does not finish a write"),
-                format!("check the disk of {name}"),
-            )),
-            DiskHealth::Full => Some((
-                format!("the disk of {name} is full"),
-                format!("free space in the data directory of {name}"),
-            )),
+            Some(self.condition(id)?.disk)
         }
+    }
+
+    fn failing_disk(&self, id: NodeId, name: &str) -> Option<(String, String)> {
+        let fault = MemberFault::new(name, disk_fault(self.disk_of(id)?)?);
+        Some((fault.to_string(), fault.remedy()))
     }
 
     /// Returns a member's typical sync time in milliseconds, if it is far longer than at the other
@@ -170,7 +164,7 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
     }
 
     /// Returns whether a member's log lags. A member can still vote if only its store lags.
-    fn is_log_behind(&self, id: NodeId) -> bool {
+    pub(super) fn is_log_behind(&self, id: NodeId) -> bool {
         self.condition(id).is_some_and(|it| it.is_log_behind)
             || (id != self.node.id() && self.lag.of_peer(id, self.node).is_some())
     }

@@ -9,11 +9,13 @@
 //! * `lag` detects lagging nodes, and `faults` describes nodes that respond but are unhealthy.
 //! * `link_test` measures whether this node would be a faster leader, and `comparison` prepares
 //!   the figures for that decision.
+//! * `margin` computes how many more nodes the cluster can lose.
 
 pub(crate) mod comparison;
 pub(crate) mod faults;
 pub(crate) mod lag;
 pub(crate) mod link_test;
+mod margin;
 pub(crate) mod own_condition;
 mod read_probe;
 pub(crate) mod readiness;

@@ -6,6 +6,7 @@
 
 use super::faults::stalled_peers;
 use super::lag::Lag;
+use super::margin::unreachable_peers;
 use super::service::Service;
 use super::vitals::Vitals;
 use crate::node::state::network::Network;
@@ -29,6 +30,8 @@ pub(super) const SYNC_TOLD_FROM: Duration = Duration::from_millis(50);
 #[derive(Default)]
 pub(crate) struct OwnCondition {
     vitals: Vitals,
+    /// Whether a file of the log is damaged or missing. The driver sets this on each tick.
+    pub(crate) is_log_damaged: bool,
     condition: Condition,
     judged: Duration,
     told: Duration,
@@ -79,6 +82,8 @@ impl OwnCondition {
             is_log_behind: lags_by.is_some() && lag.is_log_behind(status.chosen, now),
             receiving_rate: lags_by.map(|_| self.vitals.receiving_rate()),
             stalled_lanes: stalled_peers(node, network).take(STALLED_LANES_MAX).collect(),
+            unreachable_peers: unreachable_peers(node, network).take(STALLED_LANES_MAX).collect(),
+            is_log_damaged: self.is_log_damaged,
             has_expired_certificate: network.has_expired_certificate(),
             is_stuck: replica.is_stuck(),
             has_given_way: replica.has_given_way(),
@@ -89,7 +94,6 @@ impl OwnCondition {
             applies_large_slot: is_slow && node.applied.is_paused(),
             has_moving_batches: is_slow && replica.has_moving_batches(),
             has_queued_writes: is_slow && status.queued > status.in_flight,
-            ..Condition::default()
         };
         let is_repeated = condition != Condition::default() && now >= self.told + TELL_EVERY;
         if (is_news(&condition, &self.condition) || is_repeated) && !replica.is_client() {

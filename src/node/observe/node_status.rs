@@ -16,6 +16,7 @@ use crate::paxos::message::DiskHealth;
 use crate::telemetry::watchdog::Stall;
 use crate::transport::pki::keyring::Standing;
 use crate::wire::build::Build;
+use crate::wire::show::margin::MarginReport;
 use crate::wire::show::placement::PlacementReport;
 use arc_swap::ArcSwap;
 use std::collections::BTreeMap;
@@ -59,6 +60,8 @@ pub struct NodeStatus {
     pub acceptors: usize,
     /// How many acceptors are reachable and able to vote, including this node.
     pub reachable: usize,
+    /// How many more nodes the cluster can lose, or `None` if this node knows no members.
+    pub margin: Option<MarginReport>,
     /// The names of the acceptors that cannot vote because their logs are lost or outdated.
     pub voteless: Vec<String>,
     /// All members, including this node, ordered by id.
@@ -131,6 +134,7 @@ impl NodeStatus {
             phase2: 0,
             acceptors: 0,
             reachable: 0,
+            margin: None,
             voteless: Vec::new(),
             members: Vec::new(),
             gossip: Arc::default(),

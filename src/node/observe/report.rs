@@ -6,7 +6,7 @@ use super::status::{
     TransferStatus,
 };
 use crate::node::admission::Admission;
-use crate::node::health::faults::{Evidence, Fault};
+use crate::node::health::faults::Evidence;
 use crate::node::snapshots::NodeSnapshots;
 use crate::node::state::network::{Network, SILENT_ELECTIONS};
 use crate::node::state::node::Node;
@@ -19,6 +19,7 @@ use crate::paxos::message::DiskHealth;
 use crate::paxos::quorum::QuorumSystem;
 use crate::paxos::replica::{self, Replica};
 use crate::store::Store;
+use crate::wire::show::margin::{Cause, MemberFault};
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -67,7 +68,7 @@ pub(crate) fn status(
     let voteless = voteless(newest, &status, node, &network.outlook);
     let faults = evidence.faults(&members);
     let electors = electors(newest, &members, &voteless);
-    let reachable = electors.iter().filter(|id| can_vote(**id, &faults, &status, node)).count();
+    let assessment = evidence.assess(newest, &status, &members, &voteless);
     let name = |id| Some((id, replica.configurations().member(id)?.name.clone()));
     let relay = replica.relay().filter(|_| evidence.service.is_served_by_relay(node.now()));
     let leader = status.leader.or(relay.and(replica.relayed_leader())).and_then(name);
@@ -87,6 +88,7 @@ pub(crate) fn status(
     let of_peers = faults.iter().filter(|fault| fault.member != node.id()).count();
     let of_others = others.count() + of_peers + if admission.is_low() { 0 } else { space.len() };
     ailments.extend(faults.into_iter().map(|fault| (fault.why, fault.next)).chain(space));
+    ailments.extend_from_slice(&assessment.problems);
     let store = node.applied.store();
     let (health, why, next) =
         diagnose(newest.quorums(), &ailments, &members, electors.len(), &leader);
@@ -105,7 +107,8 @@ pub(crate) fn status(
         phase1: newest.quorums().phase1(),
         phase2: newest.quorums().phase2(),
         acceptors: newest.quorums().acceptors(),
-        reachable,
+        reachable: assessment.reachable,
+        margin: Some(assessment.margin),
         voteless: voteless.iter().map(|id| node.name(*id)).collect(),
         members,
         disk: status.disk,
@@ -113,17 +116,12 @@ pub(crate) fn status(
         store: admission.store(node).map(|(bytes, bytes_max)| StoreStatus { bytes, bytes_max }),
         no_space: admission.problem(node, &network.outlook),
         health,
-        is_ailing: ailments.len() > of_others,
+        is_ailing: ailments.len() > of_others + assessment.problems.len(),
         why,
         next,
         cluster_version: store.map(Store::cluster_version),
         ..blank
     }
-}
-
-fn can_vote(id: NodeId, faults: &[Fault], own: &replica::Status, node: &Node<impl World>) -> bool {
-    (id != node.id() || own.disk == DiskHealth::Healthy)
-        && !faults.iter().any(|fault| fault.member == id && fault.costs_vote)
 }
 
 /// Returns the acceptors that are up and could take part in an election.
@@ -297,8 +295,8 @@ fn membership_ailment(node: &Node<impl World>, newest: &Configuration) -> Option
 
 /// Describes another acceptor that cannot vote.
 fn voteless_ailment(name: &str) -> Ailment {
-    let why = format!("{name} cannot vote: its log is lost or outdated");
-    (why, format!("see `paxos status` at {name}"))
+    let fault = MemberFault::new(name, Cause::NoVote);
+    (fault.to_string(), fault.remedy())
 }
 
 fn snapshot_status(node: &Node<impl World>, snapshots: &NodeSnapshots) -> SnapshotStatus {

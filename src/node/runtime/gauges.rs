@@ -57,11 +57,10 @@ impl Gauges {
         let up = status.members.iter().filter(|member| member.state == PeerState::Up).count();
         numbers.members.set(count(status.members.len() as u64));
         numbers.members_up.set(count(up as u64));
-        // Require at least one acceptor, so that a node without a configuration reports no quorum.
-        let needed = status.phase1.max(status.phase2).max(1);
-        let margin = count(status.reachable as u64) - count(needed as u64);
-        numbers.quorum_margin.set(margin);
-        numbers.has_quorum.set(i64::from(margin >= 0));
+        let margin = status.margin.as_ref();
+        numbers.quorum_margin.set(margin.map_or(-1, |it| it.nodes));
+        numbers.has_quorum.set(margin.is_some_and(|it| it.has_quorum).into());
+        self.metrics.progress.configured_margin.set(margin.map_or(0, |it| it.configured));
         self.set_snapshots(&status.snapshots, driver.wall());
         let timing = driver.timing();
         let seconds = |ticks| (TICK * ticks).as_secs_f64();

@@ -140,6 +140,11 @@ impl NodeSnapshots {
         [dispute, self.repair.ailment(), self.release.ailment()].into_iter().flatten().collect()
     }
 
+    /// Returns whether a file that the log still needs is damaged or missing.
+    pub(crate) fn is_log_damaged(&self) -> bool {
+        self.repair.is_needed()
+    }
+
     /// Returns the progress of the current snapshot download, if any.
     pub(crate) fn progress(&self) -> Option<Progress> {
         self.transfer.progress()

@@ -85,9 +85,14 @@ impl LogRepair {
         Some(target.max(newest.map_or(Slot(0), |newest| newest.slot.next())))
     }
 
+    pub(super) fn is_needed(&self) -> bool {
+        self.0.is_some()
+    }
+
     /// Returns a description and a hint for the operator while a segment is damaged.
     pub(super) fn ailment(&self) -> Option<(String, String)> {
-        let why = "a file of this node's log is damaged, and waits for a snapshot to replace it";
+        let why = "a file of this node's log is damaged or was deleted, and waits for a snapshot \
+                   to replace it";
         let next = "do not restart this node until then, because it would not start; have its disk \
                     checked, and see PaxosLogDamaged in docs/runbooks.md";
         self.0.map(|_| (why.to_owned(), next.to_owned()))

@@ -118,7 +118,8 @@ macro_rules! convert_status {
 
         impl From<NodeStatus> for new::NodeStatus {
             fn from(it: NodeStatus) -> Self {
-                Self { $($field: it.$field,)* relay: None, unready: None, placement: None }
+                let (relay, unready, placement, margin) = Default::default();
+                Self { $($field: it.$field,)* relay, unready, placement, margin }
             }
         }
     };

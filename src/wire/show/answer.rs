@@ -8,6 +8,7 @@ use super::escape::{harmless, printable, visible, visible_value};
 use super::event::{Columns, ProtocolEvent};
 use super::fields::{Fields, write_bytes};
 use super::last_backup::LastBackupReport;
+use super::margin::MarginReport;
 use super::placement::PlacementReport;
 use super::probe::ProbeReport;
 use super::report::{self, HealthReport, JsonId, MemberReport, SnapshotReport, StatusReport};
@@ -33,6 +34,7 @@ pub(crate) enum Answer {
         Option<CoordinationReport>,
         Option<LastBackupReport>,
         Option<Box<PlacementReport>>,
+        Option<Box<MarginReport>>,
     ),
     /// The result of `users`.
     Users(UsersReport),
@@ -155,11 +157,11 @@ impl Answer {
 
     fn to_table(&self) -> Bytes {
         let text = match self {
-            Answer::Status(report, more, backup, placement) => {
+            Answer::Status(report, more, backup, placement, margin) => {
                 let backup = backup.map(|backup| ("backup", backup.to_string()));
                 let placed = placement.as_ref().map(|it| ("placed", it.to_string()));
                 let rows = more.iter().flat_map(|it| it.rows()).chain(backup).chain(placed);
-                report.table_with(rows.collect())
+                report.table_with(rows.chain(margin.as_ref().and_then(|it| it.row())).collect())
             }
             Answer::Response(both) => return coordination::table(&both.0, &both.1).into(),
             Answer::Users(report) => report.to_table(),
@@ -285,9 +287,10 @@ fn write_answer<M: SerializeMap>(
 ) -> Result<(), M::Error> {
     let node_id = if in_batch { "node_id" } else { "id" };
     match answer {
-        Answer::Status(report, more, backup, placement) => {
+        Answer::Status(report, more, backup, placement, margin) => {
             write_status(report, node_id, map)?;
             backup.iter().try_for_each(|backup| map.serialize_entry("last_backup", backup))?;
+            margin.iter().try_for_each(|it| map.serialize_entry("margin", it))?;
             placement.iter().try_for_each(|it| map.serialize_entry("placement", it))?;
             more.iter().try_for_each(|more| map.serialize_entry("coordination", more))
         }

@@ -3,7 +3,8 @@
 //! * `answer` defines the result of a command, and dispatches to the other modules.
 //! * `coordination`, `history`, `usage` and `users` render transactions, leases, watch events, past
 //!   changes and usage statistics.
-//! * `report`, `members_table`, `last_backup`, `placement` and `probe` render status and health.
+//! * `report`, `members_table`, `last_backup`, `margin`, `placement` and `probe` render status and
+//!   health.
 //! * `settings_report` and `snapshot_file` render settings and snapshot metadata.
 //! * `event` and `trace` render recorded Paxos events.
 //! * `table` aligns columns, `fields` builds JSON objects, `escape` makes bytes safe for a
@@ -16,6 +17,7 @@ pub mod event;
 pub(crate) mod fields;
 pub(crate) mod history;
 pub(crate) mod last_backup;
+pub(crate) mod margin;
 mod members_table;
 pub(crate) mod placement;
 pub mod probe;

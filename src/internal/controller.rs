@@ -77,8 +77,17 @@ pub fn check_locally(
     say: Say<'_>,
 ) -> Result<Report, Failure> {
     let (file, host) = (topology.file.clone(), local_host());
-    let cluster =
-        Cluster { topology, file, keys_dir, tool, binary: None, backup: None, host, ask: nobody };
+    let cluster = Cluster {
+        topology,
+        file,
+        keys_dir,
+        tool,
+        binary: None,
+        backup: None,
+        host,
+        ask: nobody,
+        force: false,
+    };
     preflight::check(&cluster, say)
 }
 

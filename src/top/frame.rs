@@ -40,7 +40,7 @@ f, Space           freeze the view, or continue
 Ctrl-L             draw the screen again
 q, Ctrl-C          quit
 
-margin   acceptors that may still fail without losing the quorum
+margin   nodes that may still fail without losing the quorum
 LAG      slots of the log that the member is behind
 RTT      round trip from the leader
 SYNC     mean time of a sync of the member's log
@@ -159,10 +159,13 @@ fn health_line(view: &View) -> Line<'static> {
     let votes = quorum.reachable;
     let needed = quorum.phase1.max(quorum.phase2);
     spans.push(format!("  {votes} of {} acceptors, ", quorum.acceptors).into());
-    spans.push(match votes.checked_sub(needed) {
-        None => format!("{needed} needed").red(),
-        Some(0) => "margin 0".yellow(),
-        Some(margin) => format!("margin {margin}").into(),
+    let sample = view.report.samples().find(|sample| sample.status.node == status.node);
+    let margin = sample.and_then(|it| it.margin).unwrap_or(votes.saturating_sub(needed) as i64);
+    spans.push(match margin {
+        _ if votes < needed => format!("{needed} needed").red(),
+        ..0 => format!("margin {margin}").red(),
+        0 => "margin 0".yellow(),
+        _ => format!("margin {margin}").into(),
     });
     spans.push(format!("  slot {}", grouped(status.chosen_slot)).into());
     Line::from(spans)

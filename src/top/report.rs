@@ -53,6 +53,9 @@ pub(crate) struct Sample {
     pub(crate) watchers_lagging: u64,
     #[serde(default)]
     pub(crate) last_backup: Option<LastBackupReport>,
+    /// How many more nodes can fail. Older nodes do not report this.
+    #[serde(default)]
+    pub(crate) margin: Option<i64>,
 }
 
 /// A latency histogram. Each bucket has an upper bound in microseconds and a non-cumulative count.

@@ -77,7 +77,8 @@ impl Samples {
 
     pub(in crate::api) fn own(&self, backend: &impl Backend) -> Sample {
         let Metrics { api, log, coordination, .. } = &*self.metrics;
-        let mut status = status::report(&backend.status());
+        let own = backend.status();
+        let mut status = status::report(&own);
         let member_count = status.members.len();
         status.members.sort_by_key(|member| member.roles.is_empty());
         status.members.truncate(ROWS_MAX);
@@ -86,6 +87,7 @@ impl Samples {
         Sample {
             status,
             member_count,
+            margin: own.margin.as_ref().map(|it| it.nodes),
             at_seconds: self.started.elapsed().as_secs_f64(),
             reads: merged(&READS.map(|verb| api.seconds_of(verb))),
             writes: merged(&WRITES.map(|verb| api.seconds_of(verb))),

@@ -84,6 +84,13 @@ pub(super) enum Verb {
     OfCluster(ClusterVerb),
 }
 
+#[derive(clap::Args)]
+pub(super) struct Force {
+    /// Continues even if the cluster cannot spare a node, which may cause an outage
+    #[arg(long)]
+    force: bool,
+}
+
 /// The commands that act on the cluster of an inventory.
 #[derive(Subcommand)]
 pub(super) enum ClusterVerb {
@@ -107,11 +114,18 @@ pub(super) enum ClusterVerb {
         limit: Option<String>,
         #[command(flatten)]
         members: MemberArgs,
+        #[command(flatten)]
+        force: Force,
     },
     /// Sets how many nodes vote; the others keep the data and can replace a voter
     ///
     /// Shows the plan and asks first. For inventories whose groups assign no roles.
-    Scale(VotersOf),
+    Scale {
+        #[command(flatten)]
+        words: VotersOf,
+        #[command(flatten)]
+        force: Force,
+    },
     /// Installs another program on all nodes, one at a time, the leader last
     Upgrade {
         #[command(flatten)]
@@ -122,11 +136,23 @@ pub(super) enum ClusterVerb {
         /// Raises the cluster version by one; there is no way back from it
         #[arg(long, conflicts_with = "binary")]
         raise: bool,
+        #[command(flatten)]
+        force: Force,
     },
     /// Returns to the program that the nodes ran before
-    Rollback(Whole),
+    Rollback {
+        #[command(flatten)]
+        words: Whole,
+        #[command(flatten)]
+        force: Force,
+    },
     /// Continues an interrupted or failed run: the last, or the one named
-    Resume(Runs),
+    Resume {
+        #[command(flatten)]
+        words: Runs,
+        #[command(flatten)]
+        force: Force,
+    },
     /// Runs a command on the hosts over their own sshd; exit 0 if it was 0 on all of them
     Exec {
         #[command(flatten)]
@@ -160,9 +186,8 @@ pub(super) enum ClusterVerb {
     Restart {
         #[command(flatten)]
         words: Words,
-        /// Restarts even if the quorum is lost meanwhile
-        #[arg(long)]
-        force: bool,
+        #[command(flatten)]
+        force: Force,
     },
     /// Kills a node (SIGKILL) to simulate a crash; ignores locks
     Kill {
@@ -248,6 +273,19 @@ pub(super) enum ClusterVerb {
 }
 
 impl ClusterVerb {
+    /// Returns whether the command may take away nodes that the cluster cannot spare.
+    pub(super) fn is_forced(&self) -> bool {
+        match self {
+            ClusterVerb::Deploy { force, .. }
+            | ClusterVerb::Scale { force, .. }
+            | ClusterVerb::Upgrade { force, .. }
+            | ClusterVerb::Rollback { force, .. }
+            | ClusterVerb::Resume { force, .. }
+            | ClusterVerb::Restart { force, .. } => force.force,
+            _ => false,
+        }
+    }
+
     /// Returns whether the command handles Ctrl-C itself.
     pub(super) fn listens_itself(&self) -> bool {
         use ClusterVerb::{Exec, Logs, Top, Verify};
@@ -259,7 +297,7 @@ impl ClusterVerb {
         match self {
             ClusterVerb::Stop(_) => Some(Task::Stop),
             ClusterVerb::Kill { .. } => Some(Task::Kill),
-            ClusterVerb::Upgrade { raise: false, .. } | ClusterVerb::Rollback(_) => {
+            ClusterVerb::Upgrade { raise: false, .. } | ClusterVerb::Rollback { .. } => {
                 Some(Task::Upgrade)
             }
             ClusterVerb::Recover(_) => Some(Task::Recover),
@@ -324,7 +362,7 @@ pub(super) fn words_of(verb: &ClusterVerb) -> &[String] {
         | ClusterVerb::SshConfig { words: Whole { words }, .. }
         | ClusterVerb::Deploy { words: Whole { words }, .. }
         | ClusterVerb::Upgrade { words: Whole { words }, .. }
-        | ClusterVerb::Rollback(Whole { words })
+        | ClusterVerb::Rollback { words: Whole { words }, .. }
         | ClusterVerb::Exec { words: Whole { words }, .. }
         | ClusterVerb::Verify { words: Whole { words }, .. }
         | ClusterVerb::Recover(RecoverArgs { words: Whole { words }, .. })
@@ -332,8 +370,8 @@ pub(super) fn words_of(verb: &ClusterVerb) -> &[String] {
         | ClusterVerb::Start(Words { words })
         | ClusterVerb::Stop(Words { words })
         | ClusterVerb::Audit(Runs { words })
-        | ClusterVerb::Resume(Runs { words })
-        | ClusterVerb::Scale(VotersOf { words })
+        | ClusterVerb::Resume { words: Runs { words }, .. }
+        | ClusterVerb::Scale { words: VotersOf { words }, .. }
         | ClusterVerb::Restart { words: Words { words }, .. }
         | ClusterVerb::Kill { words: Words { words }, .. }
         | ClusterVerb::Top { words: Words { words }, .. }
@@ -353,8 +391,8 @@ pub(super) fn takes_names(verb: &ClusterVerb) -> bool {
         | ClusterVerb::Stop(_)
         | ClusterVerb::Bench(_)
         | ClusterVerb::Audit(_)
-        | ClusterVerb::Resume(_)
-        | ClusterVerb::Scale(_)
+        | ClusterVerb::Resume { .. }
+        | ClusterVerb::Scale { .. }
         | ClusterVerb::Restart { .. }
         | ClusterVerb::Kill { .. }
         | ClusterVerb::Top { .. }

@@ -3,9 +3,10 @@
 use super::audit::{journaled, noted, with_progress};
 use super::progress::speaker;
 use super::reply::Reply;
-use crate::cli::exit;
+use crate::cli::{exit, output};
 use crate::controller::apply::deploy::destroy;
 use crate::controller::apply::deploy::operation::Operation;
+use crate::controller::apply::nodes::guard::warnings_before_stop;
 use crate::controller::apply::nodes::stop::{Halting, stop};
 use crate::controller::apply::nodes::{self, NodeManager, stop};
 use crate::controller::apply::rotation::sidecars;
@@ -27,6 +28,10 @@ pub(crate) fn status(cluster: &Cluster) -> Result<Reply, Failure> {
     let mut text = overview.to_table()
         + &crate::controller::facts::observe::differences::to_table(&differences);
     json["last_backup"] = json!(notes.last_backup);
+    if let Some(margin) = overview.leader.as_ref().and_then(|leader| notes.margins.get(leader)) {
+        text.extend(margin.row().map(|(name, value)| format!("\n{name} {value}\n")));
+        json["margin"] = json!(margin);
+    }
     if let Some(placement) = notes.placement {
         text.push_str(&format!("\n{}\n", harmless(&placement.to_string())));
         json["placement"] = json!(placement);
@@ -57,8 +62,17 @@ pub(super) fn verify(cluster: &Cluster, passive: bool) -> Result<Reply, Failure>
     Ok(Reply { exit, text: report(&verdicts), json: json!(verdicts) })
 }
 
-pub(super) fn halt(cluster: &Cluster, names: &[String], how: Halt) -> Result<Reply, Failure> {
+pub(super) fn halt(
+    cluster: &Cluster,
+    names: &[String],
+    how: Halt,
+    format: Format,
+) -> Result<Reply, Failure> {
     let nodes = cluster.named_nodes(names)?;
+    let warnings = warnings_before_stop(cluster, &nodes);
+    if format != Format::Json {
+        output::warn(&warnings);
+    }
     let (verb, halted) = match how {
         Halt::Gently => ("stopped", noted(cluster, "stop", names, || stop(cluster, &nodes))?),
         // Ignores locks: a hung paxos-ctl may be the reason to kill nodes.
@@ -72,13 +86,18 @@ pub(super) fn halt(cluster: &Cluster, names: &[String], how: Halt) -> Result<Rep
     };
     let nodes: Vec<Value> = halted.iter().map(|h| json!({"name": h.node, "pid": h.pid})).collect();
     let text = halted.iter().map(line).collect();
-    Ok(Reply { exit: exit::DONE, text, json: json!({"ok": true, "nodes": nodes}) })
+    let mut json = json!({"ok": true, "nodes": nodes});
+    if !warnings.is_empty() {
+        json["warnings"] = json!(warnings);
+    }
+    Ok(Reply { exit: exit::DONE, text, json })
 }
 
 pub(crate) fn kill(
     cluster: &Cluster,
     mut names: Vec<String>,
     leader: bool,
+    format: Format,
 ) -> Result<Reply, Failure> {
     match (leader, names.is_empty()) {
         (true, true) => names.push(NodeManager::of(cluster)?.find_leader()?.name.clone()),
@@ -92,16 +111,15 @@ pub(crate) fn kill(
             return Err(Failure::usage("no node was named", hint));
         }
     }
-    halt(cluster, &names, Halt::AtOnce)
+    halt(cluster, &names, Halt::AtOnce, format)
 }
 
 pub(crate) fn restart(
     cluster: &Cluster,
     names: &[String],
-    force: bool,
     format: Format,
 ) -> Result<Reply, Failure> {
-    let restart = |say: Say<'_>| nodes::restart_in_turn(cluster, names, force, say);
+    let restart = |say: Say<'_>| nodes::restart_in_turn(cluster, names, say);
     let operation = Operation::Restart(names.to_vec());
     let (verb, words) = (operation.verb(), operation.words());
     let done = journaled(cluster, verb, &words, &mut speaker(format), restart)?;

@@ -131,6 +131,7 @@ fn carry_out(
     given: Invocation<'_>,
 ) -> Result<Reply, Failure> {
     let format = given.format;
+    cluster.force = verb.is_forced();
     if let Some(task) = verb.not_for_pods() {
         must_be_ours(&cluster, &names, task)?;
     }
@@ -148,9 +149,9 @@ fn carry_out(
             let binary = binary.clone().unwrap_or_else(|| cluster.tool.clone());
             upgrade(&mut cluster, given, &binary)
         }
-        ClusterVerb::Rollback(_) => rollback(&mut cluster, given),
-        ClusterVerb::Scale(_) => scale(&cluster, given, &names),
-        ClusterVerb::Resume(_) => resume(&mut cluster, given, &names),
+        ClusterVerb::Rollback { .. } => rollback(&mut cluster, given),
+        ClusterVerb::Scale { .. } => scale(&cluster, given, &names),
+        ClusterVerb::Resume { .. } => resume(&mut cluster, given, &names),
         ClusterVerb::Exec { limit, sudo, command, .. } => {
             exec(&cluster, limit.as_deref(), *sudo, command, format)
         }
@@ -165,9 +166,9 @@ fn carry_out(
         ClusterVerb::Verify { passive, .. } => verify(&cluster, *passive),
         ClusterVerb::Bench(args) => bench(&cluster, &names, args, given),
         ClusterVerb::Start(_) => start(&cluster, &names, format),
-        ClusterVerb::Stop(_) => halt(&cluster, &names, Halt::Gently),
-        ClusterVerb::Kill { leader, .. } => kill(&cluster, names, *leader),
-        ClusterVerb::Restart { force, .. } => restart(&cluster, &names, *force, format),
+        ClusterVerb::Stop(_) => halt(&cluster, &names, Halt::Gently, format),
+        ClusterVerb::Kill { leader, .. } => kill(&cluster, names, *leader, format),
+        ClusterVerb::Restart { .. } => restart(&cluster, &names, format),
         ClusterVerb::Logs { args, .. } => {
             let names = [names, args.node.clone()].concat();
             logs::logs(&cluster, &names, args, format)

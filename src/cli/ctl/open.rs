@@ -63,7 +63,8 @@ pub(super) fn open(line: &Arguments, file: &Path) -> Result<(Cluster, Desired), 
     let tool = tool.map_err(|error| bad("the program itself", Path::new("paxos-ctl"), error))?;
     let host = Arc::new(HostPool::watched(Watched::by(Arc::new(Onlooker))));
     let ask = passphrase::ask;
-    Ok((Cluster { topology, file, keys_dir, tool, binary: None, backup: None, host, ask }, desired))
+    let (binary, backup, force) = (None, None, false);
+    Ok((Cluster { topology, file, keys_dir, tool, binary, backup, host, ask, force }, desired))
 }
 
 /// Records the `-i` and `--keys-dir` flags, so that commands suggested in hints refer to the same

@@ -82,7 +82,7 @@ pub(super) fn make_plan(
     let facts = gather(cluster, desired, options.members.clone(), only.as_ref())?;
     check_options(&cluster.topology, &facts)?;
     let mut plan = plan(desired, &facts).limited(only.as_ref());
-    rehearse(&cluster.topology, &facts, &mut plan);
+    rehearse(&cluster.topology, &facts, cluster.force, &mut plan);
     note_program(cluster, &facts, &mut plan);
     plan.notes.extend(plan.repair(&facts).map(|_| REPAIR.to_owned()));
 

@@ -42,7 +42,7 @@ pub(super) fn resume(
             let text = "all were restarted already\n".to_owned();
             Ok(Reply { exit: exit::DONE, text, json: json!({"ok": true, "restarted": []}) })
         }
-        Operation::Restart(nodes) => restart(cluster, &nodes, false, given.format),
+        Operation::Restart(nodes) => restart(cluster, &nodes, given.format),
         Operation::Restore { file, revision } => {
             restore(cluster, &file, Invocation { revision, ..given }, false)
         }

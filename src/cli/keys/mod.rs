@@ -103,7 +103,7 @@ pub(super) enum KeysVerb {
         /// Stops when all nodes trust the new CA (learned), or when it signs (switched)
         #[arg(long, value_name = "STAGE", conflicts_with_all = NOT_STAGED, value_parser = stage())]
         until: Option<Goal>,
-        /// Does not wait for these nodes, separated by commas
+        /// Does not wait for these nodes, separated by commas, even if that causes an outage
         #[arg(long, value_name = "NODE", value_delimiter = ',')]
         force: Vec<String>,
     },
@@ -120,7 +120,7 @@ pub(super) enum KeysVerb {
     Resume {
         #[command(flatten)]
         words: Whole,
-        /// Does not wait for these nodes, separated by commas
+        /// Does not wait for these nodes, separated by commas, even if that causes an outage
         #[arg(long, value_name = "NODE", value_delimiter = ',')]
         force: Vec<String>,
         /// Takes the host locks from a hung paxos-ctl

@@ -33,6 +33,8 @@ pub(crate) struct Cluster {
     pub host: Arc<dyn Host>,
     /// Prompts for the passphrase of a CA's private key.
     pub ask: AskPassphrase,
+    /// Whether to take a node out of service even if the cluster cannot spare it (`--force`).
+    pub force: bool,
 }
 
 /// A callback that receives the description of each step before the step starts.

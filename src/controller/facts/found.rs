@@ -16,7 +16,7 @@ use crate::paxos::ballot::NodeId;
 use crate::transport::pki::certify::PublicKey;
 use crate::wire::build::SNAPSHOTS_VERSION;
 use crate::wire::error::Failure;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The observed state of one node and its host.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -153,6 +153,8 @@ pub(crate) struct Facts {
     pub told: Option<Membership>,
     /// The members that the leader reports as down.
     pub down: Vec<String>,
+    /// The members with a fault. They are restarted first, and are the last choice as voters.
+    pub faulty: BTreeSet<String>,
     /// The keys of the cluster's own CAs.
     pub own_cas: Vec<PublicKey>,
     /// The acceptors that currently cannot vote, as reported by the nodes.

@@ -8,6 +8,7 @@ use super::node_settings::{
     has_fixed_values, knows_settings, lacks_call_backs, settings, settings_wait,
 };
 use super::observe::client::{ASK_LIMIT, NodeClient, leader};
+use super::observe::faults::ClusterFaults;
 use super::observe::membership::{Membership, voteless};
 use super::placement::homes::{elsewhere, must_not_be_elsewhere};
 use super::placement::host_notes::noted_paths;
@@ -288,9 +289,13 @@ fn ask_running_nodes(
     let node_client = NodeClient::new(keys, &cluster.topology.cluster)?;
     let mut running = cluster.contacts();
     running.retain(|node| facts.nodes.get(&node.name).is_some_and(|n| n.running.is_some()));
-    let answers = node_client.ask_all(&running, ASK_LIMIT);
+    let (answers, notes) = node_client.ask_with_notes(&running, ASK_LIMIT);
     facts.leader = leader(&answers);
     facts.told = Membership::reported(&answers);
+    if let Some(members) = facts.told.clone() {
+        let found = ClusterFaults::reported(members, &answers, &notes.margins, |_| false);
+        facts.faulty = found.faulty_nodes();
+    }
     let seen = facts.leader.iter().filter_map(|leader| answers.get(leader)?.as_ref().ok());
     let down = seen.flat_map(|status| &status.members).filter(|member| member.state == "down");
     facts.down = down.map(|member| member.name.clone()).collect();

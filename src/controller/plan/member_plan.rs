@@ -136,6 +136,7 @@ pub(crate) fn member_steps(topology: &Topology, facts: &Facts, usable: &[&str]) 
         }
     }
     more.extend(moves(&to_restart, facts, &now));
+    fewer.sort_by_key(|step| !step.nodes.iter().any(|name| facts.faulty.contains(name)));
     more.extend(fewer);
     for name in going.iter().filter(|name| now.member(name).is_some()) {
         more.push(Step::of(Action::RemoveMember, name));

@@ -11,6 +11,7 @@ use super::sidecars::add_sidecars;
 use super::step::{Action, Plan, Step};
 use crate::controller::desired::{Desired, NodeSpec, Topology};
 use crate::controller::facts::found::{Facts, NodeFacts};
+use crate::controller::facts::observe::faults::rolling_order;
 use crate::controller::facts::state::Handout;
 use crate::controller::host::found::FileState;
 use std::collections::BTreeMap;
@@ -169,7 +170,7 @@ fn steps(usable: &[Usable<'_>], facts: &Facts, access: &BTreeMap<&str, Access>) 
     // Wait for the newly started nodes before restarting any other node.
     steps.extend(together(Action::Wait, stopped));
     let mut restarts = established(&|_, found| found.needs_restart());
-    restarts.sort_by_key(|node| facts.leader.as_ref() == Some(node));
+    restarts.sort_by_key(|node| rolling_order(node, &facts.faulty, facts.leader.as_deref()));
     steps.extend(each(Action::Restart, restarts));
     steps
 }

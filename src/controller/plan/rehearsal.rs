@@ -5,15 +5,17 @@
 
 use super::blocker::Blocker;
 use super::step::{Action, Plan, Step};
-use crate::controller::desired::{NodeSpec, Topology, role_names};
+use crate::controller::desired::{NodeSpec, Topology};
 use crate::controller::facts::found::Facts;
 use crate::controller::facts::observe::membership::{MemberRoles, Membership};
-use crate::paxos::members::change::{ChangeError, MemberChange};
+use crate::paxos::members::change::{ChangeError, MemberChange, RoleSet};
+use crate::paxos::members::margin::{Availability, Estimate, Impairment};
 use crate::wire::error::{Code, Failure};
 use std::collections::BTreeSet;
 
 /// Blocks the plan if any step would be refused. Adds a note if clients will need a new ssh_config.
-pub(crate) fn rehearse(topology: &Topology, facts: &Facts, plan: &mut Plan) {
+/// With `force`, restarts are never refused.
+pub(crate) fn rehearse(topology: &Topology, facts: &Facts, force: bool, plan: &mut Plan) {
     let may_be_refused =
         |step: &Step| step.action == Action::Restart || step.action.changes_members();
     let Some(members) = facts.members().filter(|_| plan.steps.iter().any(may_be_refused)) else {
@@ -22,8 +24,9 @@ pub(crate) fn rehearse(topology: &Topology, facts: &Facts, plan: &mut Plan) {
     let last_removed = facts.state.iter().filter(|state| Membership::from(*state) == members);
     let last_removed = last_removed.flat_map(|state| state.last_removed.clone()).collect();
     let mut stage = Stage { down: down(facts, plan), members, last_removed };
+    let mut checked = plan.steps.iter().filter(|step| !force || step.action != Action::Restart);
     let refusal = unresolved(topology, facts, plan)
-        .or_else(|| plan.steps.iter().try_for_each(|step| stage.take(topology, step)).err());
+        .or_else(|| checked.try_for_each(|step| stage.take(topology, step)).err());
     let is_address_gone =
         |step: &Step| matches!(step.action, Action::RemoveMember | Action::Move(_));
     if let Some(failure) = refusal {
@@ -74,7 +77,6 @@ struct Stage {
 impl Stage {
     fn take(&mut self, topology: &Topology, step: &Step) -> Result<(), Failure> {
         let name = step.nodes.first().cloned().unwrap_or_default();
-        let voters = self.members.having("acceptor").len();
         match &step.action {
             Action::Restart => return self.spare(&name, step),
             Action::StartNew => {
@@ -94,21 +96,12 @@ impl Stage {
                 change.check().map_err(|error| invalid(&error))?;
             }
             Action::Replace => _ = self.down.remove(&name),
-            Action::SetRoles(roles) => {
-                let member = self.members.members.iter_mut().filter(|it| it.name == name);
-                member.for_each(|member| member.roles = role_names(*roles));
-            }
-            Action::RemoveMember => self.members.members.retain(|member| member.name != name),
+            Action::SetRoles(roles) => self.members.set_roles(&name, *roles),
+            Action::RemoveMember => self.members.set_roles(&name, RoleSet::default()),
             Action::SetQuorums(phase1, phase2) => {
                 (self.members.phase1, self.members.phase2) = ((*phase1).into(), (*phase2).into());
             }
             _ => return Ok(()),
-        }
-        // The plan switches to majority quorums before changing acceptors, so the sizes follow the
-        // acceptor count.
-        let now = self.members.having("acceptor").len();
-        if now != voters {
-            (self.members.phase1, self.members.phase2) = (now / 2 + 1, now / 2 + 1);
         }
         self.last_removed.clear();
         self.must_serve(step)
@@ -125,24 +118,37 @@ impl Stage {
         Ok(())
     }
 
+    fn availability(&self) -> Availability<'_> {
+        let down = self.down.iter().map(|name| (name.as_str(), Impairment::Unavailable));
+        Availability { impairments: down.collect(), ..self.members.availability() }
+    }
+
     fn spare(&self, name: &str, step: &Step) -> Result<(), Failure> {
-        let spared = self.members.can_spare(name, |other| !self.down.contains(other));
-        spared.map_err(|why| self.refusal(step, &why))
+        if self.availability().can_spare(name) {
+            return Ok(());
+        }
+        let mut failure = self.refusal(step, &format!("the cluster cannot serve without {name}"));
+        failure.hint.push_str("; to accept the outage, add --force");
+        Err(failure)
     }
 
     /// Checks that the running members can still elect a leader and serve after `step`.
     fn must_serve(&self, step: &Step) -> Result<(), Failure> {
-        let quorum = self.members.phase1.max(self.members.phase2);
-        for (role, needed) in [("acceptor", quorum), ("proposer", 1), ("learner", 1)] {
+        let cluster = self.availability();
+        if cluster.serves(Estimate::Cautious) {
+            return Ok(());
+        }
+        let [acceptors, proposers, learners] = ["acceptor", "proposer", "learner"].map(|role| {
             let having = self.members.having(role);
             let up = having.iter().filter(|name| !self.down.contains(**name)).count();
-            if up < needed {
-                let all = having.len();
-                let why = format!("{up} of {all} {role}s would run, and {needed} must");
-                return Err(self.refusal(step, &why));
-            }
-        }
-        Ok(())
+            format!("{up} of {} {role}s", having.len())
+        });
+        let why = format!(
+            "{acceptors} would run, with {proposers} and {learners}, but the cluster needs a \
+             quorum of {}, a proposer and a learner",
+            cluster.election_quorum()
+        );
+        Err(self.refusal(step, &why))
     }
 
     fn refusal(&self, step: &Step, why: &str) -> Failure {
@@ -165,7 +171,6 @@ fn invalid(error: &ChangeError) -> Failure {
 mod tests {
     use super::*;
     use crate::controller::plan::planner::tests::some_nodes;
-    use crate::paxos::members::change::RoleSet;
 
     fn refusal(down: &[&str], steps: &[(Action, &str)]) -> Option<String> {
         let topology = some_nodes(4, "");
@@ -185,7 +190,7 @@ mod tests {
             (Action::SetRoles(RoleSet::ALL), "n4"),
         ];
         assert_eq!(refusal(&[], &[(Action::Restart, "n1")]), None);
-        assert!(refusal(&["n3"], &[(Action::Restart, "n1")]).unwrap().contains("only 1 acceptor"));
+        assert!(refusal(&["n3"], &[(Action::Restart, "n1")]).unwrap().contains("without n1"));
         assert_eq!(refusal(&["n3"], &[(Action::RemoveMember, "n3")]), None);
         assert!(refusal(&["n3"], &[(Action::RemoveMember, "n2")]).unwrap().contains("1 of 2"));
         assert_eq!(refusal(&["n3"], &join), None);

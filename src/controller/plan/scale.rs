@@ -82,7 +82,7 @@ fn quorums(voters: usize, topology: &Topology) -> QuorumSystem {
 }
 
 /// Selects the voters. Scaling down picks among the current voters, and scaling up keeps them all.
-/// The order of preference is running nodes, then zones with the fewest voters, then the leader.
+/// The order of preference is healthy nodes, then zones with the fewest voters, then the leader.
 /// Voters missing from the inventory count towards the limit until they are removed.
 fn choose(topology: &Topology, facts: &Facts, now: &Membership, voters: usize) -> Vec<String> {
     let acceptors = now.having("acceptor");
@@ -102,7 +102,8 @@ fn choose(topology: &Topology, facts: &Facts, now: &Membership, voters: usize) -
     while chosen.len() < wanted && !left.is_empty() {
         let rank = |node: &NodeSpec| {
             let neighbours = chosen.iter().filter(|other| other.zone == node.zone).count();
-            (is_down(node), neighbours, facts.leader.as_ref() != Some(&node.name))
+            let is_faulty = facts.faulty.contains(&node.name);
+            (is_down(node), is_faulty, neighbours, facts.leader.as_ref() != Some(&node.name))
         };
         let best = (0..left.len()).min_by_key(|at| rank(left[*at])).unwrap_or_default();
         chosen.push(left.remove(best));

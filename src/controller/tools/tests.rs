@@ -44,6 +44,7 @@ fn cluster(folder: &Path, name: &str) -> Cluster {
         tool: PathBuf::from("/bin/true"),
         binary: None,
         backup: None,
+        force: false,
         host: Arc::new(LocalHost::default()),
         ask: nobody,
     }
@@ -231,7 +232,7 @@ fn nodes_that_cannot_be_asked_are_not_said_to_lack_a_quorum() {
 fn a_restart_is_refused_while_no_node_reports_the_members() {
     let folder = tempfile::tempdir().unwrap();
     let cluster = staged(folder.path(), Stage { running: Some(7), last_words: "" });
-    let failure = restart_in_turn(&cluster, &[], false, &mut |_| Ok(())).unwrap_err();
+    let failure = restart_in_turn(&cluster, &[], &mut |_| Ok(())).unwrap_err();
     assert_eq!(failure.code, Code::NoQuorum);
     assert!(failure.message.contains("was not restarted"), "{}", failure.message);
     // The state file, which lists two members, takes precedence over the inventory, which lists
@@ -244,8 +245,8 @@ fn a_restart_is_refused_while_no_node_reports_the_members() {
     let text = serde_saphyr::to_string(&state).unwrap();
     let text = text.replace("phase1: 1", "phase1: 2").replace("phase2: 1", "phase2: 2");
     fs::write(cluster.keys_dir.join("state.yaml"), text).unwrap();
-    let failure = restart_in_turn(&cluster, &[], false, &mut |_| Ok(())).unwrap_err();
-    assert!(failure.message.contains("only 0 acceptors answer"), "{}", failure.message);
+    let failure = restart_in_turn(&cluster, &[], &mut |_| Ok(())).unwrap_err();
+    assert!(failure.message.contains("n2 has not confirmed"), "{}", failure.message);
 }
 
 #[test]

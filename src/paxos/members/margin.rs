@@ -118,8 +118,8 @@ impl<'a> Availability<'a> {
             || self.serves_with(&after, self.leader.filter(|leader| *leader != node))
     }
 
-    /// Returns how to count the other members when `node` is taken away. Repairing a faulty node may
-    /// rely on other faulty nodes, because otherwise two of them would block each other's repair.
+    /// Returns how to count the other members when `node` is taken away. Repairing a faulty node
+    /// may rely on other faulty nodes, or else two of them would block each other's repair.
     pub(crate) fn estimate_without(&self, node: &str) -> Estimate {
         if self.is_faulty(node) { Estimate::Optimistic } else { Estimate::Cautious }
     }

@@ -242,12 +242,8 @@ pub mod nodes {
         force: bool,
         say: Progress<'_>,
     ) -> Result<Vec<String>, Failure> {
-        Ok(current::apply::nodes::restart_in_turn(
-            &cluster.current(),
-            names,
-            force,
-            &mut saying(say),
-        )?)
+        let cluster = current::facts::cluster::Cluster { force, ..cluster.current() };
+        Ok(current::apply::nodes::restart_in_turn(&cluster, names, &mut saying(say))?)
     }
 
     /// Waits until the running nodes respond and have a leader. This may be the only step that

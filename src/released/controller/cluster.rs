@@ -52,6 +52,7 @@ impl Cluster {
             backup: self.backup.clone(),
             host: Arc::new(Current(self.host.clone())),
             ask: self.ask,
+            force: false,
         }
     }
 

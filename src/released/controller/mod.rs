@@ -7,6 +7,7 @@ pub mod cluster;
 mod host_error;
 pub mod inventory;
 pub mod keys;
+mod membership;
 pub mod operations;
 pub mod plan;
 

@@ -24,7 +24,7 @@ impl MarginReport {
     }
 
     /// Returns a row for the status table if the margin is low.
-    pub(super) fn row(&self) -> Option<(&'static str, String)> {
+    pub(crate) fn row(&self) -> Option<(&'static str, String)> {
         let MarginReport { nodes, configured, .. } = self;
         let text = format!("{nodes} (nodes that can still fail; {configured} without faults)");
         self.is_low().then_some(("margin", text))

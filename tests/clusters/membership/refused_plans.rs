@@ -1,9 +1,27 @@
 //! What cannot be finished is refused before a node is stopped or a file installed.
 
 use crate::beside_others;
-use crate::harness::{Cluster, NODES, free_port};
+use crate::harness::{Cluster, NODES, free_port, poll_until};
 use std::fs;
 use std::net::TcpListener;
+
+#[test]
+fn a_deleted_log_uses_up_the_margin() {
+    let _share = beside_others();
+    let cluster = Cluster::found();
+    let pids = NODES.map(|node| cluster.pid(node));
+    fs::remove_dir_all(cluster.directory("node3").join("log")).unwrap();
+    poll_until("node1 reports the deleted log", || {
+        let status = cluster.status("node1")?;
+        let is_named = status["why"].as_str()?.contains("the log of node3");
+        (is_named && status["margin"]["nodes"] == 0 && status["health"] == "degraded").then_some(())
+    });
+    cluster.ctl(&["restart", "node3"]).expect(78);
+    let said = cluster.ctl(&["restart", "node2"]).expect(69).said();
+    assert!(said.contains("the log of node3"), "{said}");
+    assert_eq!(NODES.map(|node| cluster.pid(node)), pids);
+    cluster.ctl(&["restart", "node2", "--force"]).expect(0);
+}
 
 #[test]
 fn a_node_that_would_not_start_again_is_not_stopped() {

@@ -5,6 +5,7 @@
 //! store.
 
 use crate::controller::apply::nodes::NodeManager;
+use crate::controller::apply::nodes::guard::Disruption;
 use crate::controller::desired::NodeSpec;
 use crate::controller::facts::observe::client::{ASK_LIMIT, NodeAnswer, ROUND_TRIP, leader};
 use crate::controller::facts::observe::membership::{Membership, newest};
@@ -196,6 +197,7 @@ impl NodeManager<'_> {
     /// Removes `node` from the cluster. Succeeds if it is not a member.
     pub(crate) fn remove(&self, node: &str) -> Result<(), Failure> {
         self.let_stores_catch_up(node)?;
+        self.must_spare(node, Disruption::Demote(RoleSet::default()))?;
         match self.change(MemberChange::Remove { name: node.to_owned() }) {
             // An earlier run did this already.
             Err(failure) if failure.code == Code::NotFound => Ok(()),
@@ -220,6 +222,7 @@ impl NodeManager<'_> {
             if !wanted.learner {
                 self.let_stores_catch_up(&node.name)?;
             }
+            self.must_spare(&node.name, Disruption::Demote(wanted))?;
             self.change(MemberChange::Demote { name: name(), to: wanted })
         };
         if self.roles_of(&node.name).is_ok_and(|has| has != wanted && has.with(wanted) == has) {
@@ -265,7 +268,7 @@ impl NodeManager<'_> {
             let hint = ctl_hint!("{clear}, and have it begin anew: {}", "deploy --replace {name}");
             return Err(Failure::new(Code::ConditionFailed, message, hint));
         }
-        self.restart(node, false)
+        self.restart(node)
     }
 
     /// Waits until a member has applied every slot chosen before this call. Returns at once for a

@@ -260,7 +260,7 @@ impl<'a> Deployer<'a> {
             Action::Restart if step.nodes.iter().all(|node| self.moved.contains(node)) => {}
             Action::Restart => {
                 let manager = self.manager()?;
-                nodes.iter().try_for_each(|node| manager.restart(node, false))?;
+                nodes.iter().try_for_each(|node| manager.restart(node))?;
             }
             Action::Raise(version) => {
                 let manager = self.manager()?;

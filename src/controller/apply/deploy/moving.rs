@@ -6,9 +6,11 @@
 //! addresses, and each address is updated in the log.
 
 use super::{Deployer, install_settings};
-use crate::controller::apply::nodes::{NodeManager, takes_part};
+use crate::controller::apply::nodes::NodeManager;
+use crate::controller::apply::nodes::guard::Disruption;
 use crate::controller::desired::NodeSpec;
 use crate::controller::facts::cluster::Cluster;
+use crate::controller::facts::observe::faults::takes_part;
 use crate::controller::host::error::HostError;
 use crate::controller::host::wait::{comes_true, in_parallel};
 use crate::controller::host::{NodePaths, in_keys};
@@ -120,10 +122,7 @@ impl Deployer<'_> {
         }
         if found.restarts_to_move() && !self.moved.contains(&node.name) {
             let manager = self.manager()?;
-            // Retry for a while, because the other nodes may still be reconnecting.
-            if !comes_true(FIND_LIMIT, LOOK_EVERY, || manager.can_spare(node).is_ok()) {
-                manager.can_spare(node)?;
-            }
+            manager.must_spare(&node.name, Disruption::Restart)?;
             manager.hand_over(node);
             // Request the change before the restart, because older versions dial only the address
             // in the log. Newer versions reject it if the quorum needs this node, and accept the

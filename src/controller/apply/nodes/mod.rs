@@ -2,16 +2,19 @@
 //! previous node has rejoined, and only if the cluster can keep serving without it.
 
 pub(crate) mod exclusive;
+pub(crate) mod guard;
 pub(crate) mod restart_check;
 pub(crate) mod stop;
 
 use super::nodes::exclusive::Exclusive;
+use super::nodes::guard::{Disruption, sort_for_rolling};
 use super::nodes::stop::stop_node;
 use crate::controller::desired::{Connection, NodeSpec};
 use crate::controller::facts::cluster::{Cluster, Say};
 use crate::controller::facts::observe::client::{
     ASK_LIMIT, Contact, NodeAnswer, NodeClient, leader,
 };
+use crate::controller::facts::observe::faults::{ClusterFaults, takes_part};
 use crate::controller::facts::observe::membership::Membership;
 use crate::controller::facts::observe::starting::is_progress;
 use crate::controller::facts::placement::homes::must_be_here;
@@ -19,6 +22,7 @@ use crate::controller::facts::placement::host_notes::noted_paths;
 use crate::controller::host::wait::{STOP_GRACE, poll_unless_stopped, poll_while_advancing};
 use crate::controller::host::{Layout, NodePaths, names, unit};
 use crate::wire::error::{Code, Failure};
+use crate::wire::show::margin::MarginReport;
 use crate::wire::show::report::StatusReport;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -49,31 +53,46 @@ pub(crate) struct NodeManager<'a> {
     pub(crate) client: NodeClient,
 }
 
-/// Restarts the nodes one at a time, the leader last, and waits for each to rejoin. Stops at the
-/// first failure.
+/// The membership, and the responses of the members by name.
+struct Survey {
+    membership: Option<Membership>,
+    answers: BTreeMap<String, NodeAnswer>,
+    margins: BTreeMap<String, MarginReport>,
+}
+
+/// Restarts the nodes one at a time, faulty nodes first and the leader last, and waits for each to
+/// rejoin. Stops at the first failure.
 pub(crate) fn restart_in_turn(
     cluster: &Cluster,
     names: &[String],
-    force: bool,
     say: Say<'_>,
 ) -> Result<Vec<String>, Failure> {
     let mut nodes = cluster.named_nodes(names)?;
     must_be_here(cluster, &nodes)?;
     let _exclusive = Exclusive::of_all(cluster, "restart")?;
     let manager = NodeManager::of(cluster)?;
-    let leader = leader(&manager.ask_all());
-    nodes.sort_by_key(|node| leader.as_ref() == Some(&node.name));
-    if let Some(first) = nodes.first().filter(|_| !force)
-        && let Err(failure) = manager.can_spare(first)
+    let found = manager.ask_faults()?;
+    sort_for_rolling(&mut nodes, found.as_ref());
+    if let Some(first) = nodes.first()
+        && let Err(failure) = manager.must_spare(&first.name, Disruption::Restart)
     {
         // Emit the step anyway, so that scripts can see which node's restart was refused.
         say(&restart_step(&first.name))?;
         return Err(failure);
     }
     nodes.iter().try_for_each(|node| manager.must_start_again(node, true))?;
-    for node in &nodes {
+    // During an outage, a leader may be elected only once all faulty nodes have been restarted.
+    let blocking =
+        found.filter(|it| !it.may_serve()).map(|it| it.faulty_nodes()).unwrap_or_default();
+    for (at, node) in nodes.iter().enumerate() {
         say(&restart_step(&node.name))?;
-        manager.restart(node, force)?;
+        if nodes.get(at + 1).is_some_and(|next| blocking.contains(&next.name)) {
+            manager.must_spare(&node.name, Disruption::Restart)?;
+            manager.stop_and_start(node)?;
+            manager.wait_for_answers(&[node])?;
+        } else {
+            manager.restart(node)?;
+        }
     }
     Ok(nodes.into_iter().map(|node| node.name.clone()).collect())
 }
@@ -85,11 +104,6 @@ pub(crate) fn wait_until_serving(cluster: &Cluster) -> Result<(), Failure> {
     // Unreachable hosts were reported earlier.
     running.retain(|node| cluster.runs(node).unwrap_or(false));
     NodeManager::of(cluster)?.wait(&running)
-}
-
-/// Returns whether a node reports a leader and a quorum.
-pub(crate) fn takes_part(status: &StatusReport) -> bool {
-    status.leader.is_some() && status.health != "no_quorum"
 }
 
 impl<'a> NodeManager<'a> {
@@ -112,15 +126,13 @@ impl<'a> NodeManager<'a> {
         self.cluster.known_node(&leader)
     }
 
-    /// Restarts a node and waits for it to rejoin. Unless `force` is set, refuses if the cluster
-    /// would lose its quorum.
-    pub(crate) fn restart(&self, node: &NodeSpec, force: bool) -> Result<(), Failure> {
-        if !force {
-            self.can_spare(node)?;
-        }
+    /// Restarts a node if the cluster can spare it, and waits for it to rejoin.
+    pub(crate) fn restart(&self, node: &NodeSpec) -> Result<(), Failure> {
+        let before = self.must_spare(&node.name, Disruption::Restart)?;
         self.stop_and_start(node)?;
         self.wait(&[node])?;
-        self.wait_caught_up(node)
+        self.wait_caught_up(node)?;
+        self.recheck_links(&node.name, before.as_ref())
     }
 
     /// Stops and starts a node, after checking that it can start again. All restarts go through
@@ -177,6 +189,20 @@ impl<'a> NodeManager<'a> {
     pub(crate) fn ask_members(
         &self,
     ) -> Result<(Option<Membership>, BTreeMap<String, NodeAnswer>), Failure> {
+        self.survey().map(|survey| (survey.membership, survey.answers))
+    }
+
+    /// Returns the members and their faults, or `None` if the members are unknown. Uses the members
+    /// that the nodes report, because the inventory may have been edited since the last deployment.
+    pub(crate) fn ask_faults(&self) -> Result<Option<ClusterFaults>, Failure> {
+        let Survey { membership, answers, margins } = self.survey()?;
+        let may_run = |name: &str| {
+            self.cluster.known_node(name).and_then(|node| self.cluster.runs(node)).unwrap_or(true)
+        };
+        Ok(membership.map(|members| ClusterFaults::reported(members, &answers, &margins, may_run)))
+    }
+
+    fn survey(&self) -> Result<Survey, Failure> {
         let state = self.cluster.state()?;
         let mut contacts = self.cluster.contacts();
         for member in state.iter().flat_map(|state| state.known().members) {
@@ -193,38 +219,16 @@ impl<'a> NodeManager<'a> {
             }
             contacts.extend((!node.is_some_and(NodeSpec::dials_out)).then_some(direct));
         }
-        let mut answers = self.client.ask_all(&contacts, ASK_LIMIT);
+        let (mut answers, notes) = self.client.ask_with_notes(&contacts, ASK_LIMIT);
         let membership = Membership::reported(&answers).or_else(|| state.as_ref().map(Into::into));
         let known = |name: &str| contacts.iter().any(|contact| contact.name == name);
         let members = membership.iter().flat_map(|membership| &membership.members);
         let strangers = members.filter(|member| !known(&member.name));
         let strangers = strangers.filter_map(|member| Contact::at(&member.name, &member.address));
-        answers.extend(self.client.ask_all(&strangers.collect::<Vec<_>>(), ASK_LIMIT));
-        Ok((membership, answers))
-    }
-
-    /// Checks that the cluster can keep serving while `node` is down. Uses the membership that the
-    /// nodes report, because the inventory may have been edited since the last deployment.
-    pub(crate) fn can_spare(&self, node: &NodeSpec) -> Result<(), Failure> {
-        let (membership, answers) = self.ask_members()?;
-        let Some(membership) = membership else {
-            let message = format!(
-                "no node reports the members of {}; {} was not restarted",
-                self.cluster.topology.cluster, node.name
-            );
-            let hint = ctl_hint!("see {}, or restart with --force", "status");
-            return Err(Failure::new(Code::NoQuorum, message, hint));
-        };
-        // A node that responds to us may be partitioned from its peers, and then does not count
-        // towards the quorum.
-        let answering = |name: &str| {
-            answers.get(name).is_some_and(|answer| answer.as_ref().is_ok_and(takes_part))
-        };
-        membership.can_spare(&node.name, answering).map_err(|why| {
-            let message = format!("{why}; {} was not restarted", node.name);
-            let hint = ctl_hint!("start the others first ({}), or restart with --force", "start");
-            Failure::new(Code::NoQuorum, message, hint)
-        })
+        let (more, more_notes) = self.client.ask_with_notes(&Vec::from_iter(strangers), ASK_LIMIT);
+        answers.extend(more);
+        let margins = notes.margins.into_iter().chain(more_notes.margins).collect();
+        Ok(Survey { membership, answers, margins })
     }
 
     /// Waits until all of `nodes` respond and at least one knows a leader.

@@ -6,10 +6,11 @@ use super::survivors::{
     Decision, as_logged, by_progress, decide_with, is_quorum, loses_nothing, votes,
 };
 use super::{Recovery, Survivor, SurvivorReport, undecided};
-use crate::controller::apply::nodes::{NodeManager, takes_part};
+use crate::controller::apply::nodes::NodeManager;
 use crate::controller::desired::NodeSpec;
 use crate::controller::facts::cluster::Cluster;
 use crate::controller::facts::observe::client::{ASK_LIMIT, NodeAnswer};
+use crate::controller::facts::observe::faults::takes_part;
 use crate::controller::facts::observe::membership::newest;
 use crate::controller::facts::placement::homes::must_be_here;
 use crate::controller::facts::placement::whereabouts::{found_elsewhere, listed};

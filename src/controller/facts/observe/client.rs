@@ -14,6 +14,7 @@ use crate::transport::pki::certify::PublicKey;
 use crate::transport::pki::identity::host_principal;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::last_backup::LastBackupReport;
+use crate::wire::show::margin::MarginReport;
 use crate::wire::show::placement::PlacementReport;
 use crate::wire::show::report::StatusReport;
 use std::collections::BTreeMap;
@@ -178,13 +179,14 @@ impl NodeClient {
         let all = || asked.iter().filter_map(|(_, notes, _)| notes.as_ref());
         let last_backup = LastBackupReport::newest(all().filter_map(|it| it.last_backup));
         let placement = all().find_map(|it| it.placement.clone());
-        let mut answers = BTreeMap::new();
-        for (name, _, answer) in asked {
+        let (mut answers, mut margins) = (BTreeMap::new(), BTreeMap::new());
+        for (name, notes, answer) in asked {
+            margins.extend(notes.and_then(|it| it.margin).map(|margin| (name.clone(), margin)));
             if answer.is_ok() || !answers.contains_key(&name) {
                 answers.insert(name, answer);
             }
         }
-        (answers, ClusterNotes { last_backup, placement })
+        (answers, ClusterNotes { last_backup, placement, margins })
     }
 
     /// Runs a `paxos` command on a node as the operator. If the command fails, returns its standard
@@ -200,13 +202,23 @@ impl NodeClient {
 }
 
 /// The parts of a status response that describe the whole cluster. Older nodes do not report them.
-#[derive(Default, serde::Deserialize)]
+#[derive(Default)]
 pub(crate) struct ClusterNotes {
     pub(crate) last_backup: Option<LastBackupReport>,
     pub(crate) placement: Option<PlacementReport>,
+    /// The margin as each node sees it, by node name.
+    pub(crate) margins: BTreeMap<String, MarginReport>,
 }
 
-fn read_notes(said: &CommandOutput) -> Option<ClusterNotes> {
+/// One node's contribution to the [`ClusterNotes`].
+#[derive(serde::Deserialize)]
+struct NodeNotes {
+    last_backup: Option<LastBackupReport>,
+    placement: Option<PlacementReport>,
+    margin: Option<MarginReport>,
+}
+
+fn read_notes(said: &CommandOutput) -> Option<NodeNotes> {
     serde_json::from_slice(&said.stdout).ok()
 }
 

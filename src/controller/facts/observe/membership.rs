@@ -1,13 +1,11 @@
 //! A common representation of cluster membership, which can be built from a node's status, the
 //! controller's saved state, or an inventory.
-//!
-//! It is used to compare memberships, and to check whether a member can safely be taken down for a
-//! restart.
 
 use super::client::NodeAnswer;
-use crate::controller::desired::{NodeSpec, Topology};
+use crate::controller::desired::{NodeSpec, Topology, role_names};
 use crate::controller::facts::state::{ClusterState, KnownMember, KnownMembers};
 use crate::paxos::members::change::RoleSet;
+use crate::paxos::members::margin::Availability;
 use crate::wire::show::report::StatusReport;
 use std::collections::BTreeMap;
 
@@ -148,106 +146,32 @@ impl Membership {
         both.chain(more.map(|member| (None, Some(member)))).filter(|(a, b)| a != b).collect()
     }
 
-    /// Checks whether the member `name` can be taken down temporarily. `answers` returns whether a
-    /// given member is up.
-    ///
-    /// For each role that the member has, enough other members must be up: a quorum of acceptors
-    /// for both phases, one proposer, and one learner. If the cluster is too small for that, an
-    /// outage is unavoidable. All other members with that role must then be up, so that the outage
-    /// ends as soon as the member has restarted.
-    ///
-    /// The error describes which role has too few members up.
-    pub fn can_spare(&self, name: &str, answers: impl Fn(&str) -> bool) -> Result<(), String> {
-        let Some(member) = self.member(name) else {
-            return Ok(());
-        };
-        let needed = [("acceptor", self.phase1.max(self.phase2)), ("proposer", 1), ("learner", 1)];
-        for (role, needed) in needed {
-            if !member.has(role) {
-                continue;
-            }
-            let mut others = self.having(role);
-            others.retain(|other| *other != name);
-            let up = others.iter().filter(|other| answers(other)).count();
-            let needed = needed.min(others.len());
-            if up < needed {
-                let (s, verb) = if up == 1 { ("", "answers") } else { ("s", "answer") };
-                return Err(format!(
-                    "without {name} only {up} {role}{s} {verb}, and {needed} must"
-                ));
-            }
+    /// Returns the input for margin calculations, with no leader and no faults.
+    pub(crate) fn availability(&self) -> Availability<'_> {
+        let members = self.members.iter().map(|it| (it.name.as_str(), it.role_set())).collect();
+        let (phase1, phase2) = (self.phase1, self.phase2);
+        Availability { phase1, phase2, leader: None, members, impairments: Vec::new() }
+    }
+
+    /// Changes a member's roles. A plan switches to majority quorums before it changes acceptors,
+    /// so the quorum sizes follow the number of acceptors.
+    pub(crate) fn set_roles(&mut self, name: &str, roles: RoleSet) {
+        let voted = self.votes(name);
+        let member = self.members.iter_mut().filter(|it| it.name == name);
+        member.for_each(|member| member.roles = role_names(roles));
+        if self.votes(name) != voted {
+            let majority = self.having("acceptor").len() / 2 + 1;
+            (self.phase1, self.phase2) = (majority, majority);
         }
-        Ok(())
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::desired::role_names;
     use crate::controller::plan::planner::tests::{state, three_nodes};
     use crate::wire::show::report::JsonId;
     use crate::wire::show::report::tests::sample;
-
-    fn members(phases: (usize, usize), members: &[(&str, &str)]) -> Membership {
-        let member = |(name, roles): &(&str, &str)| MemberRoles {
-            name: (*name).to_owned(),
-            address: "127.0.0.1:1".to_owned(),
-            roles: role_names(RoleSet {
-                proposer: roles.contains('p'),
-                acceptor: roles.contains('a'),
-                learner: roles.contains('l'),
-            }),
-        };
-        let members = members.iter().map(member).collect();
-        Membership { phase1: phases.0, phase2: phases.1, members }
-    }
-
-    #[test]
-    fn a_member_is_spared_only_while_the_others_can_go_on() {
-        let three = [("n1", "pal"), ("n2", "pal"), ("n3", "pal")];
-        let five = [("n1", "pal"), ("n2", "pal"), ("n3", "pal"), ("n4", "pal"), ("n5", "pal")];
-        let apart = [
-            ("p1", "p"),
-            ("p2", "p"),
-            ("a1", "a"),
-            ("a2", "a"),
-            ("a3", "a"),
-            ("l1", "l"),
-            ("c", ""),
-        ];
-        let two = [("n1", "pal"), ("n2", "pal")];
-        type Row<'a> = (Membership, &'a str, &'a [&'a str], Result<(), &'a str>);
-        let table: Vec<Row<'_>> = vec![
-            (members((2, 2), &three), "n2", &["n1", "n3"], Ok(())),
-            (members((2, 2), &three), "n2", &["n1", "n2"], Err("only 1 acceptor answers")),
-            (members((3, 1), &three), "n2", &["n1"], Err("only 1 acceptor answers, and 2 must")),
-            (members((3, 1), &three), "n2", &["n1", "n3"], Ok(())),
-            (members((4, 2), &five), "n1", &["n2", "n3", "n4", "n5"], Ok(())),
-            (members((4, 2), &five), "n1", &["n2", "n3", "n4"], Err("only 3 acceptors answer")),
-            (members((1, 1), &[("n1", "pal")]), "n1", &[], Ok(())),
-            (members((2, 2), &two), "n1", &["n2"], Ok(())),
-            (members((2, 2), &two), "n1", &[], Err("only 0 acceptors answer, and 1 must")),
-            (members((2, 2), &apart), "p1", &["p2"], Ok(())),
-            (members((2, 2), &apart), "p1", &["a1", "a2", "a3"], Err("0 proposers")),
-            (members((2, 2), &apart), "a1", &["a2", "a3"], Ok(())),
-            (members((2, 2), &apart), "a1", &["a2", "p1", "p2", "l1"], Err("1 acceptor ")),
-            (members((2, 2), &apart), "l1", &[], Ok(())),
-            (members((2, 2), &apart), "c", &[], Ok(())),
-            (members((1, 1), &[("a", "pa"), ("l1", "l"), ("l2", "l")]), "l1", &["a"], Err("0 lea")),
-            (members((2, 2), &three), "stranger", &[], Ok(())),
-        ];
-        for (membership, name, up, expected) in table {
-            let found = membership.can_spare(name, |other| up.contains(&other));
-            match expected {
-                Ok(()) => assert_eq!(found, Ok(()), "{name} {up:?}"),
-                Err(part) => {
-                    let why = found.expect_err(part);
-                    assert!(why.contains(part), "{name} {up:?}: {why}");
-                }
-            }
-        }
-    }
 
     #[test]
     fn the_leader_says_which_acceptors_have_no_vote() {

@@ -7,5 +7,6 @@
 
 pub(crate) mod client;
 pub(crate) mod differences;
+pub(crate) mod faults;
 pub mod membership;
 pub(crate) mod starting;

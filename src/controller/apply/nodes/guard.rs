@@ -1,0 +1,172 @@
+//! Checks that the cluster can spare a node before a command restarts, disconnects or demotes it.
+
+use super::{CATCH_UP_LIMIT, NodeManager};
+use crate::controller::desired::NodeSpec;
+use crate::controller::facts::cluster::Cluster;
+use crate::controller::facts::observe::client::NodeClient;
+use crate::controller::facts::observe::faults::{ClusterFaults, rolling_order};
+use crate::controller::facts::observe::membership::Membership;
+use crate::controller::host::wait::poll_unless_stopped;
+use crate::paxos::members::change::RoleSet;
+use crate::paxos::members::margin::{Estimate, Impairment};
+use crate::wire::error::{Code, Failure};
+use crate::wire::show::margin::{Cause, MemberFault};
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+/// How long to wait for an election or a reconnect before deciding. Outdated fault reports also
+/// expire within this time. A node that is catching up gets [`CATCH_UP_LIMIT`] instead.
+const SETTLE_LIMIT: Duration = Duration::from_secs(5);
+
+/// How long nodes may take to notice that a new connection loses large messages.
+const DETECTION_LIMIT: Duration = Duration::from_secs(15);
+
+/// The timeout for the status queries of `stop` and `kill`, which must not wait for hung nodes.
+const WARNING_LIMIT: Duration = Duration::from_secs(1);
+
+const POLL_EVERY: Duration = Duration::from_millis(200);
+
+/// What a command is about to do to a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Disruption {
+    Restart,
+    /// The node closes and reopens its connections, because a key or a CA is replaced.
+    Reconnect,
+    /// The node keeps only these roles.
+    Demote(RoleSet),
+}
+
+impl NodeManager<'_> {
+    /// Fails if the cluster serves now but would not after the disruption, or if a restart would
+    /// lose the node's votes. Returns the faults on which the decision was based, if any are known.
+    pub(crate) fn must_spare(
+        &self,
+        node: &str,
+        disruption: Disruption,
+    ) -> Result<Option<ClusterFaults>, Failure> {
+        if self.cluster.force {
+            return Ok(None);
+        }
+        let (begun, mut found) = (Instant::now(), None);
+        poll_unless_stopped(SETTLE_LIMIT, CATCH_UP_LIMIT, POLL_EVERY, || {
+            found = self.ask_faults()?;
+            let Some(found) = &found else { return Ok(Some(())) };
+            let catches_up = |it: &MemberFault| matches!(it.cause, Cause::Lagging | Cause::NoStore);
+            // An outage may be only an election, so it does not permit the disruption at once.
+            let is_safe = (found.may_serve() || found.availability().is_faulty(node))
+                && keeps_serving(found, node, disruption);
+            let is_settled =
+                begun.elapsed() >= SETTLE_LIMIT && !found.faults.iter().any(catches_up);
+            Ok((is_safe || is_settled).then_some(()))
+        })?;
+        match &found {
+            None if disruption == Disruption::Restart => {
+                let cluster = &self.cluster.topology.cluster;
+                let message =
+                    format!("no node reports the members of {cluster}; {node} was not restarted");
+                let hint = ctl_hint!("see {}, or add --force", "status");
+                Err(Failure::new(Code::NoQuorum, message, hint))
+            }
+            Some(it) if disruption == Disruption::Restart && it.has(node, Cause::LogDamaged) => {
+                Err(votes_not_on_disk(node))
+            }
+            Some(it) if it.may_serve() && !keeps_serving(it, node, disruption) => {
+                Err(refusal(it, node, disruption))
+            }
+            _ => Ok(found),
+        }
+    }
+
+    /// Waits until a link fault that `node` had before it reconnected would be detected again.
+    /// Otherwise the node would appear healthy while the next node is taken away.
+    pub(crate) fn recheck_links(
+        &self,
+        node: &str,
+        before: Option<&ClusterFaults>,
+    ) -> Result<(), Failure> {
+        if before.is_some_and(|it| it.has_stalled_link(node)) {
+            // Wait for the full time, because the node's links are not all reported at once.
+            poll_unless_stopped(Duration::ZERO, DETECTION_LIMIT, POLL_EVERY, || Ok(None::<()>))?;
+        }
+        Ok(())
+    }
+}
+
+/// Sorts the nodes for a rolling operation.
+pub(crate) fn sort_for_rolling(nodes: &mut [&NodeSpec], found: Option<&ClusterFaults>) {
+    let Some(found) = found else { return };
+    let faulty = found.faulty_nodes();
+    nodes.sort_by_key(|node| rolling_order(&node.name, &faulty, found.leader.as_deref()));
+}
+
+fn keeps_serving(found: &ClusterFaults, node: &str, disruption: Disruption) -> bool {
+    let now = found.availability();
+    let Disruption::Demote(roles) = disruption else { return now.can_spare(node) };
+    let mut after = found.clone();
+    after.members.set_roles(node, roles);
+    // The leader checks for itself that it reaches the remaining members.
+    after.faults.retain(|fault| fault.cause != Cause::Unknown);
+    let after = after.availability();
+    // It also refuses an invalid configuration, with a more specific message.
+    after.configured_margin() < 0 || after.serves(now.estimate_without(node))
+}
+
+fn refusal(found: &ClusterFaults, node: &str, disruption: Disruption) -> Failure {
+    let faults = || found.faults.iter().filter(|fault| fault.node != node);
+    let why = Vec::from_iter(faults().map(MemberFault::to_string)).join("; ");
+    let remedies = Vec::from_iter(faults().map(MemberFault::remedy).collect::<BTreeSet<_>>());
+    let (outcome, flag) = match disruption {
+        Disruption::Restart => ("was not restarted", "--force".to_owned()),
+        Disruption::Demote(_) => ("keeps its roles", "--force".to_owned()),
+        Disruption::Reconnect => {
+            let faulty = Vec::from_iter(found.faulty_nodes()).join(",");
+            ("was not disconnected", format!("--force {faulty}"))
+        }
+    };
+    let message = format!("{node} {outcome}, because the cluster cannot spare it: {why}");
+    let hint = format!(
+        "{}; then repeat the command. To accept an outage instead, add {flag}",
+        remedies.join("; ")
+    );
+    Failure::new(Code::NoQuorum, message, hint)
+}
+
+fn votes_not_on_disk(node: &str) -> Failure {
+    let message = format!(
+        "{node} would not start again, so it was not stopped: its log was deleted or is damaged"
+    );
+    let hint = ctl_hint!(
+        "wait until {} no longer reports the damage; if the whole log was deleted, run {}",
+        "status",
+        "deploy --replace {node}"
+    );
+    Failure::new(Code::BadSettings, message, hint)
+}
+
+/// Returns warnings about the consequences of stopping `nodes`. Reads nothing from the nodes'
+/// disks, and returns no warning if the nodes cannot be queried.
+pub(crate) fn warnings_before_stop(cluster: &Cluster, nodes: &[&NodeSpec]) -> Vec<String> {
+    let keys = cluster.existing_keys();
+    let Ok(client) = keys.and_then(|keys| NodeClient::new(&keys, &cluster.topology.cluster)) else {
+        return Vec::new();
+    };
+    let (answers, notes) = client.ask_with_notes(&cluster.contacts(), WARNING_LIMIT);
+    let Some(members) = Membership::reported(&answers) else { return Vec::new() };
+    let found = ClusterFaults::reported(members, &answers, &notes.margins, |_| false);
+    let names: Vec<&str> = nodes.iter().map(|node| node.name.as_str()).collect();
+    let damaged = names.iter().filter(|name| found.has(name, Cause::LogDamaged));
+    let mut warnings = Vec::from_iter(damaged.map(|name| {
+        format!("{}, so {name} will not start again", MemberFault::new(name, Cause::LogDamaged))
+    }));
+    let mut after = found.availability();
+    after.impairments.retain(|(_, it)| *it != Impairment::Unconfirmed);
+    after.impairments.extend(names.iter().map(|name| (*name, Impairment::Unavailable)));
+    // An operator who stops all nodes expects the outage.
+    let stops_all = nodes.len() == cluster.topology.nodes.len();
+    if !stops_all && found.may_serve() && !after.serves(Estimate::Cautious) {
+        let outage = format!("without {}, the cluster has too few healthy nodes", names.join(", "));
+        let parts = [outage].into_iter().chain(found.faults.iter().map(MemberFault::to_string));
+        warnings.push(Vec::from_iter(parts).join("; "));
+    }
+    warnings
+}

@@ -1,0 +1,186 @@
+//! Combines the status responses of all nodes into one list of faults, from which the controller
+//! decides whether the cluster can spare a node.
+
+use super::client::{NodeAnswer, leader};
+use super::membership::Membership;
+use crate::paxos::members::margin::{Availability, Estimate, Impairment};
+use crate::wire::show::margin::{Cause, MarginReport, MemberFault};
+use crate::wire::show::report::StatusReport;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The members of a cluster, and what is wrong with them.
+#[derive(Debug, Clone)]
+pub(crate) struct ClusterFaults {
+    pub(crate) members: Membership,
+    pub(crate) leader: Option<String>,
+    pub(crate) faults: BTreeSet<MemberFault>,
+}
+
+/// Returns whether a node reports a leader and a quorum.
+pub(crate) fn takes_part(status: &StatusReport) -> bool {
+    status.leader.is_some() && status.health != "no_quorum"
+}
+
+impl ClusterFaults {
+    /// Combines the responses. `may_run` returns whether a silent member's process may exist. It is
+    /// called only if no node knows a leader, because the silent members might then be serving.
+    pub(crate) fn reported(
+        members: Membership,
+        answers: &BTreeMap<String, NodeAnswer>,
+        margins: &BTreeMap<String, MarginReport>,
+        may_run: impl Fn(&str) -> bool,
+    ) -> ClusterFaults {
+        let statuses = || answers.values().flatten();
+        let leader = leader(answers).filter(|_| statuses().any(takes_part));
+        let with_role = members.members.iter().filter(|member| !member.roles.is_empty());
+        let names: Vec<&str> = with_role.map(|member| member.name.as_str()).collect();
+        let mut faults = BTreeSet::new();
+        for &name in &names {
+            let Some(Ok(status)) = answers.get(name) else {
+                let mut seen = statuses().flat_map(|status| &status.members);
+                let may_work = seen.any(|it| it.name == name && it.state == "up")
+                    || (leader.is_none() && may_run(name));
+                let cause = if may_work { Cause::Unknown } else { Cause::Unreachable };
+                faults.insert(MemberFault::new(name, cause));
+                continue;
+            };
+            if leader.is_some() && !takes_part(status) {
+                faults.insert(MemberFault::new(name, Cause::Unknown));
+            }
+            // That one node cannot reach a peer shows only that the link between them is down.
+            let lost = status.members.iter().filter(|it| matches!(&*it.state, "down" | "suspect"));
+            let lost = lost.map(|it| Cause::LinkDown { peer: it.name.clone() });
+            faults.extend(lost.map(|cause| MemberFault::new(name, cause)));
+            let own = margins.get(name).map(|margin| margin.faults.clone());
+            let own = own.unwrap_or_else(|| faults_of_older_version(status, &names));
+            faults.extend(own.into_iter().filter(|fault| fault.cause != Cause::Unreachable));
+        }
+        let is_present =
+            |name: &&str| !faults.contains(&MemberFault::new(name, Cause::Unreachable));
+        let present: Vec<&str> = names.into_iter().filter(is_present).collect();
+        faults.retain(|fault| match fault.impairment() {
+            (node, Impairment::NoLinkTo(peer)) => {
+                present.contains(&node) && present.contains(&peer)
+            }
+            (node, _) => present.contains(&node) || fault.cause == Cause::Unreachable,
+        });
+        ClusterFaults { members, leader, faults }
+    }
+
+    pub(crate) fn availability(&self) -> Availability<'_> {
+        let impairments = self.faults.iter().map(MemberFault::impairment).collect();
+        Availability { leader: self.leader.as_deref(), impairments, ..self.members.availability() }
+    }
+
+    /// Returns false only if the cluster certainly serves no requests now.
+    pub(crate) fn may_serve(&self) -> bool {
+        (self.leader.is_some() || self.faults.iter().any(|it| it.cause == Cause::Unknown))
+            && self.availability().serves(Estimate::Optimistic)
+    }
+
+    pub(crate) fn has(&self, node: &str, cause: Cause) -> bool {
+        self.faults.contains(&MemberFault::new(node, cause))
+    }
+
+    /// Returns whether large messages to or from the node are lost.
+    pub(crate) fn has_stalled_link(&self, node: &str) -> bool {
+        self.faults.iter().any(|it| {
+            matches!(&it.cause, Cause::LinkStalled { peer } if peer == node || it.node == node)
+        })
+    }
+
+    /// Returns the members that have a fault of their own. Broken links between the other members
+    /// are attributed to the followers that have the most of them.
+    pub(crate) fn faulty_nodes(&self) -> BTreeSet<String> {
+        let (mut faulty, mut links) = (BTreeSet::new(), BTreeSet::new());
+        for fault in &self.faults {
+            match fault.impairment() {
+                (node, Impairment::NoLinkTo(peer)) => links.extend([(node, peer), (peer, node)]),
+                (node, _) => _ = faulty.insert(node),
+            }
+        }
+        links.retain(|(node, peer)| {
+            self.leader.as_deref() != Some(*node)
+                && !faulty.contains(node)
+                && !faulty.contains(peer)
+        });
+        let broken = |node: &str| links.iter().filter(|link| link.0 == node).count();
+        let most = links.iter().map(|link| broken(link.0)).max();
+        faulty.extend(links.iter().map(|link| link.0).filter(|node| Some(broken(node)) == most));
+        faulty.into_iter().map(str::to_owned).collect()
+    }
+}
+
+/// Returns the sort key for rolling operations: faulty nodes first, and a healthy leader last.
+pub(crate) fn rolling_order(
+    node: &str,
+    faulty: &BTreeSet<String>,
+    leader: Option<&str>,
+) -> [bool; 2] {
+    [!faulty.contains(node), leader == Some(node)]
+}
+
+/// Extracts the faults from a status of version 0.4 or older, which describes them only as text. An
+/// upgrade from such a version depends on this. The phrases are those of the released binaries.
+fn faults_of_older_version(status: &StatusReport, names: &[&str]) -> Vec<MemberFault> {
+    let own = &status.node;
+    let mut faults =
+        Vec::from_iter(status.voteless.iter().map(|it| MemberFault::new(it, Cause::NoVote)));
+    let mut add = |node: &str, cause, phrase: &str| {
+        let mut parts = status.why.split("; ").filter(|it| !it.ends_with("behind its log"));
+        faults
+            .extend(parts.any(|it| it.starts_with(phrase)).then(|| MemberFault::new(node, cause)));
+    };
+    add(own, Cause::DiskStalled, "the disk of this node has not finished a write");
+    add(own, Cause::DiskFull, "the disk of this node is full");
+    add(own, Cause::LogDamaged, "a file of this node's log is damaged");
+    add(own, Cause::NoStore, "this learner keeps no store yet");
+    for &name in names {
+        add(name, Cause::DiskStalled, &format!("the disk of {name} does not finish a write"));
+        add(name, Cause::Lagging, &format!("{name} is lagging"));
+        let stalled = Cause::LinkStalled { peer: name.to_owned() };
+        add(own, stalled, &format!("the bulk lane from {own} to {name} has delivered nothing"));
+    }
+    faults
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::show::report::tests::sample;
+
+    const NAMES: [&str; 3] = ["node1", "node2", "node3"];
+
+    /// Returns the faults of a cluster of version 0.4 that node1 leads.
+    fn reported(whys: [&str; 3]) -> ClusterFaults {
+        let mut status = StatusReport { leader: Some("node1".into()), ..sample() };
+        for member in &mut status.members {
+            member.state = "up".into();
+            member.roles = ["proposer", "acceptor", "learner"].map(str::to_owned).into();
+        }
+        let answers = NAMES.into_iter().zip(whys).map(|(name, why)| {
+            let state = if name == "node1" { "leader" } else { "follower" }.into();
+            let status =
+                StatusReport { node: name.into(), why: why.into(), state, ..status.clone() };
+            (name.to_owned(), Ok(status))
+        });
+        ClusterFaults::reported((&status).into(), &answers.collect(), &BTreeMap::new(), |_| true)
+    }
+
+    #[test]
+    fn only_the_faulty_node_of_an_older_cluster_can_be_spared() {
+        let lane =
+            |from| format!("the bulk lane from {from} to node3 has delivered nothing for 9 s");
+        for whys in [
+            ["the disk of node3 does not finish a write", "", ""],
+            ["", "", "the disk of this node is full; it accepts no writes"],
+            ["node3 is lagging by more than 9 s", "", ""],
+            [&lane("node1"), &lane("node2"), ""],
+        ] {
+            let found = reported(whys);
+            assert_eq!(NAMES.map(|it| found.availability().can_spare(it)), [false, false, true]);
+            assert_eq!(Vec::from_iter(found.faulty_nodes()), ["node3"]);
+        }
+        assert!(reported([""; 3]).faults.is_empty());
+    }
+}

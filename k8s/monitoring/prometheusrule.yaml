@@ -34,20 +34,28 @@ spec:
             summary: Requests to Paxos cluster {{ $labels.cluster }} fail
             description: "{{ $value | humanizePercentage }} of the requests to {{ $labels.cluster }} fail for reasons that are not the client's."
             runbook_url: docs/runbooks.md#paxosrequestsfailing
-        # Where every acceptor is needed for a quorum, the margin is always 0: hence the second part.
-        # The last part is for acceptors that answer and cannot vote, of which the leader knows most.
+        # Only the leader hears from all nodes, so its figure is used. Some clusters have a margin of 0 by
+        # design, so there must also be a fault. Nodes up to version 0.4 report no configured margin.
         - alert: PaxosQuorumAtRisk
           expr: >-
-            max by (cluster) (paxos_quorum_margin) <= 0
-            and max by (cluster) (paxos_members_up) < max by (cluster) (paxos_members)
-            and max by (cluster) (paxos_has_leader) == 1
-            or max by (cluster) (paxos_quorum_margin and paxos_is_leader == 1 and paxos_acceptors_missing > 0) <= 0
+            min by (cluster) (paxos_quorum_margin <= 0 and paxos_is_leader == 1
+            and (paxos_quorum_margin < paxos_quorum_margin_configured or paxos_acceptors_missing > 0
+            or (paxos_members_up < paxos_members unless paxos_quorum_margin_configured)))
           for: 10m
           labels: {severity: critical}
           annotations:
             summary: Paxos cluster {{ $labels.cluster }} cannot lose another node
-            description: "{{ $labels.cluster }} still serves, but the next acceptor that fails can stop it. Acceptors beyond the quorum: {{ $value }}."
+            description: "{{ $labels.cluster }} still has a leader, but the next node that fails can stop it. Margin: {{ $value }}."
             runbook_url: docs/runbooks.md#paxosquorumatrisk
+        # The average keeps the alert active if the probes are fast now and then.
+        - alert: PaxosServiceSlow
+          expr: count by (cluster) (avg_over_time(paxos_service_slow[1m]) >= 0.5)
+          for: 2m
+          labels: {severity: critical}
+          annotations:
+            summary: Paxos cluster {{ $labels.cluster }} serves requests slowly
+            description: "Test reads or writes in {{ $labels.cluster }} are slow or do not complete, so clients may time out and lose their locks. Affected nodes: {{ $value }}."
+            runbook_url: docs/runbooks.md#paxosserviceslow
         - alert: PaxosMemberDown
           expr: max by (cluster, peer) (paxos_peer_up) == 0
           for: 5m

@@ -17,6 +17,9 @@ tests:
       - {series: 'paxos_has_leader{cluster="c",node="node2"}', values: '1x39 0 1x78 _x2 1x119'}
       - {series: 'paxos_has_leader{cluster="c",node="node3"}', values: '1x39 0 1x102 _x2 1x95'}
       - {series: 'paxos_members{cluster="c",node="node3"}', values: '3x240'}
+      - {series: 'paxos_is_leader{cluster="c",node="node3"}', values: '0x40 1x102 0x96'}
+      - {series: 'paxos_quorum_margin_configured{cluster="c",node="node3"}', values: '1x240'}
+      - {series: 'paxos_service_slow{cluster="c",node="node3"}', values: '0x39 1x1 0x100 1 0x96'}
       - {series: 'paxos_members_up{cluster="c",node="node3"}', values: '3x39 2x3 3x75 2x1 3x13 2x1 3x5 2x1 3x94'}
       - {series: 'paxos_quorum_margin{cluster="c",node="node3"}', values: '1x39 0x3 1x75 0x1 1x13 0x1 1x5 0x1 1x94'}
       - {series: 'paxos_peer_up{cluster="c",node="node2",peer="node1"}', values: '1x39 0x3 1x91 0x1 1x103'}
@@ -96,6 +99,7 @@ tests:
       - {series: 'paxos_members{cluster="c",node="node1"}', values: '3x60'}
       - {series: 'paxos_members_up{cluster="c",node="node1"}', values: '2x60'}
       - {series: 'paxos_quorum_margin{cluster="c",node="node1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{cluster="c",node="node1"}', values: '1x60'}
       - {series: 'paxos_peer_up{cluster="c",node="node1",peer="node2"}', values: '1x60'}
       - {series: 'paxos_peer_up{cluster="c",node="node1",peer="node3"}', values: '0x60'}
       - {series: 'paxos_peer_up{cluster="c",node="node2",peer="node3"}', values: '0x60'}
@@ -103,6 +107,7 @@ tests:
       - {series: 'paxos_members{cluster="all",node="node1"}', values: '3x60'}
       - {series: 'paxos_members_up{cluster="all",node="node1"}', values: '3x60'}
       - {series: 'paxos_quorum_margin{cluster="all",node="node1"}', values: '0x60'}
+      - {series: 'paxos_is_leader{cluster="all",node="node1"}', values: '1x60'}
     promql_expr_test:
       - expr: ALERTS{alertstate="firing"}
         eval_time: 6m
@@ -221,6 +226,43 @@ tests:
         eval_time: 11m
         exp_samples:
           - {labels: 'ALERTS{alertname="PaxosQuorumAtRisk",alertstate="firing",cluster="c",severity="critical"}', value: 1}
+
+  # In "c", two followers cannot reach each other. In "other", only a follower reports a low margin.
+  - name: PaxosQuorumAtRisk follows the leader's margin even if all acceptors vote
+    interval: 1m
+    input_series:
+      - {series: 'paxos_is_leader{cluster="c",node="node1"}', values: '1x12'}
+      - {series: 'paxos_quorum_margin{cluster="c",node="node1"}', values: '0x12'}
+      - {series: 'paxos_quorum_margin_configured{cluster="c",node="node1"}', values: '1x12'}
+      - {series: 'paxos_is_leader{cluster="c",node="node2"}', values: '0x12'}
+      - {series: 'paxos_quorum_margin{cluster="c",node="node2"}', values: '1x12'}
+      - {series: 'paxos_quorum_margin_configured{cluster="c",node="node2"}', values: '1x12'}
+      - {series: 'paxos_is_leader{cluster="other",node="node1"}', values: '1x12'}
+      - {series: 'paxos_quorum_margin{cluster="other",node="node1"}', values: '1x12'}
+      - {series: 'paxos_quorum_margin_configured{cluster="other",node="node1"}', values: '1x12'}
+      - {series: 'paxos_is_leader{cluster="other",node="node2"}', values: '0x12'}
+      - {series: 'paxos_quorum_margin{cluster="other",node="node2"}', values: '0x12'}
+      - {series: 'paxos_quorum_margin_configured{cluster="other",node="node2"}', values: '1x12'}
+      - {series: 'paxos_is_leader{cluster="single",node="node1"}', values: '1x12'}
+      - {series: 'paxos_quorum_margin{cluster="single",node="node1"}', values: '0x12'}
+      - {series: 'paxos_quorum_margin_configured{cluster="single",node="node1"}', values: '0x12'}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 11m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="PaxosQuorumAtRisk",alertstate="firing",cluster="c",severity="critical"}', value: 1}
+
+  - name: PaxosServiceSlow fires for lasting slowness with gaps, but not for one slow minute
+    interval: 15s
+    input_series:
+      - {series: 'paxos_service_slow{cluster="c",node="node1"}', values: '1x3 0 1x3 0 1x3 0 1x3'}
+      - {series: 'paxos_service_slow{cluster="c",node="node2"}', values: '0x18'}
+      - {series: 'paxos_service_slow{cluster="brief",node="node1"}', values: '0x10 1x3 0x3'}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 4m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="PaxosServiceSlow",alertstate="firing",cluster="c",severity="critical"}', value: 1}
 
   # node3 keeps no store.
   - name: PaxosHistoryShort and PaxosWatchersLagging fire only when it lasts

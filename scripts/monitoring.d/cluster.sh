@@ -138,8 +138,8 @@ snapshot_slot() { on node1 metrics | grep '^paxos_snapshot_slot '; }
 start_prometheus() {
     say "starting Prometheus"
     mkdir -p "$place/prometheus"
-    sed -E 's/^( +for): .*/\1: 3s/; s/\[5m\]/[10s]/g; s/\[15m\]/[30s]/g; s/25 \* 3600/5/' \
-        $SOURCE/rules.yaml >"$place/prometheus/rules.yaml"
+    sed -E -e 's/^( +for): .*/\1: 3s/; s/\[5m\]/[10s]/g; s/\[15m\]/[30s]/g; s/25 \* 3600/5/' \
+        -e 's/\[1m\]/[6s]/g; s/\[1h\]/[30s]/g' $SOURCE/rules.yaml >"$place/prometheus/rules.yaml"
     {
         printf 'global: {scrape_interval: 1s, evaluation_interval: 1s}\nrule_files: [rules.yaml]\n'
         printf 'scrape_configs:\n  - job_name: paxos\n    static_configs:\n'

@@ -92,8 +92,16 @@ def quiet(prometheus):
     wait_for("alerts still fire though the fault is gone", lambda: not names(), names)
 
 
+def none_fired(prometheus, start):
+    start, end = int(start), int(time.time())
+    series = prometheus.range('ALERTS{alertstate="firing"}', start, end)
+    if names := sorted({labels["alertname"] for labels, _ in series}):
+        sys.exit(f"monitoring: these alerts fired without a fault: {', '.join(names)}")
+    print(f"no alert fired in {end - start} s")
+
+
 if __name__ == "__main__":
     address, question, *arguments = sys.argv[1:]
     questions = {"wait-targets": wait_targets, "dashboards": dashboards, "rules": rules,
-                 "firing": firing, "quiet": quiet}
+                 "firing": firing, "quiet": quiet, "none-fired": none_fired}
     questions[question](Prometheus(address), *arguments)

@@ -1,9 +1,9 @@
 # What scripts/monitoring does with the cluster: one function for each stage, and faults.
 
 # In this order: the cluster does not recover from the last three.
-readonly FAULTS="members settings certificate sidecar_certificate leaders slow_disks stalled_disk
-    slow_node large_packets short_history slow_watcher full_store full_disk single_store
-    sidecar damaged_memory old_backup old_log damaged_log"
+readonly FAULTS="rolling_restart members settings certificate sidecar_certificate leaders slow_disks
+    all_disks_slow stalled_disk slow_node large_packets short_history slow_watcher full_store
+    full_disk single_store sidecar deleted_logs damaged_memory old_backup old_log damaged_log"
 
 # Nothing outside of the node's own disk hangs.
 freeze() { fsfreeze -f "$place/disks/$1"; }
@@ -56,7 +56,44 @@ try_alerts() {
     [ $# = 0 ] || return 0
     ! sed -n 's/^ *- alert: //p' $SOURCE/rules.yaml | grep -vxFf "$place/fired" ||
         fail "no fault made the alerts above fire; add one to FAULTS"
-    say "all $(wc -l <"$place/fired") alerts fired"
+    say "all $(sort -u "$place/fired" | wc -l) alerts fired"
+}
+
+fault_rolling_restart() {
+    say "a rolling restart, during which no alert may fire"
+    local since
+    since=$(date +%s)
+    ctl restart --yes >&2
+    sleep 10
+    query none-fired "$since"
+}
+
+# No disk is slower than the others, so only the probes can notice this.
+fault_all_disks_slow() {
+    say "all disks take 1.8 seconds for a sync"
+    command -v strace >/dev/null || lacking "strace is missing; install it"
+    local tracers=()
+    for node in $NODES; do
+        strace -f -qq -o /dev/null -e trace=fsync,fdatasync \
+            -e inject=fsync,fdatasync:delay_exit=1800000 -p "$(pid "$node")" &
+        tracers+=($!)
+    done
+    fires PaxosServiceSlow
+    kill "${tracers[@]}"
+    query quiet
+}
+
+# The followers keep voting, into files that have no names.
+fault_deleted_logs() {
+    say "the logs of both followers are deleted"
+    on node1 leader transfer node1 >&2 || true
+    for node in $OWN_DISKS; do rm -r "$(directory "$node")/log"; done
+    fires PaxosQuorumAtRisk
+    fires PaxosLogDamaged
+    # The first run reports node3 as faulty, and replaces node2 all the same.
+    ctl deploy --replace node2 --yes >&2 || [ $? = 78 ]
+    ctl deploy --replace node3 --yes >&2
+    query quiet
 }
 
 fault_members() {
@@ -158,6 +195,7 @@ fault_stalled_disk() {
     say "a disk that hangs"
     freeze node3
     fires PaxosLoopStalled
+    fires PaxosQuorumAtRisk
     thaw node3
     query quiet
 }
@@ -186,6 +224,7 @@ fault_large_packets() {
         while [ -e "$place/slow" ]; do sleep 0.2; done
     } | nft -i >/dev/null &
     fires PaxosLaneStalled
+    fires PaxosQuorumAtRisk
     rm "$place/slow"
     query quiet
 }
@@ -288,6 +327,7 @@ fault_old_log() {
     mv "$place/old-log" "$log"
     start_fenced node3
     fires PaxosMemberFenced
+    fires PaxosQuorumAtRisk
 }
 
 # Entries that one node misses and the others must read from their disks. The cluster ends here.

@@ -170,6 +170,8 @@ fn as_received(mut message: PeerMessage, protocol: u16) -> Option<PeerMessage> {
         PeerMessage::Condition(it) if protocol < HEALTH_PROTOCOL => {
             (it.is_log_damaged, it.unreachable_peers) = Default::default();
             (it.slow_read_millis, it.slow_write_millis, it.relay) = Default::default();
+            (it.applies_large_slot, it.has_moving_batches) = Default::default();
+            it.has_queued_writes = false;
         }
         _ => {}
     }

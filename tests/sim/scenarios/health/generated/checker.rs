@@ -7,6 +7,7 @@ use super::history::{History, Operation, Outcome, Request, SLOW, Sample};
 use super::oracle::{Oracle, Service, resumes_within};
 use super::plan::{END, Plan, STEP, seconds};
 use crate::scenarios::health::clients::TTL;
+use paxos_ssh::node::observe::status::Health;
 use paxos_ssh::paxos::ballot::NodeId;
 
 const OUTAGE: u64 = 10_000;
@@ -153,7 +154,7 @@ impl Checker<'_> {
     }
 
     /// Probes bypass the queues in which writes may wait. Slow writes therefore count only if the
-    /// oracle knows that every write is slow.
+    /// oracle knows that every write is slow. A node forgets its probes when it loses its leader.
     fn hidden_slowness(&self, node: NodeId, operation: Operation) -> Option<Finding> {
         let is_read = operation == Operation::Read;
         let limit = if is_read { CLEARLY_SLOW } else { SLOW };
@@ -164,6 +165,7 @@ impl Checker<'_> {
             };
             self.history.window(sample.at, REPORTED_WITHIN).iter().all(|it| {
                 it.leader == Some(leader)
+                    && it.report(node).is_none_or(|report| report.health != Health::NoQuorum)
                     && (is_read || self.oracle(it.at).fastest_write(leader) > SLOW + STEP)
             })
         };

@@ -16,7 +16,7 @@ use checker::{Failure, Findings, check};
 use history::History;
 use plan::{Plan, seconds};
 use std::collections::BTreeMap;
-use std::panic::{catch_unwind, resume_unwind};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 const SEEDS: u64 = 2_000;
 
@@ -33,8 +33,8 @@ pub fn generated_faults(runner: &Runner) {
 }
 
 fn run_seed(seed: u64, is_replay: bool) -> Findings {
-    let plan = Plan::draw(seed);
-    let (history, findings) = match catch_unwind(|| run::run(seed, &plan)) {
+    let mut plan = Plan::draw(seed);
+    let (history, findings) = match catch_unwind(AssertUnwindSafe(|| run::run(seed, &mut plan))) {
         Ok(history) => {
             let findings = check(&plan, &history);
             (history, findings)

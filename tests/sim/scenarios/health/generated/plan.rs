@@ -22,6 +22,9 @@ const WRITES_MAX: u64 = 700;
 
 pub const ROUND_TRIP_MAX: u64 = 400;
 
+/// In a drawn fault, this node stands for the first leader: see `Plan::led_by`.
+const LEADER: NodeId = NodeId(1);
+
 /// The range of times at which a fault begins.
 const BEGINS: (u64, u64) = (2_000, 10_000);
 
@@ -128,6 +131,22 @@ impl Plan {
         plan
     }
 
+    /// Renames the targets of the faults once the cluster has elected its first leader.
+    pub fn led_by(&mut self, leader: NodeId) {
+        let rename = |node| match node {
+            LEADER => leader,
+            _ if node == leader => LEADER,
+            _ => node,
+        };
+        for fault in &mut self.faults {
+            fault.target = match fault.target {
+                Target::Node(one) => Target::Node(rename(one)),
+                Target::Pair(one, other) => Target::Pair(rename(one), rename(other)),
+                Target::All => Target::All,
+            };
+        }
+    }
+
     pub fn deletes_log_of(&self, node: NodeId) -> bool {
         self.faults.iter().any(|fault| fault.kind == Kind::DeletedLog && fault.hits_node(node))
     }
@@ -228,7 +247,7 @@ impl Kind {
     fn draw(random: &mut Random) -> Kind {
         match random.below(9) {
             0 => Kind::LowBandwidth {
-                bytes_per_second: logarithmic((20_000, 5_000_000), random),
+                bytes_per_second: logarithmic((10_000, 3_000_000), random),
                 queue_millis: logarithmic((10, 400), random),
             },
             1 => Kind::RandomLoss { per_mille: logarithmic((5, 500), random) },
@@ -267,7 +286,8 @@ impl Kind {
 impl Fault {
     fn draw(cluster: &Cluster, random: &mut Random) -> Fault {
         let (kind, count) = (Kind::draw(random), cluster.acceptors);
-        let one = NodeId(random.between(1, count));
+        let is_leader = count == 1 || random.per_mille(500);
+        let one = if is_leader { LEADER } else { NodeId(random.between(2, count)) };
         let other = NodeId((one.0 + random.below(count - 1)) % count + 1);
         let target = match random.below(4) {
             0 => Target::All,
@@ -340,7 +360,8 @@ impl Load {
         // The range extends beyond the limit, so that some runs use exactly the largest value.
         let limit = VALUE_BYTES_MAX as u64;
         let value_bytes = logarithmic((100, limit + limit / 8), random).min(limit);
-        let writes_each = WRITES_MAX.min(LOAD_BYTES_MAX / value_bytes) / count;
+        let bytes = logarithmic((LOAD_BYTES_MAX / 8, LOAD_BYTES_MAX), random);
+        let writes_each = (WRITES_MAX.min(bytes / value_bytes) / count).max(1);
         let interval = logarithmic((STEP, 3_000), random).max(END.div_ceil(writes_each));
         Load { writers, value_bytes, interval: interval.next_multiple_of(STEP) }
     }

@@ -20,6 +20,9 @@ use std::time::Duration;
 /// A generous deadline for the first election and for raising the cluster version.
 const FORMED_WITHIN: Duration = Duration::from_secs(60);
 
+/// The size of a log segment if values are small. Filling larger segments would slow a run down.
+const SEGMENT_BYTES: u64 = 1 << 20;
+
 /// Returns a request's result once it has arrived.
 type Poll = Box<dyn Fn() -> Option<Result<(), RequestError>>>;
 
@@ -106,7 +109,11 @@ fn form(seed: u64, plan: &Plan) -> World {
         phase1: cluster.phase1 as u16,
         phase2: cluster.phase2 as u16,
         version: cluster.version,
-        segment_bytes: BULKY_SEGMENT_BYTES,
+        segment_bytes: if plan.load.value_bytes < SEGMENT_BYTES / 16 {
+            SEGMENT_BYTES
+        } else {
+            BULKY_SEGMENT_BYTES
+        },
         has_tcp: true,
         ..Shape::calm(cluster.acceptors)
     };
@@ -209,8 +216,10 @@ fn has_recovered(plan: &Plan, history: &History) -> bool {
     })
 }
 
-pub fn run(seed: u64, plan: &Plan) -> History {
+/// Executes a plan, after adapting its targets to the elected leader.
+pub fn run(seed: u64, plan: &mut Plan) -> History {
     let mut world = form(seed, plan);
+    plan.led_by(world.newest_leader().expect("the cluster has formed"));
     let with_leases = plan.cluster.proposers().filter(|_| plan.cluster.version >= COORDINATION);
     let mut holders: Vec<Clients> = with_leases.map(|it| Clients::start(&mut world, it)).collect();
     let mut clients = clients(plan);

@@ -50,8 +50,8 @@ pub fn every_dimension_is_drawn() {
 pub fn one_seed_is_one_plan_and_one_history() {
     assert!(plans().eq(plans()));
     assert_ne!(Plan::draw(1), Plan::draw(2));
-    let lossy = plan(3, &[(Kind::RandomLoss { per_mille: 200 }, Target::All)]);
-    assert_eq!(run(1, &lossy), run(1, &lossy));
+    let mut lossy = plan(3, &[(Kind::RandomLoss { per_mille: 200 }, Target::All)]);
+    assert_eq!(run(1, &mut lossy.clone()), run(1, &mut lossy));
 }
 
 pub fn damage_and_load_stay_within_their_limits() {

@@ -20,6 +20,8 @@ pub const LOAD_BYTES_MAX: u64 = 50_000_000;
 /// The limit on the writers' requests, which keeps a run cheap.
 const WRITES_MAX: u64 = 700;
 
+const BYTES_PER_SECOND_MIN: u64 = 10_000;
+
 pub const ROUND_TRIP_MAX: u64 = 400;
 
 /// In a drawn fault, this node stands for the first leader: see `Plan::led_by`.
@@ -120,9 +122,9 @@ impl Plan {
         let random = &mut Random::new(Random::new(seed).next());
         let cluster = Cluster::draw(random);
         let mut plan = Plan { load: Load::draw(&cluster, random), cluster, faults: Vec::new() };
-        let count = if random.per_mille(100) { 0 } else { random.between(1, 2) as usize };
+        let count = if random.per_mille(100) { 0 } else { pick(&[1, 1, 2], random) };
         while plan.faults.len() < count {
-            let fault = Fault::draw(&plan.cluster, random);
+            let fault = Fault::draw(&plan.cluster, &plan.load, random);
             plan.faults.push(fault);
             if !plan.is_bearable() || (fault.kind.is_of_network() && plan.cluster.acceptors == 1) {
                 plan.faults.pop();
@@ -244,19 +246,22 @@ impl Cluster {
 }
 
 impl Kind {
-    fn draw(random: &mut Random) -> Kind {
-        match random.below(9) {
-            0 => Kind::LowBandwidth {
-                bytes_per_second: logarithmic((10_000, 3_000_000), random),
+    /// The kinds that have a wide range of severities are twice as likely as the others. Bandwidth
+    /// is drawn relative to `traffic`, because a limit far above the traffic has no effect.
+    fn draw(traffic: u64, random: &mut Random) -> Kind {
+        let least = (traffic / 16).max(BYTES_PER_SECOND_MIN);
+        match random.below(13) {
+            0 | 1 => Kind::LowBandwidth {
+                bytes_per_second: logarithmic((least, 2 * traffic.max(least)), random),
                 queue_millis: logarithmic((10, 400), random),
             },
-            1 => Kind::RandomLoss { per_mille: logarithmic((5, 500), random) },
-            2 => Kind::LossBySize { bytes_max: random.between(500, 1_400) },
-            3 => Kind::Delay { millis: logarithmic((20, 3_000), random) },
-            4 => Kind::Cut,
-            5 => Kind::SlowSyncs { millis: logarithmic((50, 5_000), random) },
-            6 => Kind::HangingSyncs,
-            7 => Kind::Pause,
+            2 | 3 => Kind::RandomLoss { per_mille: logarithmic((5, 500), random) },
+            4 => Kind::LossBySize { bytes_max: random.between(500, 1_400) },
+            5 | 6 => Kind::Delay { millis: logarithmic((20, 3_000), random) },
+            7 => Kind::Cut,
+            8 | 9 => Kind::SlowSyncs { millis: logarithmic((50, 5_000), random) },
+            10 => Kind::HangingSyncs,
+            11 => Kind::Pause,
             _ => Kind::DeletedLog,
         }
     }
@@ -284,8 +289,9 @@ impl Kind {
 }
 
 impl Fault {
-    fn draw(cluster: &Cluster, random: &mut Random) -> Fault {
-        let (kind, count) = (Kind::draw(random), cluster.acceptors);
+    fn draw(cluster: &Cluster, load: &Load, random: &mut Random) -> Fault {
+        let count = cluster.acceptors;
+        let kind = Kind::draw(load.bytes_per_second() * (count - 1), random);
         let is_leader = count == 1 || random.per_mille(500);
         let one = if is_leader { LEADER } else { NodeId(random.between(2, count)) };
         let other = NodeId((one.0 + random.below(count - 1)) % count + 1);

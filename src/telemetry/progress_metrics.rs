@@ -13,6 +13,7 @@ pub(crate) struct ProgressMetrics {
     pub(crate) applied_lag: Seconds,
     pub(crate) follower_lag_bytes: Gauge,
     pub(crate) configured_margin: Gauge,
+    pub(crate) members_duplicated: Gauge,
     pub(crate) lanes_stalled: Gauge,
     pub(crate) disk_slow: Gauge,
     pub(crate) processor_short: Gauge,
@@ -41,6 +42,8 @@ impl ProgressMetrics {
         register(r, "follower_lag_bytes", help, &self.follower_lag_bytes);
         let help = "nodes that can fail if the cluster has no other fault";
         register(r, "quorum_margin_configured", help, &self.configured_margin);
+        let help = "members that are running in two processes at once";
+        register(r, "members_duplicated", help, &self.members_duplicated);
         let help = "members that answer, and to which large messages do not get through";
         register(r, "lanes_stalled", help, &self.lanes_stalled);
         let help = "1 if the log's syncs take far longer than at the other acceptors";

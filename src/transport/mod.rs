@@ -13,6 +13,7 @@
 //!   files.
 //! * [`pki`] creates, stores, verifies and reloads keys, certificates and trust bundles.
 //! * `call_backs` lets a node that cannot be dialled open the TCP connection itself.
+//! * `processes` detects cloned nodes, and peers that are connected in only one direction.
 //! * `client_threads` spreads client connections over several CPUs.
 //! * [`settings`] holds the limits and timeouts, and [`counters`] holds the metrics.
 //! * `socket` wraps the TCP socket underneath SSH.
@@ -21,7 +22,7 @@
 //!
 //! * Frames flow only from the dialling node to the listening node, because russh would deadlock if
 //!   a link carried bulk data in both directions. The only exceptions are small: requests for a
-//!   call-back, and gossip responses.
+//!   call-back, presence messages, and gossip responses.
 //! * russh callbacks never wait, so a slow reader cannot block a connection.
 //! * The sender of a frame is the node ID in the connection's certificate. An identity that a peer
 //!   claims in a message is checked against the certificate.
@@ -38,6 +39,7 @@ pub mod counters;
 
 pub mod peers;
 pub mod pki;
+pub(crate) mod processes;
 pub mod server;
 pub mod settings;
 pub(crate) mod shortcut;

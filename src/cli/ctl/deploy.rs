@@ -16,6 +16,7 @@ use crate::controller::facts::cluster::{Cluster, Say};
 use crate::controller::facts::found::Facts;
 use crate::controller::host::reach::connect_error::NO_CLIENT;
 use crate::controller::plan::step::{Action, Plan};
+use crate::controller::tools::check::preflight::failed_links;
 use crate::controller::tools::status;
 use crate::wire::error::{Code, Failure};
 use crate::wire::words::request::Format;
@@ -197,6 +198,7 @@ pub(super) fn carry_out(
     if changed {
         text.push_str(&format!("cluster {name} runs\n"));
     }
+    let warnings = if facts.state.is_none() { link_warnings(cluster) } else { Vec::new() };
     if facts.state.is_none() && given.format == Format::Table {
         // The nodes are running, so a failure to query them is ignored. `paxos-ctl status` would
         // report the cause.
@@ -204,6 +206,7 @@ pub(super) fn carry_out(
             status::gather(cluster).map(|status| format!("\n{}", status.overview.to_table())),
         );
     }
+    text.extend(warnings.iter().map(|warning| format!("\nwarning: {warning}\n")));
     if !has_ssh() {
         text.push_str(&format!("\nssh is missing: {NO_CLIENT}\n"));
     }
@@ -212,7 +215,26 @@ pub(super) fn carry_out(
     json["changed"] = json!(changed);
     json["ssh_config"] = json!(ssh_config);
     json["next"] = json!(next);
+    if !warnings.is_empty() {
+        json["warnings"] = json!(warnings);
+    }
     Ok(Reply { exit: exit::DONE, text, json })
+}
+
+/// Describes the links that `paxos-ctl check` would fail. A new cluster can elect a leader although
+/// links are missing, and would then tolerate fewer failures than its operator expects.
+fn link_warnings(cluster: &Cluster) -> Vec<String> {
+    let rows = match failed_links(cluster) {
+        Ok(rows) => rows,
+        Err(Failure { message, .. }) => {
+            return vec![ctl_hint!("the links were not tested: {message}; run {}", "check")];
+        }
+    };
+    let warnings = rows.into_iter().map(|row| {
+        let (node, detail, remedy) = (row.node, row.detail, row.remedy.unwrap_or_default());
+        ctl_hint!("{node}: {detail}\n  {remedy}\n  then test again: {}", "check")
+    });
+    warnings.collect()
 }
 
 fn has_ssh() -> bool {

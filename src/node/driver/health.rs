@@ -63,6 +63,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         }
         metrics.applied_lag.set(self.readiness.behind().as_secs_f64());
         metrics.follower_lag_bytes.set(self.lag.follower_bytes(&self.node) as i64);
+        metrics.members_duplicated.set(self.network.duplicated_nodes() as i64);
         metrics.lanes_stalled.set(own.stalled_lanes.len() as i64);
         metrics.disk_slow.set(self.evidence().slow_sync(self.node.id()).is_some().into());
         metrics.processor_short.set(own.held_up_percent.is_some().into());
@@ -91,6 +92,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     pub(super) fn tick_health(&mut self) {
         let Driver { service, node, handout, upstream, questions, .. } = self;
         service.tick(questions.renewals.waited(node.now()), node, &mut handout.requests, upstream);
+        self.network.refresh_findings(&self.node);
         self.judge_readiness();
         self.condition.is_log_damaged = self.snapshots.is_log_damaged();
         let may_return = self.survey.is_under_way(self.now());

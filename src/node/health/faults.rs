@@ -52,10 +52,10 @@ pub(crate) struct Evidence<'a, W, P> {
 }
 
 impl<W: World, P: Peers> Evidence<'_, W, P> {
-    /// Returns the faults of the members that are up, including this node.
+    /// Returns the faults of the members that are running, including this node.
     pub(crate) fn faults(&self, members: &[MemberStatus]) -> Vec<Fault> {
         let up = members.iter().filter(|it| it.state == PeerState::Up);
-        let mut faults = Vec::new();
+        let mut faults = self.connection_faults(members);
         for MemberStatus { id, name, .. } in
             up.filter(|it| !it.roles.is_empty() || it.id == self.node.id())
         {
@@ -182,11 +182,16 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
             Some((false, _)) => ", for its store is behind its log".to_owned(),
             Some((true, None)) | None => String::new(),
         };
-        let next = format!(
-            "if {name} does not catch up, its disk, link or processor is slower than the writes: \
-             check them, or write less"
-        );
-        Some((format!("{name} is lagging by more than {}{cause}", seen?), next))
+        let seen = seen?;
+        let next = if self.is_cut_off(id) {
+            format!("{name} lacks a connection with the leader: see `paxos-ctl check`")
+        } else {
+            format!(
+                "if {name} does not catch up, its disk, link or processor is slower than the \
+                 writes: check them, or write less"
+            )
+        };
+        Some((format!("{name} is lagging by more than {seen}{cause}"), next))
     }
 
     fn stalled_lane_to(&self, peer: NodeId) -> Option<(String, String)> {
@@ -237,7 +242,9 @@ fn stalled_for(
     network: &Network<impl Peers>,
 ) -> Option<Duration> {
     let stalled = TICK * node.replica()?.stalled_for(id)?;
-    let peer = network.outlook.peer(id).filter(|peer| peer.broken.is_none())?;
+    // Messages from the peer do not show that small packets pass in the opposite direction.
+    let is_linked = !network.findings(id).is_unlinked;
+    let peer = network.outlook.peer(id).filter(|peer| is_linked && peer.broken.is_none())?;
     let silence_max = network.election_timeout() * SILENT_ELECTIONS;
     let is_heard = peer.last_heard.is_some_and(|heard| node.now() <= heard + silence_max);
     (is_heard || stalled >= KEEPALIVES_NOTICE).then_some(stalled)

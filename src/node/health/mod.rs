@@ -7,11 +7,13 @@
 //! * `own_condition` detects this node's own faults from the measurements in `vitals`, and reports
 //!   them to its peers.
 //! * `lag` detects lagging nodes, and `faults` describes nodes that respond but are unhealthy.
+//! * `connections` explains why a member cannot be reached, and reports cloned nodes.
 //! * `link_test` measures whether this node would be a faster leader, and `comparison` prepares
 //!   the figures for that decision.
 //! * `margin` computes how many more nodes the cluster can lose.
 
 pub(crate) mod comparison;
+pub(crate) mod connections;
 pub(crate) mod faults;
 pub(crate) mod lag;
 pub(crate) mod link_test;

@@ -3,6 +3,7 @@
 //! The leader runs these checks before it proposes the change. A mistake may be impossible to undo,
 //! because replacing a configuration requires a quorum of that configuration.
 
+use crate::node::health::connections::Absence;
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
 use crate::node::state::peers::Peers;
@@ -39,11 +40,23 @@ fn refused(message: String, hint: impl Into<String>) -> Failure {
 }
 
 /// Builds the error for a node that the change needs, but that does not respond to the leader.
-pub(crate) fn silent(name: &str, leader: &Node<impl World>) -> Failure {
+pub(crate) fn silent(
+    id: NodeId,
+    name: &str,
+    leader: &Node<impl World>,
+    network: &Network<impl Peers>,
+) -> Failure {
     let message = format!("{name} does not answer the leader, {}", leader.name(leader.id()));
-    let hint =
-        format!("start {name}, or correct its address: `paxos members address {name} HOST:PORT`");
-    refused(message, hint)
+    refused(message, hint_for_silent(name, Absence::of(id, network, leader.now())))
+}
+
+fn hint_for_silent(name: &str, absence: Absence) -> String {
+    let address = format!("correct its address: `paxos members address {name} HOST:PORT`");
+    match absence {
+        Absence::NoSignOfLife => format!("start {name}, or {address}"),
+        Absence::Unresponsive => absence.advice(&[name]),
+        Absence::Disconnected => format!("{}, or {address}", absence.advice(&[name])),
+    }
 }
 
 /// If a node is too far behind, returns its lag and the allowed lag, both in entries.
@@ -66,7 +79,7 @@ fn unready(
 ) -> Option<Failure> {
     let name = &member.name;
     if !answers {
-        return Some(silent(name, node));
+        return Some(silent(id, name, node, network));
     }
     let (lacks, window) = lag(id, node, network)?;
     let message = format!("{name} lacks {lacks} entries, and may lack {window} at most");
@@ -217,4 +230,18 @@ fn no_successor(next: &Configuration, answers: &impl Fn(NodeId) -> bool) -> Opti
         let message = "no proposer that answers would be left to lead".to_owned();
         refused(message, "start another proposer, or promote another member to proposer")
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_hint_for_a_silent_member_ends_with_one_complete_command() {
+        for absence in [Absence::NoSignOfLife, Absence::Disconnected] {
+            let hint = hint_for_silent("n4", absence);
+            assert!(hint.ends_with("`paxos members address n4 HOST:PORT`"), "{hint}");
+            assert_eq!(hint.matches("HOST:PORT").count(), 1, "{hint}");
+        }
+    }
 }

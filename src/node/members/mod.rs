@@ -372,7 +372,7 @@ fn make_voter(
     } else if network.answers(id, node.now()) {
         network.send(&[id], PeerMessage::Members(MemberMessage::BecomeVoter));
     } else {
-        return ChangeProgress::Refused(silent(&node.name(id), node));
+        return ChangeProgress::Refused(silent(id, &node.name(id), node, network));
     }
     waits(&format!("{} becomes a voter", node.name(id)))
 }

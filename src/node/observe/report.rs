@@ -90,8 +90,9 @@ pub(crate) fn status(
     ailments.extend(faults.into_iter().map(|fault| (fault.why, fault.next)).chain(space));
     ailments.extend_from_slice(&assessment.problems);
     let store = node.applied.store();
+    let advice = || evidence.advice_for_missing(&members);
     let (health, why, next) =
-        diagnose(newest.quorums(), &ailments, &members, electors.len(), &leader);
+        diagnose(newest.quorums(), &ailments, &members, electors.len(), &leader, &advice);
     // The leader ignores non-members, so a non-member cannot serve any request.
     let health = if newest.member(node.id()).is_some() { health } else { Health::NoQuorum };
     NodeStatus {
@@ -235,15 +236,17 @@ fn state(status: &replica::Status, has_leader: bool, roles: &[RoleName]) -> Node
 }
 
 /// Returns the overall health, the reason for it, and a hint. The `ailments` are appended to the
-/// cluster's problems, and never hide them.
+/// cluster's problems, and never hide them. `advice` returns the hint for unreachable members.
 fn diagnose(
     quorums: QuorumSystem,
     ailments: &[Ailment],
     members: &[MemberStatus],
     reachable: usize,
     leader: &Option<(NodeId, String)>,
+    advice: &dyn Fn() -> String,
 ) -> (Health, String, String) {
-    let (mut health, mut why, mut next) = diagnose_cluster(quorums, members, reachable, leader);
+    let (mut health, mut why, mut next) =
+        diagnose_cluster(quorums, members, reachable, leader, advice);
     for (own_why, own_next) in ailments {
         if health == Health::Healthy {
             health = Health::Degraded;
@@ -375,6 +378,7 @@ fn diagnose_cluster(
     members: &[MemberStatus],
     reachable: usize,
     leader: &Option<(NodeId, String)>,
+    advice: &dyn Fn() -> String,
 ) -> (Health, String, String) {
     let missing: Vec<&str> =
         members.iter().filter(|m| !may_answer(m)).map(|m| m.name.as_str()).collect();
@@ -385,7 +389,7 @@ fn diagnose_cluster(
         let mut why = format!("not all members can be reached{}", list(&missing));
         if !members.iter().any(|m| m.roles.contains(&RoleName::Learner) && may_answer(m)) {
             why.push_str("; no node that keeps a store is among the others, so requests wait");
-            return (Health::NoQuorum, why, restart(&missing));
+            return (Health::NoQuorum, why, advice());
         }
         if reachable < quorums.campaign() {
             let _infallible = write!(
@@ -396,11 +400,15 @@ fn diagnose_cluster(
                 quorums.acceptors()
             );
         }
-        return (Health::Degraded, why, restart(&missing));
+        return (Health::Degraded, why, advice());
     }
     if reachable >= quorums.campaign() {
         let why = "no leader yet: an election is under way".to_owned();
-        return (Health::NoQuorum, why, "wait a moment and ask again".to_owned());
+        let mut next = "wait a moment and ask again".to_owned();
+        if let Some(advice) = (!missing.is_empty()).then(advice).filter(|it| !it.is_empty()) {
+            join(&mut next, &format!("if this lasts, {advice}"));
+        }
+        return (Health::NoQuorum, why, next);
     }
     let why = format!(
         "no leader: {reachable} of {} acceptors can be reached, and electing one and writing \
@@ -409,25 +417,12 @@ fn diagnose_cluster(
         quorums.campaign(),
         list(&missing)
     );
-    (Health::NoQuorum, why, restart(&missing))
+    (Health::NoQuorum, why, advice())
 }
 
 /// Returns whether the member may be reachable, as far as this node knows.
 fn may_answer(member: &MemberStatus) -> bool {
     matches!(member.state, PeerState::Up | PeerState::Unknown)
-}
-
-/// Returns the hint for unreachable nodes.
-fn restart(missing: &[&str]) -> String {
-    let (who, cannot) = match missing {
-        [] => ("the missing nodes".to_owned(), "they cannot"),
-        [one] => ((*one).to_owned(), "it cannot"),
-        several => (several.join(" and "), "they cannot"),
-    };
-    format!(
-        "start {who} again, or find out why {cannot} be reached: `paxos-ctl status` and \
-         `paxos-ctl logs`"
-    )
 }
 
 fn list(missing: &[&str]) -> String {
@@ -438,17 +433,22 @@ fn list(missing: &[&str]) -> String {
 mod tests {
     use super::*;
 
+    fn advice() -> String {
+        "start the missing nodes".to_owned()
+    }
+
     #[test]
     fn a_disk_problem_does_not_hide_a_missing_quorum() {
         let quorums = QuorumSystem::majority(3).expect("a quorum system");
         let ails = |disk| Vec::from_iter(disk_ailment(disk));
         let full = ails(DiskHealth::Full);
-        let (health, why, next) = diagnose(quorums, &full, &[], 1, &None);
+        let (health, why, next) = diagnose(quorums, &full, &[], 1, &None, &advice);
         assert_eq!(health, Health::NoQuorum);
         assert!(why.contains("1 of 3 acceptors") && why.contains("disk"), "{why}");
         assert!(next.contains("start the missing nodes") && next.contains("free space"), "{next}");
         let leader = Some((NodeId(1), "node1".to_owned()));
-        let (health, why, _) = diagnose(quorums, &ails(DiskHealth::Stalled), &[], 3, &leader);
+        let (health, why, _) =
+            diagnose(quorums, &ails(DiskHealth::Stalled), &[], 3, &leader, &advice);
         assert_eq!(health, Health::Degraded);
         assert!(why.starts_with("the disk of this node"), "{why}");
     }
@@ -478,7 +478,7 @@ mod tests {
         let told = |up: u64| {
             let state = |id| if id <= up { PeerState::Up } else { PeerState::Down };
             let members: Vec<_> = (1..=5).map(|id| member(id, &all, state(id))).collect();
-            diagnose_cluster(quorums, &members, up as usize, &leader)
+            diagnose_cluster(quorums, &members, up as usize, &leader, &advice)
         };
         assert_eq!(told(5).0, Health::Healthy);
         let (health, why, _) = told(4);
@@ -489,7 +489,7 @@ mod tests {
         for part in ["if the leader is lost", "4 of 5 acceptors", "2 can be reached"] {
             assert!(why.contains(part), "{why}");
         }
-        assert!(next.starts_with("start node3 and node4 and node5"), "{next}");
+        assert_eq!(next, advice());
     }
 
     #[test]
@@ -502,7 +502,7 @@ mod tests {
                 member(2, &[RoleName::Learner], states[0]),
                 member(3, &[RoleName::Learner], states[1]),
             ];
-            diagnose_cluster(quorums, &members, 1, &leader)
+            diagnose_cluster(quorums, &members, 1, &leader, &advice)
         };
         assert_eq!(told([PeerState::Down, PeerState::Up]).0, Health::Degraded);
         assert_eq!(told([PeerState::Down, PeerState::Unknown]).0, Health::Degraded);
@@ -519,15 +519,5 @@ mod tests {
         let ailments = snapshot_ailments(&snapshots, Some("the snapshot was not written: full"));
         assert!(ailments[0].0.ends_with("written: full") && ailments[0].1.contains("disk"));
         assert!(ailments[1].0.contains("differs from that of node2 and node3"), "{ailments:?}");
-    }
-
-    #[test]
-    fn the_hint_has_singular_and_plural_forms() {
-        let said = restart(&["node1"]);
-        assert!(said.starts_with("start node1 again, or find out why it cannot be"), "{said}");
-        for missing in [&[][..], &["node1", "node2"]] {
-            let said = restart(missing);
-            assert!(said.contains("find out why they cannot be"), "{said}");
-        }
     }
 }

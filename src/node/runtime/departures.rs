@@ -12,11 +12,12 @@ use crate::store::request::Response;
 use crate::transport::Lane;
 use crate::transport::peers::routes::Reach;
 use crate::transport::peers::{PeerAddress, Peers as SshLinks};
+use crate::transport::processes::LinkFindings;
 use crate::wire::frame::PROTOCOL_VERSIONS;
 use crate::wire::peer::envelope::{PeerMessage, encode_peer};
 use crate::wire::peer::snapshot_call::SnapshotMessage;
 use crate::wire::peer::store_call::{StoreAnswer, StoreCall};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Larger queries use the bulk lane. A query for a few keys of typical length is below this size.
@@ -79,6 +80,14 @@ impl Peers for Departures {
 
     fn dialled_by(&self, node: NodeId) -> Option<Vec<(NodeId, String)>> {
         self.links.dialled_by(node)
+    }
+
+    fn set_fenced(&self, is_fenced: bool) {
+        self.links.set_fenced(is_fenced);
+    }
+
+    fn findings(&self) -> BTreeMap<NodeId, LinkFindings> {
+        self.links.findings()
     }
 }
 

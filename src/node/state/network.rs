@@ -21,6 +21,7 @@ use crate::paxos::rollback::HighestPledge;
 use crate::paxos::timing::{IdleWaits, Timing};
 use crate::transport::peers::PeerAddress;
 use crate::transport::peers::routes::Reach;
+use crate::transport::processes::LinkFindings;
 use crate::wire::frame::CONDITIONS_PROTOCOL;
 use crate::wire::peer::envelope::PeerMessage;
 use bytes::Bytes;
@@ -30,6 +31,9 @@ use std::time::Duration;
 /// A peer is suspected after this many election timeouts of silence.
 pub(crate) const SILENT_ELECTIONS: u32 = 2;
 
+/// How often the findings of the transport are fetched.
+const FINDINGS_EVERY: Duration = Duration::from_millis(250);
+
 /// The transport to the peers, and this node's knowledge of them.
 pub(crate) struct Network<P> {
     links: P,
@@ -38,6 +42,8 @@ pub(crate) struct Network<P> {
     late_heartbeats: LateHeartbeats,
     /// The highest pledge received from each acceptor.
     highest_pledges: BTreeMap<NodeId, HighestPledge>,
+    findings: BTreeMap<NodeId, LinkFindings>,
+    findings_due: Duration,
     timeouts: Timeouts,
     /// The smoothed duration of a sync of this node's log.
     sync_time: Smoothed,
@@ -52,6 +58,8 @@ impl<P: Peers> Network<P> {
             copies: StoreCopies::default(),
             late_heartbeats: LateHeartbeats::default(),
             highest_pledges: BTreeMap::new(),
+            findings: BTreeMap::new(),
+            findings_due: Duration::ZERO,
             timeouts,
             sync_time: Smoothed::default(),
             timing: timeouts::timing(&timeouts, &Measured::default()),
@@ -124,6 +132,25 @@ impl<P: Peers> Network<P> {
     pub(crate) fn link_down(&mut self, peer: NodeId, error: String, now: Duration) {
         self.outlook.link_down(peer, error, now);
         self.late_heartbeats.forget(peer);
+    }
+
+    /// Tells the transport whether this node is fenced, and fetches its findings when they are due.
+    pub(crate) fn refresh_findings(&mut self, node: &Node<impl World>) {
+        if node.now() >= self.findings_due {
+            self.links.set_fenced(node.replica().is_some_and(|it| it.status().fenced));
+            (self.findings, self.findings_due) =
+                (self.links.findings(), node.now() + FINDINGS_EVERY);
+        }
+    }
+
+    /// Returns the problems that the transport has observed with a node, which may be this node.
+    pub(crate) fn findings(&self, id: NodeId) -> LinkFindings {
+        self.findings.get(&id).copied().unwrap_or_default()
+    }
+
+    /// Returns the number of nodes that are running in more than one process.
+    pub(crate) fn duplicated_nodes(&self) -> usize {
+        self.findings.values().filter(|it| it.duplicate.is_some()).count()
     }
 
     /// See [`Peers::reach`].

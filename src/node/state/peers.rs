@@ -4,8 +4,9 @@ use crate::paxos::ballot::NodeId;
 use crate::paxos::lanes::BulkLane;
 use crate::transport::peers::PeerAddress;
 use crate::transport::peers::routes::Reach;
+use crate::transport::processes::LinkFindings;
 use crate::wire::peer::envelope::PeerMessage;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The transport to other nodes. It may drop, duplicate, delay and reorder messages, but must not
 /// forge them.
@@ -31,4 +32,10 @@ pub trait Peers {
     ///
     /// Returns `None` if `node` is not a dial-out node. `node` may be this node.
     fn dialled_by(&self, node: NodeId) -> Option<Vec<(NodeId, String)>>;
+    /// Sets whether this node's acceptor is fenced, so that peers can prefer an unfenced process.
+    fn set_fenced(&self, _is_fenced: bool) {}
+    /// Returns the nodes that lack a link or have duplicate processes, if the transport can tell.
+    fn findings(&self) -> BTreeMap<NodeId, LinkFindings> {
+        BTreeMap::new()
+    }
 }

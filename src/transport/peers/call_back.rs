@@ -7,12 +7,14 @@
 //! A node only calls back to the address that it dialled for the link, so a peer cannot make it
 //! connect anywhere else.
 
+use super::presence::Exchange;
 use crate::paxos::ballot::NodeId;
 use crate::transport::call_backs::{Call, CallBacks, PER_PEER_MAX, Replies};
 use crate::transport::client::ChannelEvent;
 use crate::transport::client::channel::RawChannel;
 use crate::wire::frame::{FrameDecoder, FrameKind};
-use crate::wire::peer::call_back::{LINE_BYTES, Ticket};
+use crate::wire::peer::call_back::Ticket;
+use crate::wire::peer::presence::{PRESENCE_BYTES_MAX, decode_presence, is_presence};
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -101,25 +103,28 @@ impl Caller {
     }
 
     /// Reads from an outgoing link until it closes, and returns the reason. After the hello frame,
-    /// the peer may send only tickets. If `peer` is set, each ticket triggers a call-back to that
-    /// address, with `limit` as the connect timeout.
+    /// the peer may send only tickets and its presence. If `peer` is set, each ticket triggers a
+    /// call-back to that address, with `limit` as the connect timeout.
     pub(super) async fn listen(
         &self,
         channel: &RawChannel,
+        exchange: &Exchange<'_>,
         peer: Option<SocketAddr>,
         limit: Duration,
     ) -> String {
         let mut decoder = FrameDecoder::new();
         loop {
-            let (bytes, peer) = match (channel.next().await, peer) {
-                (ChannelEvent::Closed(reason), _) => return reason,
-                (ChannelEvent::Stdout(bytes), Some(peer)) => (bytes, peer),
-                _ => continue,
+            let bytes = match channel.next().await {
+                ChannelEvent::Closed(reason) => return reason,
+                ChannelEvent::Stdout(bytes) => bytes,
+                ChannelEvent::Stderr(_) | ChannelEvent::Exit(_) => continue,
             };
-            let Some(tickets) = read_tickets(&mut decoder, &bytes) else {
+            let Some(tickets) = read_tickets(&mut decoder, &bytes, exchange) else {
                 return "the peer sent something other than a ticket".to_owned();
             };
-            tickets.into_iter().for_each(|ticket| self.answer(ticket, peer, limit));
+            if let Some(peer) = peer {
+                tickets.into_iter().for_each(|ticket| self.answer(ticket, peer, limit));
+            }
         }
     }
 
@@ -145,12 +150,22 @@ impl Caller {
     }
 }
 
-/// Feeds `bytes` to the decoder and returns all complete tickets. Returns `None` if the stream
-/// contains anything other than tickets.
-fn read_tickets(decoder: &mut FrameDecoder, mut bytes: &[u8]) -> Option<Vec<Ticket>> {
+/// Feeds `bytes` to the decoder, passes each presence to `exchange`, and returns all complete
+/// tickets. Returns `None` if the stream contains anything else.
+fn read_tickets(
+    decoder: &mut FrameDecoder,
+    mut bytes: &[u8],
+    exchange: &Exchange<'_>,
+) -> Option<Vec<Ticket>> {
     let mut tickets = Vec::new();
     while let Some(frame) = decoder.next(&mut bytes).ok()? {
-        tickets.push(Ticket::from_line(&frame.body).filter(|_| frame.kind == FrameKind::Message)?);
+        match frame.kind {
+            FrameKind::Message if is_presence(&frame.body) => {
+                exchange.received(decode_presence(&frame.body).ok()?);
+            }
+            FrameKind::Message => tickets.push(Ticket::from_line(&frame.body)?),
+            _ => return None,
+        }
     }
-    (decoder.awaited() <= LINE_BYTES).then_some(tickets)
+    (decoder.awaited() <= PRESENCE_BYTES_MAX).then_some(tickets)
 }

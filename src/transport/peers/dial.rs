@@ -19,14 +19,19 @@ use crate::transport::client::{
 use crate::transport::counters::Counters;
 use crate::transport::pki::identity::{self, NodeKeys};
 use crate::transport::pki::live::{Changes, LiveTrust};
+use crate::transport::processes::Processes;
 use crate::transport::server::PeerEvents;
 use crate::transport::settings::Settings;
 use crate::transport::{Lane, LocalNode};
-use crate::wire::frame::{self, CALL_BACKS_PROTOCOL, FrameDecoder, FrameKind};
+use crate::wire::frame::{
+    self, CALL_BACKS_PROTOCOL, Frame, FrameDecoder, FrameKind, HEALTH_PROTOCOL,
+};
 use crate::wire::peer::call_back::DIALLED_MAX;
+use crate::wire::peer::presence::{DialFault, Presence, decode_presence};
 use arc_swap::ArcSwap;
-use bytes::BytesMut;
+use bytes::{Buf, Bytes, BytesMut};
 use std::net::SocketAddr;
+use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::SystemTime;
 use tokio_util::sync::CancellationToken;
@@ -41,6 +46,7 @@ pub(crate) struct LinkContext {
     pub(crate) counters: Arc<Counters>,
     pub(crate) routes: Routes,
     pub(super) call_backs: Arc<CallBacks>,
+    pub(super) processes: Arc<Processes>,
 }
 
 pub(crate) struct OpenLink {
@@ -51,9 +57,16 @@ pub(crate) struct OpenLink {
     pub(crate) changes: Changes,
     /// Whether the peer's protocol version supports call-backs.
     pub(super) takes_offers: bool,
+    /// The presence that followed the peer's hello. Older versions send none.
+    pub(super) presence: Option<Presence>,
 }
 
 impl OpenLink {
+    /// Returns the incarnation of the process at the other end, if it is known.
+    pub(super) fn incarnation(&self) -> Option<NonZeroU64> {
+        self.presence?.incarnation
+    }
+
     /// Returns whether the peer opened the TCP connection. Such a link does not prove that the peer
     /// is reachable at its address.
     pub(super) fn is_call_back(&self) -> bool {
@@ -65,12 +78,13 @@ impl OpenLink {
 pub(crate) struct Failure {
     /// The addresses that were tried, if all of them refused the TCP connection. Otherwise empty.
     refused_at: Vec<SocketAddr>,
+    pub(super) fault: DialFault,
     pub(crate) text: String,
 }
 
 impl Failure {
     pub(super) fn other(text: String) -> Failure {
-        Failure { refused_at: Vec::new(), text }
+        Failure { refused_at: Vec::new(), fault: DialFault::LoginFailed, text }
     }
 
     fn of_dial(error: &DialError) -> Failure {
@@ -78,7 +92,14 @@ impl Failure {
             DialError::Connect { attempts, .. } if error.is_refused() => &attempts[..],
             _ => &[],
         };
+        let fault = match error {
+            DialError::Resolve { .. }
+            | DialError::Connect { .. }
+            | DialError::Timeout { stage: "connecting", .. } => DialFault::Unreachable,
+            _ => DialFault::LoginFailed,
+        };
         Failure {
+            fault,
             refused_at: attempts.iter().map(|(at, _)| *at).collect(),
             text: error.to_string(),
         }
@@ -168,7 +189,10 @@ impl LinkContext {
             Box::pin(race(direct, called_back)).await
         };
         let connection = outcome.map_err(|(failure, why)| match why {
-            Some(why) => Failure::other(format!("{}; its call-back failed: {why}", failure.text)),
+            Some(why) => {
+                let text = format!("{}; its call-back failed: {why}", failure.text);
+                Failure { fault: failure.fault, ..Failure::other(text) }
+            }
             None => failure,
         })?;
         self.routes.set_called_back(peer, connection.address.is_none());
@@ -197,9 +221,9 @@ impl LinkContext {
         connection.count(&self.counters, &address.name);
         let greeting = self.greet(&connection, address.id, subsystem);
         match tokio::time::timeout(settings.dial_timeout, greeting).await {
-            Ok(Ok((channel, protocol))) => {
+            Ok(Ok((channel, protocol, presence))) => {
                 let takes_offers = protocol >= Some(CALL_BACKS_PROTOCOL);
-                Ok(OpenLink { connection, channel, changes, takes_offers })
+                Ok(OpenLink { connection, channel, changes, takes_offers, presence })
             }
             Ok(Err(text)) => {
                 connection.cut();
@@ -214,44 +238,56 @@ impl LinkContext {
         }
     }
 
-    /// Opens the subsystem and exchanges hello frames. Returns the channel and the negotiated
-    /// protocol version.
+    /// Opens the subsystem and exchanges hello frames. Returns the channel, the negotiated
+    /// protocol version, and the peer's presence.
     async fn greet(
         &self,
         connection: &Connection,
         peer: NodeId,
         subsystem: &'static str,
-    ) -> Result<(RawChannel, Option<u16>), String> {
+    ) -> Result<(RawChannel, Option<u16>, Option<Presence>), String> {
         let request = Request::Subsystem(subsystem);
         let channel = connection.open(request).await.map_err(|e| e.to_string())?;
         let ours = our_hello(&self.local);
         let mut out = BytesMut::new();
         frame::put_frame(&mut out, FrameKind::Hello, &frame::encode_hello(&ours));
         channel.write.data_bytes(out.freeze()).await.map_err(|e| e.to_string())?;
-        let mut decoder = FrameDecoder::new();
-        loop {
-            match channel.next().await {
-                ChannelEvent::Stdout(bytes) => {
-                    let mut input = &bytes[..];
-                    let Some(first) = decoder.next(&mut input).map_err(|e| e.to_string())? else {
-                        continue;
-                    };
-                    if first.kind != FrameKind::Hello {
-                        return Err("its first frame is no hello".to_string());
-                    }
-                    let theirs = frame::decode_hello(&first.body).map_err(|e| e.to_string())?;
-                    check_hello(&ours, &theirs, peer)?;
-                    // Do not report the version for a gossip connection, which is only temporary.
-                    if Lane::from_subsystem(subsystem).is_some()
-                        && let Some(protocol) = ours.common_protocol(&theirs)
-                    {
-                        self.events.speaks(peer, protocol);
-                    }
-                    return Ok((channel, ours.common_protocol(&theirs)));
-                }
-                ChannelEvent::Closed(reason) => return Err(reason),
-                ChannelEvent::Stderr(_) | ChannelEvent::Exit(_) => {}
+        let mut unread = Bytes::new();
+        let first = read_frame(&channel, &mut unread).await?;
+        if first.kind != FrameKind::Hello {
+            return Err("its first frame is no hello".to_string());
+        }
+        let theirs = frame::decode_hello(&first.body).map_err(|e| e.to_string())?;
+        check_hello(&ours, &theirs, peer)?;
+        let (protocol, mut presence) = (ours.common_protocol(&theirs), None);
+        // Do not report the version for a gossip connection, which is only temporary.
+        if let Some(protocol) = protocol.filter(|_| Lane::from_subsystem(subsystem).is_some()) {
+            if protocol >= HEALTH_PROTOCOL {
+                let second = read_frame(&channel, &mut unread).await?;
+                presence = Some(decode_presence(&second.body).map_err(|e| e.to_string())?);
             }
+            self.events.speaks(peer, protocol);
+        }
+        Ok((channel, protocol, presence))
+    }
+}
+
+/// Reads one frame, starting with the bytes in `unread`, and leaves any further bytes there. The
+/// caller must apply a timeout.
+async fn read_frame(channel: &RawChannel, unread: &mut Bytes) -> Result<Frame, String> {
+    let mut decoder = FrameDecoder::new();
+    loop {
+        let mut input = &unread[..];
+        let frame = decoder.next(&mut input).map_err(|e| e.to_string())?;
+        let consumed = unread.len() - input.len();
+        unread.advance(consumed);
+        if let Some(frame) = frame {
+            return Ok(frame);
+        }
+        match channel.next().await {
+            ChannelEvent::Stdout(bytes) => *unread = bytes,
+            ChannelEvent::Closed(reason) => return Err(reason),
+            ChannelEvent::Stderr(_) | ChannelEvent::Exit(_) => {}
         }
     }
 }

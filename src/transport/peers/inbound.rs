@@ -9,16 +9,23 @@ use crate::paxos::ballot::NodeId;
 use crate::transport::call_backs::{OfferIntake, PER_PEER_MAX};
 use crate::transport::server::context::GuestContext;
 use crate::transport::{Lane, LocalNode};
-use crate::wire::frame::{self, FrameDecoder, FrameKind, Hello};
+use crate::wire::frame::{self, FrameDecoder, FrameKind, HEALTH_PROTOCOL, Hello};
 use crate::wire::peer::call_back::{decode_offer, is_offer};
+use crate::wire::peer::presence::{
+    Location, Presence, decode_presence, encode_presence, is_presence,
+};
 use bytes::BytesMut;
 use russh::ChannelWriteHalf;
 use russh::server::Msg;
+use std::net::IpAddr;
 use std::time::Duration;
 use tokio_util::sync::DropGuard;
 
 /// The maximum number of characters of client-supplied text in a log message.
 const LOGGED_CHARS_MAX: usize = 64;
+
+/// The queue towards the dialling node holds all open call-back tickets, and one presence.
+const REPLIES_MAX: usize = PER_PEER_MAX + 1;
 
 /// Truncates and escapes client-supplied text for logging.
 pub(crate) fn shown(text: &str) -> String {
@@ -28,6 +35,10 @@ pub(crate) fn shown(text: &str) -> String {
 /// An incoming link from the node `from`.
 pub(crate) struct Link {
     pub(crate) from: NodeId,
+    source: IpAddr,
+    /// Whether the sender is a fenced copy of a node that this node reaches in another process. Its
+    /// messages are dropped, because they would be attributed to that other process.
+    is_ignored: bool,
     /// The link's traffic class, or `None` for a gossip connection.
     lane: Option<Lane>,
     decoder: FrameDecoder,
@@ -44,11 +55,22 @@ pub(crate) struct Link {
 impl Link {
     pub(crate) fn new(
         from: NodeId,
+        source: IpAddr,
         lane: Option<Lane>,
         write: Option<ChannelWriteHalf<Msg>>,
     ) -> Link {
         let (decoder, gossip, offers) = (FrameDecoder::new(), None, None);
-        Link { from, lane, decoder, greeted: false, write, gossip, offers }
+        Link {
+            from,
+            source,
+            is_ignored: false,
+            lane,
+            decoder,
+            greeted: false,
+            write,
+            gossip,
+            offers,
+        }
     }
 
     /// Returns the name of the link's SSH subsystem.
@@ -69,6 +91,10 @@ impl Link {
         }
         while let Some(frame) = self.decoder.next(&mut data).map_err(|e| e.to_string())? {
             match frame.kind {
+                FrameKind::Message if self.greeted && is_presence(&frame.body) => {
+                    let presence = decode_presence(&frame.body).map_err(|e| e.to_string())?;
+                    self.on_presence(presence, context);
+                }
                 FrameKind::Message if self.offers.is_some() && is_offer(&frame.body) => {
                     let offer = decode_offer(&frame.body).map_err(|e| e.to_string())?;
                     if let Some((offers, _)) = &self.offers {
@@ -78,6 +104,7 @@ impl Link {
                     // call-back.
                     context.peers.greeted(self.from, Lane::Consensus);
                 }
+                FrameKind::Message if self.is_ignored => {}
                 FrameKind::Message if self.greeted => {
                     context.counters.frames_received.increment();
                     match (self.lane, &mut self.gossip) {
@@ -98,18 +125,36 @@ impl Link {
         is_too_long.map_or(Ok(()), Err)
     }
 
+    /// Records the sender's presence, and responds with the presence of this process.
+    fn on_presence(&mut self, presence: Presence, context: &GuestContext) {
+        let Some((processes, (intake, _))) = context.processes.get().zip(self.offers.as_ref())
+        else {
+            return;
+        };
+        processes.heard(self.from, presence, Some(Location::Source(self.source.to_canonical())));
+        self.is_ignored =
+            presence.is_fenced && processes.is_linked_to_other(self.from, presence.incarnation);
+        let response = encode_presence(&processes.presence(self.from, presence.clock));
+        let _full_or_closed = intake.replies.try_send(response);
+    }
+
     fn greet(&mut self, theirs: &Hello, context: &GuestContext) -> Result<(), String> {
         let ours = our_hello(&context.local);
         check_hello(&ours, theirs, self.from)?;
         let mut out = BytesMut::new();
         frame::put_frame(&mut out, FrameKind::Hello, &frame::encode_hello(&ours));
+        if self.lane.is_some() && ours.common_protocol(theirs) >= Some(HEALTH_PROTOCOL) {
+            let presence = context.processes.get().map(|it| it.presence(self.from, 0));
+            let body = encode_presence(&presence.unwrap_or_default());
+            frame::put_frame(&mut out, FrameKind::Message, &body);
+        }
         let greeting = out.freeze();
         self.greeted = true;
         match (self.lane, self.write.take()) {
             (Some(lane), write) => {
                 match (write, context.call_backs.get().cloned()) {
                     (Some(write), Some(call_backs)) if lane == Lane::Consensus => {
-                        let (replies, open) = start_replies(write, greeting, PER_PEER_MAX);
+                        let (replies, open) = start_replies(write, greeting, REPLIES_MAX);
                         let peer = self.from;
                         self.offers = Some((OfferIntake { call_backs, peer, replies }, open));
                     }

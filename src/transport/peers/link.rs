@@ -18,6 +18,7 @@ use super::PeerAddress;
 use super::call_back::{Caller, Ways};
 use super::dial::{Failure, LinkContext, OpenLink, disowned};
 use super::outbox::Outbox;
+use super::presence::{Exchange, find_replacement};
 use super::routes::{at_source, until_at_source};
 use super::writer::{UNUSED, Writer};
 use crate::paxos::ballot::NodeId;
@@ -25,6 +26,7 @@ use crate::telemetry::watchdog::{Beat, Watched, Work};
 use crate::transport::Lane;
 use crate::transport::server::LinkDown;
 use crate::wire::peer::call_back::{Offer, encode_offer};
+use crate::wire::peer::presence::DialFault;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -82,6 +84,8 @@ pub(crate) struct LinkTask {
     /// The peer's configured address when the last link was made, and the address that the link
     /// used.
     pub(crate) last: Option<(String, String)>,
+    /// A link to the real node, which replaces a link to its clone at the next dial.
+    pub(super) replacement: Option<OpenLink>,
     pub(super) outbox: Arc<Outbox>,
     /// Triggers an immediate redial when another connection shows that the peer is alive.
     pub(crate) nudge: Arc<Notify>,
@@ -130,6 +134,12 @@ impl LinkTask {
         }
     }
 
+    fn note_unlinked(&self, fault: DialFault) {
+        if self.lane == Lane::Consensus && !self.stop.is_cancelled() {
+            self.context.processes.link_down(self.peer, fault);
+        }
+    }
+
     /// Dials whenever there is something to send. Queued snapshot chunks are dropped if the dial
     /// fails or the link breaks, and the peer requests them again.
     async fn dial_on_demand(&mut self) {
@@ -146,6 +156,8 @@ impl LinkTask {
                     failure.text
                 }
             };
+            // The next transfer may be hours away, so do not keep a connection open for it.
+            self.replacement.take().inspect(|link| link.connection.cut());
             info!(peer = %self.name(), lane = ?self.lane, error, "link down");
         }
     }
@@ -153,6 +165,7 @@ impl LinkTask {
     async fn keep_up(&mut self) {
         let mut failures = 0_u32;
         let mut last_text = String::new();
+        self.note_unlinked(DialFault::Unreachable);
         loop {
             match self.open(Dial::First).await {
                 Ok(link) => {
@@ -163,6 +176,7 @@ impl LinkTask {
                 }
                 Err(failure) => {
                     self.context.counters.dials_failed.increment();
+                    self.note_unlinked(failure.fault);
                     let (peer, lane, name) = (self.peer, self.lane, self.name());
                     if failure.text == last_text {
                         let error = &failure.text;
@@ -212,14 +226,31 @@ impl LinkTask {
         self.context.counters.links_up.increment();
         info!(peer = %self.name(), ?lane, call_back, "link up");
         self.context.events.link_up(peer, lane);
-        let OpenLink { connection, channel, changes, takes_offers } = link;
+        let incarnation = link.incarnation();
+        let OpenLink { connection, channel, changes, takes_offers, presence } = link;
+        let exchange = Exchange::new(&self.context.processes, peer, connection.address);
+        presence.inspect(|presence| exchange.received(*presence));
+        if lane == Lane::Consensus {
+            self.context.processes.link_up(peer, incarnation);
+        }
+        let sends_presence = presence.is_some() && lane == Lane::Consensus;
+        let configured = self.address.borrow().clone();
+        let is_elsewhere = self.last.as_ref().is_none_or(|(own, used)| own != used);
+        let replacement = find_replacement(&self.context, &configured, lane, incarnation);
         let may_offer = takes_offers && lane == Lane::Consensus;
         let call_at = connection.address.filter(|_| may_offer);
         let (beat, limit) = (&self.beat, settings.send_timeout);
         let writer = Writer::new(lane, &connection, &channel, &self.outbox);
         let why = tokio::select! {
             why = writer.run(limit, beat) => why,
-            why = self.caller.listen(&channel, call_at, settings.dial_timeout) => why,
+            why = self.caller.listen(&channel, &exchange, call_at, settings.dial_timeout) => why,
+            why = exchange.keep_sending(&self.outbox), if sends_presence => why,
+            link = replacement, if is_elsewhere && incarnation.is_some() => {
+                let address = || configured.address.clone();
+                self.last = (!link.is_call_back()).then(|| (address(), address()));
+                self.replacement = Some(link);
+                "the link led to a copy of the peer, and the peer itself responds again".to_owned()
+            }
             why = keep_offering(&self.context, &self.outbox, !call_back), if may_offer => why,
             why = disowned(&self.context, &connection, changes) => why,
             _changed = self.address.changed() => "the peer's address changed".to_string(),
@@ -228,6 +259,7 @@ impl LinkTask {
         connection.cut();
         self.outbox.set_up(false);
         self.note_linked(false);
+        self.note_unlinked(DialFault::Unreachable);
         if why != UNUSED {
             self.context.counters.links_down.increment();
         }
@@ -293,6 +325,9 @@ impl LinkTask {
     /// Dials the peer's known addresses. If they are slow or fail, also tries the IP address from
     /// which the peer last logged in to this node.
     async fn open(&mut self, dial: Dial) -> Result<OpenLink, Failure> {
+        if let Some(link) = self.replacement.take() {
+            return Ok(link);
+        }
         let (context, lane) = (Arc::clone(&self.context), self.lane);
         let peer = self.address.borrow().clone();
         let known = Box::pin(async {

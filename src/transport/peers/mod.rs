@@ -9,6 +9,7 @@
 //! * `routes` and `last_addresses` provide the addresses to try.
 //! * `dial` opens each connection. If a peer cannot be dialled, `call_back` asks the peer to open
 //!   the TCP connection instead (a *call-back*).
+//! * `presence` identifies the process at the other end, and moves a link away from a clone.
 //! * `inbound` is the receiving end of a link.
 //! * `gossip` and `samples` use their own short-lived connections.
 
@@ -20,11 +21,13 @@ mod last_addresses;
 mod link;
 mod outbox;
 mod receipts;
+mod presence;
 pub mod routes;
 pub(crate) mod samples;
 mod writer;
 
 use super::counters::Counters;
+use super::processes::LinkFindings;
 use super::server::{PeerEvents, Server};
 use super::settings::Settings;
 use super::{Lane, LocalNode};
@@ -100,9 +103,18 @@ impl Peers {
     pub fn start(options: PeersOptions, events: Arc<dyn PeerEvents>) -> Peers {
         let PeersOptions { local, settings, trust, keys, counters, watchdog } = options;
         let settings = Arc::new(ArcSwap::from_pointee(settings));
-        let (routes, call_backs) = (Routes::default(), Arc::default());
-        let context =
-            LinkContext { local, settings, trust, keys, events, counters, routes, call_backs };
+        let (routes, call_backs, processes) = (Routes::default(), Arc::default(), Arc::default());
+        let context = LinkContext {
+            local,
+            settings,
+            trust,
+            keys,
+            events,
+            counters,
+            routes,
+            call_backs,
+            processes,
+        };
         Peers {
             context: Arc::new(context),
             watchdog,
@@ -170,6 +182,7 @@ impl Peers {
             if !stays {
                 member.stop.cancel();
                 self.context.routes.forget(*id);
+                self.context.processes.forget(*id);
             }
             stays
         });
@@ -211,9 +224,20 @@ impl Peers {
         self.context.routes.set_listening(self.context.local.id, listen);
     }
 
-    /// Enables call-backs in both directions. Must be called before the node's server runs.
+    /// Enables call-backs in both directions, and the detection of cloned nodes. Must be called
+    /// before the node's server runs.
     pub fn share_call_backs(&self, server: &Server) {
-        server.set_call_backs(Arc::clone(&self.context.call_backs));
+        server.share(Arc::clone(&self.context.call_backs), Arc::clone(&self.context.processes));
+    }
+
+    /// Sets whether this node's acceptor is fenced, which the links report to the peers.
+    pub(crate) fn set_fenced(&self, is_fenced: bool) {
+        self.context.processes.is_fenced.send_replace(Some(is_fenced));
+    }
+
+    /// Returns the nodes that lack a link or have duplicate processes, possibly including this one.
+    pub(crate) fn findings(&self) -> BTreeMap<NodeId, LinkFindings> {
+        self.context.processes.findings(self.context.local.id)
     }
 
     /// Sets whether this node offers call-backs, which peers need if they cannot dial it.
@@ -308,6 +332,7 @@ impl Peers {
                 lane,
                 address: address_of_links.clone(),
                 last: None,
+                replacement: None,
                 outbox: outbox.clone(),
                 nudge: nudges[lane as usize].clone(),
                 context: context.clone(),

@@ -186,7 +186,8 @@ impl Guest {
         if lane == Some(Lane::Consensus) {
             self.context.peers.came_from(from, self.source.ip());
         }
-        channel.purpose = Purpose::Link(Link::new(from, lane, channel.write.take()));
+        let link = Link::new(from, self.source.ip(), lane, channel.write.take());
+        channel.purpose = Purpose::Link(link);
         session.channel_success(id)
     }
 

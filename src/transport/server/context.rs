@@ -6,6 +6,7 @@ use crate::transport::LocalNode;
 use crate::transport::call_backs::CallBacks;
 use crate::transport::counters::Counters;
 use crate::transport::pki::live::LiveTrust;
+use crate::transport::processes::Processes;
 use crate::transport::settings::Settings;
 use arc_swap::ArcSwap;
 use std::sync::{Arc, OnceLock};
@@ -21,4 +22,6 @@ pub(crate) struct GuestContext {
     /// The state for call-backs, in which a peer that cannot be dialled connects to this node on
     /// request. If it is not set, a peer's offer to call back is ignored.
     pub(in crate::transport) call_backs: OnceLock<Arc<CallBacks>>,
+    /// The known processes. If it is not set, the server identifies no process to its peers.
+    pub(in crate::transport) processes: OnceLock<Arc<Processes>>,
 }

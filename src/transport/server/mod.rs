@@ -38,6 +38,7 @@ use crate::tenants::holdings::Holdings;
 use crate::transport::peers::gossip::GossipArrival;
 use crate::transport::pki::identity::NodeKeys;
 use crate::transport::pki::live::{Changes, LiveTrust, Visitor};
+use crate::transport::processes::Processes;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use connection::Guest;
@@ -248,7 +249,7 @@ impl Server {
         }
         let settings = Arc::new(ArcSwap::from_pointee(settings));
         let admission = Admission::new(Arc::clone(&settings), possible);
-        let (holdings, call_backs) = Default::default();
+        let (holdings, call_backs, processes) = Default::default();
         let context = GuestContext {
             local,
             settings,
@@ -258,6 +259,7 @@ impl Server {
             counters,
             holdings,
             call_backs,
+            processes,
         };
         let (farewell, threads) = (Farewell::default(), OnceLock::new());
         let shared = Shared { context: Arc::new(context), keys, admission, farewell, threads };
@@ -284,7 +286,8 @@ impl Server {
         let _set_already = self.shared.threads.set(threads);
     }
 
-    pub(super) fn set_call_backs(&self, call_backs: Arc<CallBacks>) {
+    pub(super) fn share(&self, call_backs: Arc<CallBacks>, processes: Arc<Processes>) {
+        let _set_already = self.shared.context.processes.set(processes);
         let _set_already = self.shared.context.call_backs.set(call_backs);
     }
 

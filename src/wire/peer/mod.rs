@@ -13,8 +13,9 @@
 //! * `condition`: reports of a node's own faults, and padding that tests a link.
 //! * `sites`: round-trip times and leader placement.
 //!
-//! Two modules bypass `envelope`. `call_back`, which sets up connections to nodes behind NAT, uses
-//! the same frames with a separate kind byte. `gossip` uses separate connections.
+//! Three modules bypass `envelope`. `call_back`, which sets up connections to nodes behind NAT, and
+//! `presence`, which identifies processes, use the same frames with separate kind bytes. `gossip`
+//! uses separate connections.
 
 pub mod call_back;
 pub mod condition;
@@ -23,6 +24,7 @@ pub mod gossip;
 pub(crate) mod link_test;
 pub mod member_call;
 pub mod message;
+pub(crate) mod presence;
 mod rollback;
 pub mod sites;
 pub mod snapshot_call;

@@ -4,6 +4,7 @@ pub mod addresses;
 pub mod autopilot;
 pub mod clients;
 pub mod dials_out;
+pub mod half_connected;
 pub mod joining;
 pub mod members;
 pub mod refused_plans;

@@ -343,7 +343,12 @@ impl<'a> NodeManager<'a> {
         });
         let why = why.collect::<Vec<_>>().join("\n  ");
         let message = format!("the nodes run, but have no leader after {LEADER_LIMIT:?}:\n  {why}");
-        let hint = ctl_hint!("start the nodes that are missing, or see their logs ({})", "logs");
+        let responds = |node: &NodeSpec| answers.get(&node.name).is_some_and(Result::is_ok);
+        let hint = if self.cluster.topology.nodes.iter().all(responds) {
+            ctl_hint!("test the links between them ({}), or see their logs ({})", "check", "logs")
+        } else {
+            ctl_hint!("start the nodes that are missing, or see their logs ({})", "logs")
+        };
         Err(Failure::new(Code::NoQuorum, message, hint))
     }
 }

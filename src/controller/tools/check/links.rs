@@ -7,6 +7,7 @@ use super::report::{Grade, Row, span};
 use crate::controller::desired::NodeSpec;
 use crate::controller::host::error::HostError;
 use crate::controller::host::probed::{DIAL_LIMIT, Dialled, Outcome};
+use std::net::IpAddr;
 
 /// The results of one host's connection attempts.
 #[derive(Debug)]
@@ -31,11 +32,12 @@ pub fn judge_links(nodes: &[&NodeSpec], tried: &[(&str, Tried)]) -> Vec<Row> {
                     slowest = slowest.max(dialled.micros);
                 }
                 Outcome::Recognised => recognised.push(from),
-                _ if node.dials_out() && has_no_way(&dialled.outcome) => {
-                    let peer = nodes.iter().find(|peer| peer.name == from);
-                    rows.extend(peer.map(|peer| judge_call_back(node, peer, dialled, tried)));
-                }
-                _ => rows.push(judge_link(node, from, dialled)),
+                _ => rows.push(match nodes.iter().find(|peer| peer.name == from) {
+                    Some(peer) if has_no_way(&dialled.outcome) => {
+                        judge_pair(node, peer, dialled, tried)
+                    }
+                    _ => judge_link(node, from, dialled),
+                }),
             }
         }
         if !logged_in.is_empty() {
@@ -82,30 +84,86 @@ fn has_no_way(outcome: &Outcome) -> bool {
     matches!(outcome, Refused | Silent | Unresolved(_) | Unreachable(_) | Stranger(_))
 }
 
-/// Grades a failed connection from `peer` to the outbound-only `node`. This is acceptable only if
-/// `node` can connect to `peer`, because other nodes do not relay traffic.
-fn judge_call_back(
-    node: &NodeSpec,
-    peer: &NodeSpec,
-    dialled: &Dialled,
-    tried: &[(&str, Tried)],
-) -> Row {
+/// Grades a connection from `peer` that did not reach `node`, taking the opposite direction into
+/// account. The failure is acceptable only if `node` dials out and can connect to `peer`.
+fn judge_pair(node: &NodeSpec, peer: &NodeSpec, dialled: &Dialled, tried: &[(&str, Tried)]) -> Row {
     let (name, from) = (&node.name, &peer.name);
-    if node.roles().is_empty() && peer.roles().is_empty() {
+    if node.dials_out() && node.roles().is_empty() && peer.roles().is_empty() {
         return Row::pass(name, "link", format!("{from} cannot dial it, and needs no link to it"));
     }
-    match of(peer, tried).find(|(caller, _)| caller == name) {
-        Some((_, back)) if has_no_way(&back.outcome) => {
-            let row = judge_link(node, from, dialled);
-            let detail = format!("neither {from} nor {name} can dial the other: {}", row.detail);
-            Row { detail, ..row }
-        }
+    let back = of(peer, tried).find(|(caller, _)| caller == name);
+    let mut row = judge_link(node, from, dialled);
+    match (back.map(|(_, back)| !has_no_way(&back.outcome)), node.dials_out()) {
         // Other failures in the reverse direction are reported in their own row.
-        Some(_) => Row::pass(name, "link", format!("{from} cannot dial it, so it calls back")),
-        None => {
-            let detail = format!("{from} cannot dial it, and the other direction was not tried");
-            Row::new(Grade::Warn, name, "link", detail, "mend what failed, and check again")
+        (Some(true), true) => {
+            return Row::pass(name, "link", format!("{from} cannot dial it, so it calls back"));
         }
+        (None, true) => {
+            let detail = format!("{from} cannot dial it, and the other direction was not tried");
+            return Row::new(
+                Grade::Warn,
+                name,
+                "link",
+                detail,
+                "mend what failed, and check again",
+            );
+        }
+        (Some(true), false) => {
+            row.detail = format!("{}, although {name} reaches {from}", row.detail);
+            row.remedy = row.remedy.map(|direct| one_way_remedy(node, &direct));
+        }
+        (Some(false), _) => {
+            row.detail = format!("neither {from} nor {name} can dial the other: {}", row.detail);
+            row.remedy = row.remedy.map(|direct| no_way_remedy(node, peer, direct));
+        }
+        (None, false) => {}
+    }
+    row
+}
+
+/// Returns whether `host` is an IP address that cannot be routed over the internet.
+fn is_private(host: &str) -> bool {
+    match host.parse() {
+        // 100.64.0.0/10 is reserved for carrier-grade NAT (RFC 6598).
+        Ok(IpAddr::V4(ip)) => {
+            ip.is_private() || ip.is_link_local() || matches!(ip.octets(), [100, 64..=127, ..])
+        }
+        Ok(IpAddr::V6(ip)) => ip.is_unique_local() || ip.is_unicast_link_local(),
+        Err(_) => false,
+    }
+}
+
+/// Returns the remedy for a node that can dial a peer, but cannot be dialled by that peer. `direct`
+/// is the remedy that applies if no NAT is involved.
+fn one_way_remedy(node: &NodeSpec, direct: &str) -> String {
+    let (name, setting) = (&node.name, "set paxos_dials_out: true for it");
+    if is_private(&node.host) {
+        format!("if {name} is behind NAT, {setting}; if both hosts share a network, {direct}")
+    } else {
+        format!("{direct}; or, if {name} cannot accept connections, {setting}")
+    }
+}
+
+/// Returns the remedy for two nodes of which neither can dial the other. Opening a port does not
+/// make a private address reachable from another site.
+fn no_way_remedy(node: &NodeSpec, peer: &NodeSpec, direct: String) -> String {
+    let (name, host, from) = (&node.name, &node.host, &peer.name);
+    let is_host_name = host.parse::<IpAddr>().is_err();
+    if !(is_private(host) || (is_host_name && node.dials_out())) {
+        return direct;
+    }
+    let across_sites = format!(
+        "connect the sites of {from} and {name} with a VPN, or forward TCP {} from the router of \
+         {name} and set its paxos_address to the router's public address",
+        node.port
+    );
+    if node.dials_out() {
+        format!("{across_sites}; if both are at one site, check the firewall between them")
+    } else {
+        format!(
+            "{host} is a private address: if both hosts share a network, {direct}; otherwise \
+             {across_sites}"
+        )
     }
 }
 
@@ -196,10 +254,34 @@ mod tests {
         use Grade::{Fail, Pass, Warn};
         assert_eq!(seen, [("n1", Pass), ("n2", Fail), ("n3", Pass), ("n3", Warn)]);
         assert!(rows[0].detail.starts_with("n2 saw its certificate"), "{rows:?}");
-        assert_eq!(rows[1].remedy.as_deref(), Some("open TCP 2 on n2 for 10.0.0.1"));
+        assert!(rows[1].remedy.as_ref().unwrap().starts_with("open TCP 2 on n2 for 10.0.0.1;"));
         assert!(rows[1].detail.contains("no answer from 127.0.0.1:2 within 3 s"), "{rows:?}");
         assert!(rows[2].detail.starts_with("n1, n2 logged in"), "{rows:?}");
         assert_eq!(rows[2].remedy, None);
+    }
+
+    #[test]
+    fn the_remedy_follows_from_the_address_and_the_opposite_direction() {
+        let hosts =
+            [("192.168.2.9", true), ("100.64.0.9", true), ("fd00::9", true), ("192.0.2.9", false)];
+        let outcomes = [Outcome::Silent, Outcome::Refused, Outcome::Unreachable(String::new())];
+        for ((host, is_private), outcome) in
+            hosts.iter().flat_map(|host| outcomes.iter().map(move |it| (*host, it)))
+        {
+            for (dials_out, reaches_back) in [(false, false), (false, true), (true, false)] {
+                let mut nodes = three_nodes().nodes;
+                nodes[1].host = host.to_owned();
+                nodes[1].tuning.extend(dials_out.then(|| ("dials_out", "true".to_owned())));
+                let back = if reaches_back { Outcome::LoggedIn } else { outcome.clone() };
+                let tried = [("n2", Tried::Dialled(vec![dialled("n1", back)]))];
+                let row = judge_pair(&nodes[1], &nodes[0], &dialled("n2", outcome.clone()), &tried);
+                let remedy = row.remedy.unwrap();
+                assert_eq!(remedy.contains("paxos_dials_out"), reaches_back, "{remedy}");
+                assert_eq!(remedy.contains("VPN"), is_private && !reaches_back, "{remedy}");
+                assert_eq!(remedy.starts_with("open TCP"), !is_private, "{remedy}");
+                assert_eq!(remedy.contains("open TCP"), !(is_private && dials_out), "{remedy}");
+            }
+        }
     }
 
     #[test]

@@ -122,14 +122,44 @@ fn listening(
     } else {
         return Ok(None);
     };
-    Ok(Some(Dial {
+    Ok(Some(Dial { test_listener, ..dial_of(node, name, ca_keys) }))
+}
+
+fn dial_of(node: &NodeSpec, cluster: &str, ca_keys: Vec<String>) -> Dial {
+    Dial {
         node: node.name.clone(),
         host: node.host.clone(),
         port: node.port,
-        principal: host_principal(&node.name, name),
+        principal: host_principal(&node.name, cluster),
         ca_keys,
-        test_listener,
-    }))
+        test_listener: false,
+    }
+}
+
+/// Runs only the `link` check, on a cluster whose nodes are running, and returns the failures.
+/// Skips pairs that share a host, and pairs in which neither node has a role.
+pub(crate) fn failed_links(cluster: &Cluster) -> Result<Vec<Row>, Failure> {
+    let keys = cluster.open_keys()?;
+    let ca_keys = keys.iter().flat_map(|keys| keys.host_ca_keys());
+    let ca_keys: Vec<String> = ca_keys.map(|key| certify::public_line(&key)).collect();
+    let nodes: Vec<&NodeSpec> = cluster.topology.nodes.iter().collect();
+    let tried = in_parallel(&nodes, |&from| {
+        let needs_test = |to: &&&NodeSpec| {
+            let shares_host = to.host == from.host && to.connection == from.connection;
+            !(shares_host || (to.roles().is_empty() && from.roles().is_empty()))
+        };
+        let dial = |to: &&NodeSpec| dial_of(to, &cluster.topology.cluster, ca_keys.clone());
+        let dials: Vec<Dial> = nodes.iter().filter(needs_test).map(dial).collect();
+        let dialled = if dials.is_empty() {
+            Ok(Vec::new())
+        } else {
+            cluster.host.dial(&NodePaths::of(from), &dials)
+        };
+        (from.name.as_str(), dialled.map_or_else(Tried::Failed, Tried::Dialled))
+    });
+    let mut rows = judge_links(&nodes, &tried);
+    rows.retain(|row| row.verdict == Grade::Fail);
+    Ok(rows)
 }
 
 fn judge(

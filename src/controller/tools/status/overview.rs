@@ -170,7 +170,7 @@ pub(crate) fn overview(topology: &Topology, seen: &Observed) -> Overview {
         (true, true) => (
             "degraded",
             format!("{} not healthy", is_are(&is(Condition::Ill))),
-            "see the nodes' errors".to_owned(),
+            link_advice(seen).unwrap_or_else(|| "see the nodes' errors".to_owned()),
         ),
         (true, false) => ("degraded", why.join("; "), advice(&nodes, seen)),
         (false, true) => (
@@ -267,6 +267,14 @@ fn is_are(names: &[&str]) -> String {
     }
 }
 
+/// Returns advice if a node responds to the controller, while another node reports it as down.
+fn link_advice(seen: &Observed) -> Option<String> {
+    let mut members = seen.answers.values().flatten().flat_map(|status| &status.members);
+    members.any(|it| it.state == "down" && seen.status(&it.name).is_some()).then(|| {
+        ctl_hint!("some running nodes cannot connect to each other; find out why: {}", "check")
+    })
+}
+
 /// Returns advice for unresponsive nodes. Never suggests an action that `deploy` would refuse.
 fn advice(nodes: &[NodeOverview], seen: &Observed) -> String {
     if let Some(elsewhere) = seen.elsewhere.first() {
@@ -278,7 +286,7 @@ fn advice(nodes: &[NodeOverview], seen: &Observed) -> String {
     if let Some(stopper) = seen.blockers.iter().find(|blocker| blocker.stops_everything()) {
         return stopper.hint();
     }
-    let stopped = |node: &&NodeOverview| !node.running;
+    let stopped = |node: &&NodeOverview| node.host_reached && !node.running;
     let startable = |node: &&NodeOverview| seen.blocker(&node.name).is_none();
     let mut advice = Vec::new();
     let startable: Vec<&NodeOverview> = nodes.iter().filter(stopped).filter(startable).collect();
@@ -288,6 +296,13 @@ fn advice(nodes: &[NodeOverview], seen: &Observed) -> String {
     } else if !startable.is_empty() {
         advice.push(ctl_hint!("start what is stopped: {}", "start"));
     }
+    if nodes
+        .iter()
+        .any(|it| !it.host_reached && it.state.is_none() && seen.blocker(&it.name).is_none())
+    {
+        advice.push(ctl_hint!("find out why hosts cannot be reached: {}", "check"));
+    }
+    advice.extend(link_advice(seen));
     if !seen.starting.is_empty() {
         advice.push("wait until the starting nodes have read their logs".to_owned());
     }
@@ -454,6 +469,19 @@ mod tests {
         let begins = HostState { genesis: true, ..deleted };
         seen.found.insert("n2".to_owned(), Ok(begins));
         assert_eq!(overview(&three_nodes(), &seen).health, "healthy");
+    }
+
+    #[test]
+    fn a_node_that_is_not_known_to_be_stopped_is_not_to_be_started() {
+        let mut cut = answer("degraded").unwrap();
+        (cut.members[0].name, cut.members[0].state) = ("n3".to_owned(), "down".to_owned());
+        let answers = all_healthy().into_iter().chain([("n1".to_owned(), Ok(cut))]);
+        let mut seen = seen(&["n1", "n2", "n3"], answers);
+        let next = |seen: &Observed| overview(&three_nodes(), seen).next;
+        assert!(next(&seen).starts_with("some running nodes cannot connect"), "{}", next(&seen));
+        seen.answers.remove("n3");
+        seen.found.insert("n3".to_owned(), Err("no route to host".to_owned()));
+        assert_eq!(next(&seen), "find out why hosts cannot be reached: paxos-ctl check");
     }
 
     #[test]

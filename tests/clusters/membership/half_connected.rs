@@ -1,0 +1,95 @@
+//! Nodes that reach their peers but get no responses: clones, and nodes that cannot be dialled.
+
+use crate::beside_others;
+use crate::harness::{ALL_ROLES, Cluster, NODES, Quorums, free_port, inventory, poll_until, run};
+use std::fs;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+
+/// A node that the test starts itself. Dropping it kills the process.
+struct Process(Child);
+
+impl Process {
+    fn start(directory: &Path, listen: &str, dials_out: bool) -> Process {
+        let mut command = paxos();
+        command.args(["node", "--config"]).arg(directory.join("config.yaml"));
+        command.env("PAXOS_CFG__LISTEN", listen).env("PAXOS_CFG__DIALS_OUT", dials_out.to_string());
+        Process(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap())
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let _already_gone = self.0.kill().and_then(|()| self.0.wait());
+    }
+}
+
+fn paxos() -> Command {
+    Command::new(env!("CARGO_BIN_EXE_paxos"))
+}
+
+/// Waits until the status of the node in `directory` contains `text`, and returns that status.
+fn status_with(directory: &Path, text: &str) -> String {
+    poll_until(&format!("{text:?} in the status at {}", directory.display()), || {
+        let ran = run(paxos().arg("--socket").arg(directory.join("paxos.sock")).arg("status"), b"");
+        Some(ran.out()).filter(|status| status.contains(text))
+    })
+}
+
+#[test]
+#[ignore = "long, so .ci/run runs it; see the unit tests of transport::processes"]
+fn a_clone_is_reported_and_does_not_shut_out_the_real_node() {
+    let _share = beside_others();
+    let (cluster, ports) = (Cluster::planned(NODES.to_vec()), NODES.map(|_| free_port()));
+    // Connections to 127.0.0.2 come from 127.0.0.1, so the peers find a clone that listens there.
+    let text = inventory(&NODES.map(|node| (node, ALL_ROLES)), &ports, Quorums::Majority);
+    cluster.found_by(&text.replace("127.0.0.1", "127.0.0.2"));
+    cluster.ask("node1", "leader transfer node1 --timeout 20s").expect(0);
+    let (real, copy) = (cluster.directory("node3"), cluster.path("copy"));
+    cluster.ctl(&["stop", "node3", "--yes"]).expect(0);
+    run(Command::new("cp").arg("-a").args([&real, &copy]), b"").expect(0);
+    let settings = fs::read_to_string(copy.join("config.yaml")).unwrap();
+    let settings = settings.replace(real.to_str().unwrap(), copy.to_str().unwrap());
+    fs::write(copy.join("config.yaml"), settings).unwrap();
+    // Both peers must see a vote that the copy lacks, so that either of them fences it.
+    cluster.ctl(&["start", "node3", "--yes"]).expect(0);
+    for node in ["node2", "node1"] {
+        cluster.wait_healthy();
+        cluster.ask(node, &format!("leader transfer {node} --timeout 20s")).expect(0);
+        cluster.ask("node3", "put /k v --timeout 20s").expect(0);
+    }
+    cluster.ctl(&["stop", "node3", "--yes"]).expect(0);
+    let clone = Process::start(&copy, &format!("127.0.0.1:{}", ports[2]), false);
+    status_with(&copy, "fenced");
+
+    cluster.ctl(&["start", "node3", "--yes"]).expect(0);
+    cluster.ask("node3", "get /k --timeout 30s").expect(0);
+    for directory in [&cluster.directory("node1"), &real, &copy] {
+        let status = status_with(directory, &format!("listens at 127.0.0.2:{}", ports[2]));
+        assert!(status.contains("two processes") && status.contains("127.0.0.1"), "{status}");
+    }
+    drop(clone);
+    cluster.wait_healthy();
+}
+
+#[test]
+#[ignore = "long, so .ci/run runs it; see the unit tests of transport::processes"]
+fn both_ends_of_a_one_way_link_give_the_advice_that_repairs_it() {
+    let _share = beside_others();
+    let cluster = Cluster::found();
+    cluster.ctl(&["stop", "node3", "--yes"]).expect(0);
+    status_with(&cluster.directory("node1"), "start node3");
+    let (office, hidden) = (cluster.directory("node3"), format!("127.0.0.1:{}", free_port()));
+    let process = Process::start(&office, &hidden, false);
+    cluster.ask("node1", "put /k v --timeout 20s").expect(0);
+    for (node, peers) in [("node1", "node1"), ("node2", "node2"), ("node3", "node1 and node2")] {
+        let status = status_with(&cluster.directory(node), &format!("but {peers} cannot connect"));
+        assert!(status.contains("if node3 is behind NAT, set paxos_dials_out"), "{status}");
+        for wrong in ["start node", "large packets", "write less"] {
+            assert!(!status.contains(wrong), "{status}");
+        }
+    }
+    drop(process);
+    let _process = Process::start(&office, &hidden, true);
+    status_with(&office, "healthy");
+}

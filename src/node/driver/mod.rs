@@ -414,7 +414,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.node.flush();
         self.execute();
         self.node.applied.publish();
-        let served = self.handout.requests.serve_reads(self.applied());
+        let served = self.handout.requests.serve_reads(self.applied(), self.now());
         self.measures.reads_served(served);
     }
 

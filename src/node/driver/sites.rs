@@ -51,8 +51,11 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         transfers.keep_moves(|to| self.placement.wants(to) && !self.reasons.is_pinned());
         let evidence =
             Evidence { node, network, lag, own: condition.get(), service: &self.service };
-        let Some((to, reason)) = self.placement.tick(&self.survey, &evidence) else { return };
-        if transfers.depth().length == 0 && self.reasons.begin_move(node.now()) {
+        let Some((to, reason)) = self.placement.tick(&self.survey, &mut self.reasons, &evidence)
+        else {
+            return;
+        };
+        if transfers.depth().length == 0 && self.reasons.begin_move(reason, node.now()) {
             tracing::info!(to = %node.name(to), why = %shown(reason, node), "moves the leader");
             let deadline = node.now() + network.election_timeout() * MOVE_ELECTIONS;
             let transfer = Transfer { to: Some(to), deadline, reply: Box::new(drop) };

@@ -1,4 +1,5 @@
-//! Summarizes how the requests of this node's clients have ended, for the health probes.
+//! Summarizes how the requests of this node's clients have ended, for the health probes and for
+//! leader placement.
 
 use std::time::Duration;
 
@@ -12,4 +13,30 @@ pub(crate) struct Latencies {
     pub(crate) write_timeout: Option<Duration>,
     pub(crate) has_served_read: bool,
     pub(crate) has_read_timeout: bool,
+}
+
+/// How many requests that need the leader have arrived since the counts were last reset.
+#[derive(Default)]
+pub(crate) struct Arrived {
+    pub(crate) writes: u64,
+    pub(crate) reads: u64,
+    pub(crate) write_times: MeanLatency,
+    pub(crate) read_times: MeanLatency,
+}
+
+/// The latencies of finished requests, measured from their first submission to the leader.
+#[derive(Default)]
+pub(crate) struct MeanLatency {
+    count: u32,
+    total: Duration,
+}
+
+impl MeanLatency {
+    pub(crate) fn add(&mut self, took: Duration) {
+        (self.count, self.total) = (self.count.saturating_add(1), self.total.saturating_add(took));
+    }
+
+    pub(crate) fn mean(&self) -> Option<Duration> {
+        self.total.checked_div(self.count)
+    }
 }

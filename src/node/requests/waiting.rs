@@ -9,7 +9,7 @@
 //! was definitely not applied, whereas a submitted write may have been. Only this module tracks
 //! that difference.
 
-use super::latencies::Latencies;
+use super::latencies::{Arrived, Latencies};
 use super::pools;
 use super::table::{Table, Waits};
 use super::write_window::{Demand, WriteWindow};
@@ -140,6 +140,7 @@ struct WaitingReads {
     reads: Vec<Read>,
     /// Whether the group is a health probe, which counts in no limit or metric of requests.
     is_probe: bool,
+    first_tried: Option<Duration>,
     tried: Option<Duration>,
     /// The read index: the slot that must be applied before the reads are served. If retries return
     /// several indexes, each is valid, so the smallest is kept.
@@ -172,13 +173,6 @@ pub(crate) struct Requests {
     reads: usize,
     pub(crate) arrived: Arrived,
     pub(crate) latencies: Latencies,
-}
-
-/// How many requests that need the leader have arrived since the counts were last reset.
-#[derive(Default)]
-pub(crate) struct Arrived {
-    pub(crate) writes: u64,
-    pub(crate) reads: u64,
 }
 
 /// Builds the overload error for a write that was never submitted, or was returned without being
@@ -330,6 +324,7 @@ impl Requests {
             waiting.entered.filter(|_| waiting.handed_out > 0 && waiting.demand.work <= LARGE_WORK)
         {
             let took = now.saturating_sub(entered);
+            self.arrived.write_times.add(took);
             self.window.measure(waiting.demand.cost, took, waiting.timeout());
             self.latencies.write = self.latencies.write.max(Some(took));
         }
@@ -360,7 +355,8 @@ impl Requests {
 
     fn add_group(&mut self, reads: Vec<Read>, is_probe: bool) -> u64 {
         let token = self.token();
-        self.read_groups.insert(token, WaitingReads { reads, is_probe, tried: None, index: None });
+        let group = WaitingReads { reads, is_probe, first_tried: None, tried: None, index: None };
+        self.read_groups.insert(token, group);
         token
     }
 
@@ -381,8 +377,9 @@ impl Requests {
 
     /// Marks a group of reads as submitted. Returns false if the group is no longer pending.
     pub(super) fn try_reads(&mut self, token: u64, now: Duration) -> bool {
-        let group = self.read_groups.get_mut(&token);
-        group.map(|group| group.tried = Some(now)).is_some()
+        let Some(group) = self.read_groups.get_mut(&token) else { return false };
+        (group.tried, group.first_tried) = (Some(now), group.first_tried.or(Some(now)));
+        true
     }
 
     /// Records the read index that the leader returned for a group of reads.
@@ -472,21 +469,18 @@ impl Requests {
     }
 
     /// Completes the reads whose read index has been applied, and returns their number.
-    pub(crate) fn serve_reads(&mut self, applied: Slot) -> usize {
+    pub(crate) fn serve_reads(&mut self, applied: Slot, now: Duration) -> usize {
         let before = self.reads;
         let ready = |group: &WaitingReads| {
             group.index.is_some_and(|index| index <= applied || planted!(ReadBeforeApplied))
         };
-        let tokens: Vec<u64> =
-            self.read_groups.iter().filter(|(_, g)| ready(g)).map(|(token, _)| *token).collect();
-        for token in tokens {
-            if let Some(group) = self.read_groups.remove(&token) {
-                self.reads -= if group.is_probe { 0 } else { group.reads.len() };
-                self.latencies.has_served_read = true;
-                for read in group.reads {
-                    (read.reply)(Ok(()));
-                }
+        for (_, group) in self.read_groups.extract_if(.., |_, group| ready(group)) {
+            if !group.is_probe {
+                self.reads -= group.reads.len();
+                self.arrived.read_times.add(now.saturating_sub(group.first_tried.unwrap_or(now)));
             }
+            self.latencies.has_served_read = true;
+            group.reads.into_iter().for_each(|read| (read.reply)(Ok(())));
         }
         before - self.reads
     }
@@ -594,10 +588,10 @@ mod tests {
         let token = token_of_a_read(&mut requests);
         let group = requests.read_groups.get_mut(&token).expect("it waits");
         (group.tried, group.index) = (Some(Duration::from_secs(1)), Some(Slot(9)));
-        assert_eq!(requests.serve_reads(Slot(8)), 0);
+        assert_eq!(requests.serve_reads(Slot(8), Duration::ZERO), 0);
         assert!(requests.due_reads(Duration::from_millis(999)).is_empty());
         assert_eq!(requests.due_reads(Duration::from_secs(1)), [token]);
-        assert_eq!(requests.serve_reads(Slot(9)), 1);
+        assert_eq!(requests.serve_reads(Slot(9), Duration::ZERO), 1);
         assert!(requests.due_reads(Duration::from_secs(1)).is_empty());
     }
 

@@ -8,61 +8,115 @@ use crate::paxos::follower::two_votes::SHARED_VOTES;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A baseline write load, added for each node with a store. It determines the leader's placement in
-/// an idle cluster, and keeps a single request from moving the leader.
-const IDLE_WRITES: f64 = 1.0;
+/// The requests that reached one node in some period.
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+pub(super) struct Load {
+    pub(super) writes: f64,
+    pub(super) reads: f64,
+}
 
-/// Returns the mean latency over all requests if `leader` were the leader.
+/// The load that is assumed at each node with a store if the whole cluster had no requests, so that
+/// an idle cluster also gets a well-placed leader.
+const IDLE_LOAD: Load = Load { writes: 1.0, reads: 0.0 };
+
+/// Which round-trip times an estimate uses.
+#[derive(Clone, Copy)]
+pub(super) enum RoundTrips {
+    /// The minimum, which load does not affect.
+    Quickest,
+    /// The 95th percentile, or the minimum where a node does not report the percentile.
+    Tail,
+}
+
+impl RoundTrips {
+    /// Returns the round-trip time of the direct link between two nodes, if there is such a link.
+    pub(super) fn between(
+        self,
+        one: NodeId,
+        other: NodeId,
+        sites: &BTreeMap<NodeId, Site>,
+    ) -> Option<Duration> {
+        if one == other {
+            return Some(Duration::ZERO);
+        }
+        let ends = || {
+            let both = [(one, other), (other, one)].into_iter();
+            both.filter_map(|(by, to)| Some((&sites.get(&by)?.latest, to)))
+        };
+        let quickest = ends().filter_map(|(by, to)| by.round_trips.get(&to)).min()?;
+        let tail = ends().filter_map(|(by, to)| by.tail_round_trips.get(&to)).max();
+        Some(match self {
+            RoundTrips::Quickest => *quickest,
+            RoundTrips::Tail => *tail.unwrap_or(quickest),
+        })
+    }
+}
+
+/// Returns the number of surveyed nodes that would need a relay to reach `leader`.
+pub(super) fn relayed_nodes(leader: NodeId, sites: &BTreeMap<NodeId, Site>) -> usize {
+    let measured = sites.iter().filter(|(_, site)| !site.latest.round_trips.is_empty());
+    measured.filter(|(id, _)| RoundTrips::Quickest.between(**id, leader, sites).is_none()).count()
+}
+
+/// Returns the mean latency that the requests in `loads` would have if `leader` were the leader.
 ///
-/// Returns `None` if measurements are missing. The estimate needs the round-trip time from `leader`
-/// to each node in `sites`, and to enough acceptors to win an election.
+/// Returns `None` if measurements are missing. The estimate needs direct links from `leader` to
+/// enough acceptors to win an election, and a route through at most one relay to every other node.
 pub(super) fn mean_latency(
     leader: NodeId,
+    (loads, round_trips): (&BTreeMap<NodeId, Load>, RoundTrips),
     sites: &BTreeMap<NodeId, Site>,
     configuration: &Configuration,
 ) -> Option<Duration> {
-    let measured = |by: NodeId, to: NodeId| sites.get(&by)?.round_trips.get(&to).copied();
-    let between = |one: NodeId, other: NodeId| {
-        let own = (one == other).then_some(Duration::ZERO);
-        [own, measured(one, other), measured(other, one)].into_iter().flatten().min()
-    };
+    let between = |one: NodeId, other: NodeId| round_trips.between(one, other, sites);
     let to_leader = |id: NodeId| between(id, leader);
+    let is_idle = loads.values().all(|load| *load == Load::default());
     let mut acceptors: Vec<Duration> = configuration.acceptors().filter_map(to_leader).collect();
     acceptors.sort_unstable();
     let quorums = configuration.quorums();
     acceptors.get(quorums.campaign() - 1)?;
     let votes = |id: NodeId| configuration.acceptors().any(|acceptor| acceptor == id);
+    // The latency of a write and of a read at a node with a direct link to the leader.
+    let direct = |id: NodeId| {
+        let way = to_leader(id)?;
+        let is_pair = id != leader && configuration.keeps_store(id) && votes(id) && votes(leader);
+        let time = |needed: usize, pair: usize| {
+            way + if is_pair && needed <= pair { Duration::ZERO } else { acceptors[needed - 1] }
+        };
+        // A non-voting node learns the outcome directly from the acceptors, not through the leader.
+        let by_way_of = |acceptor: NodeId| {
+            let onward = to_leader(acceptor)?;
+            Some((way + onward + between(acceptor, id).unwrap_or(onward + way)) / 2)
+        };
+        let write = if votes(id) {
+            time(quorums.phase2(), SHARED_VOTES)
+        } else {
+            let mut ways: Vec<Duration> = configuration.acceptors().filter_map(by_way_of).collect();
+            *ways.select_nth_unstable(quorums.phase2() - 1).1
+        };
+        Some((write, time(quorums.confirmation(), WITNESSES)))
+    };
+    // The leader always confirms a relayed read with a quorum.
+    let through = |id: NodeId, relay: NodeId| {
+        let hop = between(id, relay)?;
+        let read = to_leader(relay)? + acceptors[quorums.confirmation() - 1];
+        Some((hop + direct(relay)?.0, hop + read))
+    };
     let (mut seconds, mut requests) = (0.0, 0.0);
     for (id, site) in sites {
-        let has_store = configuration.keeps_store(*id);
+        let relayed = || sites.keys().filter_map(|relay| through(*id, *relay)).min();
         // Skip a node that has just joined the survey and has no measurements yet.
-        let Some(way) = to_leader(*id) else {
-            if site.round_trips.is_empty() {
+        let Some((write, read)) = direct(*id).or_else(relayed) else {
+            if site.latest.round_trips.is_empty() {
                 continue;
             }
             return None;
         };
-        let is_pair = *id != leader && has_store && votes(*id) && votes(leader);
-        let time = |needed: usize, pair: usize| {
-            let more =
-                if is_pair && needed <= pair { Duration::ZERO } else { acceptors[needed - 1] };
-            (way + more).as_secs_f64()
-        };
-        let writes = site.writes + if has_store { IDLE_WRITES } else { 0.0 };
-        // A non-voting node learns the outcome directly from the acceptors, not through the leader.
-        let by_way_of = |acceptor: NodeId| {
-            let onward = to_leader(acceptor)?;
-            Some((way + onward + between(acceptor, *id).unwrap_or(onward + way)) / 2)
-        };
-        let write = if votes(*id) {
-            time(quorums.phase2(), SHARED_VOTES)
-        } else {
-            let mut ways: Vec<Duration> = configuration.acceptors().filter_map(by_way_of).collect();
-            ways.select_nth_unstable(quorums.phase2() - 1).1.as_secs_f64()
-        };
-        seconds += writes * write;
-        seconds += site.reads * time(quorums.confirmation(), WITNESSES);
-        requests += writes + site.reads;
+        let measured = loads.get(id).copied().unwrap_or_default();
+        let Load { writes, reads } =
+            if is_idle && configuration.keeps_store(*id) { IDLE_LOAD } else { measured };
+        seconds += writes * write.as_secs_f64() + reads * read.as_secs_f64();
+        requests += writes + reads;
     }
     // Round down to microseconds, the precision with which the result is sent to peers.
     (requests > 0.0).then(|| Duration::from_micros((seconds / requests * 1e6) as u64))

@@ -1,15 +1,21 @@
 //! Decides when to transfer leadership to the node with the lowest request latency, or to the
 //! preferred zone.
+//!
+//! A move rests on estimates, so the new leader reviews it after a minute. If the measured latency
+//! has become clearly worse, leadership moves back.
 
-use super::latency::mean_latency;
+use super::experience::{COMPARED_PERIOD, combined};
+use super::latency::{RoundTrips, mean_latency, relayed_nodes};
+use super::reasons::Reasons;
 use super::survey::{SURVEY_EVERY, Survey, proposers};
 use crate::config::leader::LeaderSettings;
 use crate::node::health::faults::Evidence;
 use crate::node::state::peers::Peers;
 use crate::node::state::world::World;
 use crate::paxos::ballot::{NodeId, Slot};
+use crate::paxos::configuration::Configuration;
 use crate::wire::peer::condition::Condition;
-use crate::wire::peer::sites::Reason;
+use crate::wire::peer::sites::{Basis, Comparison, Reason};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -22,6 +28,9 @@ const GAIN_MIN: Duration = Duration::from_millis(5);
 /// How long a node must remain the better choice before a transfer. This filters out bursts of load
 /// and temporary route changes.
 const GAIN_LASTS: Duration = Duration::from_secs(60);
+
+/// The gain must hold in every period of this length, for the requests of that period alone.
+const WINDOW: Duration = Duration::from_secs(10);
 
 /// The penalty for a node outside the preferred zone. It outweighs any latency.
 const OTHER_ZONE_COST: u64 = 1 << 32;
@@ -39,6 +48,8 @@ pub(crate) struct Placement {
     pub(crate) costs: BTreeMap<NodeId, u64>,
     /// The nodes that would be a better leader than this node, and when each of them became better.
     better: BTreeMap<NodeId, Duration>,
+    /// The previous leader, while leadership should move back to it.
+    returns_to: Option<NodeId>,
     looked: Duration,
     /// The highest chosen slot at each of the last evaluations, oldest first.
     chosen: [Slot; CAUGHT_UP_SURVEYS],
@@ -47,13 +58,14 @@ pub(crate) struct Placement {
 impl Placement {
     /// Returns whether a transfer to node `to` is still worthwhile.
     pub(crate) fn wants(&self, to: NodeId) -> bool {
-        self.settings.moves && self.better.contains_key(&to)
+        self.settings.moves && (self.better.contains_key(&to) || self.returns_to == Some(to))
     }
 
     /// Evaluates the placement, and returns the node to transfer leadership to, if any.
     pub(crate) fn tick(
         &mut self,
         survey: &Survey,
+        reasons: &mut Reasons,
         evidence: &Evidence<'_, impl World, impl Peers>,
     ) -> Option<(NodeId, Reason)> {
         let node = evidence.node;
@@ -63,40 +75,107 @@ impl Placement {
         }
         self.looked = now;
         self.costs.clear();
+        self.returns_to = None;
         let was_better = std::mem::take(&mut self.better);
         let replica = node.replica().filter(|it| it.is_leading() && survey.is_under_way(now))?;
         let caught_up = std::mem::replace(&mut self.chosen[0], replica.status().chosen);
         self.chosen.rotate_left(1);
-        let latency = |id| mean_latency(id, &survey.sites, replica.governing());
+        let (sites, governing) = (&survey.sites, replica.governing());
+        let loads = survey.loads(Duration::ZERO..WINDOW, now);
+        let latency = |id| mean_latency(id, (&loads, RoundTrips::Quickest), sites, governing);
         let is_preferred = |id| self.zones.get(&node.name(id)) == Some(&self.settings.zone);
         let (before, mut due) = (latency(from), Vec::new());
-        for to in proposers(replica.governing()).filter(|id| *id != from) {
-            let is_fit =
-                replica.position_of(to) >= Some(caught_up) && is_sound(to, survey, evidence);
+        for to in proposers(governing).filter(|id| *id != from) {
+            let is_fit = replica.position_of(to) >= Some(caught_up)
+                && is_sound(to, survey, evidence)
+                && relayed_nodes(to, sites) <= relayed_nodes(from, sites);
             let Some(after) = latency(to).filter(|_| is_fit) else { continue };
             let cost =
                 after.as_millis() as u64 + if is_preferred(to) { 0 } else { OTHER_ZONE_COST };
             self.costs.insert(to, cost);
+            let mut since = was_better.get(&to).copied().unwrap_or(now);
             let reason = match (is_preferred(from), is_preferred(to), before) {
                 (false, true, _) => Reason::Zone { from },
+                _ if reasons.avoided(now).any(|avoided| shares_site(avoided, to, survey)) => {
+                    continue;
+                }
                 (here, there, Some(before)) if here == there && is_worth_a_move(before, after) => {
-                    Reason::Latency { from, before, after }
+                    // Start a new minute, so that a lossy link cannot win in one lucky second.
+                    if now >= since + GAIN_LASTS && !tails_agree(from, to, survey, governing, now) {
+                        since = now;
+                    }
+                    Reason::Latency { from, before, after, basis: Basis::Estimated }
                 }
                 _ => continue,
             };
-            let since = was_better.get(&to).copied().unwrap_or(now);
             self.better.insert(to, since);
             due.push((cost, since, to, reason));
         }
-        // Every candidate except the best must wait a quarter longer. Such a candidate therefore
-        // wins only if the best candidate does not keep its advantage for `GAIN_LASTS`.
-        let best = due.iter().map(|it| it.0).min()?;
-        due.retain(|(cost, since, ..)| {
-            now >= *since + GAIN_LASTS + if *cost == best { Duration::ZERO } else { GAIN_LASTS / 4 }
+        let back = review(survey, reasons, from).filter(|(to, _)| {
+            self.costs.contains_key(to) && (is_preferred(*to) || !is_preferred(from))
         });
-        let (_, _, to, reason) = due.into_iter().min_by_key(|it| it.0)?;
-        (self.settings.moves && !replica.is_changing()).then_some((to, reason))
+        self.returns_to = back.map(|(to, _)| to);
+        back.or_else(|| best_due(due, now))
+            .filter(|_| self.settings.moves && !replica.is_changing())
     }
+}
+
+/// Returns the cheapest candidate whose gain has lasted long enough. Each entry has a candidate's
+/// cost, the time since which it has been better, its id, and the reason.
+fn best_due(
+    mut due: Vec<(u64, Duration, NodeId, Reason)>,
+    now: Duration,
+) -> Option<(NodeId, Reason)> {
+    // Every candidate except the best must wait a quarter longer. Such a candidate therefore wins
+    // only if the best candidate does not keep its advantage for `GAIN_LASTS`.
+    let best = due.iter().map(|it| it.0).min()?;
+    due.retain(|(cost, since, ..)| {
+        now >= *since + GAIN_LASTS + if *cost == best { Duration::ZERO } else { GAIN_LASTS / 4 }
+    });
+    due.into_iter().min_by_key(|it| it.0).map(|(_, _, to, reason)| (to, reason))
+}
+
+/// Returns whether the gain also holds by the 95th percentile of the round-trip times, for the
+/// requests of each window in the last minute.
+fn tails_agree(
+    from: NodeId,
+    to: NodeId,
+    survey: &Survey,
+    configuration: &Configuration,
+    now: Duration,
+) -> bool {
+    let ages = (0..).map(|index| WINDOW * index);
+    ages.take_while(|age| *age < GAIN_LASTS).all(|age| {
+        let loads = survey.loads(age..age + WINDOW, now);
+        let latency =
+            |id| mean_latency(id, (&loads, RoundTrips::Tail), &survey.sites, configuration);
+        latency(from).zip(latency(to)).is_some_and(|(before, after)| is_worth_a_move(before, after))
+    })
+}
+
+/// Reviews the move that made this node, `me`, the leader. A minute after the move, replaces its
+/// estimates with measurements. If they are clearly worse, returns the previous leader for the
+/// following minute.
+fn review(survey: &Survey, reasons: &mut Reasons, me: NodeId) -> Option<(NodeId, Reason)> {
+    let (Reason::Latency { from, before, after, basis }, age) = reasons.current()? else {
+        return None;
+    };
+    if !(COMPARED_PERIOD..2 * COMPARED_PERIOD).contains(&age) {
+        return None;
+    }
+    if basis == Basis::Estimated {
+        let Comparison { before, after, .. } =
+            combined(survey.sites.values().filter_map(|site| site.latest.comparison))?;
+        reasons.revise(Reason::Latency { from, before, after, basis: Basis::Measured });
+        return None;
+    }
+    let is_slower = after >= before + GAIN_MIN.max(before / GAIN_PART);
+    let back = Reason::Latency { from: me, before: after, after: before, basis: Basis::MovedBack };
+    (basis == Basis::Measured && is_slower).then_some((from, back))
+}
+
+fn shares_site(one: NodeId, other: NodeId, survey: &Survey) -> bool {
+    RoundTrips::Quickest.between(one, other, &survey.sites).is_some_and(|it| it < GAIN_MIN)
 }
 
 fn is_worth_a_move(before: Duration, after: Duration) -> bool {
@@ -117,7 +196,7 @@ fn is_sound(id: NodeId, survey: &Survey, evidence: &Evidence<'_, impl World, imp
     let mut all = network.outlook.conditions(now).map(|(_, it)| it).chain([evidence.own]);
     network.answers(id, now)
         && evidence.node.replica().is_some_and(|it| it.followed_by().contains(&id))
-        && survey.sites.get(&id).is_some_and(|site| !site.has_slow_lines)
+        && survey.sites.get(&id).is_some_and(|site| !site.latest.has_slow_lines)
         && network.outlook.condition(id, now).is_none_or(is_faultless)
         && evidence.slow_sync(id).is_none()
         && all.all(|it| !it.stalled_lanes.contains(&id))

@@ -11,13 +11,17 @@ use crate::node::state::peers::Peers;
 use crate::node::state::world::World;
 use crate::paxos::ballot::NodeId;
 use crate::wire::peer::envelope::PeerMessage;
-use crate::wire::peer::sites::{Placed, Reason, SiteMessage};
+use crate::wire::peer::sites::{Basis, Placed, Reason, SiteMessage};
 use crate::wire::show::placement::{PlacementReason, PlacementReport};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The minimum interval between attempts at an automatic transfer. Each attempt pauses writes for a
 /// few round trips.
 const MOVE_EVERY: Duration = Duration::from_secs(600);
+
+/// How long a site is avoided after leadership had to move back from it.
+const AVOID_FOR: Duration = Duration::from_secs(3600);
 
 /// How often the reason is resent, because messages can be lost and nodes can restart.
 const TELL_EVERY: Duration = Duration::from_secs(5);
@@ -39,6 +43,8 @@ pub(crate) struct Reasons {
     known: Option<Known>,
     /// No automatic transfer starts before this time, even if the leader changes in between.
     rests_until: Duration,
+    /// The nodes from which leadership has moved back, and until when their sites are avoided.
+    avoided: BTreeMap<NodeId, Duration>,
     /// The reason in the form that the status shows.
     pub(crate) report: Option<PlacementReport>,
 }
@@ -48,11 +54,32 @@ impl Reasons {
         self.known.as_ref().is_some_and(|known| known.placed.reason == Reason::Operator)
     }
 
+    /// Returns the reason for the current leadership, and how long ago the transfer happened.
+    pub(super) fn current(&self) -> Option<(Reason, Duration)> {
+        let Placed { reason, age_seconds, .. } = self.known.as_ref()?.placed;
+        Some((reason, Duration::from_secs(age_seconds.into())))
+    }
+
+    /// Replaces the reason for this node's leadership, and announces it on the next tick.
+    pub(super) fn revise(&mut self, reason: Reason) {
+        if let Some(known) = &mut self.known {
+            (known.placed.reason, known.told) = (reason, None);
+        }
+    }
+
+    /// Returns the nodes to whose sites leadership must not move for lower latency.
+    pub(super) fn avoided(&self, now: Duration) -> impl Iterator<Item = NodeId> {
+        self.avoided.iter().filter(move |(_, until)| now < **until).map(|(id, _)| *id)
+    }
+
     /// Returns whether the leader may start an automatic transfer now, and if so starts the
-    /// cooldown.
-    pub(crate) fn begin_move(&mut self, now: Duration) -> bool {
-        let may_move = now >= self.rests_until && !self.is_pinned();
+    /// cooldown. One attempt to move back is exempt from the cooldown.
+    pub(crate) fn begin_move(&mut self, reason: Reason, now: Duration) -> bool {
+        let is_exempt =
+            left_node(reason).is_some_and(|left| self.avoided(now).all(|it| it != left));
+        let may_move = (now >= self.rests_until || is_exempt) && !self.is_pinned();
         if may_move {
+            self.avoided.extend(left_node(reason).map(|left| (left, now + AVOID_FOR)));
             self.rests_until = now + MOVE_EVERY;
         }
         may_move
@@ -65,6 +92,10 @@ impl Reasons {
         let status = node.replica().map(|it| it.status()).filter(|it| it.ballot == placed.ballot);
         let Some(leader) = status.and_then(|it| it.leader) else { return };
         let (now, age) = (node.now(), Duration::from_secs(placed.age_seconds.into()));
+        self.avoided.extend(
+            left_node(placed.reason).map(|left| (left, now + AVOID_FOR.saturating_sub(age))),
+        );
+        self.avoided.retain(|id, until| now < *until && node.is_member(*id));
         if placed.reason != Reason::Operator {
             self.rests_until = self.rests_until.max(now + MOVE_EVERY.saturating_sub(age));
             if self.is_pinned() {
@@ -124,14 +155,42 @@ impl Reasons {
     }
 }
 
+/// Returns the node that lost leadership, if `reason` describes a move back.
+fn left_node(reason: Reason) -> Option<NodeId> {
+    match reason {
+        Reason::Latency { from, basis: Basis::MovedBack, .. } => Some(from),
+        _ => None,
+    }
+}
+
 pub(crate) fn shown(reason: Reason, node: &Node<impl World>) -> PlacementReason {
     match reason {
         Reason::Operator => PlacementReason::Operator,
         Reason::Zone { from } => PlacementReason::Zone { from: node.name(from) },
-        Reason::Latency { from, before, after } => PlacementReason::Latency {
+        Reason::Latency { from, before, after, basis } => PlacementReason::Latency {
             from: node.name(from),
             before_seconds: before.as_secs_f64(),
             after_seconds: after.as_secs_f64(),
+            measured: basis != Basis::Estimated,
+            moved_back: basis == Basis::MovedBack,
         },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_one_move_back_skips_the_cooldown_and_its_origin_is_avoided_for_an_hour() {
+        let (from, at) = (NodeId(2), Duration::from_secs);
+        let reason = |basis| Reason::Latency { from, before: at(2), after: at(1), basis };
+        let mut reasons = Reasons::default();
+        let bases = [Basis::Estimated, Basis::Estimated, Basis::MovedBack, Basis::MovedBack];
+        assert_eq!(
+            bases.map(|it| reasons.begin_move(reason(it), at(0))),
+            [true, false, true, false]
+        );
+        assert_eq!([3599, 3600].map(|now| reasons.avoided(at(now)).next()), [Some(from), None]);
     }
 }

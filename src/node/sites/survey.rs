@@ -4,8 +4,14 @@
 //! The leader knows its own round-trip times from heartbeats. If any of them is long, it runs a
 //! periodic *survey*: the other nodes probe the proposers and report their results. A cluster
 //! within one site therefore sends no extra messages, unless a preferred zone is configured.
+//!
+//! A node without a working link to the leader cannot rely on receiving the survey. It reports
+//! unasked, through the relay that forwards its requests.
 
-use crate::node::requests::waiting::Arrived;
+use super::experience::Experience;
+use super::latency::Load;
+use super::tails::Tails;
+use crate::node::requests::latencies::Arrived;
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
 use crate::node::state::peers::Peers;
@@ -14,10 +20,12 @@ use crate::paxos::ballot::NodeId;
 use crate::paxos::configuration::Configuration;
 use crate::paxos::message::{Message, Statement};
 use crate::store::versions::SITES_VERSION;
+use crate::wire::frame::HEALTH_PROTOCOL;
 use crate::wire::peer::envelope::PeerMessage;
 use crate::wire::peer::sites::{Distances, SiteMessage};
 use bytes::Bytes;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
 use std::time::Duration;
 
 /// A link with at least this round-trip time counts as high-latency. It is longer than a round trip
@@ -36,17 +44,18 @@ const REQUESTERS_MAX: usize = 32;
 /// How long a node is still surveyed after its last forwarded request.
 const REQUESTER_COUNTS: Duration = Duration::from_secs(60);
 
-/// The factor by which a node's request counts decay per survey: a half-life of eleven seconds.
-const LOAD_KEPT: f64 = 15.0 / 16.0;
+/// The maximum number of request counts that are kept for each node: more than a minute's worth.
+const LOADS_MAX: usize = 64;
 
 /// The survey results for one node.
 #[derive(Debug, Default)]
 pub(super) struct Site {
-    pub(super) round_trips: BTreeMap<NodeId, Duration>,
-    pub(super) writes: f64,
-    pub(super) reads: f64,
-    pub(super) has_slow_lines: bool,
+    pub(super) latest: Distances,
+    /// The arrival time and the request counts of each response, newest first.
+    loads: VecDeque<(Duration, Load)>,
     answered: Duration,
+    /// Whether the latest response came through a relay.
+    is_relayed: bool,
 }
 
 #[derive(Default)]
@@ -54,6 +63,8 @@ pub(crate) struct Survey {
     pub(super) sites: BTreeMap<NodeId, Site>,
     /// When each node last forwarded a request.
     requesters: BTreeMap<NodeId, Duration>,
+    tails: Tails,
+    experience: Experience,
     looked: Duration,
     /// The time of the latest survey, if it found that the leader needs high-latency links to reach
     /// a quorum.
@@ -70,6 +81,16 @@ pub(super) fn proposers(configuration: &Configuration) -> impl Iterator<Item = N
     let proposes =
         |id: &NodeId| configuration.member(*id).is_some_and(|it| it.roles.proposer.is_some());
     configuration.participants().filter(proposes)
+}
+
+/// Returns this node's relay and the leader behind it, if the relay can forward survey results.
+fn relay_and_leader(
+    node: &Node<impl World>,
+    network: &Network<impl Peers>,
+) -> Option<(NodeId, NodeId)> {
+    let replica = node.replica()?;
+    let relay = replica.relay().filter(|relay| network.supports(*relay, HEALTH_PROTOCOL))?;
+    Some((relay, replica.status().leader.or_else(|| replica.relayed_leader())?))
 }
 
 fn is_recent(when: Option<Duration>, now: Duration) -> bool {
@@ -97,6 +118,19 @@ impl Survey {
         is_recent(self.counted, now)
     }
 
+    /// Returns the requests that each node has reported, counting only reports of the given `ages`.
+    pub(super) fn loads(&self, ages: Range<Duration>, now: Duration) -> BTreeMap<NodeId, Load> {
+        let total = |site: &Site| {
+            let counted =
+                site.loads.iter().filter(|(at, _)| ages.contains(&now.saturating_sub(*at)));
+            counted.fold(Load::default(), |sum, (_, it)| Load {
+                writes: sum.writes + it.writes,
+                reads: sum.reads + it.reads,
+            })
+        };
+        self.sites.iter().map(|(id, site)| (*id, total(site))).collect()
+    }
+
     pub(crate) fn tick(
         &mut self,
         arrived: &mut Arrived,
@@ -111,6 +145,10 @@ impl Survey {
         self.sites.retain(|_, site| is_recent(Some(site.answered), now));
         self.requesters.retain(|_, asked| now < *asked + REQUESTER_COUNTS);
         let is_understood = node.applied.cluster_version() >= SITES_VERSION;
+        if let Some((relay, leader)) = relay_and_leader(node, network).filter(|_| is_understood) {
+            let own = self.measure(leader, Some(relay), arrived, node, network);
+            network.send(&[relay], PeerMessage::Sites(SiteMessage::Relayed(me, own)));
+        }
         let Some(replica) = node.replica().filter(|it| it.is_leading() && is_understood) else {
             return;
         };
@@ -121,7 +159,9 @@ impl Survey {
             .collect();
         let asked: Vec<NodeId> = asked.into_iter().filter(|id| *id != me).collect();
         let distance = |id: NodeId| network.outlook.distance(id, now);
-        if !self.is_wanted && !asked.iter().any(|id| distance(*id) >= Some(LONG_LINE)) {
+        let is_relayed = |id: NodeId| self.sites.get(&id).is_some_and(|site| site.is_relayed);
+        let is_wanted = self.is_wanted || self.sites.values().any(|site| site.is_relayed);
+        if !is_wanted && !asked.iter().any(|id| distance(*id) >= Some(LONG_LINE)) {
             self.long_lines = None;
             return;
         }
@@ -129,8 +169,9 @@ impl Survey {
         let are_lines_long =
             governing.acceptors().filter(is_near).count() < governing.quorums().phase2();
         self.long_lines = are_lines_long.then_some(now);
-        let own = self.own_distances(&asked, arrived, network, now);
-        self.add(me, own, now);
+        let direct: Vec<NodeId> = asked.iter().copied().filter(|id| !is_relayed(*id)).collect();
+        let own = self.own_distances(me, &direct, arrived, network, now);
+        self.add(me, own, false, now);
         network.send(&asked, PeerMessage::Sites(SiteMessage::Survey { are_lines_long }));
     }
 
@@ -146,28 +187,64 @@ impl Survey {
         match message {
             SiteMessage::Survey { are_lines_long } if replica.status().leader == Some(from) => {
                 self.long_lines = are_lines_long.then_some(now);
-                let others: Vec<NodeId> =
-                    proposers(replica.governing()).filter(|id| *id != node.id()).collect();
-                let own = self.own_distances(&others, arrived, network, now);
-                network.send(&[from], PeerMessage::Sites(SiteMessage::Distances(own)));
-                network
-                    .send(&others, PeerMessage::Sites(SiteMessage::Probe(now.as_micros() as u64)));
+                if relay_and_leader(node, network).is_none() {
+                    let own = self.measure(from, None, arrived, node, network);
+                    network.send(&[from], PeerMessage::Sites(SiteMessage::Distances(own)));
+                }
             }
             SiteMessage::Probe(sent) => {
                 network.send(&[from], PeerMessage::Sites(SiteMessage::Echo(sent)))
             }
             SiteMessage::Echo(sent) => {
-                network.outlook.echoed(from, Duration::from_micros(sent), now)
+                self.tails.echoed(from, Duration::from_micros(sent), now);
+                network.outlook.echoed(from, Duration::from_micros(sent), now);
             }
             SiteMessage::Distances(distances) if replica.is_leading() => {
-                self.add(from, distances, now)
+                self.add(from, distances, false, now);
+            }
+            SiteMessage::Relayed(origin, distances) if replica.is_leading() => {
+                let relayed = self.sites.iter().filter(|(id, it)| it.is_relayed && **id != origin);
+                if origin != node.id() && node.is_member(origin) && relayed.count() < REQUESTERS_MAX
+                {
+                    self.add(origin, distances, true, now);
+                }
+            }
+            // Forward only the sender's own results, so that a message cannot circulate.
+            SiteMessage::Relayed(origin, _) if origin == from => {
+                let leader =
+                    replica.status().leader.filter(|id| network.supports(*id, HEALTH_PROTOCOL));
+                network.send(leader.as_slice(), PeerMessage::Sites(message));
             }
             _ => {}
         }
     }
 
+    /// Returns a follower's results, and sends its next probes. Only direct links are measured,
+    /// so a node with a relay probes the relay instead of the leader.
+    fn measure(
+        &mut self,
+        leader: NodeId,
+        relay: Option<NodeId>,
+        arrived: &mut Arrived,
+        node: &Node<impl World>,
+        network: &mut Network<impl Peers>,
+    ) -> Distances {
+        let now = node.now();
+        let all = node.replica().into_iter().flat_map(|it| proposers(it.governing()));
+        let mut others: Vec<NodeId> = all.filter(|id| *id != node.id()).collect();
+        if let Some(relay) = relay {
+            others.retain(|id| ![leader, relay].contains(id));
+            others.push(relay);
+        }
+        let own = self.own_distances(leader, &others, arrived, network, now);
+        self.tails.sent(&others, now);
+        network.send(&others, PeerMessage::Sites(SiteMessage::Probe(now.as_micros() as u64)));
+        own
+    }
+
     fn own_distances(
         &mut self,
+        leader: NodeId,
         to: &[NodeId],
         arrived: &mut Arrived,
         network: &Network<impl Peers>,
@@ -177,21 +254,25 @@ impl Survey {
             // Discard the counts from before the surveys started, which may be days old.
             *arrived = Arrived::default();
         }
-        let Arrived { writes, reads } = std::mem::take(arrived);
+        self.experience.add(leader, arrived, now);
+        let Arrived { writes, reads, .. } = std::mem::take(arrived);
         let measured = to.iter().filter_map(|id| Some((*id, network.outlook.distance(*id, now)?)));
+        let tails = to.iter().filter_map(|id| Some((*id, self.tails.get(*id, now)?)));
         Distances {
             round_trips: measured.collect(),
             writes,
             reads,
             has_slow_lines: self.has_slow_lines,
+            tail_round_trips: tails.collect(),
+            comparison: self.experience.comparison(now),
         }
     }
 
-    fn add(&mut self, of: NodeId, distances: Distances, now: Duration) {
+    fn add(&mut self, of: NodeId, distances: Distances, is_relayed: bool, now: Duration) {
         let site = self.sites.entry(of).or_default();
-        site.writes = site.writes * LOAD_KEPT + distances.writes as f64;
-        site.reads = site.reads * LOAD_KEPT + distances.reads as f64;
-        site.has_slow_lines = distances.has_slow_lines;
-        (site.round_trips, site.answered) = (distances.round_trips, now);
+        let load = Load { writes: distances.writes as f64, reads: distances.reads as f64 };
+        site.loads.truncate(LOADS_MAX - 1);
+        site.loads.push_front((now, load));
+        (site.latest, site.answered, site.is_relayed) = (distances, now, is_relayed);
     }
 }

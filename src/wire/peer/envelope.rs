@@ -57,7 +57,7 @@ pub fn encode_peer(message: &PeerMessage, protocol: u16) -> Bytes {
         PeerMessage::Condition(report) => condition::encode_condition(report, protocol, &mut out),
         PeerMessage::LinkTest(test) => link_test::encode_test(*test, &mut out),
         PeerMessage::Padding(bytes) => condition::encode_padding(*bytes, &mut out),
-        PeerMessage::Sites(message) => sites::encode_sites(message, &mut out),
+        PeerMessage::Sites(message) => sites::encode_sites(message, protocol, &mut out),
     }
     Bytes::from(out)
 }

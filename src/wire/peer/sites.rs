@@ -1,27 +1,33 @@
 //! The encoding of peer messages that measure round-trip times and explain leader placement. They
 //! are used to choose a good leader in a cluster that spans several sites.
 //!
-//! These messages are sent only to peers that support peer protocol 6.
+//! These messages are sent only to peers that support peer protocol 6. Protocol 7 adds a second
+//! layout of `Distances` and `Placed`, which is a pair of the first layout and further fields.
 
 use crate::paxos::ballot::{Ballot, NodeId};
+use crate::wire::frame::HEALTH_PROTOCOL;
 use crate::wire::log::entry::WireBallot;
 use crate::wire::{DecodeError, decode, encode, split};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 const WHAT: &str = "message about sites";
 
-/// The format version. There is only one so far.
+/// The format versions of the first and the second layout.
 const VERSION: u8 = 1;
+const EXTENDED_VERSION: u8 = 2;
 
 /// The range of kind bytes that this module decodes. Kinds must be unique among all peer messages.
 pub(super) const FIRST_KIND: u8 = SURVEY;
-pub(super) const LAST_KIND: u8 = PLACED;
+pub(super) const LAST_KIND: u8 = RELAYED;
 const SURVEY: u8 = 84;
 const PROBE: u8 = 85;
 const ECHO: u8 = 86;
 const DISTANCES: u8 = 87;
 const PLACED: u8 = 88;
+const RELAYED: u8 = 89;
 
 /// The maximum number of round-trip times in a message, which has one for each proposer.
 const ROUND_TRIPS_MAX: usize = 100;
@@ -44,6 +50,9 @@ pub enum SiteMessage {
     Distances(Distances),
     /// The reason why leadership was transferred to the current leader.
     Placed(Placed),
+    /// The results of the given node, on their way to the leader through that node's relay.
+    /// Requires peer protocol 7.
+    Relayed(NodeId, Distances),
 }
 
 /// The reason why leadership was transferred. `from` is the previous leader.
@@ -53,9 +62,29 @@ pub(crate) enum Reason {
     Operator,
     /// The new leader is in the preferred zone, which is set by `leader.zone`.
     Zone { from: NodeId },
-    /// The transfer reduces latency. `before` and `after` are the previous leader's estimates of
-    /// the mean network delay of a request.
-    Latency { from: NodeId, before: Duration, after: Duration },
+    /// The transfer reduces latency. `before` and `after` are the latencies under the previous
+    /// and the current leader.
+    Latency { from: NodeId, before: Duration, after: Duration, basis: Basis },
+}
+
+/// Where the latencies in a [`Reason`] come from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Basis {
+    /// They are the previous leader's estimates of the mean network delay of a request.
+    Estimated = 0,
+    /// They were measured on requests, in the minutes before and after the transfer.
+    Measured = 1,
+    /// They were measured on requests around an earlier move, which this transfer reverts.
+    MovedBack = 2,
+}
+
+/// The measured latency of the same kinds of requests under the previous and the current leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Comparison {
+    /// The number of requests in the last minute under the previous leader.
+    pub(crate) requests: u64,
+    pub(crate) before: Duration,
+    pub(crate) after: Duration,
 }
 
 /// The reason for the leadership under `ballot`. The node that initiated the transfer sends this to
@@ -77,6 +106,9 @@ pub struct Distances {
     /// Whether the node stepped down as leader because of slow links, and has not measured an
     /// improvement since.
     pub(crate) has_slow_lines: bool,
+    /// The 95th percentile of the round-trip times in the last minute.
+    pub(crate) tail_round_trips: BTreeMap<NodeId, Duration>,
+    pub(crate) comparison: Option<Comparison>,
 }
 
 fn micros(time: Duration) -> u32 {
@@ -87,51 +119,110 @@ fn time(micros: u32) -> Duration {
     Duration::from_micros(micros.into())
 }
 
-pub(super) fn encode_sites(message: &SiteMessage, out: &mut Vec<u8>) {
+type WireTimes = Vec<(u64, u32)>;
+
+fn wire_times(times: &BTreeMap<NodeId, Duration>) -> WireTimes {
+    times.iter().map(|(id, it)| (id.0, micros(*it))).collect()
+}
+
+fn checked_times(times: WireTimes) -> Result<BTreeMap<NodeId, Duration>, DecodeError> {
+    if times.len() > ROUND_TRIPS_MAX {
+        return Err(DecodeError::invalid(WHAT, "it names too many nodes"));
+    }
+    Ok(times.into_iter().map(|(id, it)| (NodeId(id), time(it))).collect())
+}
+
+/// The fields of [`Distances`] in order, split into those of the first and the second layout.
+type WireDistances = ((WireTimes, u64, u64, bool), (WireTimes, Option<(u64, u32, u32)>));
+
+fn wire_distances(it: &Distances) -> WireDistances {
+    let first = (wire_times(&it.round_trips), it.writes, it.reads, it.has_slow_lines);
+    let comparison = it.comparison.map(|it| (it.requests, micros(it.before), micros(it.after)));
+    (first, (wire_times(&it.tail_round_trips), comparison))
+}
+
+fn checked_distances(fields: WireDistances) -> Result<Distances, DecodeError> {
+    let ((times, writes, reads, has_slow_lines), (tails, comparison)) = fields;
+    let (round_trips, tail_round_trips) = (checked_times(times)?, checked_times(tails)?);
+    let comparison = comparison.map(|(requests, before, after)| Comparison {
+        requests,
+        before: time(before),
+        after: time(after),
+    });
+    Ok(Distances { round_trips, writes, reads, has_slow_lines, tail_round_trips, comparison })
+}
+
+/// Encodes both parts of `fields`, or only the first part for an older peer.
+fn encode_parts(
+    kind: u8,
+    fields: &(impl Serialize, impl Serialize),
+    protocol: u16,
+    out: &mut Vec<u8>,
+) {
+    if protocol >= HEALTH_PROTOCOL {
+        encode(EXTENDED_VERSION, kind, fields, out);
+    } else {
+        encode(VERSION, kind, &fields.0, out);
+    }
+}
+
+fn decode_parts<A: DeserializeOwned, B: DeserializeOwned + Default>(
+    version: u8,
+    fields: &[u8],
+) -> Result<(A, B), DecodeError> {
+    if version == VERSION {
+        Ok((decode(WHAT, fields)?, B::default()))
+    } else {
+        decode(WHAT, fields)
+    }
+}
+
+pub(super) fn encode_sites(message: &SiteMessage, protocol: u16, out: &mut Vec<u8>) {
     match message {
         SiteMessage::Survey { are_lines_long } => encode(VERSION, SURVEY, are_lines_long, out),
         SiteMessage::Probe(sent) => encode(VERSION, PROBE, sent, out),
         SiteMessage::Echo(sent) => encode(VERSION, ECHO, sent, out),
-        SiteMessage::Distances(it) => {
-            let times: Vec<_> = it.round_trips.iter().map(|(id, it)| (id.0, micros(*it))).collect();
-            encode(VERSION, DISTANCES, &(times, it.writes, it.reads, it.has_slow_lines), out);
+        SiteMessage::Distances(it) => encode_parts(DISTANCES, &wire_distances(it), protocol, out),
+        SiteMessage::Relayed(origin, it) => {
+            encode(VERSION, RELAYED, &(origin.0, wire_distances(it)), out);
         }
         SiteMessage::Placed(it) => {
-            let reason = match it.reason {
-                Reason::Operator => (0_u8, 0, 0, 0),
-                Reason::Zone { from } => (1, from.0, 0, 0),
-                Reason::Latency { from, before, after } => {
-                    (2, from.0, micros(before), micros(after))
+            let (reason, basis) = match it.reason {
+                Reason::Operator => ((0_u8, 0, 0, 0), 0),
+                Reason::Zone { from } => ((1, from.0, 0, 0), 0),
+                Reason::Latency { from, before, after, basis } => {
+                    ((2, from.0, micros(before), micros(after)), basis as u8)
                 }
             };
-            encode(VERSION, PLACED, &(WireBallot::from(it.ballot), reason, it.age_seconds), out);
+            let first = (WireBallot::from(it.ballot), reason, it.age_seconds);
+            encode_parts(PLACED, &(first, basis), protocol, out);
         }
     }
 }
 
 pub(crate) fn decode_sites(input: &[u8]) -> Result<SiteMessage, DecodeError> {
-    let (kind, fields) = split(WHAT, VERSION, input)?;
+    let is_extended = matches!(input, [EXTENDED_VERSION, DISTANCES | PLACED, ..]);
+    let version = if is_extended { EXTENDED_VERSION } else { VERSION };
+    let (kind, fields) = split(WHAT, version, input)?;
     Ok(match kind {
         SURVEY => SiteMessage::Survey { are_lines_long: decode(WHAT, fields)? },
         PROBE => SiteMessage::Probe(decode(WHAT, fields)?),
         ECHO => SiteMessage::Echo(decode(WHAT, fields)?),
-        DISTANCES => {
-            let (times, writes, reads, has_slow_lines): (Vec<(u64, u32)>, _, _, _) =
-                decode(WHAT, fields)?;
-            if times.len() > ROUND_TRIPS_MAX {
-                return Err(DecodeError::invalid(WHAT, "it names too many nodes"));
-            }
-            let round_trips = times.into_iter().map(|(id, it)| (NodeId(id), time(it))).collect();
-            SiteMessage::Distances(Distances { round_trips, writes, reads, has_slow_lines })
+        DISTANCES => SiteMessage::Distances(checked_distances(decode_parts(version, fields)?)?),
+        RELAYED => {
+            let (origin, distances) = decode(WHAT, fields)?;
+            SiteMessage::Relayed(NodeId(origin), checked_distances(distances)?)
         }
         PLACED => {
-            let (ballot, (reason, from, before, after), age_seconds) =
-                decode::<(WireBallot, (u8, u64, u32, u32), u32)>(WHAT, fields)?;
+            let ((ballot, (reason, from, before, after), age_seconds), basis) =
+                decode_parts::<(WireBallot, (u8, u64, u32, u32), u32), u8>(version, fields)?;
             let (from, before, after) = (NodeId(from), time(before), time(after));
-            let reason = match reason {
-                0 => Reason::Operator,
-                1 => Reason::Zone { from },
-                2 => Reason::Latency { from, before, after },
+            let reason = match (reason, basis) {
+                (0, 0) => Reason::Operator,
+                (1, 0) => Reason::Zone { from },
+                (2, 0) => Reason::Latency { from, before, after, basis: Basis::Estimated },
+                (2, 1) => Reason::Latency { from, before, after, basis: Basis::Measured },
+                (2, 2) => Reason::Latency { from, before, after, basis: Basis::MovedBack },
                 _ => return Err(DecodeError::invalid(WHAT, "its reason is unknown")),
             };
             SiteMessage::Placed(Placed { ballot: ballot.into(), reason, age_seconds })
@@ -148,10 +239,40 @@ mod tests {
     use bytes::Bytes;
 
     #[test]
+    fn extended_messages_keep_their_layout() {
+        let (before, after) = (time(9), time(3));
+        let distances = Distances {
+            tail_round_trips: BTreeMap::from([(NodeId(2), time(8))]),
+            comparison: Some(Comparison { requests: 7, before, after }),
+            ..Distances::default()
+        };
+        let reason = Reason::Latency { from: NodeId(2), before, after, basis: Basis::MovedBack };
+        let placed = Placed { ballot: Ballot::ZERO, reason, age_seconds: 5 };
+        let encoded = |message| encode_peer(&PeerMessage::Sites(message), HEALTH_PROTOCOL);
+        let layout = b"\x02\x57\x92\x94\x90\0\0\xc2\x92\x91\x92\x02\x08\x93\x07\x09\x03";
+        assert_eq!(encoded(SiteMessage::Distances(distances.clone())), layout[..]);
+        let relayed = [b"\x01\x59\x92\x03", &layout[2..]].concat();
+        assert_eq!(encoded(SiteMessage::Relayed(NodeId(3), distances)), relayed);
+        let layout = b"\x02\x58\x92\x93\x92\0\0\x94\x02\x02\x09\x03\x05\x02";
+        assert_eq!(encoded(SiteMessage::Placed(placed)), layout[..]);
+    }
+
+    #[test]
     fn messages_keep_their_layout() {
         let round_trips = BTreeMap::from([(NodeId(2), time(9))]);
-        let distances = Distances { round_trips, writes: 3, reads: 4, has_slow_lines: true };
-        let reason = Reason::Latency { from: NodeId(2), before: time(9), after: time(3) };
+        let distances = Distances {
+            round_trips,
+            writes: 3,
+            reads: 4,
+            has_slow_lines: true,
+            ..Distances::default()
+        };
+        let reason = Reason::Latency {
+            from: NodeId(2),
+            before: time(9),
+            after: time(3),
+            basis: Basis::Estimated,
+        };
         let placed = Placed { ballot: Ballot::ZERO, reason, age_seconds: 5 };
         let layouts: [(SiteMessage, &[u8]); 5] = [
             (SiteMessage::Survey { are_lines_long: true }, b"\x01\x54\xc3"),

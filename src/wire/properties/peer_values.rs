@@ -18,7 +18,7 @@ use crate::wire::peer::condition::Condition;
 use crate::wire::peer::envelope::PeerMessage;
 use crate::wire::peer::link_test::TestTransfer;
 use crate::wire::peer::member_call::*;
-use crate::wire::peer::sites::{Distances, Placed, Reason, SiteMessage};
+use crate::wire::peer::sites::{Basis, Comparison, Distances, Placed, Reason, SiteMessage};
 use crate::wire::peer::snapshot_call::SnapshotMessage;
 use crate::wire::peer::store_call::{Found, Query, StoreAnswer, StoreCall};
 use crate::wire::peer::store_claim::{Holding, StoreClaim};
@@ -145,10 +145,13 @@ generators! {
     }
     enum SiteMessage {
         Survey { are_lines_long }, Probe(sent), Echo(sent), Distances(distances), Placed(placed),
+        Relayed(origin, distances),
     }
-    struct Distances { round_trips, writes, reads, has_slow_lines }
+    struct Distances { round_trips, writes, reads, has_slow_lines, tail_round_trips, comparison }
+    struct Comparison { requests, before, after }
+    enum Basis { Estimated, Measured, MovedBack }
     struct Placed { ballot, reason, age_seconds }
-    enum Reason { Operator, Zone { from }, Latency { from, before, after } }
+    enum Reason { Operator, Zone { from }, Latency { from, before, after, basis } }
 
     enum GossipMessage {
         Digest(digest), Versions { buckets, versions, ages }, Records { records, wanted },

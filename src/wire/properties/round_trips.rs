@@ -30,6 +30,7 @@ use crate::wire::peer::call_back::{decode_offer, encode_offer};
 use crate::wire::peer::envelope::{PeerMessage, decode_peer, encode_peer};
 use crate::wire::peer::gossip::{decode_gossip, encode_gossip};
 use crate::wire::peer::message::{decode_message, encode_message};
+use crate::wire::peer::sites::{Basis, Reason, SiteMessage};
 use crate::wire::peer::snapshot_call::SnapshotMessage;
 use crate::wire::peer::store_call::{StoreAnswer, StoreCall};
 use crate::wire::peer::store_claim::StoreClaim;
@@ -167,6 +168,14 @@ fn as_received(mut message: PeerMessage, protocol: u16) -> Option<PeerMessage> {
                 | Answer::Refused(Refusal::OverBudget(_) | Refusal::ForeignLease(_)),
             ..
         }) if protocol < QUESTIONS_PROTOCOL => return None,
+        PeerMessage::Sites(SiteMessage::Distances(it)) if protocol < HEALTH_PROTOCOL => {
+            (it.tail_round_trips, it.comparison) = Default::default();
+        }
+        PeerMessage::Sites(SiteMessage::Placed(it)) if protocol < HEALTH_PROTOCOL => {
+            if let Reason::Latency { basis, .. } = &mut it.reason {
+                *basis = Basis::Estimated;
+            }
+        }
         PeerMessage::Condition(it) if protocol < HEALTH_PROTOCOL => {
             (it.is_log_damaged, it.unreachable_peers) = Default::default();
             (it.slow_read_millis, it.slow_write_millis, it.relay) = Default::default();

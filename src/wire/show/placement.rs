@@ -18,8 +18,20 @@ pub struct PlacementReport {
 #[serde(tag = "reason", rename_all = "snake_case")]
 pub(crate) enum PlacementReason {
     Operator,
-    Zone { from: String },
-    Latency { from: String, before_seconds: f64, after_seconds: f64 },
+    Zone {
+        from: String,
+    },
+    Latency {
+        from: String,
+        before_seconds: f64,
+        after_seconds: f64,
+        /// Whether the times are measured request latencies, and not estimated network delays.
+        #[serde(default)]
+        measured: bool,
+        /// Whether this transfer reverted a move that made requests slower.
+        #[serde(default)]
+        moved_back: bool,
+    },
 }
 
 impl fmt::Display for PlacementReason {
@@ -27,9 +39,14 @@ impl fmt::Display for PlacementReason {
         match self {
             Self::Operator => f.write_str("an operator named it, so it stays until an election"),
             Self::Zone { from } => write!(f, "it is in leader.zone, and {from} is not"),
-            Self::Latency { from, before_seconds, after_seconds } => {
+            Self::Latency { from, before_seconds, after_seconds, measured, moved_back } => {
                 let (before, after) = (before_seconds * 1e3, after_seconds * 1e3);
-                write!(f, "requests travel for {after:.0} ms, against {before:.0} ms under {from}")
+                let what = match (moved_back, measured) {
+                    (true, _) => "leadership moved back, because its measured request latency was",
+                    (false, true) => "the measured request latency is",
+                    (false, false) => "the estimated network delay of a request is",
+                };
+                write!(f, "{what} {after:.0} ms, compared with {before:.0} ms under {from}")
             }
         }
     }

@@ -184,3 +184,79 @@ pub fn writes_at_a_learner_beside_a_voter_move_no_leader(runner: &Runner) {
         assert_eq!(world.newest_leader(), Some(nodes[0]));
     });
 }
+
+/// Returns the round-trip times of two sites with two nodes each, and a distant fifth node.
+fn two_sites(low: usize, high: usize) -> u64 {
+    match (low / 2, high / 2) {
+        (_, 2) => 100,
+        (one, other) if one == other => 0,
+        _ => 60,
+    }
+}
+
+pub fn a_burst_of_requests_moves_no_leader(runner: &Runner) {
+    runner.for_each_seed(SEEDS, |seed, tape| {
+        let (mut world, nodes) = spread(seed, Shape::calm(5), tape, two_sites);
+        let (before, seconds) = (world.common_leader(), 45 - seed * 17 % 42);
+        for second in 0..100 {
+            let is_burst = (10..10 + seconds).contains(&second);
+            for _ in 0..if is_burst { 2000 / seconds } else { 0 } {
+                world.send_write(nodes[2], put("job", ""), None, TIMEOUT);
+            }
+            world.send_write(nodes[0], put("steady", ""), None, TIMEOUT);
+            world.rest(Duration::from_secs(1));
+        }
+        assert_eq!(world.common_leader(), before, "a burst of {seconds} s");
+    });
+}
+
+/// Delays a quarter of the round trips on some links, as retransmissions or queues do.
+pub fn slow_tails_can_prevent_a_move_but_cannot_cause_one(runner: &Runner) {
+    runner.for_each_seed(1, |seed, tape| {
+        for (to_leader, delayed) in [(150, vec![(1, 2)]), (20, vec![(0, 1), (0, 2)])] {
+            let round_trip = |low, _| if low == 0 { to_leader } else { 20 };
+            let (mut world, nodes) = spread(seed, Shape::calm(3), tape, round_trip);
+            for _ in 0..25 {
+                for (extra, seconds) in [(0, 3), (120, 1)] {
+                    set_distances(&mut world, &nodes, |low, high| {
+                        round_trip(low, high)
+                            + if delayed.contains(&(low, high)) { extra } else { 0 }
+                    });
+                    assert_eq!(serve(&mut world, &nodes[1..2], seconds), nodes[0]);
+                }
+            }
+        }
+    });
+}
+
+pub fn a_move_that_slows_requests_is_reverted_and_not_repeated(runner: &Runner) {
+    runner.for_each_seed(1, |seed, tape| {
+        let (mut world, nodes) =
+            spread(seed, Shape::calm(3), tape, |low, _| if low == 0 { 30 } else { 0 });
+        let busy = &nodes[1..2];
+        assert!((0..90).any(|_| serve(&mut world, busy, 1) != nodes[0]));
+        serve(&mut world, busy, 6);
+        assert_all_say(&world, "estimated");
+        set_distances(&mut world, &nodes, |_, _| 60);
+        assert_ne!(serve(&mut world, busy, 45), nodes[0]);
+        assert_eq!(serve(&mut world, busy, 20), nodes[0]);
+        assert_all_say(&world, "moved back");
+        // Both nodes of the other site now promise a gain again.
+        set_distances(&mut world, &nodes, |low, _| if low == 0 { 30 } else { 0 });
+        assert_eq!(serve(&mut world, &[], 620), nodes[0]);
+    });
+}
+
+pub fn the_leader_moves_towards_clients_that_it_has_no_link_to(runner: &Runner) {
+    runner.for_each_seed(SEEDS, |seed, tape| {
+        let (mut world, nodes) = spread(seed, Shape::calm(3), tape, |_, _| 40);
+        world.rest(MEASURED_AFTER);
+        let links = [(nodes[0], nodes[2]), (nodes[2], nodes[0])];
+        let cut = [&links[..], &links[..1]][seed as usize % 2];
+        cut.iter().for_each(|link| world.network.cut(*link));
+        world.rest(TIMEOUT);
+        assert_eq!(serve(&mut world, &nodes[2..], 75), nodes[1], "{cut:?}");
+        assert_eq!(serve(&mut world, &nodes[2..], 65), nodes[1]);
+        assert_all_say(&world, "the measured request latency is");
+    });
+}

@@ -1,0 +1,111 @@
+//! Compares the measured latency of requests before and after a change of leader.
+//!
+//! Each node compares its own requests, with reads and writes kept apart, so that a change in the
+//! mix of requests does not look like a change in latency. The latency of a minute is the median
+//! over its seconds, which ignores the pause of the transfer and short bursts of load.
+
+use crate::node::requests::latencies::Arrived;
+use crate::paxos::ballot::NodeId;
+use crate::wire::peer::sites::Comparison;
+use std::collections::VecDeque;
+use std::time::Duration;
+
+/// The length of the two periods that are compared.
+pub(super) const COMPARED_PERIOD: Duration = Duration::from_secs(60);
+
+/// The maximum number of samples in a period. There is about one per second.
+const SAMPLES_MAX: usize = 64;
+
+/// A period with requests in fewer samples than this is not compared.
+const SAMPLES_MIN: usize = 3;
+
+/// The requests of one kind between two surveys.
+struct Sample {
+    when: Duration,
+    requests: u64,
+    mean: Option<Duration>,
+}
+
+/// The history of either reads or writes.
+#[derive(Default)]
+struct Series {
+    /// The samples under the current leader, newest first.
+    samples: VecDeque<Sample>,
+    /// The summary of the last period under the previous leader.
+    before: Option<(u64, Duration)>,
+}
+
+impl Series {
+    /// Returns the number of requests in the last period, and their typical latency.
+    fn summary(&self, now: Duration) -> Option<(u64, Duration)> {
+        let recent = || self.samples.iter().filter(|it| now < it.when + COMPARED_PERIOD);
+        let requests: u64 = recent().map(|it| it.requests).sum();
+        let mut means: Vec<Duration> = recent().filter_map(|it| it.mean).collect();
+        means.sort_unstable();
+        (requests > 0 && means.len() >= SAMPLES_MIN).then(|| (requests, means[means.len() / 2]))
+    }
+}
+
+/// The latency of this node's requests under the current and the previous leader.
+#[derive(Default)]
+pub(super) struct Experience {
+    leader: Option<NodeId>,
+    writes_and_reads: [Series; 2],
+}
+
+impl Experience {
+    /// Records the requests since the previous survey.
+    pub(super) fn add(&mut self, leader: NodeId, arrived: &Arrived, now: Duration) {
+        let is_new_leader = self.leader.replace(leader) != Some(leader);
+        let kinds = [(arrived.writes, &arrived.write_times), (arrived.reads, &arrived.read_times)];
+        for (series, (requests, times)) in self.writes_and_reads.iter_mut().zip(kinds) {
+            if is_new_leader {
+                *series = Series { before: series.summary(now), samples: VecDeque::new() };
+            } else {
+                series.samples.truncate(SAMPLES_MAX - 1);
+                series.samples.push_front(Sample { when: now, requests, mean: times.mean() });
+            }
+        }
+    }
+
+    /// Returns `None` unless this node had requests of the same kind under both leaders.
+    pub(super) fn comparison(&self, now: Duration) -> Option<Comparison> {
+        combined(self.writes_and_reads.iter().filter_map(|series| {
+            let ((requests, before), (_, after)) = (series.before?, series.summary(now)?);
+            Some(Comparison { requests, before, after })
+        }))
+    }
+}
+
+/// Returns the mean of several comparisons, weighted by their requests.
+pub(super) fn combined(parts: impl Iterator<Item = Comparison>) -> Option<Comparison> {
+    let (mut requests, mut before, mut after) = (0_u128, 0, 0);
+    for part in parts {
+        let weight = u128::from(part.requests);
+        requests += weight;
+        before += weight * part.before.as_micros();
+        after += weight * part.after.as_micros();
+    }
+    let mean = |total: u128| Some(Duration::from_micros(total.checked_div(requests)? as u64));
+    Some(Comparison { requests: requests as u64, before: mean(before)?, after: mean(after)? })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_different_mix_of_requests_and_a_short_burst_change_nothing() {
+        let mut experience = Experience::default();
+        for second in 0..120 {
+            let (leader, writes, reads) = if second < 60 { (1, 1, 9) } else { (2, 900, 1) };
+            let mut arrived = Arrived { writes, reads, ..Arrived::default() };
+            let is_burst = (70..90).contains(&second);
+            arrived.write_times.add(Duration::from_millis(if is_burst { 900 } else { 110 }));
+            arrived.read_times.add(Duration::from_millis(10));
+            experience.add(NodeId(leader), &arrived, Duration::from_secs(second));
+        }
+        let found = experience.comparison(Duration::from_secs(120)).unwrap();
+        assert_eq!([found.before, found.after], [Duration::from_millis(20); 2]);
+    }
+}

@@ -8,7 +8,7 @@ const WHAT: &str = "test of a link";
 const VERSION: u8 = 1;
 
 /// The kind byte, which must be unique among all peer messages.
-pub(super) const KIND: u8 = 100;
+pub(super) const KIND: u8 = 102;
 
 /// The most padding that a node may request. A test is timed in ticks of 10 ms, so the highest rate
 /// that it can measure is about 100 MB/s.

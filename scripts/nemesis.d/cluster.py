@@ -62,16 +62,19 @@ class Cluster:
             network.ip(f"address add {address(node)}/32 dev lo")
         ctl("deploy")
         self._hand_out_ssh_config()
-        # With paxos_binary in the inventory, deploy leaves the cluster at version 1.
-        status = paxos("status")[0]
-        for _ in range(status["cluster_version"], max(status["cluster_versions"])):
-            ctl("upgrade", "--raise")
+        self._raise_version()
         ctl("stop")
         for node in self.members:
             network.ip(f"address del {address(node)}/32 dev lo")
             network.add_host(node)
         for node in self.members:
             self.start(node)
+
+    def _raise_version(self) -> None:
+        """With paxos_binary in the inventory, deploy leaves the cluster at version 1."""
+        status = paxos("status")[0]
+        for _ in range(status["cluster_version"], max(status["cluster_versions"])):
+            ctl("upgrade", "--raise")
 
     def start(self, node: str) -> None:
         """With the paths by which paxos-ctl recognises the process."""

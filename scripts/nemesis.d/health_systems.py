@@ -111,6 +111,8 @@ class Paxos(Cluster):
         super().__init__(5 if has_sites else 3)
         # The node that no peer can dial.
         self.dials_out = self.stores()[-1] if has_nat else None
+        # Further variables of the inventory.
+        self.variables: dict[str, object] = {}
         self._clients: dict[tuple[str, float], Any] = {}
 
     def found(self) -> None:
@@ -136,8 +138,11 @@ class Paxos(Cluster):
     def directory(self, node: str) -> Path:
         return directory(node)
 
+    def host_name(self, node: str) -> str:
+        return f"{node}.nemesis.test"
+
     def _write_inventory(self) -> None:
-        hosts = {node: {"paxos_id": number, "paxos_address": f"{node}.nemesis.test",
+        hosts = {node: {"paxos_id": number, "paxos_address": self.host_name(node),
                         "paxos_port": PORT_BASE + number,
                         "paxos_http": f"127.0.0.1:{PORT_BASE + 1000 + number}"}
                  for number, node in enumerate(self.members, 1)}
@@ -147,7 +152,7 @@ class Paxos(Cluster):
         INVENTORY.parent.mkdir(exist_ok=True)
         INVENTORY.write_text(json.dumps({"all": {
             "vars": {"paxos_cluster": "nemesis", "ansible_connection": "local",
-                     "paxos_binary": os.path.abspath("bin/paxos")},
+                     "paxos_binary": os.path.abspath("bin/paxos"), **self.variables},
             "hosts": hosts,
             "children": {"paxos_proposers": stores, "paxos_learners": stores,
                          "paxos_acceptors": {"hosts": dict.fromkeys(self.members)}}}}, indent=1))

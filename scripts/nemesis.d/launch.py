@@ -8,8 +8,10 @@ That also holds if this program gets SIGKILL, which leaves only the folder.
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import os
 import pickle
+import shlex
 import shutil
 import signal
 import subprocess
@@ -18,14 +20,17 @@ import tempfile
 import time
 import unittest
 from pathlib import Path
+from typing import Iterator
 
+from health_checker import BROKEN_RUN, Result, summary
+from health_plan import draw
 from options import CANNOT_RUN, RIGHT, ROOT, WRONG, Options, parse
 
 PARTS = Path(__file__).resolve().parent
 PACKAGES = {"ip": "iproute2", "nft": "nftables", "ssh": "openssh-client",
             "unshare": "util-linux", "setpriv": "util-linux", "mount": "mount"}
 HEALTH_PACKAGES = {"tc": "iproute2", "ss": "iproute2", "strace": "strace"}
-SELF_TESTS = ["self_test", "self_test_health", "self_test_run"]
+SELF_TESTS = ["self_test", "self_test_generated", "self_test_health", "self_test_run"]
 ISOLATED = ["setpriv", "--pdeathsig", "KILL",
             "unshare", "--pid", "--mount", "--net", "--fork", "--kill-child", "--mount-proc"]
 # `ip netns` keeps its names in /run/netns, and creates that folder.
@@ -54,6 +59,8 @@ def blocker(options: Options) -> str | None:
     for program in (options.paxos, options.ctl):
         if not shutil.which(program):
             return f"{program} is missing; build it, or use --programs"
+    if options.generated and not os.path.exists("/dev/net/tun"):
+        return "/dev/net/tun is missing"
     trial = subprocess.run([*ISOLATED, "sh", "-c", f"{PRIVATE_NAMES} && {TRIAL}"],
                            capture_output=True, text=True)
     if trial.returncode != 0:
@@ -96,6 +103,11 @@ def stop(run: subprocess.Popen[bytes]) -> None:
         run.wait()
 
 
+def handle_endings() -> None:
+    for ending in ENDINGS:
+        signal.signal(ending, end)
+
+
 def ignore_endings() -> None:
     """A second Ctrl-C must not interrupt the cleanup."""
     for ending in ENDINGS:
@@ -116,6 +128,41 @@ def remove(folder: Path) -> None:
         time.sleep(0.1)
 
 
+@contextlib.contextmanager
+def run_folder(options: Options) -> Iterator[Path]:
+    # Not TMPDIR: the paths of sockets must be short.
+    folder = Path(tempfile.mkdtemp(prefix="nemesis.", dir="/tmp"))
+    try:
+        if options.keep:
+            print(f"logs and observations will stay in {folder}", flush=True)
+        fill(folder, options)
+        yield folder
+    finally:
+        if not options.keep:
+            remove(folder)
+
+
+def run_generated(options: Options, seeds: range) -> int:
+    """Each seed gets its own namespaces and folder."""
+    results: dict[int, Result] = {}
+    for seed in seeds:
+        handle_endings()
+        print(f"seed {seed}: {draw(seed).describe()}", flush=True)
+        result = Result([(BROKEN_RUN, "the run left no result")])
+        with run_folder(dataclasses.replace(options, seed=seed)) as folder:
+            run_isolated(folder)
+            with contextlib.suppress(FileNotFoundError):
+                result = pickle.loads((folder / "result.pickle").read_bytes())
+        for kind, text in result.violations:
+            print(f"  {kind}: {text}")
+        if result.violations:
+            print(f"seed {seed} failed; replay it with: scripts/nemesis --generated --seed {seed} "
+                  f"--keep --programs {shlex.quote(str(options.paxos.parent))}")
+        results[seed] = result
+    print(*summary(results), sep="\n")
+    return WRONG if any(result.violations for result in results.values()) else RIGHT
+
+
 def names(of_health: bool) -> list[str]:
     """Their modules load the Python client, of which only a run has a copy beside it."""
     sys.path.insert(1, str(ROOT / "examples"))
@@ -129,20 +176,19 @@ def main() -> int:
     if options.self_test:
         tests = unittest.main(None, argv=["nemesis", *SELF_TESTS], exit=False)
         return RIGHT if tests.result.wasSuccessful() else WRONG
+    seeds = range(options.seed, options.seed + options.runs)
+    if options.only_plans:
+        signal.signal(signal.SIGPIPE, signal.SIG_DFL)
+        for seed in seeds:
+            print(f"seed {seed}: {draw(seed).describe()}")
+        return RIGHT
     os.environ["PATH"] += ":/usr/sbin:/sbin"
-    for ending in ENDINGS:
-        signal.signal(ending, end)
+    handle_endings()
     reason = blocker(options)
     if reason:
         print(f"nemesis: cannot run here: {reason}", file=sys.stderr)
         return CANNOT_RUN
-    # Not TMPDIR: the paths of sockets must be short.
-    folder = Path(tempfile.mkdtemp(prefix="nemesis.", dir="/tmp"))
-    try:
-        if options.keep:
-            print(f"logs and observations will stay in {folder}", flush=True)
-        fill(folder, options)
+    if options.generated:
+        return run_generated(options, seeds)
+    with run_folder(options) as folder:
         return run_isolated(folder)
-    finally:
-        if not options.keep:
-            remove(folder)

@@ -6,13 +6,21 @@ out of it.
 
 from __future__ import annotations
 
+import fcntl
 import ipaddress
+import os
+import struct
 import subprocess
 from typing import Callable, Sequence
 
 HUB = "hub"
 CLIENT_HOSTS = ["c1", "c2", "c3"]
 NETWORK = ipaddress.ip_network("10.81.0.0/16")
+
+# From linux/if_tun.h.
+TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454CA, 0x0001, 0x1000
+DESTINATION = slice(16, 20)
+PACKET_BYTES_MAX = 1 << 16
 
 Undo = Callable[[], object]
 
@@ -47,6 +55,19 @@ def add_host(host: str) -> None:
     ip(f"-n {host} address add {address(host)}/{NETWORK.prefixlen} dev eth0")
     ip(f"-n {host} link set eth0 up")
     ip(f"-n {host} link set lo up")
+
+
+def add_tunnel(host: str) -> int:
+    """Gives a host the tun device `far`, and returns the file that carries its IP packets."""
+    device = os.open("/dev/net/tun", os.O_RDWR)
+    fcntl.ioctl(device, TUNSETIFF, struct.pack("16sH22x", b"far", IFF_TUN | IFF_NO_PI))
+    ip(f"link set far netns {host}")
+    ip(f"-n {host} link set far up")
+    return device
+
+
+def route_through_tunnel(host: str, other: str) -> None:
+    ip(f"-n {host} route add {address(other)} dev far src {address(host)}")
 
 
 def nft(host: str, rules: str) -> None:

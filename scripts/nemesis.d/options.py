@@ -16,7 +16,8 @@ RIGHT, WRONG, USAGE, CANNOT_RUN = 0, 1, 64, 69
 
 DETAILS = """\
 It needs root, Linux 5.3, Python 3.9, ip, nft, ssh, unshare and setpriv. With --health it also
-needs tc, ss and strace, and with --etcd an etcd on the PATH.
+needs tc, ss and strace, and with --etcd an etcd on the PATH. --generated needs /dev/net/tun and
+seccomp, on x86_64 or aarch64.
 
 Each holder of the lock appends its token to one file ten times a second. About half of the
 commands under paxos lock ignore SIGTERM. A transfer moves an amount between two of five
@@ -86,8 +87,8 @@ Limits:
 
 - The seed fixes the order and lengths of the faults, and not the timing of the processes. A
   failure may need several runs to recur, so use --keep.
-- Faults do not overlap. Clocks have none, disks only with --health, and a killed node keeps
-  what it had not synced.
+- Faults overlap only with --generated. Clocks have none, disks only with --health or
+  --generated, and a killed node keeps what it had not synced.
 - The remaining time of a lease is read in whole seconds, so a reset by less than a second can
   be missed.
 - The Python client does not learn new members. The script opens a new one with the current
@@ -114,6 +115,9 @@ class Options:
     health: bool = False
     with_etcd: bool = False
     nat: bool = False
+    generated: bool = False
+    runs: int = 1
+    only_plans: bool = False
 
 
 class Parser(argparse.ArgumentParser):
@@ -148,11 +152,25 @@ def parse(names: Callable[[bool], list[str]]) -> Options:
     add("--nat", action="store_true",
         help="the life of two nodes behind NAT and one outside; --faults names its stages. With "
              "--health: the faults hit a node that no peer can dial")
+    add("--generated", action="store_true",
+        help="draw a cluster, faults and a load from the seed, and check the health reports; see "
+             "docs/internals/testing.md")
+    add("--runs", type=int, default=1, metavar="N",
+        help="with --generated: run this many seeds, one after another, from --seed on")
+    add("--plans", action="store_true",
+        help="with --generated: only print the plans; needs no root")
     add("--etcd", action="store_true", help="with --health: then the same faults at etcd")
     add("--self-test", action="store_true", help="only test the checks; needs no root")
     given = parser.parse_args()
     if given.slice and (given.faults or given.seconds is not None):
         parser.error("--slice has its own faults; leave out --faults and --seconds")
+    if given.generated and (given.slice or given.faults or given.seconds is not None
+                            or given.nodes or given.plant or given.health or given.nat):
+        parser.error("--generated takes only --seed, --runs, --plans, --programs and --keep")
+    if not given.generated and (given.runs != 1 or given.plans):
+        parser.error("--runs and --plans need --generated")
+    if given.runs < 1:
+        parser.error("--runs must be at least 1")
     if given.etcd and not given.health:
         parser.error("--etcd needs --health")
     if given.nat and not given.health and given.nodes == 5:
@@ -175,4 +193,7 @@ def parse(names: Callable[[bool], list[str]]) -> Options:
         health=given.health,
         with_etcd=given.etcd,
         nat=given.nat,
+        generated=given.generated,
+        runs=given.runs,
+        only_plans=given.plans,
     )

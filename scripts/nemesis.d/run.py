@@ -9,6 +9,7 @@ import os
 import pickle
 import random
 import signal
+import sys
 import time
 import traceback
 from pathlib import Path
@@ -20,6 +21,7 @@ import network
 from clients import Clients, read_ledger
 from cluster import Cluster, paxos
 from faults import BLACKOUTS, FAULTS, MEMBER_CHANGES, SLICE, Targets
+from health_checker import BROKEN_RUN
 from options import RIGHT, WRONG, Options
 from processes import STARTED, Failure, crashes, note, now, poll_until
 from records import Observations, Span
@@ -174,7 +176,19 @@ def perform_and_report(run: Run) -> int:
     return WRONG if wrong else RIGHT
 
 
+def perform_generated(options: Options) -> int:
+    """Leaves the result in a file, for launch.py to report."""
+    import health_generated
+    result = health_generated.perform(options.seed)
+    if BROKEN_RUN in dict(result.violations):
+        show_logs()
+        sys.stdout.flush()
+    Path("result.pickle").write_bytes(pickle.dumps(result))
+    return WRONG if result.violations else RIGHT
+
+
 if __name__ == "__main__":
     # Threads still read from the watchers. The kernel ends all processes after this one.
     signal.signal(signal.SIGTERM, lambda _number, _frame: os._exit(WRONG))
-    os._exit(perform_and_report(Run(pickle.loads(Path("options.pickle").read_bytes()))))
+    given = pickle.loads(Path("options.pickle").read_bytes())
+    os._exit(perform_generated(given) if given.generated else perform_and_report(Run(given)))

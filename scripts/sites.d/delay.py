@@ -7,23 +7,16 @@ passes the packets on when their time has come.
 from __future__ import annotations
 
 import contextlib
-import fcntl
 import heapq
 import itertools
 import multiprocessing
 import os
 import select
 import socket
-import struct
 from typing import Callable, Sequence
 
-from network import address, ip
+from network import DESTINATION, PACKET_BYTES_MAX, add_tunnel, address, route_through_tunnel
 from processes import now
-
-# From linux/if_tun.h.
-TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454CA, 0x0001, 0x1000
-DESTINATION = slice(16, 20)
-PACKET_BYTES_MAX = 1 << 16
 
 # The seconds of a round trip between two hosts. It is asked for each packet.
 RoundTrip = Callable[[str, str], float]
@@ -31,19 +24,11 @@ RoundTrip = Callable[[str, str], float]
 
 def begin(hosts: Sequence[str], round_trip: RoundTrip) -> None:
     """Connections that exist go on, with the delay."""
-    devices = {host: add_device(host) for host in hosts}
+    devices = {host: add_tunnel(host) for host in hosts}
     forking = multiprocessing.get_context("fork")
     forking.Process(target=forward, args=(devices, round_trip), daemon=True).start()
     for host, other in itertools.permutations(hosts, 2):
-        ip(f"-n {host} route add {address(other)} dev far src {address(host)}")
-
-
-def add_device(host: str) -> int:
-    device = os.open("/dev/net/tun", os.O_RDWR)
-    fcntl.ioctl(device, TUNSETIFF, struct.pack("16sH22x", b"far", IFF_TUN | IFF_NO_PI))
-    ip(f"link set far netns {host}")
-    ip(f"-n {host} link set far up")
-    return device
+        route_through_tunnel(host, other)
 
 
 def forward(devices: dict[str, int], round_trip: RoundTrip) -> None:

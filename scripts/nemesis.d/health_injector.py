@@ -1,0 +1,190 @@
+"""Injects the faults of a generated plan. Unlike the catalogue's faults, these can be combined.
+
+Packets pass through a router process, because not every kernel has netem. Syncs are held by a
+seccomp filter, which leaves all other system calls at full speed.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import fcntl
+import heapq
+import itertools
+import math
+import multiprocessing
+import os
+import platform
+import random
+import select
+import shutil
+import signal
+import socket
+import struct
+import time
+from functools import partial
+from typing import Callable
+
+from cluster import directory
+from health_plan import SYNC_KINDS, Fault, Kind, Link, Plan
+from network import DESTINATION, PACKET_BYTES_MAX, add_tunnel, address, ip, route_through_tunnel
+from processes import Daemon, Failure, in_thread, now
+
+POLL_SECONDS = 0.02
+# The queue in front of a link with low bandwidth holds this much time, and these bytes on top.
+QUEUE_SECONDS, QUEUE_BYTES = 0.1, 16_000
+# Packets that may wait for the router process, so that a burst is not mistaken for loss.
+TUNNEL_PACKETS_MAX = 10_000
+
+# The numbers of seccomp, fsync and fdatasync.
+SYSTEM_CALLS = {"x86_64": (317, 74, 75), "aarch64": (277, 82, 83)}
+# From linux/seccomp.h and linux/bpf_common.h.
+SET_MODE_FILTER, FLAG_NEW_LISTENER = 1, 8
+RET_ALLOW, RET_USER_NOTIF = 0x7FFF0000, 0x7FC00000
+NOTIF_RECV, NOTIF_SEND, NOTIF_BYTES = 0xC0502100, 0xC0182101, 80
+BPF_LOAD, BPF_JUMP_IF_EQUAL, BPF_RETURN = 0x20, 0x15, 0x06
+
+
+class Links:
+    """Decides whether and when each packet arrives."""
+
+    def __init__(self, plan: Plan) -> None:
+        links = [(one, other) for one, other in itertools.permutations(plan.layout.nodes, 2)]
+        self._delays = {link: plan.layout.delay(*link) for link in links}
+        self._faults = {link: [it for it in plan.faults if it.affects_link(*link)]
+                        for link in links}
+        self._end, self._chance = plan.end, random.Random(0)
+        self._busy_until: dict[tuple[float, str], float] = {}
+        self._last_arrival = dict.fromkeys(links, 0.0)
+
+    def affected(self) -> list[Link]:
+        """The other links stay on the bridge, which is cheaper."""
+        return [(one, other) for (one, other), delay in self._delays.items()
+                if delay or self._faults[one, other] or self._faults[other, one]]
+
+    def arrival(self, link: Link, size: int, sent: float, plan_time: float) -> float | None:
+        """Returns None for a lost packet. No packet overtakes another on its link."""
+        leaves, delay = sent, self._delays[link]
+        for fault in self._faults[link]:
+            if plan_time >= self._end or not fault.is_on(plan_time):
+                continue
+            if fault.kind is Kind.DELAY:
+                delay += fault.severity
+            elif fault.kind is Kind.BANDWIDTH:
+                # All that a target sends shares one queue, and so does all that the others send.
+                queue = fault.start, link[0] if link[0] in fault.nodes else ""
+                wait = max(self._busy_until.get(queue, 0) - leaves, 0)
+                if wait > QUEUE_SECONDS + QUEUE_BYTES / fault.severity:
+                    return None
+                leaves = self._busy_until[queue] = leaves + wait + size / fault.severity
+            elif (fault.kind is Kind.CUT
+                  or fault.kind is Kind.LOSS and self._chance.random() < fault.severity
+                  or fault.kind is Kind.LOSS_BY_SIZE and size > fault.severity):
+                return None
+        self._last_arrival[link] = max(self._last_arrival[link], leaves + delay)
+        return self._last_arrival[link]
+
+
+def intercept_syncs() -> int:
+    """Makes the syncs of this thread and its children wait for a reply on the returned file."""
+    if platform.machine() not in SYSTEM_CALLS:
+        raise Failure(f"the system call numbers of {platform.machine()} are unknown")
+    seccomp, fsync, fdatasync = SYSTEM_CALLS[platform.machine()]
+    steps = [(BPF_LOAD, 0, 0, 0), (BPF_JUMP_IF_EQUAL, 2, 0, fsync),
+             (BPF_JUMP_IF_EQUAL, 1, 0, fdatasync), (BPF_RETURN, 0, 0, RET_ALLOW),
+             (BPF_RETURN, 0, 0, RET_USER_NOTIF)]
+    code = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *step) for step in steps))
+    program = struct.pack("HP", len(steps), ctypes.addressof(code))
+    libc = ctypes.CDLL(None, use_errno=True)
+    listener = int(libc.syscall(seccomp, SET_MODE_FILTER, FLAG_NEW_LISTENER, program))
+    if listener < 0:
+        raise Failure(f"cannot install a seccomp filter: {os.strerror(ctypes.get_errno())}")
+    return listener
+
+
+class Injector:
+    def __init__(self, plan: Plan) -> None:
+        self._plan, self._end = plan, plan.end
+        # Shared with the router process.
+        self._origin = multiprocessing.RawValue(ctypes.c_double, math.inf)
+
+    def time(self) -> float:
+        """The time of the plan, which is negative until `run` is called."""
+        return now() - float(self._origin.value)
+
+    def _active(self, kind: Kind, node: str) -> list[Fault]:
+        at = self.time()
+        return [it for it in self._plan.faults
+                if it.kind is kind and node in it.nodes and it.is_on(at) and at < self._end]
+
+    def start_router(self) -> None:
+        """This forks, so call it before any thread is started."""
+        links = Links(self._plan)
+        devices = {host: add_tunnel(host) for host in {sender for sender, _ in links.affected()}}
+        for host in devices:
+            ip(f"-n {host} link set far txqueuelen {TUNNEL_PACKETS_MAX}")
+        for link in links.affected():
+            route_through_tunnel(*link)
+        self.router = multiprocessing.get_context("fork").Process(
+            target=self._route, args=(devices, links), daemon=True)
+        self.router.start()
+
+    def _route(self, devices: dict[str, int], links: Links) -> None:
+        senders = {device: host for host, device in devices.items()}
+        receivers = {socket.inet_aton(address(host)): host for host in devices}
+        in_flight: list[tuple[float, int, int, bytes]] = []
+        numbers = itertools.count()
+        while True:
+            wait = max(in_flight[0][0] - now(), 0) if in_flight else None
+            for device in select.select(list(senders), [], [], wait)[0]:
+                packet = os.read(device, PACKET_BYTES_MAX)
+                if packet[0] >> 4 == 4 and (to := receivers.get(packet[DESTINATION])):
+                    arrival = links.arrival((senders[device], to), len(packet), now(), self.time())
+                    if arrival is not None:
+                        heapq.heappush(in_flight, (arrival, next(numbers), devices[to], packet))
+            while in_flight and in_flight[0][0] <= now():
+                os.write(*heapq.heappop(in_flight)[2:])
+
+    def start_node(self, node: str, start: Callable[[], None]) -> None:
+        """Calls `start`, so that the syncs of the new process follow the plan."""
+        def start_filtered() -> None:
+            in_thread(partial(self._receive_syncs, node, intercept_syncs()))
+            start()
+
+        if any(it.kind in SYNC_KINDS and node in it.nodes for it in self._plan.faults):
+            in_thread(start_filtered).join()
+        else:
+            start()
+
+    def _receive_syncs(self, node: str, listener: int) -> None:
+        while True:
+            notification = bytearray(NOTIF_BYTES)
+            # A signal cancels a sync's notification, and the kernel then repeats the sync.
+            with contextlib.suppress(FileNotFoundError, InterruptedError):
+                fcntl.ioctl(listener, NOTIF_RECV, notification)
+                in_thread(partial(self._finish_sync, node, listener, bytes(notification[:8])))
+
+    def _finish_sync(self, node: str, listener: int, sync_id: bytes) -> None:
+        """The disks are in memory, so the sync only has to return success."""
+        time.sleep(sum(it.severity for it in self._active(Kind.SLOW_SYNCS, node)))
+        while self._active(Kind.HUNG_SYNCS, node):
+            time.sleep(POLL_SECONDS)
+        with contextlib.suppress(FileNotFoundError):
+            fcntl.ioctl(listener, NOTIF_SEND, sync_id + bytes(16))
+
+    def run(self, processes: dict[str, Daemon], start_clients: Callable[[], None]) -> None:
+        """Starts the time of the plan, and returns when all faults have ended."""
+        self._origin.value = now()
+        start_clients()
+        paused: set[str] = set()
+        deleted: set[str] = set()
+        while self.time() < self._end or paused:
+            time.sleep(POLL_SECONDS)
+            for node, process in processes.items():
+                if bool(self._active(Kind.PAUSE, node)) != (node in paused):
+                    process.send_signal(signal.SIGCONT if node in paused else signal.SIGSTOP)
+                    paused ^= {node}
+                if self._active(Kind.DELETED_LOG, node) and node not in deleted:
+                    # Renamed first, because the node may be adding a file.
+                    shutil.rmtree((directory(node) / "log").rename(directory(node) / "deleted"))
+                    deleted.add(node)

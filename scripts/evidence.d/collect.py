@@ -49,6 +49,7 @@ def parse() -> argparse.Namespace:
         ("--hunt-seeds", 10_000, "most seeds for a bug, with special schedules"),
         ("--ordinary-seeds", 1_000, "most seeds for a bug, without them"),
         ("--minutes", 30, "of the soak, and of the faults in namespaces"),
+        ("--generated-runs", 100, "runs with generated faults in namespaces"),
         ("--requests", 100_000, "of each comparison with etcd"),
     ]:
         add(flag, type=positive, default=default, metavar="N", help=f"{what} (default: {default})")

@@ -297,6 +297,30 @@ class Health(Nemesis):
         return f"{faults}; at most {longest:.1f} s without service, {super().result(passed)}"
 
 
+class GeneratedHealth(Nemesis):
+    """One seed for each piece, so that the table counts the runs that passed and failed."""
+
+    name, piece_size = "generated-health", 1
+    title = "[generated faults in namespaces](#generated-faults-in-namespaces)"
+    patterns = {"runs": r"^(\d+) passed, 0 failed",
+                "outages": r"^status of paxos-ctl: (\d+) outages"}
+    summary = "{runs} passed; {outages} outages"
+
+    def flags(self, piece: Piece) -> list[str]:
+        return ["--generated", "--seed", str(self.first_seed + piece.offset)]
+
+    def read(self, status: int, output: str) -> dict[str, int]:
+        longest = max(map(float, re.findall(r"(\d+\.\d) s at most$", output, re.M)), default=0)
+        return {**super().read(status, output), "millis": round(1000 * longest)}
+
+    def extent(self, done: list[Piece]) -> str:
+        return f"{counted(covered(done), 'seed')} from {self.first_seed}"
+
+    def result(self, passed: list[Piece]) -> str:
+        longest = max(piece.figures["millis"] for piece in passed) / 1000
+        return super().result(passed) + (f", reported within {longest:.1f} s" if longest else "")
+
+
 class Differential(Part):
     name, title, piece_size = "differential", "[comparison with etcd](#etcds-api)", 25_000
     patterns = {"requests": r"(\d+) requests without a difference"}
@@ -379,7 +403,8 @@ def all_parts(options: Namespace, first_seed: int) -> list[Part]:
     goals: dict[type[Part], int] = {
         Simulator: options.seeds, Hunt: options.hunt_seeds, OrdinaryHunt: options.ordinary_seeds,
         Model: 1 if options.without_deep else 2, Soak: options.minutes, Nemesis: options.minutes,
-        Health: 2 if options.with_witness else 1, Differential: options.requests, EtcdTests: 1,
+        Health: 2 if options.with_witness else 1, GeneratedHealth: options.generated_runs,
+        Differential: options.requests, EtcdTests: 1,
         Upgrade: len(RELEASES), MixedPrograms: len(RELEASES), MixedControllers: len(RELEASES),
     }
     return [part(options, first_seed, goal) for part, goal in goals.items()]

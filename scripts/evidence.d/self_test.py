@@ -17,7 +17,7 @@ HERE = Path(__file__).resolve().parent
 PROGRAMS = ["scripts/sim", "scripts/soak", "scripts/nemesis", "scripts/etcd-differential",
             "scripts/upgrade", "scripts/mixed-programs", "scripts/mixed-controllers",
             "scripts/etcd-tests", "target/cargo", "target/sim/planted/paxos-sim"]
-ROWS = 12
+ROWS = 13
 
 
 class EvidenceTest(unittest.TestCase):
@@ -55,12 +55,12 @@ class EvidenceTest(unittest.TestCase):
         return (self.root / PAGE).read_text()
 
     def test_all_parts_run_once_and_are_added_up(self) -> None:
-        page = self.page_after("")
+        page = self.page_after("--generated-runs 2")
         for words in ["before\n", "20,000 clean: 7,000 ack", "| 2 bugs | 2 found | dist",
                       "1 found; 1 missed in 1,000 seeds |", "1,200 states", "3 full disks",
                       "30 minutes in 3 runs | 12 faults", "in 100,000 requests", "\nafter\n"]:
             self.assertIn(words, page)
-        self.assertEqual((self.page_after(""), self.calls), (page, ""))
+        self.assertEqual((self.page_after("--generated-runs 2"), self.calls), (page, ""))
 
     def test_small_sizes_are_stated_and_can_be_extended(self) -> None:
         page = self.page_after("sim --seeds 30 --release model --without-deep")
@@ -73,6 +73,11 @@ class EvidenceTest(unittest.TestCase):
         self.assertIn("| 3 nodes | 2 faults; at most 5.1 s", self.page_after("health"))
         self.page_after("health --with-witness", 1, "--nodes 5", "echo service, 0 locks lost; exit")
         self.assertIn("3 and 5 nodes | 4 faults; at most 5.1 s", self.page_after("health --retry"))
+
+    def test_generated_runs_are_counted_and_a_failure_shows_its_seed(self) -> None:
+        page = self.page_after("generated-health --generated-runs 3", 1, "001 --programs",
+                               "echo seed 1001 failed; exit 1")
+        self.assertRegex(page, "3 seeds from .*seed 1001.*2 passed; 4 outages, .* within 4.5 s")
 
     def test_every_missed_bug_is_named_below_the_table(self) -> None:
         page = self.page_after("ordinary --ordinary-seeds 1", 0, "--list", "seq -f 'bug hard%g' 6")

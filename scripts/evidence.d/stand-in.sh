@@ -29,6 +29,10 @@ nemesis*--health*)
     printf ' 25.8 lane-cut at the leader n3: %s s without service, 0 locks lost,\n' 5.1 0.5
     echo "right seconds=953 nodes=$3"
     ;;
+nemesis*--generated*)
+    echo "status of paxos-ctl: 2 outages, reported after 3.0 s in the median and 4.5 s at most"
+    echo "1 passed, 0 failed"
+    ;;
 nemesis*) echo "right seed=1 faults=4 holders=2 transfers=3 events=9 leases=6" ;;
 etcd-tests*) echo "etcd 3.5.0: 9 passed, 3 failed as listed, 2 skipped, 4 left out," ;;
 etcd*) echo "seed $2: $1 requests without a difference: {" ;;

@@ -46,7 +46,10 @@ impl Peers for SimPeers {
     fn send(&mut self, to: &[NodeId], message: PeerMessage) {
         if matches!(
             message,
-            PeerMessage::Condition(_) | PeerMessage::Padding(_) | PeerMessage::Sites(_)
+            PeerMessage::Condition(_)
+                | PeerMessage::Padding(_)
+                | PeerMessage::LinkTest(_)
+                | PeerMessage::Sites(_)
         ) {
             let to = to.iter().filter(|_| self.2);
             self.1.reports.lock().unwrap().extend(to.map(|peer| (*peer, message.clone())));

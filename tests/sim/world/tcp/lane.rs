@@ -1,7 +1,7 @@
 //! What the transport does on an open connection. This is the only file that knows about receipts.
 //!
-//! [`Sender`] mirrors `outbox.rs` and `writer.rs` in `src/transport/peers`. [`Receiver`] mirrors
-//! the counters in `src/node/runtime/links.rs`. Keep them in step with those files.
+//! [`Sender`] mirrors `outbox.rs`, `writer.rs` and `receipts.rs` in `src/transport/peers`.
+//! [`Receiver`] mirrors the counters in `src/node/runtime/links.rs`. Keep them in step.
 
 use super::socket::Socket;
 use paxos_ssh::internal::wire::PeerMessage;
@@ -15,6 +15,9 @@ const RECEIPT_AFTER_BYTES: u64 = PACKET_BYTES as u64;
 const FIRST_BYTES: u64 = 1_024;
 const PROBE_BYTES: u64 = 4_096;
 const PROBE_EVERY_MICROS: u64 = 5_000_000;
+const BUSY_RECEIPT_MICROS: u64 = 50_000;
+const QUIET_RECEIPT_MICROS: u64 = 2_000_000;
+const OVERDUE_SLACK_MICROS: u64 = 40_000;
 
 /// The header, padding and authentication tag of an SSH packet.
 const SSH_OVERHEAD_BYTES: u64 = 40;
@@ -56,7 +59,10 @@ pub(super) struct Sender {
     pub(super) outbox_bytes: u64,
     window_used: u64,
     bytes_since_request: u64,
-    awaited_receipts: u64,
+    /// When each outstanding receipt was requested.
+    awaited_receipts: VecDeque<u64>,
+    requested: u64,
+    quickest_receipt: Option<u64>,
     next_probe: u64,
 }
 
@@ -75,7 +81,7 @@ impl Sender {
     pub(super) fn write(&mut self, lane: Lane, socket: &mut Socket, now: u64) {
         if lane == Lane::Bulk && now >= self.next_probe {
             self.next_probe = now + PROBE_EVERY_MICROS;
-            if self.awaited_receipts == 0 {
+            if self.awaited_receipts.is_empty() {
                 self.request_receipt(PROBE_BYTES, socket, now);
             }
         }
@@ -83,7 +89,7 @@ impl Sender {
             && let Some((left, frame)) = self.outbox.pop_front()
         {
             let is_announced = lane == Lane::Bulk
-                && self.awaited_receipts == 0
+                && self.awaited_receipts.is_empty()
                 && left == frame.bytes
                 && left > RECEIPT_AFTER_BYTES;
             let bytes = left.min(if is_announced { FIRST_BYTES } else { PACKET_BYTES.into() });
@@ -96,28 +102,37 @@ impl Sender {
             self.outbox_bytes -= bytes;
             self.window_used += bytes;
             self.bytes_since_request += bytes;
-            if self.needs_receipt(lane) {
+            if self.needs_receipt(lane, now) {
                 self.request_receipt(0, socket, now);
             }
         }
     }
 
     /// Returns whether a request for a receipt follows the data that was just written.
-    fn needs_receipt(&self, lane: Lane) -> bool {
-        lane != Lane::Consensus && self.bytes_since_request >= RECEIPT_AFTER_BYTES
+    fn needs_receipt(&self, lane: Lane, now: u64) -> bool {
+        let interval = match self.bytes_since_request {
+            RECEIPT_AFTER_BYTES.. => return true,
+            FIRST_BYTES.. => BUSY_RECEIPT_MICROS,
+            _ if self.awaited_receipts.is_empty() => QUIET_RECEIPT_MICROS,
+            _ => return false,
+        };
+        lane == Lane::Consensus && now >= self.requested + interval
     }
 
     fn request_receipt(&mut self, padding: u64, socket: &mut Socket, now: u64) {
         socket.write(Packet::ReceiptRequest { padding });
-        self.awaited_receipts += 1;
+        self.awaited_receipts.push_back(now);
+        self.requested = now;
         (self.bytes_since_request, self.next_probe) = (0, now + PROBE_EVERY_MICROS);
     }
 
     /// Handles a response. `counters` are what this node's driver sees of the peer.
-    pub(super) fn read(&mut self, packet: &Packet, lane: Lane, counters: &mut BulkLane) {
+    pub(super) fn read(&mut self, packet: &Packet, lane: Lane, counters: &mut BulkLane, now: u64) {
         match packet {
             Packet::Receipt => {
-                self.awaited_receipts -= 1;
+                let took = now - self.awaited_receipts.pop_front().expect("it was requested");
+                self.quickest_receipt = Some(took.min(self.quickest_receipt.unwrap_or(took)));
+                counters.consensus_receipts += u64::from(lane == Lane::Consensus);
                 counters.receipts += u64::from(lane == Lane::Bulk);
             }
             Packet::WindowAdjustment(bytes) => self.window_used -= bytes,
@@ -126,9 +141,13 @@ impl Sender {
     }
 
     /// Updates the fields of `counters` that describe the current state of the lane.
-    pub(super) fn report(&self, lane: Lane, is_open: bool, counters: &mut BulkLane) {
+    pub(super) fn report(&self, lane: Lane, is_open: bool, counters: &mut BulkLane, now: u64) {
         if lane == Lane::Bulk {
-            counters.is_waiting = !is_open || self.awaited_receipts > 0;
+            counters.is_waiting = !is_open || !self.awaited_receipts.is_empty();
+        } else if lane == Lane::Consensus {
+            let expected = 2 * self.quickest_receipt.unwrap_or(0) + OVERDUE_SLACK_MICROS;
+            counters.is_consensus_overdue =
+                self.awaited_receipts.front().is_some_and(|requested| now > requested + expected);
         }
     }
 }

@@ -156,7 +156,12 @@ impl World {
         let mut counters = self.tcp.counters.get(&link).copied().unwrap_or_default();
         let mut is_backlogged = false;
         for connection in &self.tcp.connections[self.tcp.lanes(link)] {
-            connection.stream.sender.report(connection.lane, connection.is_open(), &mut counters);
+            connection.stream.sender.report(
+                connection.lane,
+                connection.is_open(),
+                &mut counters,
+                self.now_micros,
+            );
             counters.breaks = counters.breaks.max(connection.breaks(self.now_micros));
             is_backlogged |= connection.stream.sender.outbox_bytes > 0;
         }
@@ -224,7 +229,7 @@ impl World {
         let Connection { stream, lane, .. } = connection;
         if flow.is_response {
             for packet in &burst.packets {
-                stream.sender.read(packet, *lane, counters);
+                stream.sender.read(packet, *lane, counters, self.now_micros);
             }
             connection.heard(self.now_micros);
             return self.write_connection(flow.connection);

@@ -142,6 +142,7 @@ impl<B: Backend> Executor<B> {
                     backup,
                     status.placement.clone().map(Box::new),
                     status.margin.clone().map(Box::new),
+                    status.relay.clone(),
                 ))
             }
             Verb::Health => Ok(Answer::Health(status::health_report(&self.backend().status()))),

@@ -95,7 +95,7 @@ impl Answer {
     pub(super) fn current(&self) -> answer::Answer {
         use answer::Answer as Current;
         match self.clone() {
-            Answer::Status(report) => Current::Status(report, None, None, None, None),
+            Answer::Status(report) => Current::Status(report, None, None, None, None, None),
             Answer::Health(report) => Current::Health(report),
             Answer::Probed(report) => Current::Probed(report),
             Answer::Members(members) => Current::Members(members),

@@ -35,6 +35,8 @@ pub(crate) enum Answer {
         Option<LastBackupReport>,
         Option<Box<PlacementReport>>,
         Option<Box<MarginReport>>,
+        /// The name of the relay, if the node uses one.
+        Option<String>,
     ),
     /// The result of `users`.
     Users(UsersReport),
@@ -157,10 +159,11 @@ impl Answer {
 
     fn to_table(&self) -> Bytes {
         let text = match self {
-            Answer::Status(report, more, backup, placement, margin) => {
+            Answer::Status(report, more, backup, placement, margin, relay) => {
                 let backup = backup.map(|backup| ("backup", backup.to_string()));
                 let placed = placement.as_ref().map(|it| ("placed", it.to_string()));
                 let rows = more.iter().flat_map(|it| it.rows()).chain(backup).chain(placed);
+                let rows = rows.chain(relay.clone().map(|name| ("relay", name)));
                 report.table_with(rows.chain(margin.as_ref().and_then(|it| it.row())).collect())
             }
             Answer::Response(both) => return coordination::table(&both.0, &both.1).into(),
@@ -287,9 +290,10 @@ fn write_answer<M: SerializeMap>(
 ) -> Result<(), M::Error> {
     let node_id = if in_batch { "node_id" } else { "id" };
     match answer {
-        Answer::Status(report, more, backup, placement, margin) => {
+        Answer::Status(report, more, backup, placement, margin, relay) => {
             write_status(report, node_id, map)?;
             backup.iter().try_for_each(|backup| map.serialize_entry("last_backup", backup))?;
+            relay.iter().try_for_each(|it| map.serialize_entry("relay", it))?;
             margin.iter().try_for_each(|it| map.serialize_entry("margin", it))?;
             placement.iter().try_for_each(|it| map.serialize_entry("placement", it))?;
             more.iter().try_for_each(|more| map.serialize_entry("coordination", more))

@@ -102,7 +102,9 @@ impl Readiness {
         };
         self.behind = lag.age(reached, now);
         self.follow(now, reached, newest, status.leader.is_some());
-        let outage = service.outage(now).filter(|_| !waits_for_load(node, network));
+        let outage = service
+            .outage(now)
+            .filter(|_| service.awaits_leader() || !waits_for_load(node, network));
         let reads_fail = outage.map(|length| Unready::ReadsFail(length.as_secs()));
         self.verdict = obstacle(node, network).or_else(|| self.judge(now)).or(reads_fail);
     }

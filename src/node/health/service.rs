@@ -26,6 +26,7 @@ pub(crate) struct Service {
     writes: WriteProbe,
     /// The ballot of the last known leader.
     ballot: Option<Ballot>,
+    awaits_leader: bool,
     interest_until: Duration,
     /// Since when this node has sent its requests through a relay.
     relayed_since: Option<Duration>,
@@ -33,9 +34,10 @@ pub(crate) struct Service {
 
 impl Service {
     pub(crate) fn new() -> Service {
-        let (reads, writes, ballot, interest_until, relayed_since) = Default::default();
+        let (reads, writes, ballot, awaits_leader, interest_until, relayed_since) =
+            Default::default();
         let slow_after = SLOW_AFTER_DEFAULT;
-        Service { slow_after, reads, writes, ballot, interest_until, relayed_since }
+        Service { slow_after, reads, writes, ballot, awaits_leader, interest_until, relayed_since }
     }
 
     /// Records that this node's status or readiness was requested.
@@ -67,11 +69,12 @@ impl Service {
             self.requested(now);
         }
         self.reads.collect(now, self.slow_after);
+        self.awaits_leader = self.outage(now).is_some() && requests.is_probe_unconfirmed();
         let Some(member) = replica.configurations().newest().member(node.id()) else { return };
         let decides = member.roles.acceptor.is_some() || member.roles.proposer.is_some();
         if !decides && now >= self.interest_until {
             self.reads.stop();
-        } else if replica.passes_on_to().is_some() {
+        } else if self.ballot.is_some() || self.relayed_since.is_some() {
             let tests_relay = self.relayed_since >= Some(self.reads.served);
             self.reads.start(tests_relay, node, requests, upstream);
         }
@@ -104,6 +107,11 @@ impl Service {
     /// Returns how long no linearizable read has completed, if the read probe has failed.
     pub(super) fn outage(&self, now: Duration) -> Option<Duration> {
         self.reads.outage(now)
+    }
+
+    /// Returns whether the read probe is still waiting for the leader to confirm its read index.
+    pub(super) fn awaits_leader(&self) -> bool {
+        self.awaits_leader
     }
 
     /// Returns whether this node uses a relay, and reads succeed through it.

@@ -61,8 +61,7 @@ impl WriteProbe {
         if was_slow || clients.write_timeout.is_some() || self.timed_client.take().is_some() {
             self.fast_needed = RESULTS;
         }
-        let has_route = replica.passes_on_to().is_some();
-        if self.fast_needed > 0 && has_route && now >= self.proposed + NOOP_EVERY {
+        if self.fast_needed > 0 && now >= self.proposed + NOOP_EVERY {
             self.series.start(now);
             self.proposed = now;
             let batch = *self.batch.get_or_insert_with(|| (node.random(), 0));

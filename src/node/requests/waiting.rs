@@ -353,6 +353,11 @@ impl Requests {
         self.add_group(vec![read], true);
     }
 
+    /// Returns whether the oldest pending probe has no read index yet.
+    pub(crate) fn is_probe_unconfirmed(&self) -> bool {
+        self.read_groups.values().find(|group| group.is_probe).is_some_and(|it| it.index.is_none())
+    }
+
     fn add_group(&mut self, reads: Vec<Read>, is_probe: bool) -> u64 {
         let token = self.token();
         let group = WaitingReads { reads, is_probe, first_tried: None, tried: None, index: None };

@@ -398,6 +398,7 @@ impl Backend for Fake {
             stopping: false,
             http: None,
             unready: None,
+            relay: None,
             placement: None,
             health,
             is_ailing: false,

@@ -52,6 +52,10 @@ pub const SCENARIOS: &[Scenario] = named![
     health::loads::disks_that_all_become_slow_cost_no_leader,
     health::loads::a_slow_source_of_entries_is_replaced,
     health::loads::the_leader_reports_a_store_that_is_behind_its_log,
+    health::probes::slow_writes_are_reported_for_every_role_and_version,
+    health::probes::probes_write_nothing_in_an_idle_cluster,
+    health::probes::a_learner_probes_only_after_its_health_was_requested,
+    health::generated::generated_faults,
     links::laggard::a_lagging_node_catches_up_while_others_write,
     links::large_packets::a_lane_that_delivers_nothing_is_reported,
     links::large_packets::a_leader_that_gets_nothing_chosen_gives_way,
@@ -105,6 +109,7 @@ pub const SCENARIOS: &[Scenario] = named![
     sites::placement::the_leader_moves_towards_clients_that_it_has_no_link_to,
     sites::placement::writes_at_a_learner_beside_a_voter_move_no_leader,
     sites::round_trips::a_write_takes_one_round_trip_where_two_votes_are_a_quorum,
+    sites::round_trips::a_relay_costs_one_hop_each_way,
     sites::round_trips::a_read_sees_a_write_that_the_leader_does_not_know_chosen,
     sites::round_trips::followers_learn_first_among_random_faults,
     storage::damaged_memory::damaged_memory_never_outvotes_a_sound_store,
@@ -126,13 +131,6 @@ pub const SCENARIOS: &[Scenario] = named![
     storage::stores::damaged_files_are_found_and_replaced_before_the_next_start,
     storage::stores::a_node_with_a_damaged_snapshot_starts_and_votes,
 ];
-
-/// The scenarios that run only when `--scenario` names them.
-const ON_REQUEST: &[Scenario] = named![health::generated::generated_faults,];
-
-pub fn all_scenarios() -> impl Iterator<Item = &'static Scenario> {
-    SCENARIOS.iter().chain(ON_REQUEST)
-}
 
 /// Tests that take no seeds. Most of them test the simulator itself. Only `cargo test` runs them.
 pub const TESTS: &[Named<fn()>] = named![
@@ -164,7 +162,7 @@ pub const TESTS: &[Named<fn()>] = named![
 
 /// Returns the scenario called `name`, or else the only scenario whose name contains `name`.
 pub fn scenario(name: &str) -> Result<&'static Scenario, String> {
-    let matching: Vec<&Scenario> = all_scenarios().filter(|one| one.name.contains(name)).collect();
+    let matching: Vec<&Scenario> = SCENARIOS.iter().filter(|one| one.name.contains(name)).collect();
     if let Some(exact) = matching.iter().find(|one| one.name == name) {
         return Ok(exact);
     }

@@ -65,7 +65,7 @@ fn run(options: &Options) -> Result<bool, String> {
     tape::PRINTS_NOTES.store(options.notes, Ordering::Relaxed);
     let (seeds, threads) = (options.seeds()?, options.threads());
     if options.list {
-        for scenario in catalog::all_scenarios() {
+        for scenario in catalog::SCENARIOS {
             println!("{}", scenario.name);
         }
         for bug in planted::names() {

@@ -53,6 +53,7 @@ const MAY_REST: &[(&str, &str)] = &[
     ("paxos_applied_lag_seconds", "a node that is behind"),
     ("paxos_follower_lag_bytes", "a node that is behind"),
     ("paxos_members_duplicated", "a cloned machine"),
+    ("paxos_service_slow", "slow reads or writes"),
     ("paxos_lanes_stalled", "a path that loses large packets"),
     ("paxos_log_disk_slow", "a slow disk"),
     ("paxos_processor_short", "a node that is held up"),

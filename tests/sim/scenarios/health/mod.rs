@@ -10,3 +10,4 @@ mod clients;
 pub mod generated;
 pub mod judge;
 pub mod loads;
+pub mod probes;

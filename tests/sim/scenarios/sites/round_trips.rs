@@ -9,6 +9,7 @@ use crate::tape::Tape;
 use crate::world::World;
 use crate::world::requests::{TIMEOUT, put};
 use crate::world::shape::{NEWEST, Shape};
+use paxos_ssh::node::observe::status::Health;
 use paxos_ssh::paxos::ballot::Slot;
 use std::time::Duration;
 
@@ -45,6 +46,31 @@ pub fn a_write_takes_one_round_trip_where_two_votes_are_a_quorum(runner: &Runner
             let took = slowest_write(&mut world, &nodes, Duration::from_millis(pause));
             let case = format!("{count} nodes at version {version}, a write each {pause} ms");
             assert!((expected..expected + 0.15).contains(&took), "{case}: {took} round trips");
+        }
+    });
+}
+
+pub fn a_relay_costs_one_hop_each_way(runner: &Runner) {
+    runner.for_each_seed(3, |seed, tape| {
+        for (count, direct) in [(3, 1.0), (5, 2.0)] {
+            for directions in [0..1, 1..2, 0..2] {
+                // Only links with a bandwidth have receipts.
+                let shape = Shape { bytes_per_second: Some(100_000_000), ..Shape::calm(count) };
+                let (mut world, nodes) = spread(seed, shape, tape, |_, _| ROUND_TRIP_MILLIS);
+                let (leader, follower) = (nodes[0], nodes[1]);
+                let cuts = &[(leader, follower), (follower, leader)][directions];
+                world.rest(MEASURED_AFTER);
+                cuts.iter().for_each(|link| world.network.cut(*link));
+                world.rest(MEASURED_AFTER);
+                let took = slowest_write(&mut world, &[follower], Duration::from_millis(70));
+                assert!(took < direct + 1.15, "{count} nodes without {cuts:?}: {took} round trips");
+                let status = world.status_at(follower).expect("it runs");
+                assert!(status.health == Health::Degraded && status.relay.is_some(), "{status:?}");
+                cuts.iter().for_each(|link| world.network.mend(*link));
+                world.rest(TIMEOUT);
+                let status = world.status_at(follower).expect("it runs");
+                assert_eq!((status.health, status.relay), (Health::Healthy, None));
+            }
         }
     });
 }

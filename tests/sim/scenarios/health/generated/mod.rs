@@ -18,7 +18,7 @@ use plan::{Plan, seconds};
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
-const SEEDS: u64 = 2_000;
+const SEEDS: u64 = 100;
 
 /// Runs all seeds, even if some fail, and prints one line for each failing seed. A run of a single
 /// seed also prints its timeline.

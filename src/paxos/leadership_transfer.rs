@@ -62,6 +62,11 @@ const RELIEF_DOUBLINGS_MAX: u32 = 7;
 /// The backoff is reset after this many ticks (one minute) without a disk or lane problem.
 const RELIEF_COUNTS: u32 = 6_000;
 
+/// How long an outpaced leader waits for its successor, in ticks (five seconds). Its request queues
+/// behind its proposals on the slow link. If it gave up sooner, it would take the successor's
+/// campaign for a rival's, and outbid it.
+const OUTPACED_TRANSFER_TICKS: u32 = 500;
+
 /// The backoff state for automatic leadership transfers.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub(super) struct Relief {
@@ -156,7 +161,8 @@ impl<V: Value> Replica<V> {
             if let Some(transfer) = leading.and_then(|leading| leading.transfer.as_mut()) {
                 transfer.is_for_lanes = is_in_the_way;
                 if is_outpaced {
-                    transfer.round = 0;
+                    (transfer.round, transfer.left) =
+                        (0, transfer.left.max(OUTPACED_TRANSFER_TICKS));
                 }
             }
         }

@@ -70,13 +70,15 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         let sync = *syncs.get(governing.quorums().phase2() - 1)?;
         let distance = network.outlook.distance(leader, node.now());
         let distance = distance.max(network.outlook.election_distance(governing, node.now()));
+        // The queues of a saturated link lengthen the round trips too.
+        let is_saturated = self.condition(leader).is_some_and(|it| it.has_moving_batches);
         let (why, next) = if Duration::from_millis(sync) >= step {
             let why = format!("the disks of the fastest quorum take {sync} ms for a sync");
             (why, "check the acceptors' disks, and any storage that they share")
         } else if self.conditions().any(|(_, it)| it.applies_large_slot) {
             let why = "the load is high: the stores are applying a write to many keys".to_owned();
             (why, "find the client with `paxos users`, and change fewer keys at a time")
-        } else if let Some(distance) = distance.filter(|distance| *distance >= step) {
+        } else if let Some(distance) = distance.filter(|it| *it >= step && !is_saturated) {
             let why = format!("a round trip between the nodes takes {} ms", distance.as_millis());
             (why, "check the network; if the sites are this far apart, raise probe_slow_after")
         } else if let Some(rate) = self.condition(leader)?.line_rate.filter(|rate| *rate > 0) {

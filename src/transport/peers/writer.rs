@@ -28,6 +28,8 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use std::pin::pin;
 use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
+use tracing::Dispatch;
+use tracing::instrument::WithSubscriber as _;
 
 /// A snapshot connection is closed after being idle for this long. This is twice the receiver's
 /// timeout for a chunk, so the receiver is no longer waiting for any data in flight.
@@ -195,7 +197,9 @@ impl<'a> Writer<'a> {
     fn request_receipt(&mut self, padding: &'static [u8]) {
         self.requested = Instant::now();
         self.outbox.receipts().requested(self.requested);
-        self.awaited.push(Box::pin(self.connection.receipt(padding)));
+        // When a connection closes, russh would log an error for each outstanding request.
+        let receipt = self.connection.receipt(padding).with_subscriber(Dispatch::none());
+        self.awaited.push(Box::pin(receipt));
         (self.bytes, self.next_probe) = (0, self.requested + PROBE_EVERY);
     }
 

@@ -160,12 +160,13 @@ impl<V: Value> Replica<V> {
     /// Returns whether the first missing slot is probably in transit or queued at its sender.
     fn is_on_its_way(&self) -> bool {
         let CatchUp { asked, from, ended, was_level, overtaken: (_, batches), .. } = self.catch_up;
-        let sender = if asked.0 == 0 {
-            self.passes_on_to().filter(|_| was_level && batches == 0)
+        let sends = |peer: Option<NodeId>| peer.is_some_and(|it| self.lanes.is_arriving(it));
+        let is_arriving = if asked.0 == 0 {
+            let leader = self.election.leader().map(|(leader, _)| leader);
+            was_level && batches == 0 && (sends(leader) || sends(self.relay()))
         } else {
-            from.filter(|_| !ended && batches < OVERTAKEN_MAX)
+            !ended && batches < OVERTAKEN_MAX && sends(from)
         };
-        let is_arriving = sender.is_some_and(|sender| self.lanes.is_arriving(sender));
         is_arriving && !planted!(AsksWhileBytesArrive)
     }
 

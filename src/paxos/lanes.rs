@@ -170,8 +170,12 @@ impl Lanes {
     }
 
     /// Resets the stall timer after `peer` reconnects, because the outage explains the wait so far.
+    /// A node that uses a relay keeps its timers, because a reconnect does not prove that full
+    /// packets pass.
     pub(super) fn linked(&mut self, peer: NodeId) {
-        self.peers.entry(peer).and_modify(|it| (it.bulk.waited, it.consensus.waited) = (0, 0));
+        if self.detour.is_none() {
+            self.peers.entry(peer).and_modify(|it| (it.bulk.waited, it.consensus.waited) = (0, 0));
+        }
     }
 }
 

@@ -59,10 +59,10 @@ pub(crate) fn reported<'a>(
         let is_ailing = is_slow || it.has_given_way;
         reported.cut_off.extend(it.stalled_lanes.contains(&me).then_some(id));
         reported.ailing.extend((is_ailing || !it.stalled_lanes.is_empty()).then_some(id));
-        let is_cut_off =
-            it.relay.is_some() || leader.is_some_and(|id| it.stalled_lanes.contains(&id));
+        let broken = || it.stalled_lanes.iter().chain(&it.unreachable_peers);
+        let is_cut_off = it.relay.is_some() || broken().any(|peer| Some(*peer) == leader);
         reported.poor_relays.extend((is_cut_off || it.is_log_behind).then_some(id));
-        reported.poor_relays.extend(it.stalled_lanes.iter().filter(|_| Some(id) == leader));
+        reported.poor_relays.extend(broken().filter(|_| Some(id) == leader));
         reported.relayed.extend((it.relay == Some(me) && !it.is_log_behind).then_some(id));
         unreached.extend_from_slice(&it.stalled_lanes);
         let rate = it.line_rate.filter(|_| !is_ailing);

@@ -101,7 +101,12 @@ impl Readiness {
             Some(_) => position(node, status.chosen),
         };
         self.behind = lag.age(reached, now);
-        self.follow(now, reached, newest, status.leader.is_some());
+        self.follow(
+            now,
+            reached,
+            newest,
+            status.leader.is_some() || service.is_served_by_relay(now),
+        );
         let outage = service
             .outage(now)
             .filter(|_| service.awaits_leader() || !waits_for_load(node, network));

@@ -5,7 +5,7 @@ use super::faults::Evidence;
 use super::link_test::ticks_in_a_second;
 use super::series::FAILS_AFTER;
 use crate::node::state::peers::Peers;
-use crate::node::state::world::{TICK, World};
+use crate::node::state::world::World;
 use crate::paxos::ballot::NodeId;
 use crate::paxos::lanes::{BULK_BYTES, Reported};
 use crate::wire::peer::condition::Condition;
@@ -24,7 +24,7 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
     pub(crate) fn own_rate(&self, receiving_rate: u64) -> Option<u64> {
         let Evidence { node, network, lag, service, .. } = self;
         let (replica, now) = (node.replica().filter(|it| it.is_leading())?, node.now());
-        let (governing, heartbeat) = (replica.governing(), TICK * network.timing().heartbeat);
+        let governing = replica.governing();
         let needed = governing.quorums().phase2();
         let is_served = |id: &NodeId| {
             let is_slow = |it: &Condition| it.is_service_slow() || it.line_rate.is_some();
@@ -35,8 +35,8 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         }
         let delay = |id| match network.outlook.peer(id) {
             _ if id == node.id() => Duration::ZERO,
-            Some(peer) => peer.extra_delay(now).saturating_sub(heartbeat).min(FAILS_AFTER),
-            None => FAILS_AFTER,
+            Some(peer) if network.answers(id, now) => peer.extra_delay().min(FAILS_AFTER),
+            _ => FAILS_AFTER,
         };
         let mut delays: Vec<Duration> = governing.acceptors().map(delay).collect();
         delays.sort_unstable();

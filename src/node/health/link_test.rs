@@ -57,6 +57,8 @@ pub(crate) struct LinkTest {
     round: Option<Round>,
     /// The leader at the start of the last test, and the start time.
     last: Option<(NodeId, Duration)>,
+    /// Whether even the smallest round of the last test took `LONG_ROUND`.
+    was_long: bool,
     /// The measured bandwidth in bytes per second, and the time of the measurement.
     result: Option<(u64, Duration)>,
     /// The bandwidth that this node last measured as leader, when its links were too slow for its
@@ -89,14 +91,19 @@ impl LinkTest {
         if self.last.take_if(|(tested, _)| *tested != leader).is_some() {
             (self.round, self.result) = (None, None);
         }
-        let is_asked = service.is_slow(now)
-            || network.outlook.condition(leader, now).is_some_and(|it| it.line_rate.is_some());
+        let is_leader_slow =
+            network.outlook.condition(leader, now).is_some_and(|it| it.line_rate.is_some());
+        let is_asked = is_leader_slow || service.is_slow(now);
+        // A slow leader always needs a current result, unless the test burdens this node's links.
+        let every = if is_leader_slow && !self.was_long { RESULT_COUNTS } else { TEST_EVERY };
         let may_lead = replica.governing().member(node.id())?.roles.proposer.is_some();
         let retests = may_return && self.has_slow_lines && !replica.has_given_way();
         let is_due = |every| self.last.is_none_or(|(_, when)| now >= when + every);
-        if may_lead && ((is_asked && is_due(TEST_EVERY)) || (retests && is_due(RETEST_EVERY))) {
-            self.last = Some((leader, now));
+        if may_lead && ((is_asked && is_due(every)) || (retests && is_due(RETEST_EVERY))) {
             self.round = begin(BULK_BYTES, is_asked.then_some(leader), node, network);
+            if self.round.is_some() {
+                self.last = Some((leader, now));
+            }
         }
         self.follow_round(node, network);
         self.result.filter(|(_, when)| now < *when + RESULT_COUNTS).map(|(rate, _)| rate)
@@ -133,6 +140,7 @@ impl LinkTest {
                     .is_some_and(|lane| lane.receipts > *before && !lane.is_waiting)
         };
         let (bytes, took) = (*bytes, node.now().saturating_sub(*began).max(TICK));
+        self.was_long = bytes == BULK_BYTES && took >= LONG_ROUND;
         if peers.iter().filter(has_confirmed).count() < *needed {
             self.round.take_if(|_| took >= ROUND_MAX);
         } else if took < LONG_ROUND && bytes < TEST_BYTES_MAX {

@@ -58,8 +58,8 @@ pub(crate) struct Peer {
     pub(crate) last_heard: Option<Duration>,
     /// When this node sent the oldest heartbeat or pre-vote that the peer has not responded to.
     asked: Option<Duration>,
-    /// When this node sent the newest heartbeat or pre-vote that the peer has responded to.
-    acknowledged: Duration,
+    /// The round-trip time of the last heartbeat or pre-vote that the peer responded to.
+    latest: Duration,
     pub(crate) round_trip: Smoothed,
     distance: Distance,
     /// The shortest round trip since this node became leader.
@@ -119,9 +119,10 @@ impl Peer {
     }
 
     /// Returns how much longer than usual the peer is taking to acknowledge this leader's
-    /// heartbeats. They queue behind other traffic in both directions.
-    pub(crate) fn extra_delay(&self, now: Duration) -> Duration {
-        now.saturating_sub(self.acknowledged + self.quickest.unwrap_or_default())
+    /// heartbeats. They queue behind other traffic in both directions. A single pause does not
+    /// count, because the last acknowledgement that follows it is on time.
+    pub(crate) fn extra_delay(&self) -> Duration {
+        self.latest.saturating_sub(self.quickest.unwrap_or_default())
     }
 
     /// Records the response to a heartbeat or pre-vote that was sent at time `asked`.
@@ -131,7 +132,7 @@ impl Peer {
     /// leader could be elected.
     fn answered(&mut self, asked: Duration, now: Duration) {
         let took = now.saturating_sub(asked);
-        self.acknowledged = self.acknowledged.max(asked);
+        self.latest = took;
         self.distance.add(took, now);
         match &mut self.burst {
             Some((began, quickest)) if now.saturating_sub(*began) < BURST => {

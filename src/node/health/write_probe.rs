@@ -10,12 +10,16 @@ use super::series::{FAILS_AFTER, RESULTS, Series};
 use crate::node::requests::latencies::Latencies;
 use crate::node::state::node::Node;
 use crate::node::state::world::World;
+use crate::paxos::ballot::{Ballot, NodeId};
 use crate::store::leases::Renewal;
 use crate::wire::log::marks::encode_renewal;
 use std::time::Duration;
 
 /// The minimum interval between no-ops, including retries. Each costs every acceptor a disk sync.
 const NOOP_EVERY: Duration = Duration::from_secs(1);
+
+/// A no-op is sent again after this long, so that one lost message does not fail the probe.
+const LOST_AFTER: Duration = Duration::from_secs(4);
 
 /// A write that times out after this long shows that the service has failed. It is the default
 /// timeout, less the time that the request may have spent on its way to this node.
@@ -33,6 +37,8 @@ pub(super) struct WriteProbe {
     /// The id of the no-op in flight, which is random.
     batch: Option<(u64, u64)>,
     proposed: Duration,
+    /// The node to which the last no-op was sent, and the ballot at that time.
+    route: Option<(NodeId, Ballot)>,
     /// When a client's write last completed, if such writes are timed instead of no-ops.
     timed_client: Option<Duration>,
     /// When a write last exceeded a long timeout, and how long it had waited.
@@ -61,9 +67,12 @@ impl WriteProbe {
         if was_slow || clients.write_timeout.is_some() || self.timed_client.take().is_some() {
             self.fast_needed = RESULTS;
         }
-        if self.fast_needed > 0 && now >= self.proposed + NOOP_EVERY {
+        let route = replica.passes_on_to().map(|next| (next, replica.status().ballot));
+        let is_in_transit = self.batch.is_some() && route == self.route;
+        let interval = if is_in_transit { LOST_AFTER } else { NOOP_EVERY };
+        if self.fast_needed > 0 && now >= self.proposed + interval {
             self.series.start(now);
-            self.proposed = now;
+            (self.proposed, self.route) = (now, route);
             let batch = *self.batch.get_or_insert_with(|| (node.random(), 0));
             node.propose(0, encode_renewal(&Renewal { batch, leases: Vec::new() }, FAILS_AFTER));
         }

@@ -9,7 +9,8 @@ use std::time::Duration;
 pub(crate) struct Latencies {
     /// The longest time that a write took.
     pub(crate) write: Option<Duration>,
-    /// The longest time that a write waited before it timed out. A lease renewal counts as zero.
+    /// The longest timeout that a write exceeded. It is reduced if the write spent less than half
+    /// of it in the window. A lease renewal counts as zero.
     pub(crate) write_timeout: Option<Duration>,
     pub(crate) has_served_read: bool,
     pub(crate) has_read_timeout: bool,

@@ -442,9 +442,12 @@ impl Upstream {
         }
     }
 
-    fn on_found(&mut self, token: u64, found: Found) {
+    fn on_found(&mut self, token: u64, found: Found, handout: &mut Handout) {
         match self.lookups.remove(&token).map(|waiting| waiting.wanted) {
-            Some(Wanted::Page { reply, .. }) => reply(Ok(found)),
+            Some(Wanted::Page { reply, linearizable, .. }) => {
+                handout.requests.latencies.has_served_read |= linearizable;
+                reply(Ok(found));
+            }
             // The upstream's version does not support `StoreCall::Ask`.
             Some(Wanted::Answer { reply, .. }) => {
                 reply(Ok(Answer::Refused(Refusal::Version(SNAPSHOTS_VERSION))));
@@ -518,7 +521,7 @@ impl Upstream {
                         self.leave_view(token, network);
                     }
                 }
-                self.on_found(token, found);
+                self.on_found(token, found, handout);
             }
             StoreAnswer::Answered { token, answer } => {
                 self.on_answered(token.wrapping_sub(self.base), answer, is_upstream, now);

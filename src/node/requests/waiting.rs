@@ -497,7 +497,8 @@ impl Requests {
             tokens.into_iter().filter_map(|token| self.end_write(token, now)).collect();
         for waiting in overdue.iter().filter(|waiting| waiting.handed_out > 0) {
             self.window.abandon(waiting.demand);
-            let waited = waiting.entered.map(|entered| now.saturating_sub(entered));
+            let in_window = now.saturating_sub(waiting.entered.unwrap_or(now));
+            let waited = Some(waiting.timeout().min(in_window * 2));
             self.latencies.write_timeout = self.latencies.write_timeout.max(waited);
         }
         overdue

@@ -35,6 +35,9 @@ const WINDOW: Duration = Duration::from_secs(10);
 /// The penalty for a node outside the preferred zone. It outweighs any latency.
 const OTHER_ZONE_COST: u64 = 1 << 32;
 
+/// The penalty for a site that leadership has moved back from. Only the zone outweighs it.
+const AVOIDED_COST: u64 = OTHER_ZONE_COST / 2;
+
 /// A node counts as caught up if it has all slots that were chosen this many survey intervals ago.
 const CAUGHT_UP_SURVEYS: usize = 3;
 
@@ -92,13 +95,12 @@ impl Placement {
             let Some(after) = latency(to).filter(|_| is_fit) else { continue };
             let cost =
                 after.as_millis() as u64 + if is_preferred(to) { 0 } else { OTHER_ZONE_COST };
-            self.costs.insert(to, cost);
+            let is_avoided = reasons.avoided(now).any(|avoided| shares_site(avoided, to, survey));
+            self.costs.insert(to, cost + if is_avoided { AVOIDED_COST } else { 0 });
             let mut since = was_better.get(&to).copied().unwrap_or(now);
             let reason = match (is_preferred(from), is_preferred(to), before) {
                 (false, true, _) => Reason::Zone { from },
-                _ if reasons.avoided(now).any(|avoided| shares_site(avoided, to, survey)) => {
-                    continue;
-                }
+                _ if is_avoided => continue,
                 (here, there, Some(before)) if here == there && is_worth_a_move(before, after) => {
                     // Start a new minute, so that a lossy link cannot win in one lucky second.
                     if now >= since + GAIN_LASTS && !tails_agree(from, to, survey, governing, now) {
@@ -189,6 +191,9 @@ fn is_sound(id: NodeId, survey: &Survey, evidence: &Evidence<'_, impl World, imp
         Condition {
             sync_millis: None,
             line_rate: None,
+            // Probes pass through this leader, so slow probes do not count against the peer.
+            slow_read_millis: None,
+            slow_write_millis: None,
             unreachable_peers: Vec::new(),
             ..it.clone()
         } == Condition::default()

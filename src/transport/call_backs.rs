@@ -111,6 +111,15 @@ pub(super) struct OfferIntake {
 }
 
 impl OfferIntake {
+    /// Records this link's offer again if a clone of the peer has displaced it. The peer sends an
+    /// offer only when it changes.
+    pub(super) fn restore(&self, offer: &Offer) {
+        let is_held = |way: Replies| way.same_channel(&self.replies);
+        if offer.calls_back && !self.call_backs.way_to(self.peer).is_some_and(is_held) {
+            self.take(offer.clone());
+        }
+    }
+
     pub(super) fn take(&self, offer: Offer) {
         let entry = (offer, self.replies.clone());
         self.call_backs.offers.send_modify(|offers| _ = offers.insert(self.peer, entry));

@@ -10,7 +10,7 @@ use crate::transport::call_backs::{OfferIntake, PER_PEER_MAX};
 use crate::transport::server::context::GuestContext;
 use crate::transport::{Lane, LocalNode};
 use crate::wire::frame::{self, FrameDecoder, FrameKind, HEALTH_PROTOCOL, Hello};
-use crate::wire::peer::call_back::{decode_offer, is_offer};
+use crate::wire::peer::call_back::{Offer, decode_offer, is_offer};
 use crate::wire::peer::presence::{
     Location, Presence, decode_presence, encode_presence, is_presence,
 };
@@ -50,6 +50,7 @@ pub(crate) struct Link {
     /// connect to this node on request. The guard stops the task that sends those requests. Only
     /// set on the consensus lane.
     offers: Option<(OfferIntake, DropGuard)>,
+    last_offer: Option<Offer>,
 }
 
 impl Link {
@@ -70,6 +71,7 @@ impl Link {
             write,
             gossip,
             offers,
+            last_offer: None,
         }
     }
 
@@ -98,7 +100,7 @@ impl Link {
                 FrameKind::Message if self.offers.is_some() && is_offer(&frame.body) => {
                     let offer = decode_offer(&frame.body).map_err(|e| e.to_string())?;
                     if let Some((offers, _)) = &self.offers {
-                        offers.take(offer);
+                        offers.take(self.last_offer.insert(offer).clone());
                     }
                     // Trigger a redial: a dial that failed earlier can now succeed through a
                     // call-back.
@@ -134,6 +136,9 @@ impl Link {
         processes.heard(self.from, presence, Some(Location::Source(self.source.to_canonical())));
         self.is_ignored =
             presence.is_fenced && processes.is_linked_to_other(self.from, presence.incarnation);
+        if let Some(offer) = self.last_offer.as_ref().filter(|_| !presence.is_fenced) {
+            intake.restore(offer);
+        }
         let response = encode_presence(&processes.presence(self.from, presence.clock));
         let _full_or_closed = intake.replies.try_send(response);
     }

@@ -136,11 +136,13 @@ pub(crate) fn member_steps(topology: &Topology, facts: &Facts, usable: &[&str]) 
         }
     }
     more.extend(moves(&to_restart, facts, &now));
-    fewer.sort_by_key(|step| !step.nodes.iter().any(|name| facts.faulty.contains(name)));
+    let is_healthy = |step: &Step| !step.nodes.iter().any(|name| facts.faulty.contains(name));
+    fewer.sort_by_key(is_healthy);
     more.extend(fewer);
-    for name in going.iter().filter(|name| now.member(name).is_some()) {
-        more.push(Step::of(Action::RemoveMember, name));
-    }
+    let leaving = going.iter().filter(|name| now.member(name).is_some());
+    let mut removals = Vec::from_iter(leaving.map(|name| Step::of(Action::RemoveMember, name)));
+    removals.sort_by_key(is_healthy);
+    more.extend(removals);
     // Stop nodes only after all removals. Stopping waits for a quorum of the members, and only
     // members in the inventory are known to be reachable.
     let purge = facts.options.purge;

@@ -98,17 +98,27 @@ impl<'a> Availability<'a> {
         };
         let now = self.working(Estimate::Optimistic);
         let mut after = self.working(self.estimate_without(node));
-        let (acceptors, proposers, learners) = self.configured_spares();
+        let (mut acceptors, proposers, learners) = self.configured_spares();
+        if self.leader.is_some_and(|it| it != node && now.proposers.contains(&it)) {
+            // A leader that stays needs no election.
+            acceptors += (self.election_quorum() - self.phase2) as i64;
+        }
         let mut has_role = false;
         for (now, after, spares) in [
             (&now.acceptors, &mut after.acceptors, acceptors),
             (&now.proposers, &mut after.proposers, proposers),
             (&now.learners, &mut after.learners, learners),
         ] {
-            if now.contains(&node) {
-                has_role = true;
+            has_role |= now.contains(&node);
+            if now.contains(&node) && spares > 0 {
                 after.retain(|name| *name != node);
-                after.extend((spares <= 0).then_some(node));
+            } else if now.contains(&node) {
+                let is_confirmed = |it| !self.impairments.contains(&(it, Impairment::Unconfirmed));
+                *after = now
+                    .iter()
+                    .copied()
+                    .filter(|it| *it == node || after.contains(it) || is_confirmed(*it))
+                    .collect();
             } else {
                 after.clone_from(now);
             }
@@ -275,12 +285,13 @@ mod tests {
         fn only_avoidable_outages_are_refused(mut cluster in clusters()) {
             cluster.impairments.retain(|(_, it)| *it != Unreliable);
             let healthy = Availability { impairments: Vec::new(), ..cluster.clone() };
+            let leader = cluster.leader.filter(|it| !cluster.is_faulty(it));
             for (at, (node, _)) in cluster.members.iter().enumerate() {
                 assert!(healthy.can_spare(node));
                 let [before, after] = [0, 1 << at].map(|it| serves(&cluster, it, cluster.leader));
                 if !before || after {
                     assert!(cluster.can_spare(node), "{node}");
-                } else if serves(&healthy, 1 << at, None) {
+                } else if serves(&healthy, 1 << at, leader) {
                     assert!(!cluster.can_spare(node), "{node}");
                 }
             }

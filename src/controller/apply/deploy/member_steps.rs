@@ -6,6 +6,7 @@
 
 use super::member_requests::LEARNER;
 use super::{Deployer, start};
+use crate::controller::apply::nodes::guard::Disruption;
 use crate::controller::apply::nodes::stop::stop_node;
 use crate::controller::apply::rotation::commands::Signing;
 use crate::controller::desired::NodeSpec;
@@ -115,12 +116,13 @@ impl Deployer<'_> {
 
     /// Starts a joining node. If it has no log, first sends it a genesis file, from which it
     /// creates an empty log.
-    fn start_new(&self, node: &NodeSpec) -> Result<(), Failure> {
+    fn start_new(&mut self, node: &NodeSpec) -> Result<(), Failure> {
         let (cluster, paths) = (self.cluster, NodePaths::of(node));
         let found = cluster.look_at(node)?;
         if !found.log && !found.genesis {
             if found.running.is_some() {
                 // The node's files were deleted, but its process still writes to them.
+                self.manager()?.must_spare(&node.name, Disruption::Replace)?;
                 stop_node(cluster, &paths)?;
             }
             let state = self.state.as_ref().ok_or_else(|| {

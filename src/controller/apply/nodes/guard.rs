@@ -30,6 +30,8 @@ const POLL_EVERY: Duration = Duration::from_millis(200);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Disruption {
     Restart,
+    /// The node, whose log is lost, is stopped and started with an empty log.
+    Replace,
     /// The node closes and reopens its connections, because a key or a CA is replaced.
     Reconnect,
     /// The node keeps only these roles.
@@ -117,6 +119,7 @@ fn refusal(found: &ClusterFaults, node: &str, disruption: Disruption) -> Failure
     let remedies = Vec::from_iter(faults().map(MemberFault::remedy).collect::<BTreeSet<_>>());
     let (outcome, flag) = match disruption {
         Disruption::Restart => ("was not restarted", "--force".to_owned()),
+        Disruption::Replace => ("was not replaced", "--force".to_owned()),
         Disruption::Demote(_) => ("keeps its roles", "--force".to_owned()),
         Disruption::Reconnect => {
             let faulty = Vec::from_iter(found.faulty_nodes()).join(",");

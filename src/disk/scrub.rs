@@ -117,7 +117,11 @@ impl LogScrub {
         };
         let segment = pass.left.first_segment;
         let has_more = self.read(&mut pass).unwrap_or_else(|error| {
-            self.shared.found_damage(segment, None, &error);
+            // A repair needs the directory, and the files are intact if it is moved back.
+            self.check_names();
+            if !self.shared.is_directory_missing() {
+                self.shared.found_damage(segment, None, &error);
+            }
             false
         });
         if !has_more {

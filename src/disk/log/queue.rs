@@ -241,6 +241,10 @@ impl Shared {
         }
     }
 
+    pub(crate) fn is_directory_missing(&self) -> bool {
+        self.state().is_directory_missing
+    }
+
     /// Acknowledges new damage. Returns the damaged segment, unless `damage_ends_at` has already
     /// determined when it can be deleted.
     pub(super) fn take_damaged_segment(&self) -> Option<u64> {

@@ -5,9 +5,9 @@
 //! * **Startup**: the log has been read from disk. A node that is waiting for its credentials also
 //!   counts as started.
 //! * **Ready**: the node can serve requests. Its disk responds, it is not far behind the other
-//!   nodes, it knows a leader, and its own linearizable reads succeed. An acceptor must also be able
-//!   to vote, because rollouts and disruption budgets assume that ready nodes count towards the
-//!   quorum.
+//!   nodes, it knows a leader, and its own linearizable reads succeed. An acceptor must also be
+//!   able to vote, because rollouts and disruption budgets assume that ready nodes count towards
+//!   the quorum.
 //!
 //! Probes read the status that the node's thread last published, and take no long-held lock. They
 //! therefore respond immediately even if the node is overloaded, its disk hangs, or there is no

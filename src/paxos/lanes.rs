@@ -246,8 +246,8 @@ impl<V: Value> Replica<V> {
         governing.acceptors().filter(may_vote).count() < governing.quorums().phase2()
     }
 
-    /// Returns whether this node is the leader, its oldest batch waits only for bytes that are still
-    /// moving to a quorum, and no peer is known to be a better leader.
+    /// Returns whether this node is the leader, its oldest batch waits only for bytes that are
+    /// still moving to a quorum, and no peer is known to be a better leader.
     pub(crate) fn has_moving_batches(&self) -> bool {
         self.lanes.slow_batch.is_some() && self.slow_rate() > Some(0) && !self.is_in_the_way()
     }

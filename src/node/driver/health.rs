@@ -69,6 +69,18 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         metrics.processor_short.set(own.held_up_percent.is_some().into());
     }
 
+    /// Handles a lost connection. If reconnecting was `refused`, the peer is suspected to be dead.
+    pub(super) fn on_link_down(&mut self, peer: NodeId, refused: bool, error: String) {
+        self.network.link_down(peer, error, self.node.now());
+        if let Some((replica, effects)) = self.node.protocol() {
+            replica.unlinked(peer);
+            if refused {
+                self.measures.refused_by(peer);
+                replica.suspect(peer, effects);
+            }
+        }
+    }
+
     pub(super) fn on_condition(&mut self, from: NodeId, condition: Condition, now: Duration) {
         self.network.outlook.alive(from, now);
         let replica = self.node.replica();

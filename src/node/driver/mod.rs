@@ -288,7 +288,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     }
 
     fn on_event(&mut self, event: Event, now: Duration) {
-        let Driver { node, network, handout, recorder, measures, .. } = self;
+        let Driver { node, network, handout, recorder, .. } = self;
         match event {
             Event::Peer(from, message) => self.on_peer(from, message, now),
             Event::Persisted(position, took) => self.on_persisted(position, took),
@@ -303,16 +303,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
                 network.link_up(peer, now);
                 handout.send_anew(peer, node);
             }
-            Event::LinkDown { peer, refused, error } => {
-                network.link_down(peer, error, now);
-                if let Some((replica, effects)) = node.protocol() {
-                    replica.unlinked(peer);
-                    if refused {
-                        measures.refused_by(peer);
-                        replica.suspect(peer, effects);
-                    }
-                }
-            }
+            Event::LinkDown { peer, refused, error } => self.on_link_down(peer, refused, error),
             Event::Write(write) => self.on_write(write, now),
             Event::Ask(asked) => self.on_ask(asked, now),
             Event::View(reply) => reply(Ok(self.views().load_full())),

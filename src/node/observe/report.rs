@@ -69,9 +69,7 @@ pub(crate) fn status(
     let faults = evidence.faults(&members);
     let electors = electors(newest, &members, &voteless);
     let assessment = evidence.assess(newest, &status, &members, &voteless);
-    let name = |id| Some((id, replica.configurations().member(id)?.name.clone()));
-    let relay = replica.relay().filter(|_| evidence.service.is_served_by_relay(node.now()));
-    let leader = status.leader.or(relay.and(replica.relayed_leader())).and_then(name);
+    let (leader, relay) = leader_and_relay(evidence).unzip();
     let mut ailments = ailments(&status);
     ailments.extend(membership_ailment(node, newest));
     let others = voteless.iter().filter(|id| **id != node.id());
@@ -98,7 +96,7 @@ pub(crate) fn status(
     NodeStatus {
         cluster_id: identity.cluster_id,
         state: state(&status, leader.is_some(), &roles),
-        relay: relay.map(|id| node.name(id)),
+        relay: relay.flatten(),
         roles,
         leader,
         ballot: status.ballot,
@@ -123,6 +121,17 @@ pub(crate) fn status(
         cluster_version: store.map(Store::cluster_version),
         ..blank
     }
+}
+
+/// Returns the leader's id and name, and the name of the relay if requests succeed through one.
+fn leader_and_relay(
+    evidence: &Evidence<'_, impl World, impl Peers>,
+) -> Option<((NodeId, String), Option<String>)> {
+    let (node, replica) = (evidence.node, evidence.node.replica()?);
+    let relay = replica.relay().filter(|_| evidence.service.is_served_by_relay(node.now()));
+    let id = replica.status().leader.or(relay.and(replica.relayed_leader()))?;
+    let name = replica.configurations().member(id)?.name.clone();
+    Some(((id, name), relay.map(|id| node.name(id))))
 }
 
 /// Returns the acceptors that are up and could take part in an election.

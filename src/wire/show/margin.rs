@@ -89,7 +89,7 @@ impl MemberFault {
                 format!("do not restart {node}, and see PaxosLogDamaged in docs/runbooks.md")
             }
             Cause::Lagging | Cause::NoStore => format!("wait until {node} has caught up"),
-            Cause::NoVote | Cause::Unknown => format!("see `paxos status` at {node}"),
+            Cause::NoVote | Cause::Unknown => format!("look at the status of {node}"),
             Cause::LinkDown { peer } => format!("check the network between {node} and {peer}"),
             Cause::LinkStalled { peer } => {
                 format!("check the MTU and the firewalls between {node} and {peer}")

@@ -300,6 +300,13 @@ fn ask_running_nodes(
     let down = seen.flat_map(|status| &status.members).filter(|member| member.state == "down");
     facts.down = down.map(|member| member.name.clone()).collect();
     facts.voteless = voteless(&answers, facts.leader.as_deref());
+    // If the leader is connected to a node that is stopped on its own host, the leader's report
+    // describes a clone, and says nothing about the real node's log.
+    facts.voteless.retain(|name| {
+        let is_stopped = |it: &NodeFacts| it.running.is_none() && it.out_of_reach.is_none();
+        let is_connected = facts.leader.is_some() && !facts.down.contains(name);
+        !(is_connected && facts.nodes.get(name).is_some_and(is_stopped))
+    });
     let epoch = keys.bundle().epoch;
     for (name, found) in &mut facts.nodes {
         let answer = answers.get(name).and_then(|answer| answer.as_ref().ok());

@@ -14,6 +14,8 @@ impl Process {
         let mut command = paxos();
         command.args(["node", "--config"]).arg(directory.join("config.yaml"));
         command.env("PAXOS_CFG__LISTEN", listen).env("PAXOS_CFG__DIALS_OUT", dials_out.to_string());
+        // Leave the HTTP port to the real node.
+        command.env("PAXOS_CFG__HTTP", format!("127.0.0.1:{}", free_port()));
         Process(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap())
     }
 }

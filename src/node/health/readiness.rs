@@ -35,7 +35,7 @@ pub enum Unready {
     /// The node has no store, and cannot use the store of any peer. Each peer that has a store is
     /// down, is lagging, or cannot send large messages to this node.
     NoStore,
-    /// No linearizable read has completed for this many seconds, although a probe is in flight.
+    /// A read probe has taken this many seconds, and no other read completed in that time.
     ReadsFail(u64),
 }
 
@@ -49,7 +49,7 @@ impl fmt::Display for Unready {
             }
             Unready::LeaderStuck => f.write_str("the leader's large messages reach no quorum"),
             Unready::ReadsFail(seconds) => {
-                write!(f, "no linearizable read has completed for {seconds} s")
+                write!(f, "linearizable reads take {seconds} s or more")
             }
             Unready::NoStore => f.write_str("no node with a store can answer this one in time"),
         }
@@ -107,8 +107,11 @@ impl Readiness {
             newest,
             status.leader.is_some() || service.is_served_by_relay(now),
         );
+        // A probe that completes after the clients' timeout does not end an outage.
+        let was_failing = matches!(self.verdict, Some(Unready::ReadsFail(_)));
         let outage = service
             .outage(now)
+            .or(service.late_read().filter(|_| was_failing))
             .filter(|_| service.awaits_leader() || !waits_for_load(node, network));
         let reads_fail = outage.map(|length| Unready::ReadsFail(length.as_secs()));
         self.verdict = obstacle(node, network).or_else(|| self.judge(now)).or(reads_fail);

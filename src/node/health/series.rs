@@ -67,6 +67,11 @@ impl Series {
         self.slow.iter().any(Option::is_some)
     }
 
+    /// Returns the time of the last completed probe, if it exceeded [`FAILS_AFTER`].
+    pub(super) fn failed_result(&self) -> Option<Duration> {
+        self.slow[0].filter(|took| *took >= FAILS_AFTER)
+    }
+
     /// Returns the time of the last probe, or of the probe in flight if that is longer.
     pub(super) fn time(&self, now: Duration) -> Duration {
         self.last.max(self.in_flight(now).unwrap_or_default())

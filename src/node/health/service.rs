@@ -109,6 +109,11 @@ impl Service {
         self.reads.outage(now)
     }
 
+    /// Returns the time of the last completed read probe, if a client would have timed out.
+    pub(super) fn late_read(&self) -> Option<Duration> {
+        self.reads.series.failed_result()
+    }
+
     /// Returns whether the read probe is still waiting for the leader to confirm its read index.
     pub(super) fn awaits_leader(&self) -> bool {
         self.awaits_leader

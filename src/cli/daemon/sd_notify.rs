@@ -285,6 +285,10 @@ struct ObservedFile {
 }
 
 impl Handle for ObservedFile {
+    fn identity(&self) -> Option<(u64, u64)> {
+        self.file.identity()
+    }
+
     fn length(&self) -> io::Result<u64> {
         self.file.length()
     }

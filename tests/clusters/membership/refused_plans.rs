@@ -6,6 +6,20 @@ use std::fs;
 use std::net::TcpListener;
 
 #[test]
+fn a_node_stops_writing_to_a_log_file_that_was_replaced() {
+    let _share = beside_others();
+    let cluster = Cluster::found();
+    let directory = cluster.directory("node3");
+    let (segment, copy) = (directory.join("log/00000000000000000001.log"), directory.join("copy"));
+    fs::copy(&segment, &copy).unwrap();
+    fs::rename(&copy, &segment).unwrap();
+    poll_until("a snapshot replaces the file", || (!segment.exists()).then_some(()));
+    cluster.wait_healthy();
+    cluster.ctl(&["restart", "node3"]).expect(0);
+    cluster.wait_healthy();
+}
+
+#[test]
 fn a_deleted_log_uses_up_the_margin() {
     let _share = beside_others();
     let cluster = Cluster::found();

@@ -1,5 +1,5 @@
-//! `paxos-ctl bench` on a real cluster: it measures, leaves no keys, and stops at Ctrl-C with what
-//! it has.
+//! Tests `paxos-ctl bench` on a real cluster: it reports latencies, deletes its keys, and prints
+//! partial results after Ctrl-C.
 
 use crate::harness::{Cluster, Guarded, poll_until};
 use crate::{beside_others, time_limits};
@@ -15,7 +15,7 @@ fn keys(cluster: &Cluster) -> usize {
     listed["items"].as_array().expect("a list").len()
 }
 
-/// How many requests of this kind were answered.
+/// Returns how many requests of this kind got a response.
 fn answered(report: &Value, kind: &str) -> u64 {
     let requests = report["requests"].as_array().into_iter().flatten();
     let of_kind = requests.filter(|requests| requests["kind"] == kind);
@@ -38,7 +38,7 @@ fn a_bench_reports_latencies_and_leaves_nothing() {
     let failed = failed.filter(|requests| requests["failed"] != Value::Array(Vec::new()));
     assert_eq!((failed.count(), keys(&cluster)), (0, 0), "{report}");
 
-    // 100 were due in a second, and half a second before it that does not count.
+    // At this rate, 100 requests are due in the measured second. The warm-up is not counted.
     let open = ["--rate", "100", "--puts", "100", "--yes", "-o", "json", "node2"];
     let report = cluster.ctl(&[&words[..], &open].concat()).expect(0).json();
     let least = if time_limits::are_checked() { 95 } else { 1 };
@@ -66,7 +66,7 @@ fn an_interrupted_bench_reports_what_it_has() {
         let items = listed["items"].as_array()?;
         items.iter().any(|item| item["version"].as_u64() > Some(1)).then_some(())
     });
-    // Those of the first half second do not count.
+    // Requests in the first half second are warm-up and are not counted.
     let begun = Instant::now();
     poll_until("requests are counted", || (begun.elapsed() > Duration::from_secs(2)).then_some(()));
     kill_process(pid, Signal::INT).expect("it runs for ten minutes");

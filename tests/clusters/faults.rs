@@ -1,4 +1,4 @@
-//! What may happen to a leader, done to one while clients write, and how long they had to wait.
+//! Injects leader failures while clients write, and measures how long writes pause.
 
 use super::harness::{Cluster, NODES, poll_until};
 use super::workload::Workload;
@@ -16,12 +16,12 @@ impl Pauses {
         self.0.insert(at, pause);
     }
 
-    /// The upper one of the two in the middle, if there are two.
+    /// Returns the median. For an even count, this is the larger of the two middle values.
     pub fn median(&self) -> Duration {
         self.percentile(50)
     }
 
-    /// So many of a hundred are shorter.
+    /// Returns the given percentile, or zero if there are no pauses.
     pub fn percentile(&self, percent: usize) -> Duration {
         self.0.get(self.0.len() * percent / 100).copied().unwrap_or_default()
     }
@@ -30,7 +30,7 @@ impl Pauses {
         self.0.last().copied().unwrap_or_default()
     }
 
-    /// One line for people.
+    /// Formats a one-line summary.
     pub fn line(&self, what: &str) -> String {
         format!(
             "{what}, {} times: median {:.1} ms, p95 {:.1} ms, longest {:.1} ms",
@@ -42,8 +42,8 @@ impl Pauses {
     }
 }
 
-/// Kills the leader; answers the pause to the next acknowledged write. The node is running again,
-/// and the cluster healthy, afterwards.
+/// Kills the leader and returns the time until the next acknowledged write. Before returning,
+/// restarts the node and waits until the cluster is healthy.
 #[track_caller]
 pub fn kill_leader(cluster: &Cluster, work: &Workload) -> Duration {
     let leader = cluster.leader();
@@ -56,9 +56,9 @@ pub fn kill_leader(cluster: &Cluster, work: &Workload) -> Duration {
     pause
 }
 
-/// Ends the leader by SIGTERM, which must hand leadership over first; answers the longest time
-/// without an acknowledgement meanwhile. The node is running again, and the cluster healthy,
-/// afterwards.
+/// Stops the leader with SIGTERM, checks that it handed over leadership, and returns the longest
+/// gap between acknowledgements. Before returning, restarts the node and waits until the cluster is
+/// healthy.
 #[track_caller]
 pub fn stop_leader(cluster: &Cluster, work: &Workload) -> Duration {
     let leader = cluster.leader();
@@ -75,8 +75,8 @@ pub fn stop_leader(cluster: &Cluster, work: &Workload) -> Duration {
     gap
 }
 
-/// Stops the leader as if it hung, without ending it; answers the pause to the next acknowledged
-/// write. It goes on afterwards, as a follower.
+/// Suspends the leader with SIGSTOP and returns the time until the next acknowledged write. The
+/// node then resumes as a follower.
 #[track_caller]
 pub fn freeze_leader(cluster: &Cluster, work: &Workload) -> Duration {
     let leader = cluster.leader();
@@ -88,8 +88,7 @@ pub fn freeze_leader(cluster: &Cluster, work: &Workload) -> Duration {
     pause
 }
 
-/// Has the leader hand over to another node; answers the longest time without an acknowledgement
-/// meanwhile.
+/// Transfers leadership to another node and returns the longest gap between acknowledgements.
 #[track_caller]
 pub fn transfer(cluster: &Cluster, work: &Workload) -> Duration {
     let leader = cluster.leader();

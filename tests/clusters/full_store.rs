@@ -1,14 +1,14 @@
-//! A store that has as much data as it may: what is refused then, and what works all the same.
+//! Tests which requests are rejected, and which still work, when the store reaches its size limit.
 
 use crate::beside_others;
 use crate::coordination::{sh, with_edge};
 use crate::harness::{Cluster, Ran, poll_until};
 use std::fs;
 
-/// The least that can be set.
+/// The smallest allowed `store_bytes_max`.
 const LIMIT: u64 = 1 << 20;
 
-/// So many values have more than the limit, and two less do not.
+/// This number of values exceeds the limit. Two fewer fit.
 const VALUES: usize = 18;
 const VALUE_BYTES: usize = 60_000;
 
@@ -27,7 +27,7 @@ fn a_full_store_takes_reads_and_deletions_and_then_new_data_again() {
     for key in 0..VALUES {
         put("node2", key).expect(0);
     }
-    // The smallest limit in the cluster counts, and a running node takes it up.
+    // The smallest limit in the cluster applies, and a node loads it without a restart.
     let file = cluster.directory("node2").join("config.yaml");
     let settings = fs::read_to_string(&file).unwrap();
     fs::write(&file, format!("{settings}store_bytes_max: 1MiB\n")).unwrap();
@@ -40,7 +40,7 @@ fn a_full_store_takes_reads_and_deletions_and_then_new_data_again() {
         assert!(refused.out().contains(part), "{}", refused.said());
     }
 
-    // The others have room, and learn that node2 has none.
+    // The other nodes have free space, but learn that node2 is full.
     poll_until("node1 knows that node2 is full", || {
         let status = cluster.ssh("node1", "paxos status");
         let is_told = status.out().contains("no data can be added: the store of node2");
@@ -52,10 +52,10 @@ fn a_full_store_takes_reads_and_deletions_and_then_new_data_again() {
     let metrics = cluster.ssh("node2", "paxos metrics").expect(0).out();
     assert!(metrics.contains("\npaxos_store_bytes_max 1048576\n"), "{metrics}");
 
-    // Locks have a reserve.
+    // Some space is reserved for locks.
     sh(&cluster, "paxos lock m -- true").expect(0);
 
-    // What is no more data is written.
+    // A write that does not grow the store is accepted.
     put("node3", 5).expect(0);
     for node in &cluster.nodes {
         assert_eq!(cluster.ssh(node, "paxos get key0 --raw").expect(0).stdout, value);
@@ -64,7 +64,7 @@ fn a_full_store_takes_reads_and_deletions_and_then_new_data_again() {
         cluster.ssh("node1", &format!("paxos delete key{key}")).expect(0);
     }
     put("node1", 100).expect(0);
-    // Another node learns a moment later that there is room.
+    // Other nodes learn about the free space a moment later.
     poll_until("node2 takes new data", || (put("node2", 101).exit() == 0).then_some(()));
 }
 

@@ -1,15 +1,15 @@
-//! A cluster of real processes in a directory of its own, founded by the controller's own program
-//! and reached by the stock `ssh`.
+//! Runs a cluster of real processes in a temporary directory. The cluster is deployed with
+//! `paxos-ctl` and accessed with the standard `ssh` client.
 //!
-//! Nothing outlives a [`Cluster`]: when it is dropped, also by a panic, every process whose
-//! executable lies in its directory is killed by its pid, and the directory is removed. Nothing of
-//! the user's is touched: keys, state and ssh settings all lie in that directory, and no variable
-//! of the environment that names others reaches the programs.
+//! When a [`Cluster`] is dropped, even during a panic, every process whose executable is in its
+//! directory is killed by PID, and the directory is removed. The user's files are not touched:
+//! keys, state and SSH settings are all in that directory, and environment variables that point
+//! elsewhere are removed.
 //!
-//! Waiting is always for something that can be seen, with a deadline; [`until`] is the one place
-//! where anything sleeps.
+//! Tests wait by polling for an observable condition with a deadline (see `poll_until`), and not by
+//! sleeping for a fixed time.
 
-// Other programs include this file by its path, and would search its own folder for the module.
+// Other test binaries include this file by path, and would otherwise look for `ports` next to it.
 #[path = "harness/ports.rs"]
 mod ports;
 
@@ -30,22 +30,22 @@ pub const NODES: [&str; 3] = ["node1", "node2", "node3"];
 /// The name of every cluster here.
 pub const CLUSTER: &str = "probe";
 
-/// How often something that is waited for is looked at.
+/// The shortest interval between two polls.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
-/// A look that starts `ssh` would keep a processor busy. So the pause after a look lasts so many
-/// times as long as the look, up to a limit.
+/// The pause after a poll, as a multiple of the poll's duration (up to `PAUSE_MAX`). Without it,
+/// polls that start `ssh` would keep a CPU busy.
 const PAUSE_PER_LOOK: u32 = 2;
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 
-/// Longer than anything that works takes here, on a machine that does other things as well.
+/// The default timeout. It is longer than any successful operation takes on a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 
-/// For a whole run of a program. `paxos-ctl` itself allows each node that it restarts a minute, and
-/// it copies and hashes programs while other tests use both processors.
+/// The timeout for a whole command. `paxos-ctl` allows a minute for each node that it restarts, and
+/// it copies and hashes binaries while other tests compete for the CPUs.
 pub const RUN_LIMIT: Duration = Duration::from_secs(180);
 
-/// The pause between two looks.
+/// Sleeps for the shortest polling interval.
 pub fn pause() {
     pause_after(Duration::ZERO);
 }
@@ -55,12 +55,12 @@ fn pause_after(look: Duration) {
     std::thread::sleep((look * PAUSE_PER_LOOK).clamp(LOOK_EVERY, PAUSE_MAX));
 }
 
-/// Looks until there is an answer, or panics after [`PATIENCE`].
+/// Calls `look` until it returns a value. Panics after [`PATIENCE`].
 pub fn poll_until<T>(what: &str, look: impl FnMut() -> Option<T>) -> T {
     poll_within(PATIENCE, what, look)
 }
 
-/// The same, with another limit.
+/// Calls `look` until it returns a value. Panics after `limit`.
 pub fn poll_within<T>(limit: Duration, what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + limit;
     loop {
@@ -73,7 +73,7 @@ pub fn poll_within<T>(limit: Duration, what: &str, mut look: impl FnMut() -> Opt
     }
 }
 
-/// What a program did.
+/// The result of a finished command.
 #[derive(Debug)]
 pub struct Ran {
     pub status: ExitStatus,
@@ -83,7 +83,7 @@ pub struct Ran {
 }
 
 impl Ran {
-    /// Its exit status; -1 if a signal ended it.
+    /// Returns the exit code, or -1 if a signal killed the process.
     pub fn exit(&self) -> i32 {
         self.status.code().unwrap_or(-1)
     }
@@ -93,19 +93,20 @@ impl Ran {
         String::from_utf8_lossy(&self.stdout).into_owned()
     }
 
-    /// Both outputs as text.
+    /// Standard output followed by standard error, as text.
     pub fn said(&self) -> String {
         format!("{}{}", self.out(), String::from_utf8_lossy(&self.stderr))
     }
 
-    /// Panics unless it ended with this status.
+    /// Panics unless the command exited with this code.
     #[track_caller]
     pub fn expect(self, exit: i32) -> Ran {
         assert_eq!(self.exit(), exit, "{}", self.said());
         self
     }
 
-    /// Standard output as JSON: all of it, or, of a run that tells of its steps, the last line.
+    /// Parses standard output as JSON. If the command printed progress events, returns the last
+    /// line.
     #[track_caller]
     pub fn json(&self) -> serde_json::Value {
         if let Ok(value) = serde_json::from_slice(&self.stdout) {
@@ -118,7 +119,7 @@ impl Ran {
         answer
     }
 
-    /// Standard output as JSON, an object a line.
+    /// Parses standard output as one JSON object per line.
     #[track_caller]
     pub fn events(&self) -> Vec<serde_json::Value> {
         let parse = |line: &str| match serde_json::from_str(line) {
@@ -129,7 +130,7 @@ impl Ran {
     }
 }
 
-/// Runs a program to its end with this standard input; kills it after [`RUN_LIMIT`].
+/// Runs a command to completion with this standard input. Kills it after [`RUN_LIMIT`].
 #[track_caller]
 pub fn run(command: &mut Command, input: &[u8]) -> Ran {
     let begun = Instant::now();
@@ -155,19 +156,19 @@ pub fn run(command: &mut Command, input: &[u8]) -> Ran {
         child.0.try_wait().expect("a child can be waited for")
     });
     let took = begun.elapsed();
-    // A program that ends before it read everything is no failure of the pipe.
+    // The command may exit without reading all of its input.
     let _broken_pipe = writer.join().expect("writing does not panic");
     let stdout = reads.join().expect("reading does not panic");
     let stderr = errors.join().expect("reading does not panic");
     Ran { status, stdout, stderr, took }
 }
 
-/// A child that does not outlive its owner.
+/// A child process that is killed when this value is dropped.
 pub struct Guarded(pub Child);
 
 impl Guarded {
-    /// Waits until this `paxos-ctl` has begun a step, and fails at once if it ends earlier. The
-    /// steps before it may copy programs, so the limit is that of a whole run.
+    /// Waits until this `paxos-ctl` has begun a step, and panics if it exits first. Earlier steps
+    /// may copy binaries, so the timeout is `RUN_LIMIT`.
     pub fn wait_for_step(&mut self, step: &str, mut has_begun: impl FnMut() -> bool) {
         poll_within(RUN_LIMIT, &format!("the controller begins \"{step}\""), || {
             match (self.0.try_wait().expect("it is our child"), has_begun()) {
@@ -185,9 +186,9 @@ impl Drop for Guarded {
     }
 }
 
-/// `paxos-ctl` without names and lines for backtraces, which are most of it: it is copied to
-/// every node. Where there is no `strip`, the program as it was built. `PAXOS_TEST_CTL` names
-/// another build, to compare two with the same clients.
+/// Returns the path of a stripped `paxos-ctl`, or of the original if `strip` is missing. Debug
+/// information makes up most of the binary, which is copied to every node. Set `PAXOS_TEST_CTL` to
+/// test another build with the same clients.
 pub fn paxos_ctl() -> &'static Path {
     static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
     PROGRAM.get_or_init(|| {
@@ -212,9 +213,9 @@ pub fn paxos_ctl() -> &'static Path {
     })
 }
 
-/// Holds the clusters: in memory, unless `TMPDIR` is set or that has no room. Each node gets a copy
-/// of the program, and a disk that syncs those is at times so slow that a leader hands over.
-/// Benchmarks measure the disk too.
+/// Returns the parent directory for clusters: `/dev/shm`, unless it is too small or `TMPDIR` is
+/// set. Each node gets a copy of the binary, and syncing those copies can slow a disk so much that
+/// a leader steps down. Benchmarks do not use `/dev/shm`, because they also measure the disk.
 fn folder() -> PathBuf {
     const MEMORY: &str = "/dev/shm";
     let is_fit = rustix::fs::statvfs(MEMORY).is_ok_and(|it| {
@@ -239,12 +240,12 @@ pub enum Quorums {
     Sizes { phase1: usize, phase2: usize },
 }
 
-/// Nodes on this machine.
+/// A cluster whose nodes run on this machine.
 pub struct Cluster {
     root: tempfile::TempDir,
-    /// The `paxos-ctl` that deploys and controls them.
+    /// The `paxos-ctl` binary that deploys and controls the nodes.
     pub program: PathBuf,
-    /// In the order of their ids, which count from 1.
+    /// The node names in order of ID, starting at ID 1.
     pub nodes: Vec<&'static str>,
     /// Nodes that were started by [`Cluster::start`].
     started: Mutex<BTreeMap<&'static str, Guarded>>,
@@ -253,12 +254,12 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Founds a cluster of three nodes with all roles and waits until all of it is healthy.
+    /// Creates a cluster of three nodes with all roles, and waits until they are healthy.
     pub fn found() -> Cluster {
         Cluster::found_with(&NODES.map(|node| (node, ALL_ROLES)), Quorums::Majority)
     }
 
-    /// The same with another build of `paxos-ctl`.
+    /// Like `found`, but uses another build of `paxos-ctl`.
     #[allow(dead_code, reason = "a benchmark uses it")]
     pub fn found_of(program: &Path) -> Cluster {
         let mut cluster = Cluster::planned(NODES.to_vec());
@@ -268,8 +269,8 @@ impl Cluster {
         cluster
     }
 
-    /// Founds a cluster of these nodes, each with its roles in words (none for a client), and waits
-    /// until all of it is healthy.
+    /// Creates a cluster and waits until it is healthy. Each node is given as its name and its
+    /// space-separated roles, which are empty for a client-only node.
     pub fn found_with(nodes: &[(&'static str, &str)], quorums: Quorums) -> Cluster {
         let cluster = Cluster::planned(nodes.iter().map(|(name, _)| *name).collect());
         let ports: Vec<u16> = nodes.iter().map(|_| free_port()).collect();
@@ -277,7 +278,7 @@ impl Cluster {
         cluster
     }
 
-    /// A directory for a cluster of these nodes, of which there is nothing else yet.
+    /// Creates the directory for a cluster of these nodes, without deploying anything.
     pub fn planned(nodes: Vec<&'static str>) -> Cluster {
         let root = tempfile::Builder::new().prefix("paxos-").tempdir_in(folder());
         let root = root.expect("a directory");
@@ -285,8 +286,8 @@ impl Cluster {
         Cluster { root, program, nodes, started: Mutex::default(), keep: false }
     }
 
-    /// Founds a planned cluster as this inventory says, whose cluster must have the name that all
-    /// have here, and waits until all of it is healthy.
+    /// Deploys this inventory and waits until all nodes are healthy. The inventory must use the
+    /// cluster name `CLUSTER`.
     #[track_caller]
     pub fn found_by(&self, inventory: &str) {
         fs::write(self.path("inventory.yaml"), inventory).expect("the directory is writable");
@@ -296,12 +297,12 @@ impl Cluster {
         self.wait_healthy();
     }
 
-    /// From now on the directory stays behind if the test fails, and the test says where.
+    /// Keeps the directory and prints its path if the test fails.
     pub fn keep_when_it_fails(&mut self) {
         self.keep = true;
     }
 
-    /// A file or directory beside the cluster's.
+    /// Returns the path of `name` in the cluster's temporary directory.
     pub fn path(&self, name: &str) -> PathBuf {
         self.root.path().join(name)
     }
@@ -327,7 +328,7 @@ impl Cluster {
         run(&mut self.ctl_command(words), b"")
     }
 
-    /// The same, not yet started.
+    /// Builds the command that `ctl` runs, without starting it.
     pub fn ctl_command(&self, words: &[&str]) -> Command {
         let mut command = clean(Command::new(&self.program));
         command.env("XDG_STATE_HOME", self.path("state"));
@@ -346,7 +347,7 @@ impl Cluster {
         run(&mut command, b"")
     }
 
-    /// Makes the cluster what its inventory says; starts what is stopped.
+    /// Runs `paxos-ctl deploy`, which applies the inventory and starts stopped nodes.
     #[track_caller]
     pub fn deploy(&self) -> Ran {
         self.ctl(&["deploy", "--yes"])
@@ -371,12 +372,12 @@ impl Cluster {
         self.ssh_input(node, words, b"")
     }
 
-    /// What the node says of itself and others; none while it does not answer.
+    /// Returns the node's `paxos status`, or `None` if the node does not respond.
     pub fn status(&self, node: &str) -> Option<serde_json::Value> {
         serde_json::from_slice(&self.ssh(node, "paxos status -o json").stdout).ok()
     }
 
-    /// The leader's name, as soon as it says itself that it leads.
+    /// Waits until a node reports that it is the leader, and returns its name.
     #[track_caller]
     pub fn leader(&self) -> &'static str {
         poll_until("somebody leads", || {
@@ -388,7 +389,7 @@ impl Cluster {
         })
     }
 
-    /// Waits until every node says that it is healthy.
+    /// Waits until every node reports that it is healthy.
     #[track_caller]
     pub fn wait_healthy(&self) {
         for node in &self.nodes {
@@ -398,7 +399,7 @@ impl Cluster {
         }
     }
 
-    /// The node's process, if it runs: the noted one, if it runs our copy of the program.
+    /// Returns the PID from the node's PID file, if that process is running this cluster's binary.
     pub fn pid(&self, node: &str) -> Option<u32> {
         self.noted_pid(node).filter(|pid| self.is_ours(*pid))
     }
@@ -422,15 +423,15 @@ impl Cluster {
         send(pid, signal);
     }
 
-    /// `kill -9`, and waits until it is gone.
+    /// Sends SIGKILL to the node and waits until it has exited.
     #[track_caller]
     pub fn kill(&self, node: &str) {
         self.signal(node, Signal::KILL);
         self.wait_gone(node);
     }
 
-    /// Waits until the node's process is gone, and with it its locks and ports: the kernel takes
-    /// away the name of its executable a little earlier.
+    /// Waits until the node's process has exited and released its locks and ports. Checking
+    /// `/proc/PID/exe` is not enough, because that link disappears slightly earlier.
     #[track_caller]
     pub fn wait_gone(&self, node: &str) {
         poll_until(&format!("{node} is gone"), || {
@@ -439,8 +440,7 @@ impl Cluster {
         });
     }
 
-    /// Starts a node that was deployed before, as the controller does but without asking anybody,
-    /// and does not wait for it.
+    /// Starts a deployed node directly, without `paxos-ctl`. Does not wait until it is ready.
     #[track_caller]
     pub fn start(&self, node: &'static str) {
         assert_eq!(self.pid(node), None, "{node} runs already");
@@ -452,7 +452,7 @@ impl Cluster {
         let child = Guarded(command.spawn().expect("it was started from here before"));
         let pid = child.0.id().to_string();
         fs::write(directory.join("paxos.pid"), pid).expect("the directory is writable");
-        // The child before it, if there was one, is gone and is waited for here.
+        // Replacing the entry reaps the node's previous process, if there was one.
         self.started.lock().expect("nothing panics under it").insert(node, child);
     }
 }
@@ -465,13 +465,13 @@ impl Cluster {
         fs::write(path, text).expect("the directory is writable");
     }
 
-    /// Kills a node and deletes all that it had.
+    /// Kills a node and deletes its data directory.
     pub fn lose(&self, node: &str) {
         self.kill(node);
         fs::remove_dir_all(self.directory(node)).expect("the directory is ours");
     }
 
-    /// Runs, as it is printed, the last command with this verb that a text names.
+    /// Finds the last `paxos-ctl VERB` command in `text` and runs it with `--yes`.
     #[track_caller]
     pub fn run_printed(&self, text: &str, verb: &str) -> Ran {
         let at = text.rfind(&format!("paxos-ctl {verb} "));
@@ -482,14 +482,14 @@ impl Cluster {
         run(command.args(line.split(' ').skip(1)).arg("--yes"), b"")
     }
 
-    /// `paxos WORDS…` at a node, by the ssh_config that the controller wrote last.
+    /// Runs `paxos WORDS…` on a node, using the `ssh_config` that `paxos-ctl` wrote most recently.
     #[track_caller]
     pub fn ask(&self, node: &str, words: &str) -> Ran {
         let mut command = self.ssh_with(&self.path("keys/ssh_config"));
         run(command.args([node, "paxos"]).args(words.split(' ')), b"")
     }
 
-    /// Kills whatever of it runs, and waits until it is gone and holds no files.
+    /// Kills all of the cluster's processes and waits until they have closed their files.
     pub fn end(&self) {
         let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
         let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
@@ -524,7 +524,7 @@ impl Drop for Cluster {
     }
 }
 
-/// As people write it; one line for each host, in groups by role.
+/// Builds an inventory in the usual handwritten style: one line per host, grouped by role.
 pub fn inventory(nodes: &[(&str, &str)], ports: &[u16], quorums: Quorums) -> String {
     let mut text = format!(
         "all:\n  vars:\n    paxos_cluster: {CLUSTER}\n    ansible_connection: local\n    \
@@ -558,12 +558,12 @@ pub fn inventory(nodes: &[(&str, &str)], ports: &[u16], quorums: Quorums) -> Str
     text
 }
 
-/// Whether a process without an executable still holds files: it is neither gone nor wholly a
-/// zombie. Its first thread is one early; another may wait for the disk still.
+/// Returns whether a process is exiting but may still hold files. Its main thread can be a zombie
+/// while another thread is still waiting for the disk.
 fn is_ending(pid: u32) -> bool {
     let has_executable = fs::read_link(format!("/proc/{pid}/exe")).is_ok();
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-    // The name in brackets may hold blanks; the state is the first field behind it.
+    // The state follows the command name, which is in parentheses and may contain spaces.
     let state = stat.rsplit_once(')').and_then(|(_, fields)| fields.trim_start().chars().next());
     let threads = fs::read_dir(format!("/proc/{pid}/task")).map_or(0, Iterator::count);
     let is_zombie = state.is_none_or(|state| ['Z', 'X'].contains(&state)) && threads <= 1;
@@ -572,7 +572,7 @@ fn is_ending(pid: u32) -> bool {
 
 fn send(pid: u32, signal: Signal) {
     let pid = i32::try_from(pid).ok().and_then(Pid::from_raw).expect("a pid is a small number");
-    // Gone already is as good.
+    // The process may have exited already.
     let _gone = kill_process(pid, signal);
 }
 

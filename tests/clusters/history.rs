@@ -1,6 +1,5 @@
-//! Clients that a person could be: each holds a session of `ssh NODE paxos batch` and types one
-//! request after another, on few keys that all of them use. What they asked and were told is
-//! recorded; nothing inside the nodes is looked at.
+//! Black-box clients that record a history for the linearizability checker. Each client holds an
+//! `ssh NODE paxos batch` session and sends one request at a time, on a few shared keys.
 
 use super::harness::{Cluster, Guarded};
 use super::linearizable::{Event, Operation};
@@ -13,22 +12,22 @@ use std::time::{Duration, Instant};
 /// Keys that are in use at one time.
 const KEYS: usize = 4;
 
-/// What a request may take: longer than any change of leader.
+/// The request timeout, which is longer than any leader change.
 const TIMEOUT: &str = "20s";
 
 /// How hard the clients work.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Pace {
-    /// Each begins a request at most this often.
+    /// The minimum interval between two requests of a client.
     pub every: Duration,
-    /// Whether each node has a second client that only reads. One that also writes soon waits at a
-    /// node that is cut off, and then nobody would see what that node still tells.
+    /// Whether each node gets a second, read-only client. A client that writes soon blocks on a
+    /// partitioned node, and so would not notice stale reads there.
     pub readers: bool,
-    /// Other numbers make other requests.
+    /// The seed for generating requests.
     pub seed: u64,
 }
 
-/// Clients at work.
+/// The shared state of the running clients.
 pub struct Clients<'a> {
     cluster: &'a Cluster,
     pace: Pace,
@@ -36,7 +35,8 @@ pub struct Clients<'a> {
     /// How many requests ended in an error that leaves nothing to check.
     refused: AtomicUsize,
     stop: AtomicBool,
-    /// Which keys are in use: the history of one key must not grow too long for the search.
+    /// Selects the current set of keys. Keys are rotated to keep each history short enough to
+    /// check.
     round: AtomicUsize,
 }
 
@@ -46,12 +46,12 @@ pub struct Record {
     pub refused: usize,
 }
 
-/// How often a client that finds nobody doubles its wait. Ten of them that start an ssh each as
-/// fast as they can take both processors from nodes that are reading their logs.
+/// How many times a client doubles its reconnect backoff. Without a backoff, ten clients that keep
+/// starting `ssh` would starve the nodes of CPU while they replay their logs.
 const DOUBLINGS_MAX: u32 = 6;
 
 impl<'a> Clients<'a> {
-    /// Runs a client at each of `nodes` while `faults` happen, and ends them.
+    /// Runs a client on each of `nodes` until `faults` returns, and returns the history.
     pub fn record(
         cluster: &'a Cluster,
         nodes: &[&'static str],
@@ -60,7 +60,7 @@ impl<'a> Clients<'a> {
         Clients::record_at(Pace::default(), cluster, nodes, faults)
     }
 
-    /// The same, at that pace.
+    /// Like `record`, with a custom pace.
     pub fn record_at(
         pace: Pace,
         cluster: &'a Cluster,
@@ -81,7 +81,7 @@ impl<'a> Clients<'a> {
                 let clients = &clients;
                 scope.spawn(move || clients.client(number, nodes));
             }
-            // Also when the faults panic; else the clients would be waited for in vain.
+            // Stop the clients even if `faults` panics, or joining them would hang.
             let stop = StopOnDrop(&clients.stop);
             faults(&clients);
             drop(stop);
@@ -92,7 +92,7 @@ impl<'a> Clients<'a> {
         }
     }
 
-    /// From now on other keys are used.
+    /// Switches the clients to a new set of keys.
     pub fn next_keys(&self) {
         self.round.fetch_add(1, Ordering::Relaxed);
     }
@@ -100,24 +100,24 @@ impl<'a> Clients<'a> {
     /// What all keys start with.
     pub const PREFIX: &'static str = "h";
 
-    /// Requests that were answered so far.
+    /// Returns how many requests have completed.
     pub fn answered(&self) -> usize {
         let events = self.events.lock().expect("no client panics");
         events.iter().filter(|event| event.ended.is_some()).count()
     }
 
-    /// One client: at its own node for as long as that is there, then at the next.
+    /// Runs one client, which fails over to the next node whenever its session closes.
     fn client(&self, number: usize, nodes: &[&'static str]) {
         let mut draw = Draw(self.pace.seed.wrapping_mul(1 << 8) + number as u64 + 1);
         let mut requests = 0;
         let mut next = Instant::now();
-        // What it last saw each key hold.
+        // The last value that this client saw for each key.
         let mut seen: Vec<Option<String>> = vec![None; KEYS];
         let mut in_vain = 0;
         for offset in 0.. {
             let node = nodes[(number + offset) % nodes.len()];
             let mut session = Session::open(self.cluster, node);
-            // A session that was never there heard no request: there is nothing to be recorded.
+            // Probe the session first, so that no request is recorded for a failed connection.
             let mut is_there = session.ask("get greeting").is_some();
             in_vain = if is_there { 0 } else { in_vain + 1 };
             loop {
@@ -175,13 +175,13 @@ impl Drop for StopOnDrop<'_> {
 }
 
 enum Known {
-    /// It is known what happened, and part of the operation now.
+    /// The outcome is known and has been stored in the operation.
     Done,
     Perhaps,
     NotApplied,
 }
 
-/// Puts what the node answered into the operation.
+/// Stores the node's response in `operation`, and classifies the outcome.
 fn judge(operation: &mut Operation, answer: &serde_json::Value) -> Known {
     let is_ok = answer["ok"] == true;
     match (answer["error"]["code"].as_str(), operation) {
@@ -219,7 +219,7 @@ impl Session {
         Session { _ssh: ssh, lines: Some((stdin, BufReader::new(stdout).lines())) }
     }
 
-    /// The answer; none if the session ended instead, and then for ever.
+    /// Sends a request and returns the response, or `None` once the session has closed.
     fn ask(&mut self, line: &str) -> Option<serde_json::Value> {
         let (stdin, stdout) = self.lines.as_mut()?;
         let answer = stdin
@@ -240,7 +240,7 @@ impl Session {
     }
 }
 
-/// The same draws for the same client in every run; what they meet is different every time.
+/// A seeded random generator. A client draws the same numbers in every run, but timing varies.
 struct Draw(u64);
 
 impl Draw {
@@ -252,7 +252,8 @@ impl Draw {
         usize::try_from(self.0 >> 33).expect("31 bits") % limit
     }
 
-    /// A line for the batch, and what it asks: half of them read, and a quarter has a condition.
+    /// Generates a batch line and its operation. Half are reads, and a quarter are conditional
+    /// writes.
     fn request(&mut self, key: &str, value: &str, seen: &Option<String>) -> (String, Operation) {
         let value = value.to_owned();
         match self.below(16) {

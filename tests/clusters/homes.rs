@@ -1,4 +1,5 @@
-//! Which cluster a command acts on: other homes, other users, other clones.
+//! Tests which cluster a command acts on when it is run from another home directory, by another
+//! user, or from another clone.
 
 use crate::beside_others;
 use crate::harness::{CLUSTER, Cluster, NODES, Ran, free_port, paxos_ctl, poll_until, run};
@@ -45,12 +46,12 @@ fn no_command_treats_nodes_under_another_home_as_absent() {
         assert_eq!(pids(), before, "{words:?}");
         assert!(keys.exists(), "{words:?}");
     }
-    // What is stopped is no less there.
+    // Stopped nodes must be detected too.
     cluster.ctl(&["stop"]).expect(0);
     let refused = from_home(&cluster, "elsewhere", &["destroy", "--confirm", CLUSTER]).expect(78);
     assert!(refused.said().contains("the data of node1, node2, node3 is in"), "{}", refused.said());
     assert!(keys.exists() && cluster.directory("node1").join("log").exists());
-    // The same directory by another name is no other home.
+    // A symbolic link to the same directory counts as the same home.
     std::os::unix::fs::symlink(cluster.path("state"), cluster.path("link")).unwrap();
     cluster.deploy().expect(0);
     let stopped = from_home(&cluster, "link", &["stop", "node1"]).expect(0);
@@ -163,7 +164,7 @@ fn a_node_whose_process_cannot_be_seen_is_not_called_stopped() {
     assert!(NODES.iter().all(|node| cluster.pid(node).is_some()));
 }
 
-/// The account that owns nothing.
+/// The UID of the user `nobody`.
 const NOBODY: u32 = 65_534;
 
 /// `paxos-ctl WORDS…` as a user who is not root.
@@ -207,7 +208,7 @@ fn a_user_still_owns_a_cluster_after_root_operated_on_it() {
     let stopped = as_nobody(&cluster, &["stop"]).expect(0);
     assert!(stopped.out().contains("node1: stopped"), "{}", stopped.out());
     assert_eq!(roots_files(&cluster.path("")), [""; 0]);
-    // A node that is root's all the same is seen, and told.
+    // If root starts a node by hand, the user's commands detect and report that.
     let mut node = Command::new(cluster.directory("node1").join("paxos"));
     node.arg("node").arg("--config").arg(cluster.directory("node1").join("config.yaml"));
     let mut node = crate::harness::Guarded(node.spawn().unwrap());
@@ -225,7 +226,7 @@ fn a_user_still_owns_a_cluster_after_root_operated_on_it() {
     cluster.signal("node1", Signal::TERM);
 }
 
-/// Everything below a directory that is root's.
+/// Lists the paths under `directory` that root owns.
 fn roots_files(directory: &Path) -> Vec<String> {
     let mut found = Vec::new();
     for entry in fs::read_dir(directory).unwrap().map(Result::unwrap) {

@@ -1,9 +1,9 @@
-//! Controllers that are killed in the middle of what they do, and others that go on from another
-//! directory: whatever the step, the end is the same.
+//! Kills `paxos-ctl` (the controller) in the middle of an operation, and resumes from a copy of its
+//! keys directory. The final state must be the same whichever step was interrupted.
 //!
-//! A journal's line is on disk before its step begins, so a kill that follows the line comes at
-//! the step's beginning or within it. `KILL_POINTS=all` goes through every line; otherwise every
-//! sixth is taken, from another first one each time.
+//! The controller writes each step to its journal before starting it, so a kill triggered by that
+//! line hits the start or the middle of the step. `KILL_POINTS=all` tests every step. By default
+//! every sixth step is tested, with an offset that varies between runs.
 
 use crate::harness::{self, CLUSTER, Cluster, Guarded, NODES, Ran, poll_until, run};
 use crate::{beside_others, time_limits};
@@ -16,13 +16,13 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// Of how many lines one is taken, unless all are.
+/// The default distance between tested steps.
 const EVERY: usize = 6;
 
-/// No run here has more steps.
+/// An upper bound on the number of steps in any tested operation.
 const STEPS_MAX: usize = 40;
 
-/// What a build says of itself, here and in the second version.
+/// The version string embedded in this build, and its replacement in the simulated next version.
 const MARKS: [&str; 2] = [
     concat!("version=", env!("CARGO_PKG_VERSION"), " cluster-versions=1-6;"),
     "version=0.9.9 cluster-versions=1-7;",
@@ -35,7 +35,7 @@ fn write_inventory(cluster: &Cluster) {
     fs::write(cluster.path("inventory.yaml"), text).unwrap();
 }
 
-/// The lines of this kind in the journal of the run that began last.
+/// Counts the events of this kind in the newest journal.
 fn lines(keys: &Path, kind: &str) -> usize {
     let runs = fs::read_dir(keys.join("runs")).into_iter().flatten().flatten();
     let Some(last) = runs.map(|run| run.path()).max() else { return 0 };
@@ -47,8 +47,8 @@ fn runs(keys: &Path) -> usize {
     fs::read_dir(keys.join("runs")).into_iter().flatten().count()
 }
 
-/// Runs `paxos-ctl WORDS` and kills it when its journal has so many steps. Says whether it came to
-/// that: a run may end before.
+/// Runs `paxos-ctl WORDS` and kills it when its journal has `step` steps. Returns false if the
+/// command finished first.
 fn kill_at(cluster: &Cluster, keys: &Path, words: &[&str], step: usize) -> bool {
     let before = runs(keys);
     let mut command = ctl(cluster, keys, words);
@@ -58,7 +58,7 @@ fn kill_at(cluster: &Cluster, keys: &Path, words: &[&str], step: usize) -> bool 
         if runs(keys) > before && lines(keys, "step") >= step {
             child.0.kill().expect("it is our child");
             let killed = child.0.wait().expect("it is our child").code().is_none();
-            // The kill may have come after the last of its work.
+            // The controller may have finished its work just before the kill.
             return Some(killed && lines(keys, "end") == 0);
         }
         child.0.try_wait().expect("it is our child").map(|_| false)
@@ -102,7 +102,7 @@ fn ctl(cluster: &Cluster, keys: &Path, words: &[&str]) -> Command {
     ctl_by(harness::paxos_ctl(), cluster, keys, words)
 }
 
-/// The same by another `paxos-ctl`.
+/// Like `ctl`, but uses another `paxos-ctl` binary.
 fn ctl_by(program: &Path, cluster: &Cluster, keys: &Path, words: &[&str]) -> Command {
     let mut command = Command::new(program);
     command.env_remove("PAXOS_INVENTORY").env_remove("PAXOS_KEYS_DIR");
@@ -117,7 +117,7 @@ fn ctl_now(cluster: &Cluster, keys: &Path, words: &[&str]) -> Ran {
     run(&mut ctl(cluster, keys, words), b"")
 }
 
-/// Another controller's copy of the keys; the first is gone.
+/// Moves the keys directory to a new path, as if another controller had taken over.
 fn elsewhere(cluster: &Cluster, keys: &Path, turn: usize) -> PathBuf {
     let other = cluster.path(&format!("keys-{turn}"));
     let mut copy = Command::new("cp");
@@ -126,7 +126,7 @@ fn elsewhere(cluster: &Cluster, keys: &Path, turn: usize) -> PathBuf {
     other
 }
 
-/// Everything is as it should be, and no change is wanted.
+/// Asserts that the cluster is healthy, runs `version`, and has an empty plan.
 #[track_caller]
 fn is_settled(cluster: &Cluster, keys: &Path, version: &str) {
     let plan = ctl_now(cluster, keys, &["plan"]);
@@ -148,7 +148,7 @@ fn log_in_with(cluster: &Cluster, keys: &Path) {
     fs::write(cluster.ssh_config(), &config.stdout).unwrap();
 }
 
-/// The steps to be killed at: all, or some.
+/// Returns the steps at which to kill the controller.
 fn points(first: usize) -> impl Iterator<Item = usize> {
     let every = match std::env::var("KILL_POINTS") {
         Ok(all) if all == "all" => 1,
@@ -187,11 +187,10 @@ fn a_deployment_that_was_killed_is_resumed_by_another_controller() {
     println!("a deployment was killed at {killed} of its steps");
 }
 
-/// The journal of the first release about a deployment that was killed while it installed the
-/// second node.
+/// A journal written by the first release, whose `deploy` was killed while installing node 2.
 const FIRST_DEPLOYMENT: &str = include_str!("first_release/deployment.jsonl");
 
-/// The same about a restart that was killed at the second node.
+/// A journal written by the first release, whose `restart` was killed at the second node.
 const FIRST_RESTART: &str = include_str!("first_release/restart.jsonl");
 
 #[test]
@@ -235,7 +234,7 @@ fn interrupted_runs_of_the_first_release_are_resumed() {
     assert_eq!(restarted, ["node2", "node3"]);
 }
 
-/// The program as its next version, which knows one cluster version more.
+/// Patches a copy of the binary to look like a newer release with one more cluster version.
 pub fn second_version(cluster: &Cluster) -> PathBuf {
     let mut program = fs::read(harness::paxos_ctl()).unwrap();
     let [ours, theirs] = MARKS.map(str::as_bytes);
@@ -275,8 +274,8 @@ fn a_killed_upgrade_is_resumed_and_rolled_back() {
     println!("an upgrade was killed at {killed} of its steps");
 }
 
-/// A controller that was killed may have left a node stopping or starting. Meanwhile the next one
-/// refuses to stop another node.
+/// Waits until no node is stopping or starting. A killed controller may leave a node in that state,
+/// during which the next controller refuses to stop another node.
 fn wait_until_nodes_rest(cluster: &Cluster) {
     for node in NODES {
         let has_leader = || cluster.status(node).is_some_and(|status| status["leader"].is_string());
@@ -301,7 +300,7 @@ fn a_repeated_rollback_finishes_and_never_upgrades() {
         ctl_now(&cluster, &keys, &["rollback", "--yes"]).expect(0);
         is_settled(&cluster, &keys, env!("CARGO_PKG_VERSION"));
     }
-    // The next upgrade has a way back of its own, also before it is done.
+    // A later upgrade can be rolled back too, even before it has finished.
     assert!(kill_at(&cluster, &keys, &upgrade, 3), "an upgrade has more steps");
     wait_until_nodes_rest(&cluster);
     ctl_now(&cluster, &keys, &["rollback", "--yes"]).expect(0);
@@ -316,7 +315,7 @@ fn a_restart_that_was_killed_is_resumed_where_it_was() {
     let pids = || NODES.map(|node| cluster.pid(node));
     let before = pids();
     assert!(kill_at(&cluster, &keys, &["restart"], 3), "there are three nodes");
-    // The third may have been stopped, and started.
+    // The third node may already have been restarted.
     let then = pids();
     assert!(lines(&keys, "done") == 2);
     ctl_now(&cluster, &keys, &["resume", "--yes"]).expect(0);
@@ -327,7 +326,7 @@ fn a_restart_that_was_killed_is_resumed_where_it_was() {
     for (before, after) in before.iter().zip(&after) {
         assert_ne!(before, after);
     }
-    // Killed after the last of its work, it has nothing left to do.
+    // Simulate a kill after the last step, which leaves nothing to resume.
     let mut runs: Vec<PathBuf> =
         fs::read_dir(keys.join("runs")).unwrap().map(|run| run.unwrap().path()).collect();
     runs.sort();
@@ -429,7 +428,7 @@ fn a_node_whose_key_was_being_replaced_ends_with_one() {
             break;
         }
         killed += 1;
-        // It may be started at any of these moments.
+        // The node must be able to restart at any step of the key rotation.
         cluster.kill("node2");
         cluster.start("node2");
         keys = elsewhere(&cluster, &keys, step);
@@ -467,7 +466,7 @@ fn with_all_nodes_down_rollback_reads_the_version_from_the_disks() {
     is_settled(&cluster, &cluster.path("keys"), env!("CARGO_PKG_VERSION"));
     assert_eq!(cluster.ssh("node1", "paxos get k").expect(0).out(), "before\n");
 
-    // The controller's own records know nothing of this raise.
+    // Raise the cluster version directly, so that the controller has no record of it.
     cluster.ctl(&upgrade).expect(0);
     cluster.ssh("node1", "paxos version raise 7").expect(0);
     NODES.iter().for_each(|node| cluster.kill(node));
@@ -520,8 +519,8 @@ fn a_newer_controller_alone_changes_the_program_and_rolls_it_back() {
         let cluster = Cluster::found();
         let keys = cluster.path("keys");
         let second = second_version(&cluster);
-        // By a program: one that this process wrote could still be open for writing in another
-        // test's child.
+        // Copy with `install`. If this process wrote the file, another test's child could inherit
+        // the open descriptor, which would prevent execution.
         let newer = cluster.path("paxos-ctl");
         run(Command::new("install").args(["-m", "755"]).arg(&second).arg(&newer), b"").expect(0);
         let by_newer = |words: &[&str]| run(&mut ctl_by(&newer, &cluster, &keys, words), b"");
@@ -595,7 +594,7 @@ fn two_controllers_exclude_each_other() {
     assert_eq!(epoch(&cluster), Some(1), "nothing was signed");
     ctl_now(&cluster, &keys, &["keys", "revoke", "nobody", "--take-over"]).expect(3);
     assert_eq!(fs::read_to_string(&lock).unwrap(), line, "not for a name that was mistyped");
-    // A hung controller that holds the host locks blocks neither a revocation nor the last resort.
+    // A hung controller that holds the host locks blocks neither a revocation nor `kill`.
     ctl_now(&cluster, &keys, &["keys", "revoke", "alice", "--take-over"]).expect(0);
     assert_eq!(epoch(&cluster), Some(2));
     // The lock is free, and its former holder can detect that it lost it.
@@ -613,7 +612,7 @@ fn two_controllers_exclude_each_other() {
     fs::File::options().write(true).open(&lock).unwrap().set_modified(stale).unwrap();
     ctl_now(&cluster, &keys, &["restart", "node2"]).expect(0);
     assert_eq!(held_by(&lock), Value::Null, "it was let go of");
-    // What was refused for that reason is done when it is resumed.
+    // A revocation that was refused because of the lock is completed by `resume`.
     cluster.keys(&["issue", "bob", "--role", "read"]).expect(0);
     fs::write(&lock, line).unwrap();
     ctl_now(&cluster, &keys, &["keys", "revoke", "bob"]).expect(75);
@@ -623,7 +622,7 @@ fn two_controllers_exclude_each_other() {
     assert_eq!(epoch(&cluster), Some(3));
 }
 
-/// Starts `paxos-ctl WORDS` and sends it a signal when its journal has so many steps.
+/// Starts `paxos-ctl WORDS` and sends it a signal when its journal has `step` steps.
 fn interrupted_at(
     cluster: &Cluster,
     keys: &Path,
@@ -634,7 +633,8 @@ fn interrupted_at(
     let before = runs(keys);
     let mut command = ctl(cluster, keys, words);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    // So that the signal is for it and its children, as at a terminal, and not for the tests.
+    // With its own process group, the signal reaches the controller and its children, but not the
+    // tests.
     let mut child = Guarded(command.process_group(0).spawn().expect("the program is built"));
     let has_begun = || runs(keys) > before && lines(keys, "step") >= step;
     child.wait_for_step(&format!("step {step} of {}", words.join(" ")), has_begun);
@@ -646,7 +646,7 @@ fn pid_of(child: &Guarded) -> Pid {
     i32::try_from(child.0.id()).ok().and_then(Pid::from_raw).expect("a pid is a small number")
 }
 
-/// Waits for its end, and gives its exit status and what it said on standard error.
+/// Waits for the process to exit, and returns its exit code and standard error.
 fn ended(mut child: Guarded) -> (Option<i32>, String) {
     let status = poll_until("the controller ends", || child.0.try_wait().expect("it is our child"));
     let mut said = String::new();
@@ -700,7 +700,7 @@ fn an_interrupt_ends_a_run_after_the_current_step_and_it_is_resumed() {
     }
 }
 
-/// Whether a process leads a session: no terminal of the controller's reaches it.
+/// Returns whether a process is a session leader, and so detached from the controller's terminal.
 fn leads_a_session(pid: u32) -> bool {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
     let (_, fields) = stat.rsplit_once(')').unwrap();
@@ -735,7 +735,7 @@ fn an_interrupt_before_a_run_ends_the_program() {
     let cluster = Cluster::found();
     let keys = cluster.path("keys");
     let before = (runs(&keys), NODES.map(|node| cluster.pid(node)));
-    // They keep it waiting for their answers.
+    // Frozen nodes keep the controller waiting for responses.
     for node in NODES {
         cluster.signal(node, Signal::STOP);
     }
@@ -765,12 +765,12 @@ fn an_interrupt_before_a_run_ends_the_program() {
 pub fn a_second_interrupt_ends_it_at_once() {
     let cluster = Cluster::found();
     let keys = cluster.path("keys");
-    // A node that is frozen does not end for a long time, and its step does not either.
+    // A frozen node takes a long time to stop, so the restart step blocks.
     cluster.signal("node2", Signal::STOP);
     let mut child =
         interrupted_at(&cluster, &keys, &["restart", "node2", "--force"], 1, Signal::INT);
     let begun = Instant::now();
-    // Two that come at once are one, to the kernel.
+    // Keep sending, because the kernel merges signals that arrive together.
     poll_until("it has heard a second one", || {
         let _ended_already = kill_process_group(pid_of(&child), Signal::INT);
         child.0.try_wait().expect("it is our child")

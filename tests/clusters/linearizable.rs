@@ -1,11 +1,11 @@
-//! Whether what clients were told can be explained by one store that did one thing at a time.
+//! Checks whether a history of client operations is linearizable.
 //!
-//! The search is `todc-utils`' checker after Wing, Gong and Lowe: not ours, and not tuned to what
-//! is checked here. Ours is only what a store is, key by key; a history is linearizable if that of
-//! each key is.
+//! The search uses the independent Wing-Gong-Lowe checker from `todc-utils`, which is not tuned to
+//! this project. This module only supplies the model of a single key. A history is linearizable if
+//! the history of each key is.
 //!
-//! A write of which nobody knows whether it was applied may take effect at any time after it was
-//! sent, also after everything else, where nobody sees it any more.
+//! A write with an unknown outcome may take effect at any time after it was sent. That includes
+//! after all other operations, where no client observes it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -13,17 +13,17 @@ use todc_utils::linearizability::WGLChecker;
 use todc_utils::linearizability::history::{Action, History};
 use todc_utils::specifications::Specification;
 
-/// What was asked of a key, and what the answer was.
+/// An operation on a key, and its result.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Operation {
-    /// Found this value, or none.
+    /// A read, with the value that it returned.
     Read(Option<String>),
-    /// Stored a value, or perhaps stored it.
+    /// An unconditional write, whose outcome may be unknown.
     Write(String),
-    /// Stored a value if the key held that other one (none: if there was no key); said whether it
-    /// did, if it said anything.
+    /// A compare-and-swap that expects `holds` (`None`: no key). `told` is whether it succeeded, or
+    /// `None` if there was no response.
     WriteIf { holds: Option<String>, value: String, told: Option<bool> },
-    /// Removed the key; said whether there was one, if it said anything.
+    /// A delete. `told` is whether the key existed, or `None` if there was no response.
     Delete { told: Option<bool> },
 }
 
@@ -74,11 +74,10 @@ pub fn by_key(events: &[Event]) -> BTreeMap<&str, Vec<&Event>> {
     keys
 }
 
-/// Whether events of one key, from its first on, can be explained.
+/// Returns whether the complete history of one key is linearizable.
 ///
-/// Each write of unknown outcome doubles what the search may have to go through. So it is first
-/// tried without those that nobody saw: what explains the rest explains them as well, for they may
-/// have happened after all of it.
+/// Each write with an unknown outcome doubles the search space, so the first attempt omits those
+/// that no client observed. If that attempt succeeds, the omitted writes can be ordered last.
 pub fn is_linearizable(events: &[&Event]) -> bool {
     let seen: BTreeSet<&str> = events.iter().filter_map(|event| found(&event.operation)).collect();
     let was_seen = |event: &&Event| match &event.operation {
@@ -90,7 +89,7 @@ pub fn is_linearizable(events: &[&Event]) -> bool {
     has_an_order(&known) || (known.len() < events.len() && has_an_order(events))
 }
 
-/// The value that an operation tells was there.
+/// Returns the value that an operation observed.
 fn found(operation: &Operation) -> Option<&str> {
     match operation {
         Operation::Read(value) | Operation::WriteIf { holds: value, told: Some(true), .. } => {
@@ -100,12 +99,12 @@ fn found(operation: &Operation) -> Option<&str> {
     }
 }
 
-/// Whether all of these events can be explained.
+/// Searches for a valid sequential order of all these events.
 fn has_an_order(events: &[&Event]) -> bool {
     if events.is_empty() {
         return true;
     }
-    // At the same moment, what begins comes first: then both orders are possible.
+    // On equal timestamps, starts sort before ends, so that the operations count as concurrent.
     let mut points: Vec<(bool, Option<Instant>, usize)> = Vec::with_capacity(events.len() * 2);
     for (at, event) in events.iter().enumerate() {
         points.push((false, Some(event.begun), at));
@@ -119,15 +118,15 @@ fn has_an_order(events: &[&Event]) -> bool {
     WGLChecker::<Key>::is_linearizable(History::from_actions(actions.collect()))
 }
 
-/// The keys whose events nothing explains.
+/// Returns the keys whose histories are not linearizable.
 pub fn unexplained(events: &[Event]) -> Vec<&str> {
     let keys = by_key(events);
     keys.into_iter().filter(|(_, events)| !is_linearizable(events)).map(|(key, _)| key).collect()
 }
 
-/// Makes one read stale: it now tells what an earlier read told, although another read of what
-/// came later had ended before it began. Every value is written once, so nothing can explain that.
-/// Answers the key; none if no read is such that it can be made stale.
+/// Falsifies one read, to test the checker. The read is changed to return an old value, although an
+/// earlier read had already returned a newer one. Every value is written only once, so the result
+/// cannot be linearizable. Returns the key, or `None` if no read is suitable.
 pub fn plant_stale_read(events: &mut [Event]) -> Option<String> {
     let read = |event: &Event| match (&event.operation, event.ended) {
         (Operation::Read(Some(value)), Some(ended)) => Some((value.clone(), ended)),
@@ -158,7 +157,7 @@ mod tests {
     use super::*;
     use std::time::Duration;
 
-    /// Begins and ends at these moments; ends never if `to` is 0.
+    /// Builds an event from times in milliseconds. If `to` is 0, the event never completes.
     fn event(from: u64, to: u64, operation: Operation) -> Event {
         static ORIGIN: std::sync::OnceLock<Instant> = std::sync::OnceLock::new();
         let at = |ms| *ORIGIN.get_or_init(Instant::now) + Duration::from_millis(ms);
@@ -213,7 +212,8 @@ mod tests {
         good(&with(["a", "a"]));
         good(&with(["b", "b"]));
         bad(&with(["a", "b"]));
-        // A write that is seen stays seen, although it has not ended.
+        // Once a read has observed a write, later reads must too, even if the write is still
+        // pending.
         bad(&[event(1, 9, write("a")), event(2, 3, read("a")), event(4, 5, read(""))]);
     }
 
@@ -224,7 +224,7 @@ mod tests {
         good(&[put.clone(), event(3, 4, write_if("", "b", Some(false))), event(5, 6, read("a"))]);
         bad(&[put.clone(), event(3, 4, write_if("", "b", Some(true)))]);
         bad(&[put.clone(), event(3, 4, write_if("a", "b", Some(false)))]);
-        // Of two that wait for the same value one may win.
+        // Only one of two writes that expect the same value may succeed.
         let both = |told| {
             let second = event(3, 9, write_if("a", "c", Some(told)));
             [put.clone(), event(3, 9, write_if("a", "b", Some(true))), second]
@@ -246,7 +246,7 @@ mod tests {
         good(&with(["a", "b", "b"]));
         bad(&with(["a", "b", "a"]));
         bad(&[event(1, 2, read("b")), perhaps.clone()]);
-        // No read saw it, but only it explains why the condition failed.
+        // No read observed the write, but the condition can only have failed because of it.
         let unseen = event(5, 6, write_if("a", "c", Some(false)));
         good(&[put.clone(), perhaps.clone(), unseen.clone()]);
         bad(&[put.clone(), unseen]);

@@ -1,16 +1,16 @@
-//! Whole clusters of real processes, founded by `paxos-ctl deploy` and put under load and faults.
+//! Tests clusters of real processes, created by `paxos-ctl deploy`, under load and faults.
 //!
-//! A test that measures how long elections, pauses or answers take belongs in [`wall_clock`] and
-//! begins with [`beside_one`]; with [`alone`] if it needs all processors itself. Any other begins
-//! with [`beside_others`]. Limits on time go through [`time_limits`], and a test that needs its
-//! leader to stay uses a [`steady`] cluster.
+//! A test that measures the duration of elections, pauses or requests belongs in [`wall_clock`]. It
+//! first calls [`beside_one`], or [`alone`] if it needs all CPUs. Every other test first calls
+//! [`beside_others`]. Time limits are checked through [`time_limits`], and a test that needs a
+//! stable leader uses a [`steady`] cluster.
 //!
 //! Every feature has a test that `cargo test` runs. Costly variants are ignored with a reason that
 //! begins with "long", or with "slow" if their cluster should be on a disk. `.ci/run slow` runs
 //! both kinds.
 //!
-//! `harness` founds and removes clusters; `workload`, `history` and `linearizable` find out whether
-//! clients were told the truth.
+//! `harness` creates and removes clusters. `workload`, `history` and `linearizable` check that
+//! clients received correct responses.
 
 mod bench;
 mod coordination;
@@ -59,13 +59,13 @@ mod workload;
 
 use std::sync::{Condvar, Mutex, PoisonError};
 
-/// As many as `RUST_TEST_THREADS` in `.cargo/config.toml`.
+/// The number of permits that tests share. It equals `RUST_TEST_THREADS` in `.cargo/config.toml`.
 const PLACES: usize = 6;
 
 static TAKEN: Mutex<usize> = Mutex::new(0);
 static FREED: Condvar = Condvar::new();
 
-/// A test's part of the machine, until it is dropped.
+/// The permits that a test holds, which limit how many tests run at once. Released on drop.
 struct Share(usize);
 
 impl Share {

@@ -1,4 +1,4 @@
-//! What people and programs see of a run: lines, events, and lines that move on a terminal.
+//! Tests the progress output of `paxos-ctl`: plain lines, JSON events and terminal animation.
 
 use crate::beside_others;
 use crate::harness::{self, Cluster, NODES, Ran, run};
@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::process::Command;
 
-/// What begins every sequence that moves a cursor or colours something.
+/// The first character of every ANSI escape sequence.
 const ESCAPE: char = '\x1b';
 
 fn planned() -> Cluster {
@@ -19,7 +19,7 @@ fn planned() -> Cluster {
     cluster
 }
 
-/// Asserts that each step that began has its end, and gives the states they ended in.
+/// Asserts that every started step finished, and returns the final states.
 #[track_caller]
 fn ends(events: &[Value]) -> Vec<String> {
     let mut open: BTreeMap<String, usize> = BTreeMap::new();
@@ -65,7 +65,7 @@ fn events_report_each_step_and_then_the_result() {
         assert_eq!(bytes.last(), Some(&(size, size)), "all of it was sent");
         assert!(sent.iter().any(|event| event["step"] == "start"), "{sent:?}");
     }
-    // Nothing is left to do: that is an answer as well.
+    // A deployment with nothing to do still reports a result.
     let again = cluster.ctl(&["deploy", "--yes", "-o", "json"]).expect(0).events();
     assert_eq!(again.len(), 1, "{again:?}");
     assert_eq!((&again[0]["event"], &again[0]["changed"]), (&"done".into(), &false.into()));

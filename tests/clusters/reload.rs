@@ -1,4 +1,4 @@
-//! Settings that change while a cluster works.
+//! Tests reloading settings on a running cluster.
 
 use crate::harness::{Cluster, Ran, poll_until, run};
 use crate::workload::{self, Workload};
@@ -29,7 +29,7 @@ fn a_hundred_reloads_under_load_change_no_leader_and_take_effect() {
     for round in 0..100 {
         let at = round % cluster.nodes.len();
         let node = cluster.nodes[at];
-        // Every fifth time there is a change, and then the node looks twice.
+        // Every fifth reload of a node has a change, which makes the node read the file twice.
         let more = format!("election_timeout: {{min: {}ms}}\n", 300 + round / 15);
         fs::write(file(node), format!("{}{more}", before[at])).unwrap();
         paxos(&cluster, node, "config reload").expect(0);
@@ -42,7 +42,7 @@ fn a_hundred_reloads_under_load_change_no_leader_and_take_effect() {
     let min = settings.iter().find(|setting| setting["key"] == "election_timeout.min").unwrap();
     assert_eq!((&min["value"], &min["source"]), (&"306ms".into(), &"file".into()));
 
-    // A mistake, by signal: all stays as it was, and the node says so.
+    // After SIGHUP with an invalid file, the node keeps its settings and reports the error.
     fs::write(file("node1"), format!("{}log_level: debug\nhttp: 7\n", before[0])).unwrap();
     paxos(&cluster, "node1", "config diff").expect(78);
     cluster.signal("node1", Signal::HUP);
@@ -53,7 +53,7 @@ fn a_hundred_reloads_under_load_change_no_leader_and_take_effect() {
     let metrics = paxos(&cluster, "node1", "metrics").out();
     assert!(metrics.contains("\npaxos_config_last_reload_successful 0\n"), "{metrics}");
 
-    // A file that is in order again is found without a word.
+    // The node detects the corrected file without a signal or command.
     fs::write(file("node1"), format!("{}log_segment: 32MiB\n", before[0])).unwrap();
     poll_until("the file is taken up", || {
         cluster.status("node1").filter(|status| status["health"] == "healthy")
@@ -61,7 +61,7 @@ fn a_hundred_reloads_under_load_change_no_leader_and_take_effect() {
     let diff = paxos(&cluster, "node1", "config diff").expect(2).out();
     assert!(diff.contains("16MiB") && diff.contains("after a restart"), "{diff}");
 
-    // Of several files within a second the last one holds, whatever was half written before it.
+    // After several writes within a second the last version applies, even if one was incomplete.
     let whole = format!("{}log_level: debug\n", before[1]);
     let other = whole.replace("log_level: debug", "log_level: warn");
     for text in [other.as_str(), &whole[..whole.len() / 2], whole.as_str()] {

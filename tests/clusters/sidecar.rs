@@ -20,7 +20,7 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// An answer over HTTP.
+/// An HTTP response.
 #[derive(Debug)]
 struct Response {
     status: u16,
@@ -31,7 +31,7 @@ struct Response {
 impl Response {
     fn read(mut stream: impl Read) -> Response {
         let mut bytes = Vec::new();
-        // A server that refuses a large body may cut the rest off behind its answer.
+        // A server that rejects a large body may reset the connection after its response.
         let _cut = stream.read_to_end(&mut bytes);
         let end = bytes.windows(4).position(|four| four == b"\r\n\r\n");
         let end = end.unwrap_or_else(|| panic!("no head: {:?}", String::from_utf8_lossy(&bytes)));
@@ -57,7 +57,7 @@ impl Response {
         self
     }
 
-    /// The code of a failure, which says what to do as well.
+    /// Returns the error code, and asserts that the error has a message and a hint.
     #[track_caller]
     fn code(&self) -> String {
         let error = &self.json()["error"];
@@ -80,7 +80,7 @@ fn request(target: &str, headers: &str, body: &[u8]) -> Vec<u8> {
 struct Sidecar {
     process: Guarded,
     folder: PathBuf,
-    /// Of its first certificate.
+    /// The serial number of the sidecar's first certificate.
     serial: String,
 }
 
@@ -96,9 +96,9 @@ impl Sidecar {
         let mut command = Command::new(env!("CARGO_BIN_EXE_paxos"));
         command.args(["sidecar", "--api-socket"]).arg(folder.join("http.sock"));
         command.arg("--socket").arg(folder.join("paxos.sock")).args(flags);
-        // One of them by the environment, as in a pod.
+        // Pass one setting through the environment, as a pod would.
         command.env("PAXOS_CFG__SSH_CONFIG", folder.join("secret/ssh_config"));
-        // Cargo's settings make the allocator of tests keep what it has freed.
+        // Cargo sets this variable for tests, and it makes the allocator retain freed memory.
         command.env_remove("MIMALLOC_PURGE_DELAY");
         command.env_remove("SSH_AUTH_SOCK").stdin(Stdio::null()).stderr(log);
         let process = Guarded(command.spawn().unwrap());
@@ -117,7 +117,7 @@ impl Sidecar {
         headers: &str,
         body: &[u8],
     ) -> Response {
-        // A server may answer before it read everything.
+        // The server may respond before it has read the whole request.
         let _refused = stream.write_all(&request(target, headers, body));
         Response::read(stream)
     }
@@ -133,7 +133,7 @@ impl Sidecar {
         self.ask_with(target, "", b"")
     }
 
-    /// The program `paxos`, as in the application's container.
+    /// Runs `paxos` against the sidecar's socket, as an application's container would.
     fn paxos(&self, words: &[&[u8]], input: &[u8]) -> Ran {
         let mut command = Command::new(env!("CARGO_BIN_EXE_paxos"));
         command.env("PAXOS_SOCKET", self.folder.join("paxos.sock"));
@@ -154,7 +154,7 @@ impl Sidecar {
         });
     }
 
-    /// Sends a request, and leaves its answer unread.
+    /// Sends a request without reading the response.
     fn send(&self, target: &str, headers: &str, body: &[u8]) -> UnixStream {
         let mut stream = UnixStream::connect(self.folder.join("http.sock")).unwrap();
         stream.set_read_timeout(Some(crate::harness::RUN_LIMIT)).unwrap();
@@ -168,7 +168,7 @@ impl Sidecar {
     }
 }
 
-/// Issues a certificate and replaces the Secret. Answers the serial.
+/// Issues a certificate, replaces the Secret, and returns the certificate's serial number.
 fn replace_secret(cluster: &Cluster) -> String {
     let serial = issue(cluster);
     swap_secret(cluster);
@@ -180,7 +180,7 @@ fn issue(cluster: &Cluster) -> String {
     issued["serial"].as_str().unwrap().to_owned()
 }
 
-/// Swaps the Secret's folder as the kubelet does, for one with the newest certificate.
+/// Updates the Secret to the newest certificate by swapping its directory, as the kubelet does.
 fn swap_secret(cluster: &Cluster) {
     static SWAPS: AtomicU64 = AtomicU64::new(0);
     let secret = cluster.path("sidecar").join("secret");
@@ -252,7 +252,7 @@ fn each_method_has_its_statuses() {
     sidecar.ask("DELETE /v1/kv/once").expect(200);
     sidecar.ask("DELETE /v1/kv/once").expect(404);
 
-    // Bounds and mistakes.
+    // Size limits and invalid requests.
     let most = vec![b'v'; 3 << 19];
     put("PUT /v1/kv/long", "", &most).expect(200);
     assert_eq!(sidecar.ask("GET /v1/kv/long").body, most);
@@ -305,11 +305,11 @@ fn a_key_is_the_same_over_http_and_by_the_program() {
     ];
     for (path, key) in keys {
         sidecar.ask_with(&format!("PUT /v1/kv/{path}"), "", path.as_bytes()).expect(200);
-        // The arguments of a program hold no zero.
+        // Command-line arguments cannot contain NUL bytes.
         if !key.contains(&0) {
             let got = sidecar.paxos(&[b"get", b"--raw", b"--", key], b"").expect(0);
             assert_eq!(got.stdout, path.as_bytes());
-            // And at a node, over ssh.
+            // Read the same key directly from a node, over SSH.
             let mut command = Command::new(env!("CARGO_BIN_EXE_paxos"));
             command.arg("-F").arg(cluster.ssh_config()).args(["get", "--raw", "--"]);
             let got = run(command.arg(OsStr::from_bytes(key)), b"").expect(0);
@@ -323,7 +323,7 @@ fn a_key_is_the_same_over_http_and_by_the_program() {
     assert_eq!((page["items"].as_array().unwrap().len(), &page["more"]), (2, &true.into()));
     assert!(page["items"][0].get("value").is_none());
 
-    // The verbs have the outputs and exit statuses that a node's own socket gives.
+    // Commands have the same output and exit codes as on a node's own socket.
     let missing = sidecar.paxos(&[b"get", b"missing"], b"").expect(3);
     assert!(missing.stdout.is_empty() && missing.said().contains("not_found"), "{missing:?}");
     let json = sidecar.paxos(&[b"-o", b"json", b"get", b"missing"], b"").expect(3).json();
@@ -334,10 +334,10 @@ fn a_key_is_the_same_over_http_and_by_the_program() {
     let answers = sidecar.paxos(&[b"batch"], b"put b 1\nget b\n").expect(0).events();
     assert_eq!((answers.len(), &answers[1]["value"]), (2, &"1".into()));
     assert!(sidecar.paxos(&[b"status"], b"").expect(0).out().contains("node1"));
-    // No node is named, and each has settings of its own.
+    // `config show` needs `--to`, because each node has its own settings.
     let refused = sidecar.paxos(&[b"config", b"show"], b"").expect(64).said();
     assert!(refused.contains("--to NODE config show"), "{refused}");
-    // The certificate has no right to this.
+    // The sidecar's certificate lacks permission to read logs.
     sidecar.paxos(&[b"logs"], b"").expect(77);
 }
 
@@ -368,8 +368,8 @@ fn tcp_requires_the_current_token() {
     ask(health, "GET /v1/kv/", "authorization: Bearer two\r\n").expect(404);
 }
 
-/// Writers that put a key of their own after another through the sidecar, until `faults` is over.
-/// Answers the keys that were acknowledged, with the revision that each got.
+/// Writes unique keys through the sidecar from several threads until `faults` returns. Returns the
+/// acknowledged keys with their revisions.
 fn write_during(sidecar: &Sidecar, faults: impl FnOnce(&AtomicU64)) -> Vec<(String, u64)> {
     const WRITERS: usize = 4;
     let (stop, count) = (AtomicBool::new(false), AtomicU64::new(0));
@@ -399,7 +399,7 @@ fn write_during(sidecar: &Sidecar, faults: impl FnOnce(&AtomicU64)) -> Vec<(Stri
     })
 }
 
-/// Waits until so many more writes were acknowledged.
+/// Waits until `more` additional writes have been acknowledged.
 fn wait_for_writes(count: &AtomicU64, more: u64) {
     let goal = count.load(Ordering::Relaxed) + more;
     poll_until("writes go on", || (count.load(Ordering::Relaxed) >= goal).then_some(()));
@@ -416,7 +416,7 @@ fn no_write_is_lost_or_doubled_when_leader_or_keys_go() {
         cluster.kill(leader);
         wait_for_writes(count, 50);
         cluster.start(leader);
-        // What cannot be used leaves the old keys in use.
+        // If the new certificate is corrupt, the sidecar keeps using the old keys.
         fs::write(sidecar.folder.join("secret/app-cert.pub"), "half").unwrap();
         sidecar.wait_for_refused_keys();
         wait_for_writes(count, 50);
@@ -428,7 +428,7 @@ fn no_write_is_lost_or_doubled_when_leader_or_keys_go() {
         cluster.wait_healthy();
         cluster.keys(&["revoke", &sidecar.serial]).expect(0);
         wait_for_writes(count, 50);
-        // Keys that nodes refuse leave the old ones in use, for new connections as well.
+        // If nodes reject the new keys, the sidecar keeps the old ones, even for new connections.
         let refused = issue(&cluster);
         cluster.keys(&["revoke", &refused]).expect(0);
         swap_secret(&cluster);
@@ -541,7 +541,7 @@ fn a_sidecar_that_cannot_start_says_why() {
 }
 
 impl Sidecar {
-    /// The lines of a response as they come, those of its head and of its chunks' sizes too.
+    /// Streams the raw lines of a response, including the headers and chunk sizes.
     fn stream(&self, target: &str, headers: &str) -> impl Iterator<Item = String> + use<> {
         let stream = self.send(target, headers, b"");
         std::io::BufRead::lines(std::io::BufReader::new(stream)).map(Result::unwrap)

@@ -15,7 +15,7 @@ use std::process::Command;
 
 const APP: &str = "app: {paxos_sidecar_rights: \"write:/app/\"}";
 
-/// One node, and these hosts of sidecars.
+/// Deploys one node, and a sidecar for each of `hosts`.
 fn deployed(hosts: &[&str]) -> Cluster {
     let cluster = Cluster::planned(vec!["node1"]);
     let nodes = inventory(&[("node1", ALL_ROLES)], &[free_port()], Quorums::Majority);
@@ -70,7 +70,7 @@ fn a_sidecar_follows_the_inventory() {
     assert_eq!(before["version"], env!("CARGO_PKG_VERSION"));
     assert!(!directory(&cluster, "app").join("token").exists(), "it has no port");
 
-    // Other rights and another node need no restart.
+    // Changing permissions and adding a node do not restart the sidecar.
     set_sidecars(&cluster, &["app: {paxos_sidecar_rights: write}"]);
     let second = format!("  hosts:\n    node2: {{paxos_id: 2, paxos_port: {}}}\n", free_port());
     cluster.edit_inventory(|text| text.replacen("  hosts:\n", &second, 1));
@@ -108,7 +108,7 @@ fn a_sidecar_gets_renewed_certificates_and_new_cas_while_it_runs() {
     let pid = first(&cluster)["pid"].clone();
     let renew = || cluster.keys(&["renew", "-o", "json"]).expect(0).json()["renewed"].clone();
     assert_eq!(renew(), serde_json::json!([]));
-    // A certificate for one day is due at once.
+    // A certificate that is valid for one day is due for renewal immediately.
     let key = cluster.path("keys/people/sidecar@app.pub");
     let short = ["issue", "sidecar@app", "--role", "write:/app/", "--valid", "1d", "--public-key"];
     cluster.keys(&[&short[..], &[key.to_str().unwrap()]].concat()).expect(0);
@@ -144,7 +144,7 @@ fn a_sidecar_that_fails_stops_neither_nodes_nor_other_sidecars() {
     let _beside_others = beside_others();
     let cluster = deployed(&[]);
     cluster.kill("node1");
-    // No process listens on the port of its sshd.
+    // Nothing listens on this host's SSH port.
     let gone = format!(
         "gone: {{paxos_sidecar_rights: read, ansible_connection: ssh, ansible_host: 127.0.0.1, \
          ansible_port: {}}}",
@@ -187,7 +187,7 @@ fn destroy_leaves_foreign_files_and_the_sidecar_of_another_cluster() {
     assert!(runs(&pid("app")) && !runs(&pid("node1")));
     assert_eq!(fs::read_dir(directory(&cluster, "node1")).unwrap().count(), 1);
 
-    // The keys are gone, and the record of the sidecar still shows whose it is.
+    // The keys are gone, but the sidecar's owner record still identifies its cluster.
     fs::write(&owner, ours).unwrap();
     cluster.run_printed(&said, "destroy").expect(0);
     assert!(!runs(&pid("app")) && !directory(&cluster, "app").exists());
@@ -248,7 +248,7 @@ fn the_inventory_gives_sidecars_tls_users_and_a_list_of_members() {
     assert!(!directory(&cluster, "one").exists());
 }
 
-/// Deploys a sidecar with TLS, and users whose passwords are in files of their names.
+/// Deploys a sidecar with TLS and these users. Each password is in a file named after its user.
 fn deploy_with_users(cluster: &Cluster, port: u16, users: &[&str]) -> Ran {
     let root = cluster.path("").display().to_string();
     let users = users.iter().map(|it| format!("{it}: {{rights: read, password_file: {root}{it}}}"));

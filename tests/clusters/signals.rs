@@ -1,4 +1,4 @@
-//! A signal ends the waits of `paxos-ctl` for nodes.
+//! Tests that a signal interrupts `paxos-ctl` while it waits for nodes.
 
 use crate::beside_others;
 use crate::harness::{Cluster, Guarded, NODES, RUN_LIMIT, poll_within};
@@ -6,7 +6,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
 use std::process::Stdio;
 
-/// Sends SIGTERM once the journal names this step, and checks that the run ends without it.
+/// Sends SIGTERM once `step` is in the journal, and checks that the command exits without
+/// completing the step.
 fn is_stopped_in(cluster: &Cluster, words: &[&str], step: &str) {
     let journals = || {
         let runs = fs::read_dir(cluster.path("keys/runs")).unwrap();
@@ -32,7 +33,7 @@ fn is_stopped_in(cluster: &Cluster, words: &[&str], step: &str) {
     assert!(unfinished.contains(step) && end.contains("\"interrupted\":true"), "{journal}");
 }
 
-/// One node of three finds no leader, however long the run waits.
+/// A single node out of three can never elect a leader, so the wait cannot succeed.
 #[test]
 fn a_signal_ends_a_wait_for_nodes_and_its_step_is_not_done() {
     let _share = beside_others();

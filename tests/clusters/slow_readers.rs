@@ -7,7 +7,7 @@ use crate::skip::skip;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, Stdio};
 
-/// A store of 40 MiB: views may keep one such store, but not two.
+/// These values total 40 MiB. Slow readers may pin one old version of such a store, but not two.
 const VALUES: usize = 160;
 const VALUE_BYTES: usize = 256 << 10;
 
@@ -19,7 +19,7 @@ fn overwrite(cluster: &Cluster) {
     assert_eq!(answers.matches("\"ok\":true").count(), VALUES, "{answers}");
 }
 
-/// A client that has read the first byte of its answer.
+/// Starts a client and reads only the first byte of its output.
 fn stalled(cluster: &Cluster, words: &str) -> Child {
     let mut ssh = cluster.ssh_with(&cluster.ssh_config());
     ssh.args(["node1", words]).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -53,8 +53,8 @@ fn bytes_read(process: &Guarded) -> u64 {
     counts.lines().find_map(|line| line.strip_prefix("rchar: ")).unwrap().parse().unwrap()
 }
 
-/// Waits until the window of this `ssh` is used up, and the node has probed it so many times. A
-/// probe is a packet with one byte, and shows in the bytes that the process has read.
+/// Waits until the channel window of `ssh` is full and the node has sent `wanted` probes. A probe
+/// is a one-byte packet, detected here by the count of bytes that the process has read.
 fn wait_for_probes(ssh: &Guarded, wanted: usize) {
     /// Less than OpenSSH's window, and more than it reads while it starts.
     const FILLED_BYTES: u64 = 1 << 20;

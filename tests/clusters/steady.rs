@@ -1,5 +1,5 @@
-//! Clusters for tests that fail if the leader changes by itself. A busy machine can hold a leader
-//! up for the default election timeout, and the other nodes are then right to replace it.
+//! Clusters for tests that need a stable leader. A busy machine can stall a leader for longer than
+//! the default election timeout, which causes a legitimate election.
 
 use crate::harness::{self, Cluster, Quorums};
 
@@ -9,7 +9,7 @@ pub fn inventory(text: &str) -> String {
     text.replacen("  vars:\n", &format!("  vars:\n    paxos_settings: {settings}\n"), 1)
 }
 
-/// Founds a cluster of these nodes and roles, with that timeout.
+/// Creates a cluster of these nodes and roles, with the longer election timeout.
 pub fn found(nodes: &[(&'static str, &str)], quorums: Quorums) -> Cluster {
     let cluster = Cluster::planned(nodes.iter().map(|(name, _)| *name).collect());
     let ports: Vec<u16> = nodes.iter().map(|_| harness::free_port()).collect();
@@ -17,7 +17,7 @@ pub fn found(nodes: &[(&'static str, &str)], quorums: Quorums) -> Cluster {
     cluster
 }
 
-/// The same for three nodes with all roles.
+/// Creates a cluster of three nodes with all roles and the longer election timeout.
 pub fn three_nodes() -> Cluster {
     found(&harness::NODES.map(|node| (node, harness::ALL_ROLES)), Quorums::Majority)
 }

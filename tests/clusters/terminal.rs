@@ -1,4 +1,4 @@
-//! The stock client at a real terminal.
+//! Runs a command, such as `ssh`, on a pseudo-terminal.
 
 use super::harness::{Guarded, poll_until};
 use rustix::fs::{Mode, OFlags};
@@ -9,7 +9,7 @@ use std::io::{Read, Write};
 use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 
-/// A program whose standard input and output are a terminal, and its error output is not.
+/// A process whose standard input and output are a terminal. Its standard error is a pipe.
 pub struct AtTerminal {
     child: Guarded,
     keyboard: File,
@@ -29,7 +29,8 @@ impl AtTerminal {
         let far = File::from(far.expect("it was unlocked"));
         command.stdin(far.try_clone().expect("a descriptor")).stdout(far).stderr(Stdio::piped());
         let mut child = Guarded(command.spawn().expect("ssh can be started"));
-        // With the command goes our copy of the far end: reading ends when the program does.
+        // This closes our copy of the child's side of the terminal, so reads stop when the child
+        // exits.
         drop(command);
         let mut stderr = child.0.stderr.take().expect("it was piped");
         let complaints = std::thread::spawn(move || {
@@ -42,7 +43,7 @@ impl AtTerminal {
         let written = Arc::clone(&screen);
         let showing = std::thread::spawn(move || {
             let mut piece = [0; 4096];
-            // A terminal without a program reads as an error.
+            // The read fails once no process has the terminal open.
             while let Ok(bytes @ 1..) = shown.read(&mut piece) {
                 written.lock().expect("nobody panics with it").extend(&piece[..bytes]);
             }
@@ -50,13 +51,13 @@ impl AtTerminal {
         AtTerminal { child, keyboard, screen, showing, complaints }
     }
 
-    /// Waits until the program takes keys as they are, so that no kernel answers them.
+    /// Waits until the terminal is in raw mode, so that the kernel does not interpret keystrokes.
     #[track_caller]
     pub fn until_raw(&self) {
         self.until_mode(LocalModes::ICANON, false);
     }
 
-    /// Waits until the terminal has this mode, or has it no more.
+    /// Waits until `mode` is set or cleared, according to `wanted`.
     #[track_caller]
     pub fn until_mode(&self, mode: LocalModes, wanted: bool) {
         poll_until(&format!("the terminal has {mode:?}: {wanted}"), || {
@@ -70,7 +71,7 @@ impl AtTerminal {
         self.keyboard.write_all(keys).expect("a terminal takes keys");
     }
 
-    /// Waits until the screen holds this.
+    /// Waits until the screen contains `text`.
     #[track_caller]
     pub fn until_shown(&self, text: &str) {
         poll_until(&format!("{text:?} is shown"), || self.screen().contains(text).then_some(()));
@@ -81,7 +82,7 @@ impl AtTerminal {
         String::from_utf8_lossy(&self.screen.lock().expect("nobody panics with it")).into_owned()
     }
 
-    /// Waits for its end: exit status, screen, error output.
+    /// Waits for the process to exit. Returns its exit code, terminal output and standard error.
     #[track_caller]
     pub fn end(mut self) -> (Option<i32>, String, String) {
         let status = poll_until("the client ends", || {

@@ -1,4 +1,4 @@
-//! Nodes divide their work by the number of processors. Both ways run here, on any machine.
+//! A node chooses between two threading models by the number of CPUs. These tests run both.
 
 use crate::beside_others;
 use crate::harness::{ALL_ROLES, Cluster, NODES, Quorums, free_port, inventory, run};

@@ -1,8 +1,8 @@
-//! `paxos-ctl verify` against real processes: green on clusters that are well, of several mixes of
-//! roles, and red when a node is killed or frozen or the key that asks has too few rights, with the
-//! node in its evidence.
+//! Tests `paxos-ctl verify` against real processes. It must pass on healthy clusters with various
+//! mixes of roles. It must fail, and identify the node, when a node is killed or frozen or the
+//! caller's key lacks permissions.
 //!
-//! What no real node can be made to do from outside is in `tests/library/verdicts.rs`.
+//! `tests/library/verdicts.rs` covers the faults that cannot be induced in a real node.
 
 use crate::harness::{self, ALL_ROLES, Cluster, Quorums, Ran};
 use crate::{beside_others, steady};
@@ -36,13 +36,12 @@ const APART: [(&str, &str); 9] = [
     ("c1", ""),
 ];
 
-/// `verify` rightly fails if the leader changes while it is watched.
+/// Creates a cluster with a stable leader, because an unexpected election makes `verify` fail.
 fn found(nodes: &[(&'static str, &str)]) -> Cluster {
     steady::found(nodes, Quorums::Majority)
 }
 
-/// The checks that failed and what speaks against the cluster, after the exit status was seen to go
-/// with them.
+/// Returns the failed checks with their evidence, and asserts that the exit code matches.
 #[track_caller]
 fn failed(ran: &Ran) -> Vec<(String, Vec<String>)> {
     let verdicts = ran.json();
@@ -71,7 +70,7 @@ fn demand_green(cluster: &Cluster) {
     assert!(failed.is_empty(), "{failed:#?}\n{}", ran.said());
 }
 
-/// Exactly these checks fail, and each names the node in every line that speaks against it.
+/// Asserts that exactly these checks fail, and that every line of failure evidence mentions `node`.
 #[track_caller]
 fn demand_red(ran: &Ran, node: &str, checks: &[&str]) {
     let failed = failed(ran);
@@ -204,7 +203,8 @@ fn a_key_that_may_not_read_logs_verifies_nothing() {
     }
 }
 
-/// With quorums of 4 and 2 a leader keeps writing although no successor could be elected.
+/// With a phase 1 quorum of 4 and a phase 2 quorum of 2, a leader can keep writing even when no
+/// successor could be elected.
 #[test]
 #[ignore = "long, so .ci/run runs it; see separate_roles_pass"]
 fn verify_keeps_the_leader_if_no_other_could_be_elected() {

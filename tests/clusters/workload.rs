@@ -1,11 +1,10 @@
-//! Clients that write without pause through several nodes, what they were told, and whether it
-//! was true.
+//! Clients that write continuously through several nodes, and a check of the responses they got.
 //!
-//! Every write goes to a key of its own, so the store itself counts how often it was applied: a
-//! key's version. Half of the writes carry a request id and are tried again elsewhere when a node
-//! goes away; the other half are tried once, so that "certainly not applied" and "perhaps applied"
-//! are put to the test as well. Writers begin at fixed times and do not wait for answers; a pause
-//! is therefore seen to within that time, and writes that fall into it are counted.
+//! Every write uses a unique key, so the key's version shows how often the write was applied. Half
+//! of the writes carry a request ID and are retried on another node after a failure. The other half
+//! are sent only once, which tests the outcomes "not applied" and "unknown". Writers send at a
+//! fixed interval without waiting for responses, so a pause is measured to within that interval,
+//! and writes during the pause are counted.
 
 use super::harness::{Cluster, PATIENCE};
 use bytes::Bytes;
@@ -24,13 +23,13 @@ use tokio::runtime::Runtime;
 use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 
-/// Each writer begins a write this often unless told otherwise.
+/// The default interval between a writer's writes.
 pub const EVERY: Duration = Duration::from_millis(5);
 
-/// Writes of one writer that are under way at once: seconds of a pause.
+/// The most writes in flight per writer, enough for a pause of several seconds.
 const UNDER_WAY_MAX: usize = 1000;
 
-/// What a write may take. Longer than any change of leader.
+/// The timeout of a write, which is longer than any leader change.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What all keys start with.
@@ -39,14 +38,14 @@ pub const PREFIX: &str = "w/";
 /// Keys that are read at once.
 const PAGE: u64 = 1000;
 
-/// What a writer was told.
+/// The outcome that was reported for a write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Told {
-    /// It was applied, and this was the store's revision.
+    /// The write was applied at this revision.
     Done(u64),
-    /// It may have been applied.
+    /// The write may have been applied.
     Unknown,
-    /// It was certainly not applied.
+    /// The write was certainly not applied.
     NotApplied,
     /// Errors that no client should get here.
     Nonsense(String),
@@ -61,7 +60,7 @@ pub struct Write {
     pub told: Told,
 }
 
-/// Writers at work.
+/// A set of running writers.
 pub struct Workload {
     runtime: Arc<Runtime>,
     history: Arc<Mutex<Vec<Write>>>,
@@ -69,7 +68,7 @@ pub struct Workload {
     writers: Vec<JoinHandle<()>>,
 }
 
-/// A client of these nodes that asks the one at `first` before the others.
+/// Creates a client for these nodes that starts with the node at index `first`.
 pub fn client(config: &Path, nodes: &[&str], first: usize) -> Client<Node> {
     let config = SshConfig::load(config).expect("the controller wrote it");
     let order = (0..nodes.len()).map(|offset| nodes[(first + offset) % nodes.len()]);
@@ -83,12 +82,13 @@ impl Workload {
         Workload::start_at(cluster, &cluster.nodes)
     }
 
-    /// Starts a writer at each of these nodes, which goes on at the others while its own is away.
+    /// Starts a writer on each of these nodes. A writer fails over to the others if its node is
+    /// down.
     pub fn start_at(cluster: &Cluster, nodes: &[&'static str]) -> Workload {
         Workload::start_every(EVERY, cluster, nodes)
     }
 
-    /// The same; each begins a write this often.
+    /// Like `start_at`, with a custom interval between writes.
     pub fn start_every(every: Duration, cluster: &Cluster, nodes: &[&'static str]) -> Workload {
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
         let runtime = Arc::new(runtime.expect("threads can be started"));
@@ -108,8 +108,8 @@ impl Workload {
         self.history.lock().expect("no writer panics").clone()
     }
 
-    /// Waits until a write that began after `since` was acknowledged; answers how long after
-    /// `since` that was.
+    /// Waits until a write that began after `since` is acknowledged. Returns the time from `since`
+    /// to that acknowledgement.
     #[track_caller]
     pub fn next_acknowledged(&self, since: Instant) -> Duration {
         let deadline = Instant::now() + PATIENCE;
@@ -131,7 +131,7 @@ impl Workload {
         }
     }
 
-    /// The longest time without an acknowledgement that began between the two.
+    /// Returns the longest gap between acknowledgements that overlaps the given period.
     pub fn longest_gap(&self, from: Instant, to: Instant) -> Duration {
         let acknowledged = |write: &Write| matches!(write.told, Told::Done(_));
         let mut times: Vec<Instant> =
@@ -141,7 +141,7 @@ impl Workload {
         pairs.map(|pair| pair[1] - pair[0]).max().unwrap_or_default()
     }
 
-    /// Ends the writers, and waits for what is under way.
+    /// Stops the writers, waits for the writes in flight, and returns the history.
     pub fn finish(self) -> Vec<Write> {
         self.stop.store(true, Ordering::Relaxed);
         for writer in self.writers {
@@ -209,12 +209,12 @@ pub struct Stored {
     version: u64,
 }
 
-/// All written keys, as a node tells them after it caught up.
+/// Reads all of the workload's keys from a node, once the node has caught up.
 pub fn stored(cluster: &Cluster, node: &str) -> BTreeMap<String, Stored> {
     stored_under(PREFIX, cluster, node)
 }
 
-/// All keys that start like this, as a node tells them after it caught up.
+/// Reads all keys with this prefix from a node, once the node has caught up.
 pub fn stored_under(
     prefix: &'static str,
     cluster: &Cluster,
@@ -247,7 +247,7 @@ pub fn stored_under(
     }
 }
 
-/// What is wrong with what the writers were told, given what is stored: nothing, if all is well.
+/// Returns the contradictions between the reported outcomes and the stored data.
 pub fn lies(history: &[Write], stored: &BTreeMap<String, Stored>) -> Vec<String> {
     let mut lies = Vec::new();
     let told: BTreeMap<&str, &Told> = history.iter().map(|w| (w.key.as_str(), &w.told)).collect();
@@ -272,7 +272,7 @@ pub fn lies(history: &[Write], stored: &BTreeMap<String, Stored>) -> Vec<String>
     lies
 }
 
-/// Panics unless all that the writers were told is true at every node, and they were told enough.
+/// Asserts that the reported outcomes match the data on every node.
 #[track_caller]
 pub fn check(cluster: &Cluster, history: &[Write]) {
     for node in &cluster.nodes {
@@ -282,7 +282,7 @@ pub fn check(cluster: &Cluster, history: &[Write]) {
     }
 }
 
-/// How many writes were told what: done, unknown, not applied.
+/// Counts the writes by outcome: (applied, unknown, not applied).
 pub fn count(history: &[Write]) -> (usize, usize, usize) {
     let of = |wanted: fn(&Told) -> bool| history.iter().filter(|w| wanted(&w.told)).count();
     let done = of(|told| matches!(told, Told::Done(_)));

@@ -1,4 +1,4 @@
-//! Eight contenders for one lock, under faults. `PAXOS_LOCK_SECONDS` says for how long.
+//! Eight clients compete for one lock while nodes fail. `PAXOS_LOCK_SECONDS` sets the duration.
 
 use super::{Running, sh, shell};
 use crate::harness::{Cluster, RUN_LIMIT, pause, poll_until, poll_within, run};
@@ -10,8 +10,9 @@ use std::time::{Duration, Instant};
 
 const CONTENDERS: usize = 8;
 
-/// The kernel says whether two commands overlap: each holds a lock on one file for as long as any
-/// of its processes lives. They ignore SIGTERM, and one in four works longer than the TTL.
+/// The command that runs under the lock. To detect overlapping runs, it holds a kernel file lock
+/// for as long as any of its processes lives. It ignores SIGTERM, and one run in four takes longer
+/// than the TTL.
 const JOB: &str = r#"trap '' TERM
 exec 9>>tokens
 flock -n 9 || echo overlap >&9
@@ -85,7 +86,7 @@ fn no_two_commands_overlap_and_no_token_falls() {
             fault(cluster, faults % 4, &mut random);
             faults += 1;
         }
-        // The faults follow the clock, and may have left no command the time to finish.
+        // The faults run on a fixed schedule, so possibly no command had time to finish.
         let during_faults = succeeded.load(Ordering::Relaxed);
         println!("{during_faults} commands succeeded during the faults");
         poll_within(RUN_LIMIT, "a command succeeds after the faults", || {
@@ -103,7 +104,7 @@ fn no_two_commands_overlap_and_no_token_falls() {
     assert!(exits.iter().all(|exit| [0, 3, 69, 74, 75].contains(exit)), "{exits:?}");
 }
 
-/// The simulator has the same with a kill for each change.
+/// The simulator has a similar test, which kills the leader to cause each change.
 #[test]
 #[ignore = "it measures time for half a minute; scripts/locks runs it"]
 fn a_lease_of_twenty_seconds_ends_in_time_through_ten_changes_of_leader() {

@@ -1,4 +1,4 @@
-//! The same scripts under `flock` and under `paxos lock`, in bash and dash, with and without a
+//! Runs the same scripts under `flock` and under `paxos lock`, in bash and dash, with and without a
 //! terminal. `docs/use/coordination.md` lists the differences.
 
 use super::shell;
@@ -8,11 +8,11 @@ use crate::skip::skip;
 use crate::terminal::AtTerminal;
 use std::process::Command;
 
-/// A script writes what it sees to descriptor 3. `$LOCK` and `$OTHER` wait for two locks, and
-/// `$TRY` exits with 9 if the first is held.
+/// A script and its expected output (on descriptor 3) under each tool. In the script, `$LOCK` and
+/// `$OTHER` each wait for a different lock, and `$TRY` exits with 9 if the lock of `$LOCK` is held.
 struct Case {
     script: &'static str,
-    /// Pressed once the script has printed `begun`. Such a case needs a terminal.
+    /// Keystrokes to send once the script has printed `begun`. They require a terminal.
     keys: &'static str,
     flock: &'static str,
     paxos: &'static str,
@@ -22,12 +22,12 @@ const fn same(script: &'static str, seen: &'static str) -> Case {
     Case { script, keys: "", flock: seen, paxos: seen }
 }
 
-/// A script that ends at Ctrl-C, and so never reaches its last step.
+/// Builds a case whose script is interrupted by Ctrl-C before its last step.
 const fn stops(script: &'static str) -> Case {
     Case { keys: "\x03", ..same(script, "") }
 }
 
-/// A master that notes each signal, with a worker that dies of it.
+/// Builds a case in which a parent process logs each signal, and its worker dies if signalled.
 const fn signalled(script: &'static str, flock: &'static str, paxos: &'static str) -> Case {
     Case { script, keys: "", flock, paxos }
 }
@@ -65,18 +65,20 @@ const SAME: &[Case] = &[
 ];
 
 const DIFFERENT: &[Case] = &[
-    // A child must not outlast the lock, and a lock cannot be inherited as a descriptor is.
+    // A child must not outlive the lock, and cannot inherit the lock as it inherits a descriptor.
     Case {
         paxos: "stopped",
         ..same("$LOCK sh -c 'sleep 600 >&- 2>&- & echo $! >pid'; fate", "runs")
     },
-    // For the same reason signals are passed on, and the command ends if `paxos` is killed.
+    // The command must not outlive the lock, so `paxos` forwards signals, and the command is
+    // stopped if `paxos` is killed.
     Case { paxos: "143 stopped", ..same("sleeper; kill $!; wait $!; say $?; fate", "143 runs") },
     Case {
         paxos: "9 stopped",
         ..same("sleeper; kill -9 $!; wait $!; $TRY true; say $?; $WAIT; fate", "9 runs")
     },
-    // flock dies of a signal. `paxos` passes it to the command alone, and a second one to all.
+    // A signal kills `flock`. `paxos` forwards the first signal to the command only, and the second
+    // to the command's whole process group.
     signalled("serve $LOCK; send HUP", "129 worked", "HUP worked 0"),
     signalled("serve $LOCK; send USR1", "138 worked", "USR1 worked 0"),
     signalled("serve $LOCK; send TERM", "143 worked", "TERM worked 0"),
@@ -88,7 +90,7 @@ const DIFFERENT: &[Case] = &[
         "worked 0",
         "TTIN worked 0",
     ),
-    // The command has a process group of its own, so that all of it can be stopped.
+    // The command has its own process group, so that all its processes can be stopped.
     Case {
         paxos: "other",
         ..same(
@@ -96,7 +98,7 @@ const DIFFERENT: &[Case] = &[
             "own",
         )
     },
-    // As a shell has it. 69 means that no quorum was reached.
+    // `paxos` exits with 127, like a shell, because its exit code 69 means "no quorum".
     Case { paxos: "127", ..same("$LOCK no-such-program; say $?", "69") },
 ];
 

@@ -1,4 +1,4 @@
-//! Who holds a lock, and what the hosts that lose it are told.
+//! Tests how the holder of a lock is reported, and what clients print when they fail to get it.
 
 use super::{Running, one_node, sh, until_count, with_edge};
 use crate::beside_others;

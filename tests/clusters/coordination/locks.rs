@@ -1,4 +1,4 @@
-//! `paxos lock`: what becomes of the command, and of the lock.
+//! Tests how `paxos lock` runs and stops its command, and when it releases the lock.
 
 use super::{Running, is_running, one_node, sh, until_count};
 use crate::beside_others;
@@ -92,7 +92,7 @@ fn over_plain_ssh_a_lock_lasts_while_the_client_answers() {
     let mut first = hold();
     let token: u64 = first.line().parse().unwrap();
     let mut second = hold();
-    // Longer than the TTL, so it is renewed.
+    // This wait is longer than the TTL, so the holder must renew its lease.
     sh(&cluster, "paxos lock m --wait 4s -- true").expect(3);
     first.signal(Signal::STOP);
     assert!(second.line().parse::<u64>().unwrap() > token);

@@ -24,13 +24,14 @@ fn one_node() -> Cluster {
     Cluster::found_with(&[("node1", ALL_ROLES)], Quorums::Majority)
 }
 
-/// Three nodes with a store, and `edge` without one.
+/// Creates a cluster of three nodes with all roles, plus `edge`, which stores no data.
 pub fn with_edge() -> Cluster {
     let nodes = [("node1", ALL_ROLES), ("node2", ALL_ROLES), ("node3", ALL_ROLES), ("edge", "")];
     Cluster::found_with(&nodes, Quorums::Majority)
 }
 
-/// A shell in the cluster's folder, in which `paxos` is the local program and reaches the cluster.
+/// Builds a shell command that runs in the cluster's directory, with `paxos` on the `PATH` and
+/// configured for the cluster.
 pub fn shell(cluster: &Cluster, script: &str) -> Command {
     let programs = Path::new(env!("CARGO_BIN_EXE_paxos")).parent().unwrap().display();
     let mut command = Command::new("sh");
@@ -45,7 +46,7 @@ pub fn sh(cluster: &Cluster, script: &str) -> Ran {
     run(&mut shell(cluster, script), b"")
 }
 
-/// A program that goes on while the test does.
+/// A background process whose output the test reads line by line.
 pub struct Running {
     pub process: Guarded,
     lines: Receiver<String>,
@@ -61,7 +62,7 @@ impl Running {
         Running { process: Guarded(child), lines }
     }
 
-    /// The script's last command is the process itself.
+    /// Starts `script` with `exec`, so that the command replaces the shell.
     fn sh(cluster: &Cluster, script: &str) -> Running {
         Running::start(&mut shell(cluster, &format!("exec {script}")))
     }
@@ -81,7 +82,7 @@ impl Running {
     }
 }
 
-/// Waits until so many keys are under the prefix.
+/// Waits until exactly `count` keys have the prefix.
 #[track_caller]
 fn until_count(cluster: &Cluster, prefix: &str, count: usize) {
     poll_until(&format!("{prefix} has {count} keys"), || {
@@ -90,7 +91,7 @@ fn until_count(cluster: &Cluster, prefix: &str, count: usize) {
     });
 }
 
-/// Whether the process runs; one that is not reaped does not.
+/// Returns whether the process exists and is not a zombie.
 fn is_running(pid: &str) -> bool {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     stat.rsplit_once(") ").is_some_and(|(_, rest)| !rest.starts_with('Z'))

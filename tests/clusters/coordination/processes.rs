@@ -1,5 +1,5 @@
-//! The local program among other processes: Ctrl-C, pipes, what a command leaves behind, containers
-//! and locks under locks.
+//! Tests how the `paxos` command interacts with other processes: Ctrl-C, pipes, leftover child
+//! processes, containers and nested locks.
 
 use super::{Running, is_running, one_node, sh, shell, until_count};
 use crate::beside_others;
@@ -50,7 +50,7 @@ fn ctrl_c_stops_the_script_around_every_verb_that_waits() {
 fn a_stopped_command_neither_keeps_the_lock_nor_outlasts_a_signal() {
     let _machine = beside_others();
     let cluster = one_node();
-    // Ctrl-Z stops only the child of this leader.
+    // Ctrl-Z stops only the child, because the process group leader traps the signal.
     let leader = "trap : TSTP; sh -c 'echo begun; read line; echo got $line'; true";
     let start = r#"exec env --default-signal setsid --ctty paxos lock m -- sh -c "$SCRIPT""#;
     let mut command = shell(&cluster, start);
@@ -170,6 +170,6 @@ fn an_outer_lock_waits_for_an_inner_command_but_not_for_a_daemon() {
     sh(&cluster, &format!("kill -9 {daemon}")).expect(0);
     until_count(&cluster, "daemon/", 0);
 
-    // Longer than the outer TTL, so its renewals reach the inner guard.
+    // The command outlasts the outer TTL, so the inner lock must learn of the outer renewals.
     sh(&cluster, "paxos lock a --ttl 4s -- paxos lock b -- sleep 6").expect(0);
 }

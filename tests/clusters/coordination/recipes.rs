@@ -1,4 +1,4 @@
-//! The commands of `docs/use/coordination.md`, as they stand there.
+//! Runs the commands of `docs/use/coordination.md` exactly as they are printed.
 
 use super::{Running, sh, shell, until_count};
 use crate::beside_others;
@@ -17,7 +17,7 @@ fn blocks<const N: usize>(heading: &str) -> [&'static str; N] {
     blocks.collect::<Vec<_>>().try_into().unwrap()
 }
 
-/// A script that has no end, and all that it starts.
+/// A script that runs forever. Dropping this value terminates the script's process group.
 struct Script(Running);
 
 impl Script {

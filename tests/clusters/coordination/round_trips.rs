@@ -1,4 +1,5 @@
-//! What costs a round trip between sites: the requests of a lock, and of a first answer.
+//! Counts the requests needed to take a lock or to get a first response, because each request costs
+//! a network round trip.
 
 use super::{sh, with_edge};
 use crate::beside_others;
@@ -51,7 +52,7 @@ fn a_grant_joins_a_lock_once_and_within_the_rights() {
 fn locks_work_at_each_cluster_version_that_has_leases() {
     let _machine = beside_others();
     let cluster = Cluster::planned(vec!["node1"]);
-    // With a program of its own, a cluster begins at version 1.
+    // If the inventory sets `paxos_binary`, a new cluster starts at cluster version 1.
     let program = concat!("  vars:\n    paxos_binary: ", env!("CARGO_BIN_EXE_paxos"));
     let inventory = inventory(&[("node1", ALL_ROLES)], &[free_port()], Quorums::Majority);
     cluster.found_by(&inventory.replacen("  vars:", program, 1));

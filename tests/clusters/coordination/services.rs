@@ -1,4 +1,5 @@
-//! Views of a prefix, commands that follow keys, and keys that follow commands.
+//! Tests client-side views of a prefix, commands that run when keys change, and service
+//! registration.
 
 use super::{Running, sh};
 use crate::beside_others;
@@ -17,7 +18,7 @@ fn one_node() -> (Cluster, Client) {
     (cluster, client)
 }
 
-/// Gives so many hundred keys one value, in one revision.
+/// Builds a transaction that sets `hundreds` × 100 keys to `value`.
 fn set_all(hundreds: usize, value: &str) -> Txn {
     let puts = |part| (0..100).map(|key| Op::put(format!("c/{part}/{key}"), value)).collect();
     Txn::of((0..hundreds).map(|part| Op::Txn(Txn::of(puts(part)))).collect())
@@ -31,7 +32,7 @@ fn a_view_shows_whole_revisions_and_says_when_it_is_loaded_and_cut_off() {
     assert!(!view.is_loaded());
     view.changed().unwrap();
     assert!(view.is_loaded() && view.items().is_empty());
-    // More events than a page has.
+    // This transaction produces more events than fit in one page.
     let revision = client.txn(set_all(25, &"x".repeat(500))).unwrap().revision;
     view.changed().unwrap();
     assert_eq!((view.items().len(), view.revision()), (2500, Some(revision)));
@@ -92,7 +93,7 @@ fn a_command_gets_the_newest_state_and_is_repeated_until_it_succeeds() {
     assert!(!cluster.path("run").exists());
 }
 
-/// `PAXOS_TEST_ROUNDS` makes it longer.
+/// Set `PAXOS_TEST_ROUNDS` for a longer run.
 #[test]
 fn a_file_never_shows_part_of_a_transaction_and_ends_equal_to_the_store() {
     let _machine = beside_others();

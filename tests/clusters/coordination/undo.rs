@@ -1,4 +1,4 @@
-//! `history` and `undo`, over plain ssh and in the local program.
+//! Tests `history` and `undo`, over plain `ssh` and with the local `paxos` command.
 
 use super::{Running, one_node, sh, shell, with_edge};
 use crate::beside_others;
@@ -10,7 +10,7 @@ use paxos_ssh::client::{Attach, HistoryOptions, KeyRange, Op, Txn};
 use rustix::process::Signal;
 use serde_json::json;
 
-/// Writes so many keys under `prefix`, each with a value of so many bytes.
+/// Writes `count` keys under `prefix`, each with a value of length `bytes`.
 fn fill(cluster: &Cluster, prefix: &str, count: usize, bytes: usize) {
     let line = |key| format!("{{\"key\":\"{prefix}{key:06}\",\"value\":\"{key:0bytes$}\"}}\n");
     let lines: String = (0..count).map(line).collect();
@@ -22,7 +22,7 @@ fn revision(cluster: &Cluster, words: &str) -> u64 {
     sh(cluster, &format!("paxos {words} --json")).expect(0).json()["revision"].as_u64().unwrap()
 }
 
-/// The cells of a table, but for the ages.
+/// Returns the rows of a table without the age column, with cells separated by `|`.
 fn cells(table: &str) -> Vec<String> {
     let row = |line: &str| {
         let cells = line.split("  ").map(str::trim).filter(|cell| !cell.is_empty());
@@ -83,7 +83,7 @@ fn undo_refuses_what_it_cannot_do_and_writes_nothing() {
     let own = as_app(&format!("undo {both} --prefix app/")).expect(0).out();
     assert_eq!(own, "would delete 1 key that operator created; repeat with --yes\n");
     fill(&cluster, "b/", 300, 1);
-    // So many changes are read on another thread.
+    // There are enough changes that the node reads them on another thread.
     let listed = as_app("history --prefix b/ --json").expect(0).events();
     assert_eq!((listed.len(), &listed[300]["first_revision"]), (301, &json!(1)));
     let newest = revision(&cluster, "put b/lock x --ttl 1h");
@@ -137,7 +137,7 @@ fn an_undo_that_could_compact_its_own_source_saves_the_values_first() {
     assert_eq!(sh(&cluster, "paxos list k/").out(), before);
 }
 
-/// Puts, deletes, ranges and transactions over a few keys in and beside `p/`.
+/// Makes a random put, delete, range delete or transaction on a few keys under `p/` and `q/`.
 fn write_at_random(client: &Client, random: &mut Random) -> u64 {
     let key = format!("{}/{}", ["p", "p", "p", "q"][random.below(4) as usize], random.below(12));
     let value = random.below(3).to_string();
@@ -233,7 +233,7 @@ fn undo_splits_its_work_into_transactions_that_fit() {
     const TRANSACTION_BYTES: usize = 1600 << 10;
     let _share = beside_others();
     let cluster = one_node();
-    // A hundred values fill a transaction, except for this many bytes for each key.
+    // A hundred values fill a transaction, leaving `spare` bytes per key.
     for spare in (0..=96).step_by(16) {
         let prefix = format!("{spare}/");
         fill(&cluster, &prefix, 101, TRANSACTION_BYTES / 100 - spare);

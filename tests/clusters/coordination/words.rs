@@ -1,4 +1,5 @@
-//! The words, over plain ssh at nodes with and without a store, and in the local program.
+//! Tests the coordination commands, both with the local `paxos` command and over plain `ssh`, on
+//! nodes that store data and on nodes that do not.
 
 use super::{Running, one_node, sh, until_count, with_edge};
 use crate::beside_others;

@@ -1,4 +1,4 @@
-//! Certificates by stock openssl, and sidecars that serve TLS with them.
+//! Helpers that create certificates with `openssl` and start sidecars that serve TLS with them.
 
 use super::api::client::{Client, TlsFiles};
 use super::api::status::Status;
@@ -6,8 +6,8 @@ use super::{Server, soon};
 use crate::coordination::shell;
 use crate::harness::{Cluster, run};
 
-/// `sign NAME CA [FLAGS]` makes NAME.pem and NAME.key; without flags, of X.509 version 1 up to
-/// OpenSSL 3.1. `revoke` is `openssl ca`.
+/// Shell functions. `sign NAME CA [FLAGS]` creates NAME.pem and NAME.key. Without flags, OpenSSL
+/// 3.1 and older create an X.509 version 1 certificate. `revoke` wraps `openssl ca`.
 const TOOLS: &str = r#"
     set -e
     new='-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes'
@@ -26,12 +26,12 @@ pub fn openssl(cluster: &Cluster, script: &str) {
     run(&mut shell(cluster, &format!("{TOOLS}{script}")), b"").expect(0);
 }
 
-/// The CA, `server`, and a client certificate for each of these names.
+/// Creates a CA, a certificate called `server`, and a client certificate for each of `names`.
 pub fn make(cluster: &Cluster, names: &str) {
     openssl(cluster, &format!("root ca; for n in server {names}; do sign $n ca -extfile v3; done"));
 }
 
-/// Flags that name files in the cluster's folder: `cert=server.pem` for `--etcd-cert`.
+/// Expands pairs such as `cert=server.pem` to `--etcd-cert=CLUSTER_DIRECTORY/server.pem`.
 pub fn flags(cluster: &Cluster, files: &str) -> Vec<String> {
     let pairs = files.split(' ').filter_map(|pair| pair.split_once('='));
     pairs.map(|(flag, file)| format!("--etcd-{flag}={}", cluster.path(file).display())).collect()
@@ -43,7 +43,7 @@ pub(super) fn sidecar(cluster: &Cluster, files: &str, others: &[&str]) -> Server
     Server::sidecar_with(cluster, &all)
 }
 
-/// With the certificate of this name, or without one.
+/// Connects with the client certificate `name`, or without a certificate if `name` is empty.
 pub(super) async fn connect(
     cluster: &Cluster,
     address: &str,

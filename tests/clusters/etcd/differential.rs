@@ -1,5 +1,5 @@
-//! The same random requests go to etcd and to a sidecar, by gRPC and as JSON, and all answers,
-//! errors and events must be equal. `scripts/etcd-differential` runs it for long.
+//! Sends the same random requests to etcd and to a sidecar, over gRPC and as JSON. All responses,
+//! errors and events must be equal. `scripts/etcd-differential` runs a longer version.
 
 use super::api::client::Client;
 use super::api::frames::{Format, Message};
@@ -23,10 +23,10 @@ use std::time::Duration;
 /// Requests between two comparisons of the watches' events.
 const ROUND: usize = 150;
 
-/// etcd is silent about progress while a watch catches up, and has to be asked again.
+/// The retry interval for progress requests, which etcd ignores while a watch catches up.
 const PROGRESS_AGAIN: Duration = Duration::from_millis(50);
 
-/// Each has its name as its password.
+/// User names and their permissions. Each user's password is the user name.
 const USERS: [(&str, &str); 4] = [
     ("root", "write,compact"),
     ("alice", "write-prefix:a,read-prefix:b,read-prefix:z"),
@@ -36,13 +36,13 @@ const USERS: [(&str, &str); 4] = [
 const ROOT: usize = 0;
 
 struct Side {
-    /// Those of [`USERS`]; empty without users.
+    /// The auth tokens of [`USERS`]. Empty if the test runs without users.
     logins: Vec<String>,
     server: Server,
     grpc: Client,
     gateway: Gateway,
     stream: Option<Stream>,
-    /// Of this round, by watch.
+    /// The events of the current round, by watch ID.
     events: BTreeMap<i64, Vec<Value>>,
 }
 
@@ -56,15 +56,15 @@ fn number(value: &Value) -> i64 {
     value.as_str().map_or(0, |text| text.parse().unwrap())
 }
 
-/// Takes out what names the server or depends on the time, and sorts what has no order.
+/// Removes fields that identify the server or depend on timing, and sorts unordered lists.
 fn normalise(value: &mut Value) {
     if let Some(object) = value.as_object_mut() {
         object.retain(|name, _| !["cluster_id", "member_id", "raft_term"].contains(&name.as_str()));
-        // Patroni reads these, which only older gateways have.
+        // Only older etcd gateways send these fields. The sidecar sends them for Patroni.
         object.retain(|name, _| name != "grpc_code" && name != "http_code");
         let granted = object.get("grantedTTL").map(number);
         if let Some(ttl) = object.get_mut("TTL").filter(|ttl| number(ttl) > 0) {
-            // An answer that took long has whole seconds less.
+            // A slow response reports a TTL that is some seconds shorter.
             let granted_now = (number(ttl) + 9) / 10;
             *ttl = json!(granted.map_or(granted_now, |granted| (number(ttl) < granted).into()));
         }
@@ -102,7 +102,7 @@ impl Side {
             (method, Format::Json) => {
                 let path = format!("/v3/{}", method.json_paths()[0]);
                 let (status, mut body) = self.gateway.post(&path, how.1.encode(request)).await;
-                // Older versions repeat the message under this name.
+                // Older etcd versions repeat the message in the `error` field.
                 body.as_object_mut().unwrap().retain(|name, it| name != "error" || it.is_object());
                 body["http"] = status.into();
                 body
@@ -139,7 +139,8 @@ impl Side {
         }
     }
 
-    /// Progress says that all events up to its revision have come.
+    /// Waits for a progress notification, which shows that all events up to `revision` have
+    /// arrived.
     async fn catch_up(&mut self, revision: i64) {
         for _ in 0..1000 {
             self.stream.as_ref().unwrap().send(&ask_for_progress());
@@ -151,7 +152,8 @@ impl Side {
         panic!("no progress was reported");
     }
 
-    /// The answers to a watch at the gateway up to its end, or up to the event of this revision.
+    /// Collects the responses to a watch on the JSON gateway, until the watch is cancelled or
+    /// delivers an event with revision `last`.
     async fn replay(&self, plan: &WatchCreate, last: i64) -> Vec<Value> {
         let (mut gateway, mut all) = (self.server.gateway().await, Vec::new());
         gateway.header.clone_from(&self.gateway.header);
@@ -173,7 +175,7 @@ struct Run {
     generator: Generator,
     compacted: i64,
     watches: Vec<i64>,
-    /// Requests and events so far, by their kind and how they ended.
+    /// Counts of requests and events, by kind and outcome.
     seen: BTreeMap<String, usize>,
     requests: usize,
 }
@@ -183,7 +185,7 @@ impl Run {
         self.sides.iter_mut().for_each(|side| side.act_as(user));
     }
 
-    /// A listed difference: an empty lease is its holder's.
+    /// Avoids a documented difference from etcd: a lease without keys is restricted to its holder.
     async fn leave_empty_leases_to_root(&mut self, request: &impl Json) {
         let (mut root, text) = (self.sides[0].grpc.clone(), as_json(request).to_string());
         let Some(login) = self.sides[0].logins.get(ROOT) else { return };
@@ -225,7 +227,8 @@ impl Run {
         let how = (method, if self.generator.one_in(2) { Format::Grpc } else { Format::Json });
         let [theirs, ours] = &mut self.sides;
         let answers = tokio::join!(theirs.call::<A>(how, request), ours.call::<A>(how, request));
-        // A listed difference: leases are shown, but without foreign keys.
+        // A documented difference: the sidecar shows leases, but hides keys that the user may not
+        // read.
         let is_denied = answers.0.to_string().contains("permission denied");
         if is_denied && [Method::TimeToLive, Method::Leases].contains(&method) {
             for key in answers.1["keys"].as_array().into_iter().flatten() {
@@ -285,7 +288,8 @@ impl Run {
         }
     }
 
-    /// etcd has no previous value for the change at the compacted revision.
+    /// Compares the events of both servers. Ignores `prev_kv` at the compacted revision, where etcd
+    /// has no previous value.
     fn compare_events(&mut self, what: &str, mut both: [Vec<Value>; 2]) {
         for event in both.iter_mut().flatten() {
             if number(&event["kv"]["mod_revision"]) == self.compacted {
@@ -303,7 +307,7 @@ impl Run {
             self.step().await;
         }
         self.act_as(ROOT);
-        // Beyond the start of every watch.
+        // Advance the revision past the start revision of every watch.
         let last = PutRequest { key: "z".into(), ..Default::default() };
         for _ in 0..2 {
             self.both::<PutResponse>(Method::Put, &last).await;

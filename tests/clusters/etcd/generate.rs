@@ -1,6 +1,6 @@
-//! Seeded random requests over a few keys and leases, so that they collide often.
+//! Generates seeded random requests. They use few keys and leases, so that they often conflict.
 //!
-//! They leave out the accidents of etcd that `docs/use/etcd.md` lists, and nothing else.
+//! The generator avoids only the etcd quirks that `docs/use/etcd.md` lists.
 
 use super::ZERO;
 use super::api::messages::{
@@ -11,7 +11,8 @@ use bytes::Bytes;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-/// With the key that ends a round, no more than etcd's sort keeps ties in order for.
+/// etcd's sort is stable only for short lists. These keys, plus the key that the test writes at the
+/// end of each round, stay within that length.
 const KEYS: [&[u8]; 10] = [b"\0", b"a", b"a/", b"a/1", b"a/2", b"a0", b"b", b"b\0", b"c", b"\xff"];
 
 const VALUES: [&[u8]; 4] = [b"", b"one", b"two", b"\0\xfe"];
@@ -22,10 +23,11 @@ pub struct Generator {
     random: StdRng,
     /// The newest revision.
     pub revision: i64,
-    /// The transaction that is being made has an operation that the store may refuse.
+    /// Whether the current transaction already has an operation that the store may reject.
     may_fail: bool,
-    /// etcd judges the right to a range without keys by its ends, so users send none. Nor do
-    /// they start a watch at a negative revision, which could be a second fault.
+    /// Whether requests are sent by authenticated users. If so, empty ranges are avoided, because
+    /// etcd checks their permissions by their endpoints. Watches from a negative revision are
+    /// avoided too, because the request could then have two errors.
     has_users: bool,
 }
 
@@ -65,13 +67,14 @@ impl Generator {
         self.pick(&LEASES)
     }
 
-    /// Mostly a recent one, but also a compacted one, or one in the future.
+    /// Picks a revision that is usually recent, but sometimes compacted or in the future.
     pub fn recent(&mut self) -> i64 {
         let back = if self.one_in(4) { self.below(300) } else { self.below(12) };
         (self.revision + 2 - back).max(1)
     }
 
-    /// With several faults in a request, etcd may name another one than we do.
+    /// Decides whether to add an error to the request. A request gets at most one, because etcd and
+    /// the sidecar may report different errors when there are several.
     fn may_add_fault(&mut self, one_in: i64) -> bool {
         let adds = !self.may_fail && self.one_in(one_in);
         self.may_fail |= adds;
@@ -140,8 +143,9 @@ impl Generator {
         }
     }
 
-    /// etcd's check for duplicates misses a delete without an end, and one in a second nested
-    /// transaction. It takes an empty range for the keys between its ends.
+    /// Generates one operation of a transaction, avoiding the quirks of etcd's duplicate key check.
+    /// That check misses open-ended deletes and deletes in a second nested transaction, and it
+    /// treats an empty range as covering the keys between its endpoints.
     fn operation(&mut self, depth: u32, may_nest: &mut bool) -> RequestOp {
         let none = RequestOp::default();
         match self.below(300) {
@@ -174,18 +178,18 @@ impl Generator {
         TxnRequest { compare, success, failure }
     }
 
-    /// None ends within a run.
+    /// Generates a lease grant whose TTL is too long to expire during the test.
     pub fn grant(&mut self) -> GrantRequest {
         let ttl = self.pick(&[100_000, 200_000, 9_000_000_000, 9_000_000_001]);
         GrantRequest { ttl, id: self.lease() }
     }
 
-    /// It begins at `oldest` or later, and at the next revision but one at the latest.
+    /// Generates a watch that starts between `oldest` and two revisions after the newest.
     pub fn watch(&mut self, oldest: i64) -> WatchCreate {
         let (key, range_end) = self.keys(2);
         WatchCreate {
             key,
-            // etcd judges the right to a watch without an end by its first key.
+            // For an open-ended watch, etcd checks only the permission for the first key.
             range_end: if self.has_users && range_end == ZERO { Bytes::new() } else { range_end },
             start_revision: match self.below(30) {
                 0 if !self.has_users => -1,

@@ -138,7 +138,7 @@ fn hand_made_certificates_and_short_logins_are_no_obstacle_and_users_are_listed(
     }
     sh("paxos get k").expect(3);
 
-    // The node is paused for longer than a login lasts, between two calls to etcd.
+    // Between two calls to etcd, the node is paused until the etcd auth token has expired.
     let pid = cluster.pid("node1").unwrap();
     let paused = format!(
         "mkfifo pipe; (cat password >pipe; kill -STOP {pid}; sleep 3; kill -CONT {pid}) &

@@ -1,4 +1,4 @@
-//! Requests that are too large or malformed, answers of any size, and clients that do not read.
+//! Tests oversized and malformed requests, large responses, and clients that stop reading.
 
 use super::api::messages::{
     Compare, Contend, DeleteRequest, Done, Empty, GrantRequest, KeyValue, Lease, PutRequest,
@@ -105,7 +105,7 @@ fn answers_and_revisions_above_the_size_of_a_frame_arrive_whole() {
     });
 }
 
-/// As etcd's client sends the renewals of all its leases.
+/// etcd's client sends the renewals of all its leases in such a burst.
 #[test]
 fn a_burst_of_the_smallest_messages_is_answered() {
     const RENEWALS: usize = 30_000;
@@ -135,7 +135,7 @@ fn clients_that_do_not_read_hold_little_memory_and_stop_no_other() {
     block_on(async {
         let (client, deaf) = (sidecar.grpc().await, sidecar.grpc().await);
         put(&client, "large", vec![1; MIB]).await;
-        // One connection has memory for 9,830 of them.
+        // Use two connections, because the memory limit of a connection allows 9,830 watches.
         let halves = [&deaf, &sidecar.grpc().await];
         let opening = stream::iter(halves.into_iter().cycle().take(streams as usize));
         let opening = opening.map(|deaf| Stream::watch(deaf, all_changes()));
@@ -155,7 +155,7 @@ fn clients_that_do_not_read_hold_little_memory_and_stop_no_other() {
         }
         let peak = peak_mebibytes(&sidecar);
         println!("{streams} streams that are not read: the sidecar took {peak} MiB at most");
-        // All that they are owed is 5 MiB for each stream, and 200 MiB for the reads.
+        // Buffering every response would take 5 MiB per stream, plus 200 MiB for the reads.
         assert!(peak < 300 + streams as usize / 40, "{peak} MiB");
         unread.clear();
     });
@@ -171,7 +171,7 @@ fn a_transaction_cannot_multiply_a_large_range() {
         for key in 0..8 {
             put(&client, &key.to_string(), vec![key; MIB]).await;
         }
-        // Each is read whole for its sort, although one key of it is answered.
+        // Each range is read in full to be sorted, although only one key is returned.
         let first = RangeRequest { limit: 1, sort_order: 1, sort_target: 4, ..all_keys() };
         let read = RequestOp { request_range: Some(first.into()), ..Default::default() };
         let reads = |count| TxnRequest { success: vec![read.clone(); count], ..Default::default() };
@@ -199,7 +199,7 @@ fn a_call_ends_at_its_deadline_although_its_client_stays() {
     });
 }
 
-/// Each compare takes five bytes in the request, and thirty times that while it waits.
+/// Each comparison takes five bytes on the wire, but thirty times as much in memory.
 #[test]
 fn transactions_of_many_small_parts_count_with_their_size_in_memory() {
     let _others = beside_others();
@@ -223,7 +223,8 @@ fn transactions_of_many_small_parts_count_with_their_size_in_memory() {
     });
 }
 
-/// The sidecar keeps each until it has taken it out of the queue, which needs the cluster.
+/// The sidecar keeps a cancelled campaign in memory until it has removed the candidate from the
+/// election's queue, which requires a reachable cluster.
 #[test]
 fn contenders_that_were_given_up_count_until_they_are_gone() {
     let _others = beside_others();
@@ -234,7 +235,7 @@ fn contenders_that_were_given_up_count_until_they_are_gone() {
         let client = sidecar.grpc().await;
         put(&client, "k", "v").await;
         cluster.signal("node1", Signal::STOP);
-        // A client on a slow machine needs more patience, or the sidecar does not get its request.
+        // The timeout grows, so that requests reach the sidecar even on a slow machine.
         let give_up = |nth: u64| {
             let patience = std::time::Duration::from_millis(nth / 4);
             tokio::time::timeout(patience, client.call::<Done>(Method::Campaign, &contend))
@@ -246,8 +247,8 @@ fn contenders_that_were_given_up_count_until_they_are_gone() {
     });
 }
 
-/// A node takes 32 commands on a connection. For one more the sidecar would leave that connection,
-/// and all its requests would wait for a new login.
+/// A node allows 32 concurrent commands per connection. If the sidecar sent more, it would drop the
+/// connection, and all its requests would wait for a new SSH login.
 #[test]
 fn many_questions_about_the_cluster_share_one_connection() {
     let _others = beside_others();

@@ -1,4 +1,4 @@
-//! etcd's API at a sidecar in front of real processes, and beside a real etcd.
+//! Tests the sidecar's etcd API against real nodes, and compares it with a real etcd.
 
 #[allow(dead_code, reason = "the sidecar uses more of it")]
 #[path = "../../../src/etcd/mod.rs"]
@@ -65,7 +65,7 @@ impl Server {
         Server::sidecar_with(cluster, &["--etcd-auth=none"])
     }
 
-    /// The etcd on the PATH. None, and the test is skipped, unless that is of version 3.5.
+    /// Starts the etcd on the `PATH`. Skips the test and returns `None` unless it is version 3.5.
     fn etcd(cluster: &Cluster, scheme: &str, flags: &[&str]) -> Option<Server> {
         let version = Command::new("etcd").arg("--version").output();
         if !version.is_ok_and(|it| it.stdout.starts_with(b"etcd Version: 3.5.")) {
@@ -168,14 +168,14 @@ struct Stream {
 }
 
 impl Stream {
-    /// etcd begins its response only when it has a first message.
+    /// Opens a stream and sends `first`, because etcd responds only after the first message.
     async fn open(client: &Client, method: Method, first: &impl Message) -> Stream {
         let (requests, sent) = mpsc::unbounded();
         requests.unbounded_send(Format::Grpc.encode(first)).unwrap();
         Stream { requests, answers: soon(client.open(method.grpc_path(), sent)).await.unwrap() }
     }
 
-    /// A watch that is created.
+    /// Opens a watch and waits until the server confirms its creation.
     async fn watch(client: &Client, plan: WatchCreate) -> Stream {
         let mut stream = Stream::open(client, Method::Watch, &create(plan)).await;
         let created: WatchResponse = stream.next().await;
@@ -210,7 +210,7 @@ fn all_changes() -> WatchCreate {
     WatchCreate { key: ZERO, range_end: ZERO, ..Default::default() }
 }
 
-/// Returns the revision.
+/// Writes a key and returns the new revision.
 async fn put(client: &Client, key: &str, value: impl Into<Bytes>) -> i64 {
     let request =
         PutRequest { key: key.to_owned().into(), value: value.into(), ..Default::default() };

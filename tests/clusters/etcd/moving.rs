@@ -15,7 +15,7 @@ use crate::harness::{Cluster, Ran, poll_until, run};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-/// More than a page of the import, with values that make several parts of one.
+/// The keys exceed one page of the import, and their values split a page into several parts.
 const KEYS: i64 = 600;
 const VALUE_BYTES: usize = 2000;
 
@@ -93,7 +93,7 @@ fn a_waiting_sidecar_takes_the_port_and_serves_only_after_a_complete_import() {
     let _others = beside_others();
     block_on(async {
         let it = Move::new().await;
-        // A rehearsal does not count once its keys are deleted.
+        // A trial import no longer counts as an import once its keys are deleted.
         it.import("").expect(0);
         it.sh("paxos delete --prefix app/ && paxos delete first/k").expect(0);
         let taken = std::net::TcpListener::bind(("127.0.0.1", super::free_port())).unwrap();
@@ -246,7 +246,7 @@ fn a_forgotten_rehearsal_is_never_served_and_the_real_import_always() {
                 &["--etcd-await-import", "--etcd-auth=none"],
             )
         };
-        // It has never seen etcd at its port, as after a restart.
+        // This sidecar has never seen etcd listening on its port, as is the case after a restart.
         let first = start();
         let beside = it.waiting("--etcd-await-import");
         until("one at another port serves", async || read(&beside).await.is_ok()).await;

@@ -1,4 +1,4 @@
-//! Ports without TLS for named networks, and several ports at one sidecar.
+//! Tests plaintext ports that are restricted to listed networks, and sidecars with several ports.
 
 use super::api::messages::Done;
 use super::api::methods::Method;
@@ -16,7 +16,7 @@ fn a_plain_port_serves_only_its_networks_and_names_the_address_that_was_reached(
     let _others = beside_others();
     let cluster = one_node();
     let has_ipv6 = TcpListener::bind("[::1]:0").is_ok();
-    // At a port on [::], clients of IPv4 arrive with mapped addresses.
+    // On a port bound to `[::]`, IPv4 clients have IPv4-mapped addresses.
     for (address, networks, inside) in [
         ("0.0.0.0", "127.0.0.2/31", "127.0.0.3"),
         ("[::]", "127.0.0.2/31,fd00::/8", "127.0.0.3"),

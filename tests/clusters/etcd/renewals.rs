@@ -1,4 +1,5 @@
-//! Renewals and releases get through while other calls use all that a sidecar allows them.
+//! Tests that lease renewals and lock releases succeed while other calls exhaust a sidecar's
+//! limits.
 
 use super::api::client::Client;
 use super::api::messages::{
@@ -39,7 +40,7 @@ fn waits_and_streams_leave_connections_for_renewals_and_releases() {
     block_on(async {
         let watcher = sidecar.grpc().await;
         let _first = Stream::watch(&watcher, all_changes()).await;
-        // They share the place of their connection.
+        // Streams on the same connection share that connection's permit.
         let _second = Stream::watch(&watcher, all_changes()).await;
         let held = hold(&watcher).await;
 
@@ -62,7 +63,7 @@ fn waits_and_streams_leave_connections_for_renewals_and_releases() {
         }
         drop(late);
 
-        // Streams of renewals are never refused, so the idle ones make room.
+        // Keep-alive streams are never rejected, so idle ones are evicted to admit new clients.
         let mut idle = Vec::new();
         for _ in 0..3 {
             let client = soon(sidecar.grpc()).await;
@@ -88,8 +89,8 @@ fn a_connection_whose_calls_use_all_its_memory_still_renews_and_releases() {
     });
 }
 
-/// Counts the writes that are answered between a renewal and its answer. In one queue with them it
-/// would wait for nearly all of those in progress.
+/// Counts the writes that complete while a renewal is in flight. If the renewal shared their queue,
+/// it would wait for nearly all pending writes.
 #[test]
 fn a_renewal_overtakes_the_large_requests_before_it() {
     const WRITERS: usize = 256;

@@ -1,4 +1,5 @@
-//! What the differential test does not reach: logins, the member, leases that end, and locks.
+//! Covers what the differential test against etcd omits: authentication, the member list, lease
+//! expiry and locks.
 
 use super::api::client::{Client, TlsFiles};
 use super::api::messages::{
@@ -131,7 +132,7 @@ fn locks_and_elections_share_their_keys_with_paxos_lock_and_end_with_their_lease
         let held: LockResponse = client.call(Method::Lock, &contend(first, "")).await.unwrap();
         run(&mut shell(&cluster, "paxos lock job --wait 0s -- true"), b"").expect(3);
 
-        // A waiter whose lease ends is refused, and one that goes away leaves the queue.
+        // A waiter whose lease expires gets an error, and a waiter that cancels leaves the queue.
         let short = contend(grant(&client, 2).await, "late");
         let late = soon(client.call::<CampaignResponse>(Method::Campaign, &short)).await;
         assert_eq!(late.unwrap_err().message, "mutex: session is expired");

@@ -1,4 +1,5 @@
-//! No stream that did not ask for a leader is ended for good by a state that passes.
+//! Tests that a temporary condition never closes a stream with a permanent error, unless the client
+//! set etcd's "require leader" option.
 
 use super::api::client::Client;
 use super::api::frames::Format;
@@ -16,10 +17,11 @@ use rustix::process::{Pid, Signal, kill_process};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// Longer than a sidecar tries one request.
+/// How long streams are observed. This is longer than a sidecar retries a request.
 const WATCHED_FOR: Duration = Duration::from_secs(10);
 
-/// Opens each kind of stream. It goes on, or ends so that etcd's Go client opens it again.
+/// Opens each kind of stream, and checks that it stays open or fails with an error that etcd's Go
+/// client retries.
 async fn streams_can_go_on(client: &Client, state: &str) {
     let all = [
         (Method::Watch, Format::Grpc.encode(&create(all_changes()))),

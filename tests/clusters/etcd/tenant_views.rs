@@ -1,4 +1,4 @@
-//! What an operator sees of tenants, at a node with a store and at one without.
+//! Tests what an operator can see about tenants, on nodes that store data and on nodes that do not.
 
 use super::api::client::Client;
 use super::api::messages::{Done, GrantRequest, Lease, PutRequest, Renewed};
@@ -11,10 +11,10 @@ use crate::coordination::shell;
 use crate::harness::{ALL_ROLES, Cluster, Quorums, Ran, poll_until, run};
 use serde_json::json;
 
-/// Its first character turns a terminal's text around.
+/// A user name that starts with a right-to-left override, which reverses text in a terminal.
 const ODD: &str = "\u{202e}odd";
 
-/// `edge` has no store, and a sidecar is connected to it.
+/// Creates a cluster, and a sidecar connected to the node `edge`, which stores no data.
 fn with_sidecar() -> (Cluster, Server) {
     let cluster = Cluster::found_with(&[("node1", ALL_ROLES), ("edge", "")], Quorums::Majority);
     let entry = |(name, prefix)| {
@@ -126,7 +126,7 @@ fn as_app(cluster: &Cluster, words: &str) -> Ran {
     run(cluster.ssh_with(&config).args(["edge", "paxos", words, "--json"]), b"")
 }
 
-/// More keys under `b/` than a node reads on the thread of its driver, of 8 bytes each.
+/// Writes 8-byte entries under `b/`, more than a node will read on its driver thread.
 fn fill(cluster: &Cluster) {
     let line = |number| format!("{}\n", json!({"key": format!("b/{number:04}"), "value": "vv"}));
     let lines: String = (0..3000).map(line).collect();

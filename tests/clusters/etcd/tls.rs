@@ -1,4 +1,4 @@
-//! TLS at the port of a sidecar, and several sidecars as a list of members.
+//! Tests TLS on a sidecar's etcd port, and sidecars that advertise each other as etcd members.
 
 use super::api::messages::{
     Done, Empty, HealthRequest, HealthResponse, MemberListResponse, StatusResponse,
@@ -69,7 +69,7 @@ fn clients_without_a_password_keep_nobody_out() {
     std::fs::write(cluster.path("users"), "{}").unwrap();
     let sidecar = certificates::sidecar(&cluster, "users=users", &["--connections-max=4"]);
     block_on(async {
-        // Each begins to log in, and sends no password.
+        // Each client starts to authenticate, but never sends a password.
         let mut stalled = tokio::task::JoinSet::new();
         for _ in 0..8 {
             let client = connect(&cluster, &sidecar.address, "").await.unwrap();
@@ -247,7 +247,7 @@ fn a_revocation_or_the_end_of_a_ca_closes_only_its_connections() {
         let reads =
             async |at: usize| all[at].call::<Done>(Method::Range, &all_keys()).await.is_ok();
         until("it is served", async || reads(0).await).await;
-        // Each beside a fault in another file.
+        // Each change must take effect even though another TLS file is missing or corrupt.
         let changes = [
             "rm server.key; revoke -revoke lost.pem; revoke -gencrl -out crl",
             "echo half >crl; cp ca.pem cas",
@@ -260,7 +260,7 @@ fn a_revocation_or_the_end_of_a_ca_closes_only_its_connections() {
     });
 }
 
-/// Such a sidecar refuses all calls until it knows the cluster's id.
+/// A sidecar that advertises itself rejects all calls until it knows the cluster ID.
 #[test]
 fn a_sidecar_that_advertises_serves_calls_as_soon_as_it_is_ready() {
     let _others = beside_others();

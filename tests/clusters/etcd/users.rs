@@ -1,4 +1,4 @@
-//! The users of a sidecar: by password and by certificate, with rights that the node judges.
+//! Tests sidecar users, who log in by password or certificate. The node checks their permissions.
 
 use super::api::client::Client;
 use super::api::messages::{
@@ -138,7 +138,7 @@ fn a_login_holds_at_each_sidecar_until_its_entry_changes() {
         write(&bob, "app/b/k", 0).await.unwrap();
         assert_eq!(of_bob.next::<WatchResponse>().await.events.len(), 1);
 
-        // Neither file holds back a removal in the other.
+        // An error in the users file or a password file must not delay a removal made in the other.
         std::fs::write(cluster.path("users"), "[").unwrap();
         std::fs::remove_file(cluster.path("alice.password")).unwrap();
         until("her password ends", async || write(&alice, "app/a/k", 0).await.is_err()).await;

@@ -114,7 +114,7 @@ fn a_watch_from_the_newest_revision_works_at_the_second_try_when_the_history_lac
     block_on(async {
         let client = sidecar.grpc().await;
         put(&client, "k", vec![0; 1_500_000]).await;
-        // The row that this replaces is larger than the history may be.
+        // The replaced value is larger than `history_bytes_max`.
         let newest = put(&client, "k", "small").await;
         let is_dropped = || {
             let words = format!("paxos watch k --from-revision {newest} --limit 1");
@@ -139,7 +139,7 @@ fn a_watch_from_the_newest_revision_works_at_the_second_try_when_the_history_lac
     });
 }
 
-/// Progress polls all watches at once, and they are more than the client's queue holds.
+/// A progress request polls all watches at once, which is more than the client's queue holds.
 #[test]
 #[ignore = "long, so .ci/run runs it; see the other tests of watches"]
 fn a_request_behind_the_polls_of_many_watches_is_answered() {

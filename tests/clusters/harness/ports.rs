@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::sync::Mutex;
 use tokio::net::TcpSocket;
 
-/// Below the ports that the kernel gives to outgoing connections.
+/// The ports to allocate. They are below the kernel's ephemeral port range.
 const PORTS: Range<u16> = 20_000..32_000;
 
 /// A local node also serves HTTP, this far above its SSH port. Every other thousand of [`PORTS`] is
@@ -56,7 +56,7 @@ fn is_free(port: u16) -> bool {
     socket.bind((Ipv4Addr::LOCALHOST, port).into()).is_ok()
 }
 
-/// A port that nobody listens on, and that no other test gets while this process runs.
+/// Returns an unused port that no other test will get while this process runs.
 pub fn free_port() -> u16 {
     static RESERVED: Mutex<Reserved> = Mutex::new(Reserved::NONE);
     RESERVED.lock().expect("the ports have not run out").take()

@@ -83,7 +83,7 @@ fn replacing_a_damaged_program_retries_dropped_logins() {
     assert_eq!(cluster.ask("node1", "get greeting").out(), "hello\n");
 }
 
-/// Otherwise each question to a node would be a login at the bastion.
+/// Without connection sharing, each request to a node would need a new login at the bastion.
 #[test]
 fn connections_are_shared_without_a_usable_runtime_directory() {
     let _share = beside_others();

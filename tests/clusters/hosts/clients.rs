@@ -1,9 +1,8 @@
-//! Clients of a cluster that is taken through its life: each asks one thing after the other, of a
-//! few keys that all of them use, for as long as nobody tells them that it is enough.
+//! Clients that run while `scripts/testbed` operates on a cluster. Each sends one request at a time
+//! on a few shared keys, until a stop file appears.
 //!
-//! A request that is not answered is asked again, under the same request id, by the same way over
-//! another node. One that is not answered within [`PATIENCE`] is given up, and recorded as one of
-//! which nobody knows what became.
+//! A request without a response is retried on another node, with the same request ID and transport.
+//! After [`PATIENCE`], the client gives up and records the outcome as unknown.
 
 use super::record::{Asked, Line};
 use super::ways::{Library, Nodes, Program, Request, Session, Way};
@@ -16,28 +15,27 @@ use std::time::{Duration, Instant};
 /// Keys that are in use at one time.
 const KEYS: u64 = 3;
 
-/// After this time other keys are used: the history of one must not grow too long for the search.
+/// How often the clients switch keys, to keep each key's history short enough to check.
 const ROUND: Duration = Duration::from_secs(5);
 
-/// Each client begins a request at most this often: often enough to see a pause, rare enough to
-/// leave two processors to seven nodes.
+/// The minimum interval between a client's requests. It is short enough to detect pauses, and long
+/// enough to leave CPU time for seven nodes on two cores.
 const EVERY: Duration = Duration::from_millis(100);
 
-/// A client that logs in for each request, which takes three processes and two handshakes.
+/// The interval for a client that logs in for each request (three processes and two handshakes).
 const LOGIN_EVERY: Duration = Duration::from_secs(1);
 
-/// A request that is not answered by then has failed. Longer than it takes seven nodes that were
-/// all cut off to find each other again.
+/// The overall timeout of a request. It is longer than seven isolated nodes need to reconnect.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Between two tries of one request.
+/// The delay before a request is retried.
 const TRY_AGAIN_AFTER: Duration = Duration::from_millis(300);
 
-/// What all of them have in common.
+/// The state that all clients share.
 pub struct Clients {
     /// The ssh_config, which is replaced when the members change.
     pub config: PathBuf,
-    /// They end when this file is there.
+    /// The clients stop when this file exists.
     pub enough: PathBuf,
     begun: Instant,
     record: Mutex<File>,
@@ -45,13 +43,13 @@ pub struct Clients {
 
 impl Clients {
     /// # Panics
-    /// When the record cannot be made.
+    /// If the record file cannot be created.
     pub fn new(config: PathBuf, enough: PathBuf, record: &Path) -> Clients {
         let record = File::create(record).expect("the record can be made");
         Clients { config, enough, begun: Instant::now(), record: Mutex::new(record) }
     }
 
-    /// Runs them until it is enough, and reads what each node holds in the end.
+    /// Runs the clients until the stop file appears, then reads the final values from each node.
     pub fn run(&self) {
         let mut runtime = tokio::runtime::Builder::new_multi_thread();
         let runtime = runtime.worker_threads(1).enable_all().build();
@@ -71,7 +69,7 @@ impl Clients {
         ];
         std::thread::scope(|scope| {
             for (number, (kind, every, way)) in ways.into_iter().enumerate() {
-                // A bastion turns some away when all come at once.
+                // Stagger the clients, because a bastion drops some logins if all arrive at once.
                 rest(EVERY);
                 let name = format!("{kind}-{number}");
                 scope.spawn(move || self.client(number, &name, every, way));
@@ -90,7 +88,7 @@ impl Clients {
         }
     }
 
-    /// All nodes, this one first.
+    /// Returns all nodes, starting at index `first`.
     fn from(&self, first: usize) -> Nodes {
         Nodes { config: self.config.clone(), first, is_pinned: false }
     }
@@ -125,7 +123,7 @@ impl Clients {
             if let (Asked::Get { found }, Some(_)) = (&line.asked, line.ended) {
                 seen = Some((line.key.clone(), found.clone()));
             }
-            // Of a read without an answer there is nothing to be told.
+            // A read without a response carries no information, so it is not recorded.
             if line.ended.is_some() || !matches!(line.asked, Asked::Get { .. }) {
                 self.note(&line);
             }

@@ -1,15 +1,16 @@
-//! A cluster's life on seven hosts over their own sshd, as `scripts/testbed` runs it: the shorter
-//! half of it here, with the clients that write and read meanwhile, and the check of what they were
-//! told. And a node's life as a unit of a real systemd, on three hosts which that runs.
+//! Runs the short version of `scripts/testbed`, which operates a cluster on seven simulated hosts,
+//! each with its own sshd. Clients read and write throughout, and their history is checked. Another
+//! test runs nodes as units of a real systemd on three hosts.
 //!
-//! It makes namespaces and mounts, so it needs root and a kernel that lets it; elsewhere it is
-//! skipped. The script runs the two tests that are ignored here:
+//! The tests create namespaces and mounts, so they are skipped without root or kernel support. The
+//! script itself runs the clients and the history check, which are ignored tests in this file, with
+//! these variables:
 //!
-//! | variable | |
+//! | variable | meaning |
 //! |---|---|
-//! | `PAXOS_TEST_RECORD` | the file that clients write, and that is checked |
-//! | `PAXOS_TEST_SSH_CONFIG` | how clients reach the nodes |
-//! | `PAXOS_TEST_ENOUGH` | clients end when this file is there |
+//! | `PAXOS_TEST_RECORD` | the file in which clients record their history |
+//! | `PAXOS_TEST_SSH_CONFIG` | the SSH configuration of the clients |
+//! | `PAXOS_TEST_ENOUGH` | clients stop when this file exists |
 
 mod busy_bastion;
 mod clients;
@@ -22,13 +23,13 @@ use crate::{beside_others, linearizable};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// Where systemd lies, whatever else does.
+/// The path of the systemd binary.
 const SYSTEMD: &str = "/lib/systemd/systemd";
 
 /// As many lines of a panic as the summary of `.ci/run` shows.
 const PANIC_LINES: usize = 8;
 
-/// Names the first of these programs that the hosts would not find.
+/// Returns a message about the first of `tools` that is not installed.
 fn not_installed(tools: &[&str]) -> Option<String> {
     let on_path = |tool: &str| {
         ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"]
@@ -38,7 +39,7 @@ fn not_installed(tools: &[&str]) -> Option<String> {
     tools.iter().find(|tool| !on_path(tool)).map(|tool| format!("{tool} is not installed"))
 }
 
-/// What keeps the test bed from being made here.
+/// Returns the reason why the test bed cannot run on this machine, if there is one.
 fn missing() -> Option<String> {
     if !rustix::process::geteuid().is_root() {
         return Some("it needs root".to_owned());
@@ -55,7 +56,7 @@ fn missing() -> Option<String> {
         .then(|| "the kernel makes no namespaces, overlays and bridges here".to_owned())
 }
 
-/// What keeps hosts from being run by a systemd here, where the test bed can be made.
+/// Returns the reason why the test bed's hosts cannot run systemd, if there is one.
 fn systemd_missing() -> Option<String> {
     if !Path::new(SYSTEMD).exists() {
         return Some("systemd is not installed".to_owned());
@@ -74,8 +75,8 @@ fn kernel_does(namespaces: &[&str], script: &str) -> bool {
     probe.status().is_ok_and(|status| status.success())
 }
 
-/// Runs `scripts/testbed` and returns what it printed. If it fails, the panic has only the last
-/// lines, which name the cause; the whole output stands above it.
+/// Runs `scripts/testbed` and returns its output. On failure, prints the whole output and panics
+/// with the last lines, which give the cause.
 fn testbed(words: &[&str]) -> String {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts/testbed");
     let mut command = Command::new("sh");
@@ -139,8 +140,8 @@ fn clients_note_what_they_are_told() {
     Clients::new(config, path("PAXOS_TEST_ENOUGH"), &path("PAXOS_TEST_RECORD")).run();
 }
 
-/// Panics unless one store that does one thing at a time explains all that was told, and every
-/// write was acknowledged; and unless a lie that is planted then is found.
+/// Checks that the history is linearizable, that every write was acknowledged, and that the checker
+/// detects a deliberately falsified response.
 #[test]
 #[ignore = "scripts/testbed runs it on what clients noted"]
 fn what_clients_noted_is_true() {

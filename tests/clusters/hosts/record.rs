@@ -1,40 +1,40 @@
-//! What clients were told, a line of JSON for each request, and what that amounts to.
+//! The client history, stored as one line of JSON per request, and its summary statistics.
 //!
-//! Times are microseconds of one monotonic clock since the recording began. A write without an end
-//! is one of which nobody knows whether it was applied; a read without an answer is not recorded.
+//! Times are in microseconds since recording began, on one monotonic clock. A write without an end
+//! time has an unknown outcome. A read without a response is not recorded.
 
 use crate::linearizable::{Event, Operation};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// What was asked, with what was told about it.
+/// An operation and its result.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "asked")]
 pub enum Asked {
-    /// Found this value, or none.
+    /// A read, with the value that it returned.
     Get { found: Option<String> },
-    /// Stored a value.
+    /// An unconditional write.
     Put { value: String },
-    /// Stored a value if the key held that other one (none: if there was no key); said whether.
+    /// A compare-and-swap that expects `holds` (`None`: no key). `told` is whether it succeeded.
     PutIf { holds: Option<String>, value: String, told: Option<bool> },
 }
 
-/// A request and its answer.
+/// A request and its response.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Line {
-    /// Which client.
+    /// The client's name.
     pub client: String,
     pub key: String,
     #[serde(flatten)]
     pub asked: Asked,
     pub begun: u64,
-    /// None if it was never answered.
+    /// When the response arrived, or `None` if it never did.
     pub ended: Option<u64>,
-    /// How often it was asked before it was answered: over another node, or once more.
+    /// The number of retries, on any node.
     #[serde(default)]
     pub again: u32,
-    /// Why it was asked again, or given up.
+    /// Why the request was retried or abandoned.
     #[serde(default)]
     pub trouble: Option<String>,
 }
@@ -45,10 +45,10 @@ impl Line {
     }
 }
 
-/// Reads a record.
+/// Parses a recorded history.
 ///
 /// # Panics
-/// With the number of a line that is none.
+/// If a line is invalid. The message includes the line number.
 pub fn parse(text: &str) -> Vec<Line> {
     let line = |(at, line): (usize, &str)| {
         serde_json::from_str(line).unwrap_or_else(|error| panic!("line {}: {error}", at + 1))
@@ -56,7 +56,7 @@ pub fn parse(text: &str) -> Vec<Line> {
     text.lines().enumerate().map(line).collect()
 }
 
-/// The record as the checker takes it.
+/// Converts the history to the input of the linearizability checker.
 pub fn events(lines: &[Line]) -> Vec<Event> {
     let origin = Instant::now();
     let at = |micros| origin + Duration::from_micros(micros);
@@ -73,13 +73,13 @@ pub fn events(lines: &[Line]) -> Vec<Event> {
     lines.iter().map(event).collect()
 }
 
-/// What a record amounts to.
+/// Statistics of a history.
 #[derive(Debug, Default, PartialEq)]
 pub struct Summary {
     pub acknowledged: usize,
     pub failed: usize,
     pub reads: usize,
-    /// Writes that were asked more than once.
+    /// The number of writes that were retried.
     pub again: usize,
     /// The longest time that a client was without an acknowledged write, and which client.
     pub pause: (f64, String),
@@ -87,7 +87,7 @@ pub struct Summary {
     pub standstill: f64,
 }
 
-/// Counts.
+/// Computes the statistics of a history.
 pub fn summary(lines: &[Line]) -> Summary {
     let mut summary = Summary::default();
     let mut last: BTreeMap<&str, u64> = BTreeMap::new();

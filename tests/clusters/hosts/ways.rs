@@ -1,4 +1,4 @@
-//! Three ways to ask a cluster: by the library, by the program `paxos`, and over the stock `ssh`.
+//! Three client transports: the Rust library, the `paxos` command, and the standard `ssh` client.
 
 use super::record::Asked;
 use bytes::Bytes;
@@ -18,27 +18,27 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Runtime;
 
-/// What one try may take: longer than an election, and than a login over a bastion that is busy.
+/// The timeout of one attempt. It exceeds an election, and a login through a busy bastion.
 const TRY_LIMIT: Duration = Duration::from_secs(5);
 
 /// One request.
 pub struct Request {
     pub key: String,
-    /// What it asks; what it tells is filled in.
+    /// The operation, with its result not yet filled in.
     pub asked: Asked,
-    /// The same for every try.
+    /// The request ID, which stays the same across retries.
     pub id: String,
 }
 
-/// What came of one try: an answer, or why there is none.
+/// The result of one attempt: a response or an error message.
 pub type Told = Result<Asked, String>;
 
-/// The nodes that a client tries: those that its ssh_config names at the time.
+/// The nodes that a client tries, read from its current `ssh_config`.
 pub struct Nodes {
     pub config: PathBuf,
-    /// The position of the one that is tried first.
+    /// The index of the node to try first.
     pub first: usize,
-    /// Whether no other one is tried.
+    /// Whether the client uses only the first node.
     pub is_pinned: bool,
 }
 
@@ -54,20 +54,21 @@ impl Nodes {
     }
 }
 
-/// A way to the cluster.
+/// A transport to the cluster.
 pub trait Way: Send {
-    /// Asks once.
+    /// Makes one attempt at the request.
     fn ask(&mut self, request: &Request) -> Told;
 
-    /// Begins anew, with the keys that lie there now; over another node if this way has one only.
+    /// Reconnects with the current keys. A transport that uses a single node moves to the next
+    /// node.
     fn turn_away(&mut self);
 }
 
-/// By the library: one connection, to another node when it is gone.
+/// Uses the Rust library, which keeps one connection and fails over when it closes.
 pub struct Library {
     runtime: Arc<Runtime>,
     nodes: Nodes,
-    /// Those that the client was made for. It is made anew when the members change.
+    /// The nodes that `client` was created for. It is recreated when the members change.
     names: Vec<String>,
     client: Option<Cluster<Node>>,
 }
@@ -130,7 +131,7 @@ fn call(request: &Request) -> ClientRequest {
     }
 }
 
-/// The words of a request, as in a shell or a batch.
+/// Returns the command-line arguments for a request.
 fn words(request: &Request) -> Vec<String> {
     let key = &request.key;
     let line = match &request.asked {
@@ -153,7 +154,7 @@ fn told(asked: &Asked, done: bool) -> Asked {
     }
 }
 
-/// What a JSON object says about a request.
+/// Parses the JSON response to a request.
 fn judge(asked: &Asked, answer: &str) -> Told {
     let json: serde_json::Value =
         serde_json::from_str(answer).map_err(|_| format!("it was answered with {answer:?}"))?;
@@ -168,7 +169,7 @@ fn judge(asked: &Asked, answer: &str) -> Told {
     }
 }
 
-/// By the program: a login for each request, at whichever node takes it.
+/// Uses the `paxos` command, which logs in to any available node for each request.
 pub struct Program {
     pub nodes: Nodes,
 }
@@ -189,7 +190,7 @@ impl Way for Program {
     fn turn_away(&mut self) {}
 }
 
-/// Over `ssh NODE paxos batch`, for as long as that lasts.
+/// Uses a long-running `ssh NODE paxos batch` session.
 pub struct Session {
     nodes: Nodes,
     open: Option<Open>,
@@ -211,7 +212,7 @@ impl Open {
     fn start(config: &PathBuf, node: &str) -> Result<Open, String> {
         let mut ssh = Command::new("ssh");
         ssh.env_remove("SSH_AUTH_SOCK").arg("-F").arg(config);
-        // A node that is cut off says nothing any more.
+        // Timeouts and keepalives detect a partitioned node, which just goes silent.
         ssh.args(["-o", "ConnectTimeout=5", "-o", "BatchMode=yes"]);
         ssh.args(["-o", "ServerAliveInterval=2", "-o", "ServerAliveCountMax=2"]);
         ssh.args([node, "paxos", "batch", "--timeout", &format!("{}s", TRY_LIMIT.as_secs())]);
@@ -236,7 +237,7 @@ impl Open {
 
 impl Drop for Open {
     fn drop(&mut self) {
-        // Without its input it ends by itself, if anybody is there.
+        // Closing the input makes `ssh` exit only if the node is reachable, so kill it too.
         self.lines = None;
         let _ended_already = self.ssh.kill();
         let _it_is_our_child = self.ssh.wait();

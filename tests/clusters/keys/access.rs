@@ -1,4 +1,4 @@
-//! Who may do what changes only by a plan, and only as that plan has shown.
+//! Tests that permissions change only through a deployment plan, and exactly as the plan shows.
 
 use crate::beside_others;
 use crate::coordination::shell;
@@ -35,7 +35,7 @@ fn installed(cluster: &Cluster, list: &str) -> String {
     fs::read_to_string(cluster.directory("node1").join("keys").join(list)).unwrap_or_default()
 }
 
-/// A pipe gives its text once, and a second reader would wait for ever.
+/// The inventory may be a pipe, which can be read only once. A second read would block forever.
 #[test]
 fn each_command_opens_the_inventory_once() {
     let _share = beside_others();
@@ -98,7 +98,7 @@ fn a_removal_is_delivered_although_another_entry_is_at_fault() {
     assert!(said.contains("\n    - principal sre of CA co (SHA256:"), "{said}");
 }
 
-/// The rights on the host, by the first two words with which a plan names their owner.
+/// Returns the permissions installed on the host, keyed as in a plan, such as `person NAME`.
 fn rights_on_host(cluster: &Cluster) -> BTreeMap<String, String> {
     let mut rights = BTreeMap::new();
     for (list, kind, at) in [("people", "person", 0), ("user_cas", "principal", 1)] {
@@ -120,7 +120,7 @@ fn rights_on_host(cluster: &Cluster) -> BTreeMap<String, String> {
     rights
 }
 
-/// Writes an inventory with random rights, and returns those.
+/// Writes an inventory with random permissions, and returns the permissions.
 fn write_random_rights(cluster: &Cluster, random: &mut Random) -> BTreeMap<String, String> {
     let mut wanted = BTreeMap::new();
     let mut entries = |kind: &str, entry: &dyn Fn(&str, &str) -> String| {
@@ -157,7 +157,7 @@ fn write_random_rights(cluster: &Cluster, random: &mut Random) -> BTreeMap<Strin
     wanted
 }
 
-/// Each inventory makes a pair with the one before it.
+/// Each round tests the transition from the previous inventory to a new one.
 #[test]
 #[ignore = "long, so .ci/run runs it; see the other tests of access lists"]
 fn for_random_inventories_the_hosts_get_what_the_plan_showed_and_nothing_is_left() {

@@ -1,11 +1,11 @@
-//! Certificates that stock `ssh-keygen` has made with a CA that is not the cluster's.
+//! Tests user certificates that `ssh-keygen` signed with an external CA.
 
 use crate::beside_others;
 use crate::coordination::{Running, shell};
 use crate::harness::{ALL_ROLES, CLUSTER, Cluster, Quorums, Ran, run};
 use std::fs;
 
-/// The columns of the table of rights, and a principal for each.
+/// The permissions under test, each with the principal that has it.
 const RIGHTS: [(&str, &str); 5] = [
     ("read", "reader"),
     ("write:app/", "writer"),
@@ -31,7 +31,7 @@ fn list_ca(cluster: &Cluster, key_file: &str) {
     });
 }
 
-/// One node that trusts the CA `ca`, and the ssh_config `own`, which names no key.
+/// Creates one node that trusts the CA `ca`, and an SSH config file `own` without an identity.
 fn with_company() -> Cluster {
     let cluster = Cluster::found_with(&[("node1", ALL_ROLES)], Quorums::Majority);
     sh(&cluster, "for key in ca other; do ssh-keygen -q -t ed25519 -N '' -f $key; done").expect(0);
@@ -46,7 +46,8 @@ fn with_company() -> Cluster {
     cluster
 }
 
-/// Makes the key `name` with a certificate by these flags, and gives the start of a command.
+/// Creates the key `name` and signs it with these `ssh-keygen` flags. Returns a command prefix that
+/// runs `paxos` over SSH with that key.
 fn certified(cluster: &Cluster, name: &str, flags: &str) -> String {
     let make =
         format!("ssh-keygen -q -t ed25519 -N '' -f {name} && ssh-keygen -q {flags} {name}.pub");

@@ -1,5 +1,5 @@
-//! An inventory that was copied and edited shares the keys directory with its original. Nothing may
-//! be deleted or given up on its word alone.
+//! An edited copy of an inventory shares the keys directory with the original. These tests check
+//! that nothing is deleted or abandoned based only on such a copy.
 
 use crate::beside_others;
 use crate::harness::{ALL_ROLES, CLUSTER, Cluster, NODES, Quorums, free_port, inventory};

@@ -1,4 +1,4 @@
-//! Names and rights that do not mean what they seem to.
+//! Tests user names and permissions that are easy to misread, such as `local` and `*`.
 
 use crate::beside_others;
 use crate::coordination::shell;

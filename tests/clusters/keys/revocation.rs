@@ -1,5 +1,5 @@
-//! Keys that are taken away and renewed while a cluster of real processes runs, by the controller's
-//! own program and seen through the stock `ssh`: no process is restarted for it.
+//! Revokes and renews keys with `paxos-ctl` on a running cluster, and checks the effect with the
+//! standard `ssh` client. Neither operation may restart a node.
 
 use crate::harness::{CLUSTER, Cluster, Guarded, NODES, poll_until, run};
 use crate::{beside_others, time_limits};
@@ -16,7 +16,7 @@ use std::path::PathBuf;
 use std::process::{ChildStdin, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant, SystemTime};
 
-/// Counted from the moment at which a node reports the bundle as active.
+/// How soon a revoked client must be disconnected after a node activates the new trust bundle.
 const CUT_MAX: Duration = Duration::from_secs(1);
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -59,7 +59,7 @@ impl Batch {
         assert!(line.contains("\"ok\":true"), "{line:?}");
     }
 
-    /// Ssh's exit status, once the far end has closed the connection.
+    /// Waits until the node closes the connection, and returns the exit code of `ssh`.
     #[track_caller]
     fn ended(&mut self) -> i32 {
         let status = poll_until("the batch ends", || self.child.0.try_wait().expect("a child"));
@@ -74,7 +74,7 @@ fn pids(cluster: &Cluster) -> Vec<Option<u32>> {
     cluster.nodes.iter().map(|node| cluster.pid(node)).collect()
 }
 
-/// The epochs that the nodes go by.
+/// Returns the epoch of each node's active trust bundle.
 fn epochs(cluster: &Cluster) -> Vec<Value> {
     let epoch = |node: &&str| cluster.status(node).map(|status| status["bundle"]["epoch"].clone());
     cluster.nodes.iter().map(|node| epoch(node).unwrap_or_default()).collect()
@@ -97,7 +97,7 @@ pub fn revoking_an_operator_affects_every_node_and_no_other_client() {
         assert_eq!(told["nodes"][node]["reached"], "active", "{told}");
     }
     for alice in &mut alices {
-        // Ssh's own word for a connection that is gone; the node gave no exit status.
+        // `ssh` exits with 255 when the connection closes without an exit status from the node.
         assert_eq!(alice.ended(), 255);
     }
     time_limits::check("the cut", since.elapsed(), CUT_MAX);
@@ -133,7 +133,7 @@ fn an_old_bundle_is_refused_while_a_node_runs_and_after() {
     let bundle = |node: &str| cluster.directory(node).join("keys/bundle");
     let old = fs::read(bundle("node1")).expect("it is there");
     cluster.keys(&["issue", "alice", "--role", "read"]).expect(0);
-    // A node that is down while it happens takes the bundle up when it starts.
+    // A node that is down during the revocation loads the new bundle when it starts.
     cluster.kill("node3");
     let told = cluster.keys(&["revoke", "alice", "-o", "json"]).expect(0).json();
     assert_eq!(told["nodes"][2]["reached"], "at_its_start", "{told}");
@@ -161,7 +161,7 @@ fn an_old_bundle_is_refused_while_a_node_runs_and_after() {
     cluster.keys(&["resume"]).expect(0);
     let status = cluster.status("node1").expect("it answers");
     assert_eq!((&status["bundle"]["problem"], pids(&cluster)), (&Value::Null, before));
-    // A node that was not started by the controller is told once without need.
+    // `paxos-ctl` did not start this node, so it notifies the node once, without a restart.
     let before = pids(&cluster);
     cluster.deploy().expect(0);
     assert_eq!(pids(&cluster), before);
@@ -195,8 +195,8 @@ fn certificates_are_renewed_while_nodes_run() {
     cluster.wait_healthy();
 }
 
-/// Has every certificate run out an hour ago: those of the nodes, on their hosts and here, and the
-/// operator's.
+/// Replaces the certificates of the operator and the nodes with ones that expired an hour ago, both
+/// on the hosts and in the keys directory.
 fn expire(cluster: &Cluster) {
     let directory = cluster.path("keys");
     let key = |name: &str| certify::load_private_key(&directory.join(name)).expect("it is there");
@@ -271,7 +271,7 @@ fn with_everything_expired_and_no_quorum_certificates_are_renewed_all_the_same()
     }
 }
 
-/// Puts a list of plain keys into the cluster's inventory, in the place of the one before.
+/// Replaces the inventory's list of plain public keys (`paxos_people`).
 fn list_people(cluster: &Cluster, people: &str) {
     let path = cluster.path("inventory.yaml");
     let text = fs::read_to_string(&path).expect("it was written");
@@ -294,7 +294,7 @@ fn plain_keys_of_the_inventory_are_let_in_and_out_again_without_a_restart() {
     run(keygen.args(["-q", "-t", "ed25519", "-N", "", "-C", "backup", "-f"]).arg(&key), b"")
         .expect(0);
     let line = fs::read_to_string(key.with_extension("pub")).expect("it was made");
-    // No certificate beside it.
+    // Log in with the plain key, without a certificate.
     let config = cluster.path("ssh_config.plain");
     let text = fs::read_to_string(cluster.ssh_config()).expect("it was written");
     let people = cluster.path("keys/people/operator").display().to_string();
@@ -330,7 +330,7 @@ fn a_revocation_reaches_the_nodes_though_something_else_is_not_signed() {
     let _share = beside_others();
     let cluster = Cluster::found();
     cluster.keys(&["issue", "eve", "--role", "read"]).expect(0);
-    // The controller's own way in ran out, and the CA that signs it is not at hand.
+    // The controller has no usable certificate, and the CA that could sign one is unavailable.
     fs::remove_file(cluster.path("keys/people/operator-cert.pub")).unwrap();
     let ca = cluster.path("keys/operator-authority");
     fs::rename(&ca, cluster.path("aside")).unwrap();
@@ -356,7 +356,7 @@ fn a_signed_bundle_is_delivered_even_if_the_rotation_cannot_advance() {
         let text = fs::read_to_string(cluster.directory(node).join("keys/bundle")).unwrap();
         text.lines().find_map(|line| line.strip_prefix("epoch ")).unwrap().to_owned()
     };
-    // One node's host takes no files, so it does not hear of the revocation.
+    // Files cannot be installed on node3's host, so delivering the revocation there fails.
     let folder = cluster.directory("node3").join("keys");
     let aside = cluster.path("aside");
     fs::rename(&folder, &aside).unwrap();

@@ -1,5 +1,5 @@
-//! CAs that are replaced while a cluster of real processes serves, and what becomes of
-//! those that come with certificates of the one before, through the stock `ssh`.
+//! Rotates CAs and keys on a running cluster, and checks with the standard `ssh` client which
+//! certificates are still accepted.
 
 use crate::beside_others;
 use crate::harness::{Cluster, NODES, Ran, paxos_ctl, poll_until, run};
@@ -20,7 +20,7 @@ fn pids(cluster: &Cluster) -> Vec<Option<u32>> {
     cluster.nodes.iter().map(|node| cluster.pid(node)).collect()
 }
 
-/// A login at a node with another file in the place of one that the ssh_config names.
+/// Logs in to a node with the key file `to` in place of `from` in the SSH configuration.
 fn login_with(cluster: &Cluster, from: &str, to: &str) -> Ran {
     let text = fs::read_to_string(cluster.ssh_config()).expect("it was written");
     let keys = cluster.path("keys");
@@ -31,10 +31,10 @@ fn login_with(cluster: &Cluster, from: &str, to: &str) -> Ran {
     run(cluster.ssh_with(&config).args(["node1", "paxos", "health"]), b"")
 }
 
-/// Writes through node2, each time by a login of its own, while `work` is done. Gives how many
-/// writes there were; none may fail.
+/// Runs `work` while writing through node2, with a new login for each write. No write may fail.
+/// Returns the number of writes.
 fn while_somebody_writes(cluster: &Cluster, work: impl FnOnce()) -> usize {
-    /// Also where the work panics: the writer is waited for.
+    /// Stops the writer even if `work` panics, so that its thread can be joined.
     struct Over<'a>(&'a AtomicBool);
     impl Drop for Over<'_> {
         fn drop(&mut self) {
@@ -49,8 +49,8 @@ fn while_somebody_writes(cluster: &Cluster, work: impl FnOnce()) -> usize {
                 let next = writes.fetch_add(1, Ordering::Relaxed) + 1;
                 let put = format!("paxos put /writes {next} --request-id rotation-{next}");
                 let first = cluster.ssh("node2", &put);
-                // A login that began with the certificate of before is cut when that is forgotten.
-                // An affected client retries, and a write that was applied is not applied twice.
+                // A connection that uses the old certificate is closed when the old CA is dropped.
+                // The client retries, and the write is not applied twice.
                 if first.exit() == 255 {
                     cluster.ssh("node2", &put).expect(0);
                 } else {
@@ -126,7 +126,7 @@ fn a_rotation_can_be_undone_until_the_old_ca_is_dropped() {
     let line = fs::read_to_string(keys.join("operator-authority.pub")).expect("it is there");
     for until in ["learned", "switched"] {
         rotate(&cluster, "operator", &["--until", "learned"]).expect(0);
-        // Who types it again goes on with it.
+        // Repeating the command resumes the rotation.
         let told = rotate(&cluster, "operator", &["--until", until]).expect(0).json();
         assert_eq!(told["stage"], until);
         let told = rotate(&cluster, "operator", &["--until", "learned"]).expect(0).json();
@@ -168,7 +168,7 @@ fn a_node_that_is_down_loads_the_new_ca_when_it_starts() {
     assert_eq!(cluster.ssh("node3", "paxos get k").expect(0).out(), "v\n");
 }
 
-/// How many CAs of peers the newest bundle here names, at each stage.
+/// Counts the current, next and retiring peer CAs in the controller's trust bundle.
 fn stages(cluster: &Cluster) -> [usize; 3] {
     let text = fs::read_to_string(cluster.path("keys/bundle")).expect("it is there");
     ["current", "next", "retiring"]
@@ -181,7 +181,7 @@ fn undoing_a_rotation_disconnects_one_node_at_a_time() {
     let _share = beside_others();
     let cluster = Cluster::found();
     rotate(&cluster, "peer", &["--until", "switched"]).expect(0);
-    // From now on the new CA vouches for every connection.
+    // After the restart, every connection uses a certificate from the new CA.
     cluster.ctl(&["restart"]).expect(0);
     while_somebody_writes(&cluster, || {
         let told = cluster.keys(&["rollback"]).expect(0).said();
@@ -218,7 +218,7 @@ fn no_node_drops_the_old_ca_once_one_node_failed_to() {
     rotate(&cluster, "peer", &["--until", "switched"]).expect(0);
     let leader = cluster.leader();
     let first = NODES.into_iter().find(|node| *node != leader).expect("one leads");
-    // A node refuses all that lies there when others can read its key.
+    // A node rejects its whole keys directory if other users can read its private key.
     let key = cluster.directory(first).join("keys/node_key");
     let mode = |mode| fs::set_permissions(&key, fs::Permissions::from_mode(mode));
     mode(0o644).expect("it is ours");
@@ -309,7 +309,7 @@ fn the_key_of_each_node_is_replaced_and_no_write_fails() {
     let last = cluster.ssh("node3", "paxos get /writes").expect(0).out();
     assert_eq!(last, format!("{writes}\n"), "the last write is there");
     cluster.ctl(&["plan"]).expect(0);
-    // The key that it has now is the one that it starts with.
+    // The node must be able to restart with its new key.
     cluster.kill("node1");
     cluster.deploy().expect(0);
     cluster.wait_healthy();
@@ -373,7 +373,7 @@ fn rotate_needs_to_be_told_which_key() {
     cluster.ctl(&["plan"]).expect(0);
 }
 
-/// Has every node refuse the next so many peer certificates that will be issued.
+/// Makes every node reject the next `count` peer certificates to be issued.
 fn refuse_ahead(cluster: &Cluster, count: u64) {
     let keys = cluster.path("keys");
     let root = load_private_key(&keys.join("root")).expect("it is there");
@@ -399,7 +399,7 @@ fn certificates_that_peers_refuse_stop_a_rotation_while_it_can_be_undone() {
     assert!(message.contains("does not let") && message.contains("the old CA stays trusted"));
     assert_eq!(stages(&cluster), [1, 0, 1], "the way back is open");
     cluster.ssh("node2", "paxos put k v").expect(0);
-    // Those that are signed after the refused ones are let in.
+    // Certificates issued after the rejected ones are accepted.
     let told = cluster.keys(&["resume", "-o", "json"]).expect(0).json();
     assert_eq!(told["stage"], "settled");
     refuse_ahead(&cluster, 2);
@@ -427,7 +427,7 @@ fn a_replaced_root_key_is_no_longer_trusted() {
         let back = cluster.keys(&["rollback", "-o", "json"]).expect(0).json();
         assert_eq!((&back["stage"], read("root.pub") == old), (&"settled".into(), true));
     }
-    // What an old copy of the keys has.
+    // Save a copy of the keys directory from before the rotation.
     let (old_root, old_bundle) = (load_private_key(&keys.join("root")), read("bundle"));
     let old_root = old_root.expect("it is there");
     let old_copy = cluster.path("keys-old");
@@ -444,7 +444,7 @@ fn a_replaced_root_key_is_no_longer_trusted() {
     cluster.wait_healthy();
     assert_eq!(pids(&cluster)[..2], before[..2], "nobody was restarted");
     cluster.ctl(&["plan"]).expect(0);
-    // An old copy of the keys is told by its root key, before it signs or lays anything.
+    // `paxos-ctl` detects the outdated copy by its root key, before it signs or installs anything.
     let with_old_copy = |words: &[&str]| {
         let mut command = Command::new(paxos_ctl());
         command.env("XDG_STATE_HOME", cluster.path("state")).args(words);
@@ -459,7 +459,7 @@ fn a_replaced_root_key_is_no_longer_trusted() {
     }
     let after_it = (there(), fs::read(old_copy.join("bundle")).expect("it is there"));
     assert_eq!(after_it, before_it);
-    // The new one signs.
+    // The new root key can sign a revocation.
     cluster.keys(&["issue", "alice", "--role", "write"]).expect(0);
     cluster.keys(&["revoke", "alice"]).expect(0);
     login_with(&cluster, "people/operator", "people/alice").expect(255);

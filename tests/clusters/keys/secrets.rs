@@ -1,4 +1,5 @@
-//! No output and no journal holds a private key, whatever other programs print or people type.
+//! Tests that private keys never appear in output or journals, even if another program prints one
+//! or a user passes one as an argument.
 
 use crate::beside_others;
 use crate::harness::{ALL_ROLES, Cluster, Quorums, run};
@@ -6,7 +7,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
-/// Quotes the Secret as it is, in base64, and in short pieces, and refuses it.
+/// A fake `kubectl` that fails after echoing the Secret verbatim, in base64, and in fragments.
 const KUBECTL: &str = "#!/bin/sh
 secret=$(cat)
 {
@@ -36,7 +37,7 @@ fn a_private_key_is_in_no_error_and_no_journal() {
         .expect(1)
         .said();
     assert!(printed.contains("is forbidden"), "{printed}");
-    // The key in the place of its file.
+    // Pass the key itself where its path is expected.
     printed += &cluster.keys(&["revoke", "--", &key]).said();
     printed += &cluster.keys(&["diagnose", &key]).said();
 

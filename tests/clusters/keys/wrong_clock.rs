@@ -73,7 +73,7 @@ fn no_command_signs_a_certificate_by_a_wrong_clock_and_a_revocation_goes_through
 fn a_node_keeps_its_valid_certificates_and_those_that_are_not_valid_yet_are_due() {
     let _share = beside_others();
     let cluster = one_node();
-    // No node can be asked for its clock.
+    // With the node stopped, the controller has no other clock to compare with.
     cluster.ctl(&["stop"]).expect(0);
     shifted(&cluster, 10, "keys renew node1").expect(0);
     cluster.start("node1");

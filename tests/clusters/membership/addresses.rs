@@ -1,4 +1,4 @@
-//! Members at other addresses than the log has: by mistake, or because the hosts moved.
+//! Tests members whose address differs from the one in the log, by mistake or because they moved.
 
 use crate::beside_others;
 use crate::harness::{ALL_ROLES, Cluster, NODES, Quorums, free_port, poll_until};

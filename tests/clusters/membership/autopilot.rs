@@ -1,5 +1,4 @@
-//! The autopilot of real processes: a learner takes the place of an acceptor that was killed, while
-//! clients write.
+//! Tests that the autopilot promotes a learner to replace a killed acceptor while clients write.
 
 use crate::harness::{ALL_ROLES, Cluster, Quorums, free_port, inventory, poll_until};
 use crate::time_limits;
@@ -8,11 +7,11 @@ use serde_json::{Value, json};
 use std::fs;
 use std::time::{Duration, Instant};
 
-/// An acceptor that is silent for so long is dead.
+/// How long an acceptor may be silent before it is considered dead.
 const DEAD_AFTER: Duration = Duration::from_secs(2);
 
-/// From the changed settings to the replacement: nodes look at their settings every second, and
-/// load what they found twice.
+/// The time allowed from changing the settings to the replacement. Nodes poll their settings every
+/// second, and load them after two identical reads.
 const REPLACED_WITHIN: Duration = Duration::from_secs(10);
 
 /// The roles that a node reports of a member.

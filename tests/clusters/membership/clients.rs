@@ -1,4 +1,4 @@
-//! Clients find the nodes that serve.
+//! Tests that clients discover working nodes and fail over to them.
 
 use crate::beside_others;
 use crate::coordination::{Running, shell};
@@ -18,7 +18,7 @@ fn the_program_passes_over_a_node_without_a_quorum() {
         let done = sh(script).expect(0);
         assert!(done.stderr.is_empty() && !done.out().contains("\"ok\":false"), "{}", done.said());
     }
-    // With a forced command nothing is asked first: the node's refusal leads to the next one.
+    // With a forced command, the client sends no health check. It fails over when a node refuses.
     cluster.keys(&["issue", "app", "--role", "read", "--force-command", "paxos get k"]).expect(0);
     let config = cluster.ctl(&["ssh-config", "--person", "app"]).expect(0).stdout;
     std::fs::write(cluster.path("app"), config).unwrap();
@@ -45,7 +45,7 @@ fn running_clients_follow_the_cluster_to_another_host() {
     let both = inventory(&nodes, &ports, Quorums::Majority);
     cluster.edit_inventory(|_| both.clone());
     cluster.deploy().expect(0);
-    // The sidecar asks every other second, and the library twice a minute.
+    // The sidecar refreshes the member list every 2 seconds, and the library every 30.
     let since = std::time::Instant::now();
     poll_within(RUN_LIMIT, "both have asked", || {
         client.get("k").unwrap();

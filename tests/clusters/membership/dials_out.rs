@@ -1,4 +1,5 @@
-//! What is refused where nodes dial out. `scripts/nemesis --nat` has them behind a real NAT.
+//! Tests the changes that are rejected when some nodes can only make outgoing connections
+//! (`dials_out`). `scripts/nemesis --nat` tests such nodes behind a real NAT.
 
 use crate::beside_others;
 use crate::harness::{ALL_ROLES, Cluster, Quorums, free_port, paxos_ctl};
@@ -54,7 +55,8 @@ fn a_call_back_confirms_no_address() {
     assert_one_address_stays(&cluster, &nodes);
 }
 
-/// One right address is enough for a pair.
+/// Asserts that the two nodes cannot both get a wrong address. They need one correct address to
+/// link.
 fn assert_one_address_stays(cluster: &Cluster, pair: &[&str]) {
     let answers = Vec::from_iter(pair.iter().map(|node| {
         let words = format!("members address {node} 127.0.0.1:{} --timeout 20s", free_port());

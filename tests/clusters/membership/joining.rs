@@ -12,12 +12,12 @@ use std::fs;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// No change may keep writers waiting for longer, if no node dies.
+/// The longest write pause that a membership change may cause if no node fails.
 pub const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 const NAMES: [&str; 5] = ["node1", "node2", "node3", "node4", "node5"];
 
-/// An inventory of these nodes, each with all roles, the id in its name, and its port.
+/// Writes an inventory of these nodes with all roles. The number in a name selects its ID and port.
 pub fn write_inventory(cluster: &Cluster, ports: &[u16], names: &[&str]) {
     let mut text = inventory(&[], &[], Quorums::Majority);
     for name in names {
@@ -28,7 +28,7 @@ pub fn write_inventory(cluster: &Cluster, ports: &[u16], names: &[&str]) {
     fs::write(cluster.path("inventory.yaml"), text).unwrap();
 }
 
-/// Deploys, and has `ssh` know the nodes from then on.
+/// Deploys the inventory and regenerates the SSH configuration.
 #[track_caller]
 fn deploy(cluster: &mut Cluster, names: &[&'static str], flags: &[&str]) {
     let words = [&["deploy", "--yes"], flags].concat();
@@ -70,7 +70,7 @@ fn a_cluster_grows_and_shrinks_with_its_inventory() {
     deploy(&mut cluster, &NAMES, &[]);
     has_acceptors(&cluster, 5);
 
-    // What the inventory leaves out stays.
+    // Leaving a node out of the inventory does not remove it from the cluster.
     list(&cluster, &NAMES[2..]);
     let plan = cluster.ctl(&["plan"]).expect(0);
     assert!(plan.out().contains("--remove node1"), "{}", plan.said());
@@ -141,12 +141,12 @@ fn deployments_that_were_killed_are_continued_and_nodes_move() {
     write_inventory(&cluster, &ports, &NAMES[1..4]);
     deploy(&mut cluster, &NAMES[1..4], &[]);
     has_acceptors(&cluster, 3);
-    // They find each other again from what their logs say.
+    // After a restart, the nodes find each other by the addresses in their logs.
     cluster.ctl(&["stop"]).expect(0);
     deploy(&mut cluster, &NAMES[1..4], &[]);
     has_acceptors(&cluster, 3);
 
-    // What is left goes on, though it was not there when the cluster was formed.
+    // The cluster can be recovered from node4, although it was not an original member.
     for lost in ["node2", "node3"] {
         cluster.kill(lost);
         fs::remove_dir_all(cluster.directory(lost)).unwrap();
@@ -173,7 +173,7 @@ fn a_wiped_node_begins_with_an_empty_log() {
     assert!(plan.out().contains("--replace node2"), "{}", plan.said());
     cluster.ctl(&["deploy", "--yes", "--replace", "node2"]).expect(0);
     cluster.wait_healthy();
-    // Its vote counts: without it there would be no quorum.
+    // With node3 down, a quorum needs the vote of the wiped node.
     cluster.kill("node3");
     work.next_acknowledged(Instant::now());
     cluster.deploy().expect(0);
@@ -193,7 +193,7 @@ fn a_node_on_a_copy_of_its_directory_votes_only_after_it_is_replaced() {
     cluster.kill("node2");
     run(Command::new("cp").arg("-a").arg(&directory).arg(&copy), b"").expect(0);
     cluster.start("node2");
-    // A leader's own votes are the ones that peers see least of.
+    // Make node2 the leader, because peers know least about a leader's own votes.
     let transfer = || cluster.ssh("node1", "paxos leader transfer node2").exit();
     poll_until("node2 leads", || (transfer() == 0).then_some(()));
     // Without node3 the write needs the vote that the copy lacks.

@@ -1,4 +1,4 @@
-//! Members that change while real processes run and clients write.
+//! Tests membership changes on a running cluster while clients write.
 
 use crate::harness::{ALL_ROLES, Quorums, poll_until};
 use crate::workload::{Workload, lies, stored};
@@ -6,7 +6,7 @@ use crate::{steady, time_limits};
 use rustix::process::Signal;
 use std::time::{Duration, Instant};
 
-/// No change may keep writers waiting for longer, if no node dies.
+/// The longest write pause that a membership change may cause if no node fails.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 pub fn a_client_takes_the_place_of_the_leader_under_load() {
@@ -35,7 +35,7 @@ pub fn a_client_takes_the_place_of_the_leader_under_load() {
     let gap = work.longest_gap(begun, Instant::now());
     time_limits::check("the longest pause of the writers", gap, PAUSE_MAX);
 
-    // It is needed no more, and the three others are a cluster.
+    // The former leader is no longer needed: the other three nodes form the cluster.
     cluster.signal(leader, Signal::TERM);
     cluster.wait_gone(leader);
     let left: Vec<&str> = cluster.nodes.iter().copied().filter(|node| *node != leader).collect();

@@ -1,4 +1,5 @@
-//! What cannot be finished is refused before a node is stopped or a file installed.
+//! Tests that an operation that cannot finish is rejected before it stops a node or installs a
+//! file.
 
 use crate::beside_others;
 use crate::harness::{Cluster, NODES, free_port, poll_until};

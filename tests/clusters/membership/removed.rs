@@ -1,4 +1,4 @@
-//! A node that was removed stays so: it serves no client, and no node gets its id.
+//! Tests that removal is permanent: a removed node serves no clients, and its ID is never reused.
 
 use crate::beside_others;
 use crate::harness::{Cluster, free_port, poll_until};
@@ -25,7 +25,7 @@ fn a_removed_node_refuses_its_clients_after_a_restart_and_its_id_is_not_used_aga
         assert!(refused.contains("was removed"), "{refused}");
     }
 
-    // Until no configuration that a node holds names them.
+    // Make more changes, until no retained configuration lists the nodes removed earlier.
     add("node8", 8).expect(0);
     members("remove node8").expect(0);
     cluster.ctl(&["restart", "node1", "node2", "--force"]).expect(0);

@@ -23,14 +23,14 @@ const EVERY: Duration = Duration::from_millis(25);
 struct Run {
     cluster: Cluster,
     ports: [u16; 14],
-    /// One at each node, from when it has joined until it is to leave.
+    /// One writer per node, which runs from when the node has joined until just before it leaves.
     writers: BTreeMap<&'static str, Workload>,
     writes: Vec<Write>,
     events: Vec<Event>,
 }
 
 impl Run {
-    /// Deploys these nodes, after the disk of one was lost. Answers the longest pause.
+    /// Deploys these nodes after wiping the node `lost`, if given. Returns the longest write pause.
     fn deploy(&mut self, names: &[&'static str], lost: Option<&'static str>) -> Duration {
         let cluster = &self.cluster;
         let stays = |node: &&str| names.contains(node) && Some(*node) != lost;

@@ -1,9 +1,9 @@
-//! Nodes in pods, deployed and run from outside through `kubectl`.
+//! Tests nodes in simulated pods, which `paxos-ctl` manages through `kubectl`.
 //!
-//! A pod is a folder here, its container a process in namespaces of its own, with a file system
-//! that holds the program, the libraries it needs, a ConfigMap and a volume. So the node is process
-//! 1, and whatever runs beside it ends with it. `kubelet` keeps it running, and a stand-in for
-//! `kubectl` runs commands there.
+//! Each pod is a directory. Its container is a process in separate namespaces, whose file system
+//! holds the binary, its libraries, a ConfigMap and a volume. The node is PID 1, so the container's
+//! other processes die with it. A fake `kubelet` restarts the node, and a fake `kubectl` runs
+//! commands in the container.
 
 use crate::beside_others;
 use crate::harness::{CLUSTER, Cluster, Guarded, Ran, free_port, paxos_ctl, poll_until, run};
@@ -18,15 +18,14 @@ use std::process::{Command, Stdio};
 
 const PODS: [&str; 3] = ["paxos-0", "paxos-1", "paxos-2"];
 
-/// The user and group of the containers, where the tests may choose one.
+/// The UID and GID of the containers when the tests run as root.
 const OWNER: u32 = 65_532;
 
 const SOCKET: &str = "/var/lib/paxos/paxos.sock";
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clusters/pods");
 
-/// Pods, and the inventory of their nodes. The first field is dropped first, so that nothing is
-/// started again.
+/// The pods and their cluster. `kubelets` is dropped first, so that killed nodes are not restarted.
 struct Pods {
     kubelets: Vec<Guarded>,
     cluster: Cluster,
@@ -40,7 +39,7 @@ fn are_possible() -> bool {
 }
 
 impl Pods {
-    /// Three pods, whose nodes wait for their keys; none where this machine has no namespaces.
+    /// Starts three pods whose nodes wait for keys. Returns `None` if namespaces are unavailable.
     fn started() -> Option<Pods> {
         if !are_possible() {
             skip("no namespaces can be made here, or there is no nsenter");
@@ -81,7 +80,7 @@ impl Pods {
         self.cluster.path("bin/demo").join(pod)
     }
 
-    /// What the image, the ConfigMap and the volume bring.
+    /// Creates a pod's file system: the image contents, the ConfigMap and the volume.
     fn make(&self, pod: &str, settings: &str) {
         let root = self.folder(pod).join("root");
         for name in ["proc", "usr/bin", "etc/paxos/..1", "var/lib/paxos"] {
@@ -90,7 +89,7 @@ impl Pods {
         let program = root.join("usr/bin/paxos");
         let copy = |from: &Path, to: &Path| {
             fs::create_dir_all(to.parent().unwrap()).unwrap();
-            // By another process: what is open for writing cannot be executed.
+            // Copy in another process, because a file that is open for writing cannot be executed.
             assert!(Command::new("cp").arg("-L").arg(from).arg(to).status().unwrap().success());
         };
         copy(paxos_ctl(), &program);
@@ -99,7 +98,7 @@ impl Pods {
         for library in libraries.split_whitespace().filter(|word| word.starts_with('/')) {
             copy(Path::new(library), &root.join(&library[1..]));
         }
-        // As the kubelet mounts them.
+        // Use the same layout as the kubelet's mounts.
         fs::write(root.join("etc/paxos/..1/config.yaml"), settings).unwrap();
         symlink("..1", root.join("etc/paxos/..data")).unwrap();
         symlink("..data/config.yaml", root.join("etc/paxos/config.yaml")).unwrap();
@@ -121,7 +120,7 @@ impl Pods {
         fs::read_to_string(self.folder(pod).join("pid")).ok()
     }
 
-    /// The PATH with the stand-in first.
+    /// Returns a `PATH` in which the fake `kubectl` comes first.
     fn path(&self) -> OsString {
         let others = std::env::var_os("PATH").unwrap();
         let folders = std::env::split_paths(&others);
@@ -144,7 +143,8 @@ impl Pods {
         run(command.env("PAXOS_INVENTORY", inventory).env("PATH", self.path()), b"")
     }
 
-    /// Hosts that can be reached and reach one another; how fast they are is not theirs here.
+    /// Asserts that the hosts pass `paxos-ctl check`. Speed checks are ignored, because they would
+    /// measure the test machine.
     #[track_caller]
     fn must_pass_a_check(&self) {
         let report = self.ctl(&["check"]);
@@ -161,10 +161,11 @@ impl Pods {
         }
     }
 
-    /// An application's certificate, for its sidecar.
+    /// Checks that the certificate of an application's sidecar is renewed into a Secret.
     #[track_caller]
     fn must_renew_into_a_secret(&self) {
-        // Valid from five minutes before, so in the last third of its life.
+        // The certificate is backdated by five minutes, so it is already in the last third of its
+        // life.
         self.keys(&["issue", "app", "--role", "write", "--valid", "60s"]).expect(0);
         let renew = |secret: &str| self.keys(&["renew", "--secret", secret, "-o", "json"]);
         let told = renew("app=paxos-client").expect(0).json();
@@ -182,7 +183,7 @@ impl Pods {
         assert_eq!(told["nodes"][2]["reached"], "active", "{told}");
     }
 
-    /// What stock OpenSSH gets from a node.
+    /// Runs a command on a node with the standard OpenSSH client.
     #[track_caller]
     fn ssh(&self, pod: &str, words: &str) -> Ran {
         let mut ssh = self.cluster.ssh_with(&self.cluster.path("keys/ssh_config"));
@@ -263,7 +264,7 @@ fn pods_that_wait_for_their_keys_become_a_cluster_and_live_on() {
     pods.keys(&["issue", "bob", "--role", "read"]).expect(0);
     pods.keys(&["revoke", "bob"]).expect(0);
     pods.must_renew_into_a_secret();
-    // On a busy machine another node may lead by the end, which is one of its other checks.
+    // Ignore the exit code, because a leader change on a busy machine fails another check.
     let verified = pods.ctl(&["verify", "--passive"]).out();
     assert!(verified.contains("\nproposer-reachable  pass"), "{verified}");
     let before = pods.pid("paxos-1").unwrap();
@@ -320,7 +321,7 @@ fn a_slow_kubectl_deploys_and_a_pod_survives_its_fs_group() {
 fn a_problem_of_a_pod_is_reported_with_its_remedy() {
     let _running = beside_others();
     let Some(pods) = Pods::started() else { return };
-    // Two that are as they should be are not needed.
+    // One working pod is enough, so each of the others gets a different problem.
     let hosts = ["paxos-0", "paxos-1", "paxos-2", "paxos-3"].into_iter().zip(1..);
     let hosts = hosts.map(|(pod, id)| format!("    {pod}: {{paxos_id: {id}, paxos_port: {id}}}\n"));
     pods.write_inventory(&hosts.collect::<String>());

@@ -21,7 +21,7 @@ fn info(cluster: &Cluster, file: &Path) -> Ran {
     run(program.args(["snapshot", "info"]).arg(file).args(["-o", "json"]), b"")
 }
 
-/// The first run is killed while it hands the backup to the second node.
+/// Restores a backup, killing the first attempt while it sends the file to the second node.
 fn restore_in_two_runs(cluster: &Cluster, file: &str) {
     let mut command = cluster.ctl_command(&["restore", file, "--yes"]);
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
@@ -50,7 +50,7 @@ fn a_cluster_goes_on_elsewhere_from_its_backup() {
 
     let work = Workload::start(&old);
     let told = old.ctl(&["backup", path, "-o", "json"]).expect(0).json();
-    // An older one is replaced, and nothing that is no backup.
+    // `backup` overwrites an older backup, but no other kind of file.
     let again = old.ctl(&["backup", path, "-o", "json"]).expect(0).json();
     work.finish();
     assert!(again["slot"].as_u64() >= told["slot"].as_u64() && told["slot"].is_u64(), "{again}");
@@ -65,7 +65,7 @@ fn a_cluster_goes_on_elsewhere_from_its_backup() {
     fs::write(&copy, &saved).unwrap();
     assert_eq!(info(&old, &copy).expect(0).json()["cluster_version"], 6);
 
-    // A damaged file, and the cluster that exists, are left alone.
+    // `restore` rejects an existing cluster and a damaged file.
     old.ctl(&["restore", path, "--yes"]).expect(78);
     old.ctl(&["destroy", "--confirm", CLUSTER]).expect(0);
     let new = Cluster::planned(vec!["node1", "node2", "node3"]);
@@ -97,7 +97,7 @@ fn a_cluster_goes_on_elsewhere_from_its_backup() {
     let next = new.ssh("node3", "paxos put /kept/7 back -o json").expect(0).json();
     let far_above = again["revision"].as_u64().map(|last| last + 1_000_000);
     assert!(next["revision"].as_u64() > far_above, "{next}");
-    // All of it is in its own files now.
+    // The nodes now have the data in their own files, and can restart without the backup.
     for node in new.nodes.clone() {
         assert!(!new.directory(node).join("restore.snapshot").exists());
         new.kill(node);
@@ -108,7 +108,7 @@ fn a_cluster_goes_on_elsewhere_from_its_backup() {
     new.ctl(&["restore", path, "--yes"]).expect(78);
     new.ctl(&["plan"]).expect(0);
 
-    // No log holds what the backup brought, and the new node gets it all the same.
+    // A new node receives the restored data, although that data is not in any log.
     write_inventory(4);
     new.deploy().expect(0);
     fs::write(new.ssh_config(), new.ctl(&["ssh-config"]).expect(0).stdout).unwrap();

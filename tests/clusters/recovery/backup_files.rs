@@ -12,7 +12,7 @@ fn one_node() -> Cluster {
     cluster
 }
 
-/// A script in which `paxos` and `paxos-ctl` reach the cluster, and files are open to all.
+/// Runs a script with umask 0, in which `paxos` and `paxos-ctl` are configured for the cluster.
 #[track_caller]
 fn sh(cluster: &Cluster, script: &str) -> Ran {
     let mut command = shell(cluster, &format!("set -e; umask 0; {script}"));
@@ -139,7 +139,7 @@ fn status_and_top_show_the_age_of_the_last_backup() {
     assert_eq!(ages(), [None; 2]);
     sh(&cluster, "paxos-ctl backup all/").expect(0);
     assert!(ages().iter().all(|age| age.is_some_and(|age| age < 600)), "{:?}", ages());
-    // The view shares its figures for a moment.
+    // `top` caches its figures briefly.
     poll_until("all show an age", || {
         let has_age = |line: &str| line.contains("backup") && line.contains(" ago");
         shown().iter().all(|text| text.lines().any(has_age)).then_some(())
@@ -156,7 +156,7 @@ fn a_folder_keeps_sound_backups_and_those_with_newer_writes() {
          paxos-ctl backup a/b/ --keep 2; test -e {sound}"
     );
     sh(&cluster, &script).expect(0);
-    // The node goes back in time, as one that lags.
+    // Restore an old copy of the data directory, to simulate a lagging node.
     let directory = cluster.directory("node1").display().to_string();
     let script = format!(
         "paxos-ctl stop --yes; cp -a {directory} old; paxos-ctl start; \

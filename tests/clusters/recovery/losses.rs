@@ -110,7 +110,8 @@ fn below_version_4_a_recovery_says_that_revisions_cannot_jump() {
     assert_eq!(put(&cluster, "node1", "new"), before + 1);
 }
 
-/// The log of a restored cluster does not hold the beginning, so a witness cannot build a store.
+/// A restored cluster's log lacks the data from the backup, so a witness (a voter that stores only
+/// the log) cannot rebuild the store.
 #[test]
 #[ignore = "long, so .ci/run runs it; see the other tests of losses"]
 fn a_backup_is_named_when_no_survivor_can_have_the_data_and_revisions_jump_with_each_restore() {

@@ -1,12 +1,11 @@
-//! A cluster of real processes of which so many are lost that the others are no quorum, and how it
-//! goes on with those.
+//! Tests `paxos-ctl recover`, which rebuilds a cluster from the survivors after it lost its quorum.
 
 use crate::beside_others;
 use crate::harness::{ALL_ROLES, CLUSTER, Cluster, Quorums, poll_until, run};
 use std::fs;
 use std::process::Command;
 
-/// Kills nodes and takes all that they had away; [`comes_back`] brings it back.
+/// Kills nodes and moves their data directories away. [`comes_back`] reverses this.
 fn destroy(cluster: &Cluster, nodes: &[&str]) {
     fs::create_dir_all(cluster.path("away")).unwrap();
     for node in nodes {
@@ -16,7 +15,7 @@ fn destroy(cluster: &Cluster, nodes: &[&str]) {
 }
 
 fn comes_back(cluster: &Cluster, node: &'static str) {
-    // A controller that was at work in between left its lock there.
+    // `paxos-ctl` may have recreated the directory for its lock file.
     let _nothing = fs::remove_dir_all(cluster.directory(node));
     fs::rename(cluster.path("away").join(node), cluster.directory(node)).unwrap();
     cluster.start(node);
@@ -50,7 +49,7 @@ fn the_survivor_of_three_serves_its_data_again_and_a_lost_one_is_refused() {
     let early = cluster.ctl(&["recover", "--lost", "node3"]).expect(78);
     assert!(early.said().contains("no recovery is needed"), "{}", early.said());
     destroy(&cluster, &["node2"]);
-    // A leader that has not noticed yet would begin the write.
+    // A leader that has not yet noticed the loss of its quorum would propose the write.
     poll_until("node1 has no quorum", || {
         (cluster.ssh("node1", "paxos health").exit() == 69).then_some(())
     });
@@ -78,7 +77,7 @@ fn the_survivor_of_three_serves_its_data_again_and_a_lost_one_is_refused() {
     assert!(plan.contains("node2 was given up when the cluster was recovered"), "{plan}");
     assert!(cluster.ctl(&["audit"]).expect(0).out().contains("recover"));
     cluster.ctl(&confirmed).expect(78);
-    // Another controller, which knows nothing of it.
+    // Simulate another controller, whose keys directory predates the recovery.
     fs::rename(cluster.path("keys"), cluster.path("new")).unwrap();
     fs::rename(cluster.path("old"), cluster.path("keys")).unwrap();
     let plan = cluster.ctl(&["plan"]).expect(78).out();
@@ -93,7 +92,7 @@ fn the_survivor_of_three_serves_its_data_again_and_a_lost_one_is_refused() {
         let log = fs::read_to_string(cluster.directory("node1").join("paxos.log")).unwrap();
         log.lines().any(|line| line.contains("revoked")).then_some(())
     });
-    // A client with the new known_hosts does not trust it.
+    // A client with the new `known_hosts` does not trust the lost node.
     let stranger = cluster.ssh("node2", "paxos get /after").expect(255);
     assert!(stranger.said().contains("REVOKED"), "{}", stranger.said());
     let status = cluster.status("node1").expect("it answers");
@@ -140,7 +139,7 @@ fn two_of_five_go_on_from_the_one_that_holds_more() {
         let status = cluster.status(node).expect("it answers");
         assert_eq!(status["quorum"]["acceptors"], 2, "{status}");
     }
-    // A quorum of two is two.
+    // A cluster of two nodes needs both for a quorum.
     cluster.kill("node2");
     let alone = cluster.ssh("node1", "paxos put /after no --timeout 1s").exit();
     assert!([69, 74].contains(&alone), "{alone}");

@@ -1,4 +1,4 @@
-//! A repair needs nothing that the fault takes away.
+//! Tests that repair commands still work during the fault that they repair, such as a full disk.
 
 use crate::beside_others;
 use crate::harness::{ALL_ROLES, Cluster, NODES, Quorums, free_port, inventory, run};
@@ -46,7 +46,8 @@ fn a_node_with_a_full_disk_runs_after_a_restart() {
     cluster.ctl(&["restart", "node1"]).expect(0);
     cluster.ssh("node1", "paxos get k").expect(0);
 
-    // To another paxos-ctl the node's program may be an older one, which needs room to start.
+    // A different build of `paxos-ctl` must assume that the node runs an older version, which needs
+    // free disk space to start.
     let (pid, restart) = (cluster.pid("node1"), cluster.ctl_command(&["restart", "node1"]));
     let script = r#"{ cat "$0"; echo; } >paxos-ctl && chmod +x paxos-ctl && ./paxos-ctl "$@""#;
     let mut other = Command::new("sh");
@@ -60,7 +61,7 @@ fn a_node_with_a_full_disk_runs_after_a_restart() {
     disk.fill();
     cluster.keys(&["revoke", "bob"]).expect(0);
 
-    // Not even the old pid file makes room.
+    // The node must start even without the space that its old PID file would free.
     cluster.ctl(&["stop", "node1"]).expect(0);
     fs::remove_file(disk.0.join("paxos.pid")).unwrap();
     disk.fill();

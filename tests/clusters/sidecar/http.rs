@@ -1,4 +1,4 @@
-//! HTTP as clients and load balancers speak it, at each listener of a sidecar.
+//! Tests each listener of a sidecar against the HTTP behaviour of real clients and load balancers.
 
 use super::{Response, Sidecar, one_node, request};
 use crate::beside_others;
@@ -47,7 +47,7 @@ fn sent(port: u16, bytes: &[u8]) -> TcpStream {
     stream
 }
 
-/// As `nc -N` sends it.
+/// Sends the bytes and then closes the sending side, as `nc -N` does.
 fn half_closed(port: u16, bytes: &[u8]) -> TcpStream {
     let stream = sent(port, bytes);
     stream.shutdown(Shutdown::Write).unwrap();
@@ -79,7 +79,7 @@ fn a_client_that_closes_its_sending_side_gets_its_answer() {
         local.shutdown(Shutdown::Write).unwrap();
         assert_eq!(Response::read(&mut local).body, b"v");
     }
-    // Filler comes while nothing happens, and leaves the stream intact.
+    // An idle watch receives padding bytes, which must not corrupt the stream.
     let mut watches = ["1.1", "1.0"].map(|version| {
         let watch = format!("GET /v1/watch/w?limit=1 HTTP/{version}\r\n{TOKEN}\r\n");
         skip_head(half_closed(*api, watch.as_bytes()))
@@ -144,7 +144,7 @@ fn watches_of_clients_that_are_gone_make_room_and_a_burst_is_answered() {
         for _ in 0..4 {
             skip_head(sent(port, &watch));
         }
-        // All connect before the first one sends, and none asks for its connection to be closed.
+        // All clients connect before any sends a request, and all use keep-alive.
         let mut burst: Vec<TcpStream> = (0..20).map(|_| connect(port)).collect();
         let length = value.len();
         let write = format!("{write} HTTP/1.1\r\n{TOKEN}content-length: {length}\r\n\r\n{value}");

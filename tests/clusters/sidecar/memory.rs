@@ -1,4 +1,5 @@
-//! A sidecar stays within the memory of its example, whatever clients send and leave unread.
+//! Tests that a sidecar stays within the memory limit of the Kubernetes example, whatever clients
+//! send or leave unread.
 
 use super::{Response, Sidecar, one_node};
 use crate::harness::{Guarded, poll_until};
@@ -8,7 +9,7 @@ use std::process::{Command, Stdio};
 
 const MIB: usize = 1 << 20;
 
-/// The limit of `k8s/examples/application.yaml`, less room for the program's code.
+/// The limit in `k8s/examples/application.yaml`, minus an allowance for the binary's code.
 const LIMIT_MIB: usize = 128 - 16;
 
 impl Sidecar {
@@ -20,13 +21,13 @@ impl Sidecar {
             let line = status.lines().find_map(|line| line.strip_prefix(name)).unwrap();
             line.trim_end_matches("kB").trim().parse::<usize>().unwrap() >> 10
         };
-        // The size of the code depends on how it was built.
+        // Exclude the mapped code, whose size depends on the build profile.
         let peak = mebibytes("VmHWM:") - mebibytes("RssFile:");
         println!("the sidecar took {peak} MiB");
         assert!(peak < LIMIT_MIB, "the sidecar took {peak} MiB");
     }
 
-    /// A program whose output is not read, after its first byte.
+    /// Starts a `paxos` command and reads only the first byte of its output.
     fn stalled(&self, words: &[&str], input: Stdio) -> Guarded {
         let mut command = Command::new(env!("CARGO_BIN_EXE_paxos"));
         command.env("PAXOS_SOCKET", self.folder.join("paxos.sock")).args(words);
@@ -72,7 +73,7 @@ fn unread_answers_take_little_memory_and_their_clients_make_way() {
     let is_quiet = || sidecar.metric("paxos_sidecar_requests_in_progress") == "0";
     poll_until("all are answered or refused", || is_quiet().then_some(()));
     assert_eq!(sidecar.ask("GET /v1/kv/small").body, b"1");
-    // It waits until a client that holds memory is cut off.
+    // This request waits until a client that holds memory is evicted.
     assert_eq!(sidecar.ask("GET /v1/kv/large/1?timeout=60s").expect(200).body, value);
     let answers: Vec<Response> = unread.into_iter().flatten().map(Response::read).collect();
     assert!(answers.iter().all(|answer| [200, 503].contains(&answer.status)));
@@ -115,7 +116,7 @@ fn a_list_on_the_socket_is_that_of_a_node_and_waits_for_its_reader() {
     }
     let list = || sidecar.stalled(&["--timeout=60s", "list", "large/"], Stdio::null());
     let mut lists = [list(), list(), list()];
-    // Nothing holds back the output of a batch, so its program is cut off.
+    // Batch output has no backpressure, so a client that stops reading is disconnected.
     std::fs::write(cluster.path("batch"), "get large/0\n".repeat(200)).unwrap();
     let mut batch =
         sidecar.stalled(&["batch"], std::fs::File::open(cluster.path("batch")).unwrap().into());

@@ -1,4 +1,5 @@
-//! What `docs/use/sidecar.md` promises: its example with its own right, and SIGHUP.
+//! Tests two claims of `docs/use/sidecar.md`: the examples work with the permission that the page
+//! grants, and SIGHUP reloads the credentials.
 
 use super::{Sidecar, one_node, swap_secret};
 use crate::beside_others;

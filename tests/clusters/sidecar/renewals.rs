@@ -1,4 +1,5 @@
-//! Renewals and releases get through while other clients use all that a sidecar allows them.
+//! Tests that lease renewals and lock releases succeed while other clients exhaust a sidecar's
+//! limits.
 
 use super::{Response, Sidecar, one_node};
 use crate::beside_others;
@@ -11,7 +12,7 @@ fn grant(sidecar: &Sidecar) -> String {
     granted["lease"].as_str().unwrap().to_owned()
 }
 
-/// Fails instead of waiting for ever for a connection.
+/// Sends a request with a timeout, so that the test fails if the connection is never served.
 #[track_caller]
 fn ask(sidecar: &Sidecar, target: &str) -> Response {
     let stream = sidecar.send(target, "", b"");
@@ -71,7 +72,7 @@ fn waits_on_the_socket_leave_connections_for_renewals_and_releases() {
     let paxos = |words: &str| {
         sidecar.paxos(&words.split(' ').map(str::as_bytes).collect::<Vec<_>>(), b"get k\n")
     };
-    // For a lock, 75 would mean that it was lost.
+    // `lock` exits with 69, because 75 would mean that a held lock was lost.
     for (words, exit) in [
         ("batch", 75),
         ("--timeout 2s watch k --initial --limit 1", 75),
@@ -82,7 +83,7 @@ fn waits_on_the_socket_leave_connections_for_renewals_and_releases() {
     }
     paxos(&format!("lease renew {lease}")).expect(0);
     paxos(&format!("lease revoke {lease}")).expect(0);
-    // Its renewal is passed on without a place, so it learns that the lease is gone.
+    // A renewal needs no permit, so it reaches the node, which reports that the lease is gone.
     let said = paxos(&format!("lease renew {lease} --keep")).said();
     assert!(said.contains("there is no lease"), "{said}");
 }

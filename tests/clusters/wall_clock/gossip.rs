@@ -27,22 +27,22 @@ use tokio::task::JoinHandle;
 /// Connections that flood a node.
 const PEERS: usize = 100;
 
-/// What each of them tries to send every [`SEND_EVERY`]; together 50,000 messages a second.
+/// Messages per connection every [`SEND_EVERY`], for a total of 50,000 per second.
 const MESSAGES: usize = 5;
 const SEND_EVERY: Duration = Duration::from_millis(10);
 
-/// A busy machine may offer fewer, but no less than this: a thousand times what nodes send.
+/// The minimum messages per second, even on a busy machine. This is 1,000 times the normal rate.
 const FLOOD_MIN: f64 = 10_000.0;
 
-/// Clients that write, each one key after the other.
+/// The number of clients, each of which sends one write at a time.
 const WRITERS: usize = 8;
 
-/// How long each flood lasts, and how often the two kinds take turns, for a busy machine is not
-/// equally busy all the time.
+/// How long each flood lasts. The two targets alternate `TURNS` times, because background load
+/// varies.
 const LASTS: Duration = Duration::from_secs(4);
 const TURNS: usize = 3;
 
-/// What a write may take.
+/// The timeout of a write.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 fn runtime() -> Runtime {
@@ -50,7 +50,7 @@ fn runtime() -> Runtime {
     runtime.worker_threads(2).enable_all().build().expect("threads can be started")
 }
 
-/// What proves that a client is this node.
+/// Creates credentials that authenticate as the node `id`.
 fn peer(cluster: &Cluster, id: NodeId) -> ClientIdentity {
     let ca = cluster.path("keys").join("peer-authority");
     let ca = certify::load_private_key(&ca).expect("the controller made it");
@@ -80,7 +80,7 @@ impl Flood {
         let (cluster, software) = (String::new(), "flood".to_owned());
         let hello = Hello { protocol: PROTOCOL_VERSIONS, cluster, node: from.0, software };
         put_frame(&mut greeting, FrameKind::Hello, &encode_hello(&hello));
-        // It differs from every table, so each one is worth an answer.
+        // This digest matches no node's gossip table, so every message calls for a response.
         let digest = encode_gossip(&GossipMessage::Digest(Digest([7; 32])));
         let mut messages = BytesMut::new();
         (0..MESSAGES).for_each(|_| put_frame(&mut messages, FrameKind::Message, &digest));
@@ -100,7 +100,7 @@ impl Flood {
                 while !stop.load(Ordering::Relaxed) {
                     turns.tick().await;
                     offered.fetch_add(MESSAGES, Ordering::Relaxed);
-                    // What the node does not take is not sent later.
+                    // Messages that the node does not accept in time are dropped.
                     let _full =
                         tokio::time::timeout(SEND_EVERY, channel.send(messages.clone())).await;
                 }
@@ -111,7 +111,7 @@ impl Flood {
         Flood { runtime, stop, offered, senders }
     }
 
-    /// How many messages were offered.
+    /// Stops the flood and returns how many messages it tried to send.
     fn stop(self) -> usize {
         self.stop.store(true, Ordering::Relaxed);
         for sender in self.senders {
@@ -149,7 +149,7 @@ impl Writers {
         Writers { runtime, clients, _connections: connections }
     }
 
-    /// Writes until `until`; each task answers how long its writes took.
+    /// Writes until the deadline. Each task returns the latencies of its writes.
     fn write(&self, until: Instant) -> Vec<JoinHandle<Vec<Duration>>> {
         let write = |(number, client): (usize, &RpcClient)| {
             let client = client.clone();
@@ -171,7 +171,7 @@ impl Writers {
     }
 }
 
-/// What gossip brought to `at` of the node without a vote.
+/// Returns what the node `at` has learned through gossip about the non-voting node `edge`.
 fn told(cluster: &Cluster, at: &str) -> Option<serde_json::Value> {
     let members = cluster.ssh(at, "paxos members -o json").expect(0).json();
     let edge = members["members"].as_array()?.iter().find(|member| member["name"] == "edge")?;
@@ -197,8 +197,8 @@ fn a_leader_flooded_with_gossip_serves_as_before() {
     let before = ballot();
     let writers = Writers::new(&cluster, leader);
     let mut health = Probed::new(&cluster, leader);
-    // The same senders flood a process that no write needs, and then the leader. What else the
-    // machine does disturbs some turns; what the flood does would show in each.
+    // Flood `edge`, which writes do not need, as a baseline, and then the leader. Compare the best
+    // rounds: background load affects only some rounds, but the flood would affect all.
     let (mut beside, mut flooded) = (Duration::MAX, Duration::MAX);
     for _ in 0..TURNS {
         for (target, least) in [("edge", &mut beside), (leader, &mut flooded)] {

@@ -1,5 +1,5 @@
-//! What a node answers over HTTP in each state that it may be in, as a table; the same table is in
-//! `docs/run/monitoring.md`.
+//! Builds a table of a node's HTTP health responses in each state, and compares it with the table
+//! in `docs/run/monitoring.md`.
 
 use super::three_nodes::flood::Flood;
 use crate::disk_fixture::{Faults, faulty};
@@ -23,25 +23,25 @@ use std::process::{Command, Stdio};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-/// What an answer may take, whatever the node does, beyond what the machine itself takes: a thread
-/// of the test's own answers at the same time, and waits for its turn of the processors as well.
+/// How much slower than the baseline a node may respond, in any state. The baseline is a listener
+/// in the test process, which suffers the same CPU contention.
 pub(super) const ANSWER_MAX: Duration = Duration::from_millis(100);
 
-/// So many of a hundred answers must come in time. The others may meet a pause of the machine that
-/// missed the test's own thread.
+/// The percentage of responses that must be on time. The rest may hit a scheduling delay that the
+/// baseline listener missed.
 const IN_TIME_PERCENT: usize = 95;
 
 /// More connections than a node keeps for health and metrics.
 const IDLE_CLIENTS: usize = 300;
 
-/// A node is called behind from 8192 slots on.
+/// Enough writes to make a stopped node count as lagging, which starts at 8192 slots.
 const WRITES: usize = 30_000;
 
 const LAGGING_STARTS_MAX: usize = 5;
 
 const PAGES: [&str; 4] = ["/livez", "/readyz", "/startupz", "/metrics"];
 
-/// Sends a request, and reads the answer to its end.
+/// Sends a request, reads the whole response, and records the latency.
 fn exchange(address: SocketAddr, request: &str, took: &mut Pauses) -> io::Result<String> {
     let begun = Instant::now();
     let mut stream = TcpStream::connect(address)?;
@@ -53,7 +53,7 @@ fn exchange(address: SocketAddr, request: &str, took: &mut Pauses) -> io::Result
     Ok(answer)
 }
 
-/// Where a thread of this process answers each request with a word.
+/// Returns the address of the baseline listener, a thread that responds `ok` to every request.
 fn own_listener() -> SocketAddr {
     static ADDRESS: OnceLock<SocketAddr> = OnceLock::new();
     *ADDRESS.get_or_init(|| {
@@ -63,7 +63,7 @@ fn own_listener() -> SocketAddr {
             for stream in listener.incoming().flatten() {
                 let lines = BufReader::new(&stream).lines().map_while(Result::ok);
                 let _head = lines.take_while(|line| !line.is_empty()).count();
-                // The client sees if it fails.
+                // The client notices a failed write.
                 let _written = (&stream).write_all(b"ok");
             }
         });
@@ -71,7 +71,7 @@ fn own_listener() -> SocketAddr {
     })
 }
 
-/// A node's pages, and how long they took.
+/// A client for a node's HTTP endpoints that records their latencies.
 pub(super) struct Probed {
     address: SocketAddr,
     took: Pauses,
@@ -97,13 +97,13 @@ impl Probed {
         Ok((status.unwrap_or_else(|| panic!("no status: {head}")), body.to_owned()))
     }
 
-    /// Nearly all answers came in time.
+    /// Checks that nearly all responses were on time.
     #[track_caller]
     fn expect_prompt(&self, what: &str) {
         time_limits::check(what, self.delay(what), ANSWER_MAX);
     }
 
-    /// How much longer than the test's own listener the node took, for nearly all answers.
+    /// Returns the node's latency minus the baseline's, at the percentile `IN_TIME_PERCENT`.
     pub(super) fn delay(&self, what: &str) -> Duration {
         println!("{}", self.took.line(what));
         println!("{}", self.own_took.line("answers of the test itself"));
@@ -111,7 +111,7 @@ impl Probed {
         took.saturating_sub(own)
     }
 
-    /// Waits until the page has this text; answers its status.
+    /// Waits until the page contains `text`, and returns its HTTP status.
     #[track_caller]
     fn wait(&mut self, page: &str, text: &str) -> u16 {
         let path = format!("{page}?verbose");
@@ -136,10 +136,10 @@ impl Probed {
     }
 }
 
-/// Names the settings file for the process that the test below starts.
+/// The environment variable that passes the settings path to `node_on_a_faulty_disk`.
 const CHILD: &str = "PAXOS_TEST_FAULTY_DISK";
 
-/// A disk with the faults that lie as files beside the settings.
+/// A disk whose faults are switched on by marker files next to the settings file.
 struct Disk(PathBuf);
 
 impl Disk {
@@ -213,7 +213,7 @@ impl<'a> Faulty<'a> {
 
     fn begin(&self, fault: &str) {
         fs::write(self.directory.join(fault), "").expect("the directory is writable");
-        // Only a write shows that the disk does not take it.
+        // The node notices a disk fault only when it writes.
         self.cluster.ssh(NODES[0], "paxos put fault x").expect(0);
     }
 
@@ -221,7 +221,7 @@ impl<'a> Faulty<'a> {
         fs::remove_file(self.directory.join(fault)).expect("it was there");
     }
 
-    /// Waits for the end of the process, which must be a good one.
+    /// Waits for the process to exit, and asserts that it succeeded.
     #[track_caller]
     fn ended(&mut self) {
         let ended = poll_until("it ends", || self.process.0.try_wait().expect("a child"));
@@ -244,8 +244,8 @@ fn write_many(cluster: &Cluster, node: &str) {
     assert!(!written.out().contains("\"ok\":false"), "a write failed");
 }
 
-/// Starts a stopped node far behind the others, and gives its row while it catches up. That state
-/// is short, and the node may leave it before its link to the leader is up: then it starts again.
+/// Starts a stopped node far behind the others, and returns its table row while it catches up.
+/// Retries if the node has already caught up when its link to the leader is established.
 fn start_lagging<'a>(cluster: &'a Cluster, node: &str) -> (Faulty<'a>, String) {
     for _ in 0..LAGGING_STARTS_MAX {
         write_many(cluster, NODES[0]);
@@ -272,7 +272,7 @@ fn every_state_has_its_answers() {
     leader.wait("/readyz", "[+]leader ok: node1");
     let mut rows = vec![leader.row("leads"), follower.row("follows")];
 
-    // Clients that ask nothing take all of the node's connections for HTTP.
+    // Idle clients occupy all of the node's HTTP connections.
     let idle = (0..IDLE_CLIENTS).map(|_| TcpStream::connect(leader.address).expect("it listens"));
     let idle: Vec<TcpStream> = idle.collect();
     let flood = Flood::start(&cluster, NODES[0]);
@@ -291,7 +291,7 @@ fn every_state_has_its_answers() {
     let mut faulty = Faulty::start(&cluster, node, &["unread"]);
     faulty.probed.wait("/startupz", "[-]log: reading the log, 0 %");
     rows.insert(0, faulty.probed.row("starts: reads its log"));
-    // Nothing is to be handed over yet, and the disk may never answer.
+    // The node must exit now: it has no leadership to hand over, and the disk may never respond.
     faulty.signal(Signal::TERM);
     faulty.ended();
     faulty.end("unread");
@@ -328,7 +328,7 @@ fn every_state_has_its_answers() {
     compare(&rows);
 }
 
-/// The page has exactly these rows.
+/// Asserts that the table in the manual has exactly these rows.
 #[track_caller]
 fn compare(rows: &[String]) {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/run/monitoring.md");
@@ -340,7 +340,8 @@ fn compare(rows: &[String]) {
     );
 }
 
-/// Over ssh and on the node's own socket the answers are the same, with exit statuses.
+/// Also checks that health probes give the same output and exit codes over SSH and the local
+/// socket.
 #[test]
 fn a_node_waits_for_its_keys_and_goes_on_by_itself() {
     let _share = beside_others();
@@ -357,7 +358,7 @@ fn a_node_waits_for_its_keys_and_goes_on_by_itself() {
     cluster.signal("node1", Signal::TERM);
     cluster.wait_gone("node1");
 
-    // As a pod whose volume is new.
+    // Simulate a pod with a new, empty volume.
     let (keys, later) = (directory.join("keys"), directory.join("keys.later"));
     fs::rename(&keys, &later).expect("it had keys");
     fs::remove_dir_all(directory.join("log")).expect("it had a log");

@@ -1,6 +1,6 @@
-//! Tests that measure time, and so run [`beside_one`](crate::beside_one) at most. They stand
-//! together, under a name that sorts last, because the runner starts tests by name: the others are
-//! waited for once.
+//! Tests that measure time, and so run alongside at most one other test (see
+//! [`beside_one`](crate::beside_one)). The runner starts tests in name order and this module sorts
+//! last, so these tests wait only once for the others to finish.
 
 mod gossip;
 mod health;

@@ -1,4 +1,4 @@
-//! Tests that measure time, and whose code stands with the other tests of their subject.
+//! Entry points for timing tests that are implemented in other modules.
 
 use crate::keys::revocation;
 use crate::membership::{autopilot, members};

@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 
 const WRITERS: usize = 12;
 
-/// The type of an event.
+/// The event type of a deletion in etcd's API.
 const DELETE: i32 = 1;
 
 fn crash(cluster: &Cluster, nodes: &[&'static str]) {
@@ -35,7 +35,7 @@ struct Load {
 }
 
 impl Load {
-    /// Puts each key once, without a condition that would hide a second application.
+    /// Puts each key once. The puts are unconditional, so a put that is applied twice is visible.
     async fn write(self: Arc<Load>, client: Client, writer: usize) {
         for number in (0..u64::MAX).take_while(|_| !self.is_over.load(Ordering::Relaxed)) {
             let put = PutRequest { key: format!("{writer}/{number}").into(), ..Default::default() };
@@ -113,7 +113,7 @@ fn a_compaction_at_a_delete_keeps_its_event_and_revision() {
         write(&clients[0], 2..=3, 1).await;
         let delete = DeleteRequest { key: "2/a".into(), ..Default::default() };
         retried::<Done>(&clients[1], Method::Delete, &delete).await.unwrap();
-        // The key's creation goes first, so that its deletion is all that is left of it.
+        // Compact the key's creation first, so that only its deletion remains in the history.
         compact(&clients[2], 3).await;
         compact(&clients[2], 4).await;
         check().await;
@@ -140,7 +140,7 @@ fn a_transaction_that_reads_a_compacted_revision_writes_nowhere() {
         }
         write(&clients[0], 5..=5, 1).await;
         assert_eq!(equal_stores(clients).await.count, 8);
-        // In a replay, no node has a client that waits for the range.
+        // When nodes replay their logs, no client is waiting for the result of the range request.
         crash(&rig.cluster, &NODES);
         assert_eq!(equal_stores(clients).await.count, 8);
     });

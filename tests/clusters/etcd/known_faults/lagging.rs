@@ -49,7 +49,8 @@ fn a_watch_gets_each_event_once_across_a_snapshot() {
     });
 }
 
-/// A watch is served by one node, as in etcd. Either answer leaves no gap.
+/// As in etcd, one node serves a watch. Whether that node sends the old events or reports the
+/// compaction, the client misses no event unknowingly.
 #[test]
 #[ignore = "long, so .ci/run runs it; see the other tests of lagging nodes"]
 fn a_node_serves_old_events_until_it_has_applied_their_compaction() {
@@ -95,12 +96,14 @@ fn a_watch_from_a_future_revision_gets_nothing_older() {
         rig.isolate(BEHIND);
         write(&clients[0], 2..=10, 1).await;
         assert_eq!(revision_of(&read_all(client, true).await), 1);
-        // One begins within the snapshot, like that of a client from another sidecar; one after it.
+        // The first watch starts at a revision inside the snapshot, as if its client came from
+        // another sidecar. The second starts after the snapshot.
         let mut within = Stream::watch(client, notified(7)).await;
         let mut after = Stream::watch(client, notified(15)).await;
         within.send(&ask_for_progress());
         after.send(&ask_for_progress());
-        // Two periodic notifications of this watch show that one was due for the other.
+        // Once this extra watch has had two periodic notifications, the future watch on the same
+        // stream must also have been due for a notification.
         after.send(&create(WatchCreate { key: "quiet".into(), watch_id: 9, ..notified(0) }));
         assert!(after.next::<WatchResponse>().await.created);
         rig.rejoin_by_snapshot(BEHIND, clients).await;
@@ -121,7 +124,7 @@ fn a_watch_from_a_future_revision_gets_nothing_older() {
     });
 }
 
-/// Users are not in the store, but the holder of a lease is.
+/// Snapshots do not contain the list of users, but they do contain the holder of each lease.
 #[test]
 #[ignore = "long, so .ci/run runs it; see the other tests of lagging nodes"]
 fn rights_are_the_same_at_a_node_that_installed_a_snapshot() {

@@ -46,12 +46,13 @@ fn revision_of(found: &RangeResponse) -> i64 {
     found.header.as_ref().unwrap().revision
 }
 
-/// Waits until the stores behind these sidecars have applied all writes, and compares them.
+/// Waits until the nodes behind these sidecars have applied all writes, and compares their data.
 async fn equal_stores(clients: &[Client]) -> RangeResponse {
     let level = async {
         loop {
             let newest = read_all(&clients[0], false).await;
-            // Linearizable at each node: a compaction makes no revision that would show it.
+            // The reads are linearizable, because the revision does not show whether a node has
+            // applied a compaction.
             let stores = join_all(clients.iter().map(|client| read_all(client, false))).await;
             if stores.iter().all(|store| revision_of(store) == revision_of(&newest)) {
                 stores.iter().for_each(|store| assert_eq!(store.kvs, newest.kvs));
@@ -72,7 +73,7 @@ fn keys_of(revision: i64) -> [String; 2] {
     ["a", "b"].map(|last| format!("{revision}/{last}"))
 }
 
-/// Makes exactly these revisions, each by a transaction that puts two values of so many bytes.
+/// Creates exactly these revisions. Each is a transaction that puts two values of length `bytes`.
 async fn write(client: &Client, revisions: RangeInclusive<i64>, bytes: usize) {
     for revision in revisions {
         let keys = keys_of(revision);
@@ -94,7 +95,7 @@ fn changes_from(start_revision: i64) -> WatchCreate {
     WatchCreate { start_revision, ..all_changes() }
 }
 
-/// Checks that a message continues the events of [`write`] after `reached`, and advances that.
+/// Checks that `message` has the next events of [`write`] after `reached`, and updates `reached`.
 fn advance(reached: &mut i64, message: &WatchResponse) {
     assert!(!message.canceled, "{message:?}");
     if message.events.is_empty() {
@@ -108,7 +109,7 @@ fn advance(reached: &mut i64, message: &WatchResponse) {
     }
 }
 
-/// The next events are those of these revisions, each once and in order.
+/// Asserts that the stream next delivers the events of `revisions`, once each and in order.
 async fn expect_events(stream: &mut Stream, revisions: RangeInclusive<i64>) {
     let mut reached = revisions.start() - 1;
     while reached < *revisions.end() {

@@ -1,8 +1,8 @@
-//! Three nodes that can be partitioned, each with a sidecar that reaches no other node.
+//! A fixture of three nodes that can be partitioned, each with a sidecar pinned to it.
 //!
-//! A sidecar learns all members and leaves a node in trouble, which would hide that node's state.
-//! So the members' addresses lead through a network that resets the connections of clients, and
-//! each sidecar is given the port behind it.
+//! Normally a sidecar discovers all members and fails over from an unhealthy node, which would hide
+//! that node's state. To prevent this, the advertised addresses point to a proxy that resets client
+//! connections, and each sidecar is given the real port of its own node.
 
 use super::{equal_stores, put_op, retried};
 use crate::etcd::api::client::Client;

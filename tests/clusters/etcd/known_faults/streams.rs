@@ -1,4 +1,4 @@
-//! Watches that are behind the store: from an old revision, or with a client that does not read.
+//! Tests watches that lag, because they start at an old revision or their client stops reading.
 
 use super::rig::with_rig;
 use super::{PROGRESS, advance, changes_from, compact, retried, write};
@@ -35,7 +35,7 @@ fn progress_does_not_overtake_events() {
             }
             assert_eq!(reached, LAST);
 
-            // etcd's first fix left a watch without events unanswered.
+            // After etcd's first fix of this bug, a watch without events got no progress response.
             let quiet = WatchCreate { key: "quiet".into(), ..changes_from(2) };
             let mut stream = Stream::watch(client, quiet).await;
             stream.send(&ask_for_progress());

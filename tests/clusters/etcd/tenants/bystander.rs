@@ -1,4 +1,5 @@
-//! What the user `quiet` must be able to do at any time, through each interface.
+//! Operations that must always succeed for the user `quiet`, through every interface, whatever load
+//! another tenant causes.
 
 use super::super::api::messages::{
     Contend, Done, GrantRequest, Lease, LockResponse, Renewed, UnlockRequest, WatchCreate,
@@ -12,7 +13,8 @@ use crate::harness::run;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::json;
 
-/// As words over ssh, as frames, as lines of a batch, and at a sidecar's two sockets.
+/// A script that sends requests as plain `ssh` commands, over the binary protocol, through
+/// `paxos batch`, and through both sockets of a sidecar.
 const COMMANDS: &str = r#"set -eux
 unset PAXOS_SSH_CONFIG
 field() { sed -E "s/.*\"$1\":\"?([0-9a-f]+).*/\1/"; }

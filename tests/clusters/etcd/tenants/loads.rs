@@ -1,4 +1,4 @@
-//! A cluster with the users `noisy` and `quiet`, and the loads of the first.
+//! A cluster with the users `noisy` and `quiet`, and the kinds of load that `noisy` generates.
 
 use super::super::api::client::Client;
 use super::super::api::frames::Format;
@@ -12,25 +12,25 @@ use std::collections::BTreeMap;
 use std::io::{BufWriter, Read, Write};
 use std::process::{Command, Stdio};
 
-/// `node1` has the store, and `node2` has none. Both users have a certificate, and are users of one
-/// sidecar.
+/// A cluster in which only `node1` stores data. Both users have an SSH certificate, and an account
+/// on a shared sidecar.
 pub struct Rig {
     pub port: Server,
     _of_quiet: Guarded,
     pub cluster: Cluster,
 }
 
-/// What `noisy` does.
+/// A load that the user `noisy` generates.
 pub enum Load {
-    /// So many commands over ssh, each with these lines as input. Their output is not read.
+    /// SSH commands whose output is never read: (count, command, generator of input lines).
     Commands(usize, &'static str, fn(usize) -> Option<String>),
-    /// The same, and their output is read.
+    /// Like `Commands`, but the output is consumed.
     Flood(usize, &'static str, fn(usize) -> Option<String>),
-    /// So many connections to the sidecar, each with so many calls, whose answers are not read.
+    /// Sidecar calls whose responses are never read: (connections, calls on each, method, request).
     Calls(usize, usize, Method, fn() -> Vec<u8>),
-    /// So many connections, each of which asks for this range again as soon as an answer begins.
+    /// Range requests that are repeated as soon as a response starts: (connections, request).
     Unread(usize, fn() -> Vec<u8>),
-    /// So many connections with so many watches, whose first and last keys have this length.
+    /// Range watches: (connections, watches on each, length of the start and end keys).
     Watches(usize, usize, usize),
 }
 
@@ -70,7 +70,7 @@ impl Rig {
         log_in(&self.port.grpc().await, user, "secret").await.unwrap()
     }
 
-    /// The pools of a node or of the `sidecar`, and how often each was full.
+    /// Returns how often each resource pool was full. `process` is a node name or `sidecar`.
     pub fn pools(&self, process: &str) -> BTreeMap<String, u64> {
         let mut page = String::new();
         if process == "sidecar" {
@@ -89,7 +89,7 @@ impl Rig {
         let mut ssh = self.cluster.ssh_with(&self.cluster.path("noisy.config"));
         ssh.args(words.split(' ')).env("TERM", "xterm").stderr(Stdio::null());
         let mut child = ssh.stdin(Stdio::piped()).stdout(output).spawn().unwrap();
-        // The child keeps its own end, so the input stays open after the last line.
+        // `child` keeps the original descriptor, so the input stays open after the last line.
         let input = rustix::io::fcntl_dupfd_cloexec(child.stdin.as_mut().unwrap(), 0).unwrap();
         let mut input = BufWriter::new(std::fs::File::from(input));
         std::thread::spawn(move || {
@@ -98,7 +98,7 @@ impl Rig {
         Guarded(child)
     }
 
-    /// Begins a load. It ends with the runtime, and when the processes are dropped.
+    /// Starts a load, which runs until the runtime stops and the returned processes are dropped.
     pub async fn start(&self, load: &Load) -> Vec<Guarded> {
         let (connections, calls, method, request) = match *load {
             Load::Commands(count, words, lines) => {

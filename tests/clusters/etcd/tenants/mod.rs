@@ -1,4 +1,5 @@
-//! One tenant fills a pool, and another still locks, watches, writes, renews and releases.
+//! Tests tenant isolation: while one tenant exhausts a resource pool, another can still lock,
+//! watch, write, renew and release.
 
 mod bystander;
 mod loads;
@@ -44,7 +45,7 @@ fn a_stream_that_loses_its_place_may_be_resumed_and_a_holder_keeps_its_own() {
     });
 }
 
-/// `PAXOS_ETCD_CONNECTIONS` sets their number.
+/// `PAXOS_ETCD_CONNECTIONS` sets the number of connections.
 #[test]
 fn a_port_serves_many_watching_connections_by_default() {
     let _others = beside_others();

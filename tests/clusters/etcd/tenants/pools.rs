@@ -1,4 +1,5 @@
-//! The table of all pools, with a load that fills each.
+//! Exhausts each pool (a bounded resource shared by tenants) and checks that other tenants still
+//! work.
 
 use super::super::api::frames::Format;
 use super::super::api::messages::{Contend, Empty, RangeRequest};
@@ -12,7 +13,7 @@ use crate::{alone, beside_others};
 use rustix::process::Signal;
 use std::time::Duration;
 
-/// For a load to fill its pool on a slow machine.
+/// How long a load may take to fill its pool on a slow machine.
 const FILL_MAX: Duration = Duration::from_secs(120);
 
 const BATCH: &str = "node1 paxos batch --window=1024 --timeout=60s";
@@ -23,18 +24,18 @@ const SMALL_STORE: Setup = With("paxos_settings: {store_bytes_max: 32MiB}");
 
 enum Setup {
     Plain,
-    /// A line of the inventory.
+    /// Adds this line to the inventory.
     With(&'static str),
-    /// So many values of a mebibyte.
+    /// Stores this number of 1 MiB values.
     Values(usize),
-    /// Ten thousand small ones.
+    /// Stores ten thousand small values.
     Keys,
-    /// Requests pile up, for there is no quorum until the pool is full.
+    /// Removes the quorum until the pool is full, so that requests pile up.
     Stalled,
 }
 use Setup::{Keys, Plain, Stalled, Values, With};
 
-/// The process, its pool, and what fills that.
+/// Each row has a process, one of its pools, and the setup and load that fill the pool.
 #[rustfmt::skip]
 const ROWS: &[(&str, &str, Setup, Load)] = &[
     ("node1", "connections", With("paxos_connections_max: 24"), Commands(30, BATCH, |_| None)),
@@ -82,7 +83,7 @@ fn unacknowledged(number: usize) -> Option<String> {
     named(format!("session-{:032x}-{}-0", number / 8000, number % 8000))
 }
 
-/// They fill the last bytes too.
+/// Generates puts of decreasing size, so that even the last free bytes are used.
 fn ever_smaller(number: usize) -> Option<String> {
     let bytes = [1 << 20, 30_000, 1000, 1].get(number / 40)?;
     Some(format!("put noisy/{number} {}", "x".repeat(*bytes)))
@@ -108,7 +109,7 @@ fn sorted_read() -> Vec<u8> {
     Format::Grpc.encode(&RangeRequest { sort_order: 2, sort_target: 4, limit: 1, ..of_noisy() })
 }
 
-/// Its waiter counts with the size of the request.
+/// Builds a large lock request. While it waits, its whole size is charged to the pool.
 fn large_lock() -> Vec<u8> {
     let value = vec![0; 1 << 20].into();
     Format::Grpc.encode(&Contend { name: "noisy/job".into(), lease: 0, value })
@@ -169,7 +170,8 @@ async fn prepare(rig: &Rig, setup: &Setup) {
         }
         Stalled => {
             rig.cluster.signal("node2", Signal::STOP);
-            // Until then a part of the load could be served, and the rest would not fill the pool.
+            // While there is a leader, part of the load could be served, and the pool would not
+            // fill.
             poll_within(FILL_MAX, "no node leads", || {
                 rig.cluster.status("node1").filter(|status| status["leader"].is_null())
             });

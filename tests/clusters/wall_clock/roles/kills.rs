@@ -1,4 +1,4 @@
-//! Nodes that die and freeze while clients are at work.
+//! Kills and freezes nodes while clients send requests.
 
 use super::PROPOSERS;
 use super::losses::waiting;
@@ -25,11 +25,11 @@ const MIXED: [(&str, &str); 8] = [
 /// A proposer, a client and a node with all roles.
 const WRITERS: [&str; 3] = ["p1", "c1", "n1"];
 
-/// Answers that clients get before and after each fault, so that there is something to compare.
+/// How many responses to wait for before and after each fault, so that there is a history to check.
 const ANSWERS_BETWEEN: usize = 300;
 
-/// Writes go on through nodes of three kinds while one node after the other is killed and comes
-/// back, in an order that takes the leader every other time.
+/// Writes through three kinds of node while nodes are killed and restarted one at a time. Every
+/// second victim is the leader.
 pub fn one_after_the_other() {
     let cluster = Cluster::found_with(&MIXED, Quorums::Majority);
     let length = times_from_environment("PAXOS_TEST_ROLE_SECONDS", 10);
@@ -39,7 +39,7 @@ pub fn one_after_the_other() {
     let mut pauses = Pauses::default();
     let mut victims = MIXED.iter().map(|(node, _)| *node).cycle();
     for round in 0.. {
-        // Each kind at least once, however slow the machine.
+        // Kill each kind of node at least once, however slow the machine is.
         if Instant::now() > end && round >= MIXED.len() * 2 {
             break;
         }
@@ -67,8 +67,8 @@ pub fn one_after_the_other() {
     assert!(done * 10 > history.len() * 9, "most writes are done: {done} of {}", history.len());
 }
 
-/// The leader is gone, and all proposers start anew at the same moment: each has a new incarnation
-/// and knows of no leader. Whatever they do about it, a request that was there before is answered.
+/// Restarts all proposers at once, so that each has a new incarnation and knows no leader. A
+/// request that was already pending must still complete.
 pub fn all_proposers_at_once(cluster: &Cluster) {
     let times = times_from_environment("PAXOS_TEST_DEADLOCKS", 3);
     let mut waited = Pauses::default();
@@ -122,7 +122,7 @@ pub fn disturb(cluster: &Cluster, clients: &Clients) {
             } else {
                 cluster.signal(victim, Signal::CONT);
             }
-            // While it comes to itself is when it could tell something old.
+            // A node is most likely to serve stale data while it recovers.
             more(ANSWERS_BETWEEN);
             wait_until_back(cluster, victim);
         }

@@ -1,4 +1,4 @@
-//! Nodes of each role are lost one by one: which requests go on, and which wait.
+//! Kills nodes of each role, and checks which requests still succeed and which wait.
 
 use super::{ACCEPTORS, LEARNERS, ON_THE_WAY, PROPOSERS};
 use crate::harness::{Cluster, PATIENCE, Ran, poll_until};
@@ -8,7 +8,7 @@ use std::time::Duration;
 /// The error that no client may ever get.
 const NEVER: &str = "not the leader";
 
-/// A request that must succeed, whatever is missing.
+/// Sends a request and asserts that it succeeds.
 #[track_caller]
 fn served(cluster: &Cluster, node: &str, words: &str) -> Ran {
     let ran = cluster.ssh(node, &format!("{words} --timeout 20s"));
@@ -16,14 +16,14 @@ fn served(cluster: &Cluster, node: &str, words: &str) -> Ran {
     ran.expect(0)
 }
 
-/// Starts nodes again, and waits until they and the client's node say that all is well.
+/// Restarts these nodes and waits until the cluster is healthy.
 #[track_caller]
 fn start(cluster: &Cluster, nodes: &[&'static str]) {
     nodes.iter().for_each(|node| cluster.start(node));
     cluster.wait_healthy();
 }
 
-/// Each node in turn, and finally the current leader.
+/// Kills each node in turn, starting with the leader, and checks that requests still succeed.
 pub fn any_one_node_may_die(cluster: &Cluster) {
     let [.., leader] = [cluster.leader()];
     let followers = PROPOSERS.into_iter().filter(|node| *node != leader);
@@ -50,7 +50,8 @@ pub fn a_leader_and_an_acceptor_may_die(cluster: &Cluster) {
     start(cluster, &victims);
 }
 
-/// Requests need a store for their outcome. Without one they wait, and claim nothing.
+/// Only a learner can compute a request's result. Without one, requests wait and never report
+/// success.
 pub fn without_learners_requests_wait(cluster: &Cluster) {
     served(cluster, "c1", "paxos put kept v");
     LEARNERS.iter().for_each(|node| cluster.kill(node));
@@ -72,7 +73,7 @@ pub fn without_learners_requests_wait(cluster: &Cluster) {
         cluster.status("c1").filter(|status| status["health"] == "no_quorum")
     });
     assert!(status["why"].as_str().is_some_and(|why| why.contains("store")), "{status}");
-    // What is asked now waits, and is answered when a learner is back.
+    // Requests sent now wait, and complete when a learner is back.
     std::thread::scope(|scope| {
         let limit = PATIENCE.as_secs();
         let put = format!("paxos put waited v --timeout {limit}s");
@@ -94,7 +95,7 @@ pub fn without_learners_requests_wait(cluster: &Cluster) {
     }
 }
 
-/// Waits until the node has a request that is not answered yet.
+/// Waits until the node has a pending request.
 #[track_caller]
 pub fn waiting(cluster: &Cluster, node: &str) {
     poll_until(&format!("a request waits at {node}"), || {
@@ -105,7 +106,7 @@ pub fn waiting(cluster: &Cluster, node: &str) {
     });
 }
 
-/// Phase 1 needs four of five, phase 2 two.
+/// Checks that two of five nodes keep writing, with quorums of four in phase 1 and two in phase 2.
 pub fn two_of_five_write_on(cluster: &Cluster) {
     let leader = cluster.leader();
     let mut others: Vec<&'static str> =
@@ -148,7 +149,7 @@ pub fn two_of_five_write_on(cluster: &Cluster) {
     time_limits::check("the refusal", refused.took, Duration::from_secs(2) + ON_THE_WAY);
     assert_eq!(cluster.ssh(left, "paxos health").exit(), 69);
 
-    // Four elect one, and what two had written is there.
+    // Four nodes can elect a leader, and the writes that only two had accepted survive.
     cluster.start(others[2]);
     served(cluster, left, "paxos put four v");
     for node in [left, others[0], others[1], others[2]] {

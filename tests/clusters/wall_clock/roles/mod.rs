@@ -1,9 +1,9 @@
-//! Real processes with one role each, or any mix of roles: that each serves, what may be lost, and
-//! that nothing is lost, done twice or told wrongly meanwhile.
+//! Tests nodes with a single role or any mix of roles: every node serves clients, the expected
+//! failures are tolerated, and no write is lost, duplicated or misreported.
 //!
-//! | variable | default | |
+//! | variable | default | meaning |
 //! |---|---|---|
-//! | `PAXOS_TEST_ROLE_SECONDS` | 10 | how long writes go on while one node after the other dies |
+//! | `PAXOS_TEST_ROLE_SECONDS` | 10 | how long clients write while nodes are killed in turn |
 //! | `PAXOS_TEST_DEADLOCKS` | 3 | how often all proposers are restarted at once |
 //! | `PAXOS_TEST_HISTORIES` | 1 | how often each fault happens while a history is recorded |
 
@@ -15,7 +15,7 @@ use crate::harness::{ALL_ROLES, Cluster, Quorums};
 use crate::{beside_one, beside_others, history, linearizable, steady, times_from_environment};
 use std::time::Duration;
 
-/// Added to a request's own timeout: the way there and back on a busy machine.
+/// An allowance for the round trip on a busy machine, added to a request's timeout.
 const ON_THE_WAY: Duration = Duration::from_secs(4);
 
 /// Nine nodes with one role each at most, as in `inventory/local-roles.yaml`.
@@ -96,7 +96,7 @@ fn client_histories_are_linearizable() {
         record.refused
     );
     assert_eq!(linearizable::unexplained(events), Vec::<&str>::new());
-    // The same history with one stale answer in it has no explanation.
+    // The checker must reject the same history with one stale read injected.
     let planted = linearizable::plant_stale_read(events).expect("values were read twice");
     assert_eq!(linearizable::unexplained(events), [planted]);
 }

@@ -4,7 +4,7 @@ use super::{APART, LEARNERS};
 use crate::harness::Cluster;
 use std::fmt::Write;
 
-/// More than one page of anything on the way.
+/// Enough keys to need several pages at every layer.
 const LISTED: usize = 2_000;
 
 pub fn every_node_says_what_it_is(cluster: &Cluster) {
@@ -36,7 +36,7 @@ pub fn every_node_says_what_it_is(cluster: &Cluster) {
     }
 }
 
-/// What one node takes, the next one gives, in turn; by single requests and in a batch.
+/// Writes through each node and reads through the next, with single requests and in a batch.
 pub fn every_node_takes_and_gives(cluster: &Cluster) {
     let nodes = &cluster.nodes;
     for (at, writer) in nodes.iter().enumerate() {
@@ -72,7 +72,7 @@ pub fn every_node_takes_and_gives(cluster: &Cluster) {
     }
 }
 
-/// A list comes page by page from the store of another node, and arrives as one.
+/// Checks that a list is complete when the node fetches it in pages from another node.
 pub fn long_lists_are_whole(cluster: &Cluster) {
     let mut puts = String::new();
     let mut expected = String::new();

@@ -1,9 +1,9 @@
-//! Who holds the other end of a connection on this machine: told by the kernel, without a word from
-//! either end.
+//! Uses `/proc` to find which node opened a local TCP connection.
 //!
-//! All nodes dial from 127.0.0.1, so an address says nothing. The kernel's table of connections
-//! names the socket, and the files of each node's process say whose it is. One look costs some
-//! milliseconds. A dialler that gave up must cost no more, or a busy proxy would never catch up.
+//! All nodes connect from 127.0.0.1, so the address does not identify them. `/proc/net/tcp` gives
+//! the socket's inode, and each node's file descriptors show who owns it. A lookup takes a few
+//! milliseconds. A lookup for a closed connection must be as fast, or a busy proxy would never
+//! catch up.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -11,15 +11,14 @@ use std::net::SocketAddr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-/// Where the number of the socket stands in a line of the kernel's table.
+/// The index of the inode column in `/proc/net/tcp`.
 const INODE_COLUMN: usize = 9;
 
-/// The kernel's table is no snapshot: while others come and go, a line may be missed. So many looks
-/// find it.
+/// How often to read `/proc/net/tcp`. A read can miss a line while other sockets open and close.
 const LOOKS: usize = 10;
 
-/// The node whose process dialled `to` from `from`; none if it is nobody of `nodes`. `directory` is
-/// the one in which each node has its own, with its executable.
+/// Returns the index of the node that connected from `from` to `to`, or `None` for any other
+/// process. `directory` has a subdirectory for each node, which contains that node's executable.
 pub fn node_at(
     from: SocketAddr,
     to: SocketAddr,
@@ -42,25 +41,25 @@ pub fn node_at(
     None
 }
 
-/// The number of the socket that dialled `to` from `from`; none if it is closed already.
+/// Returns the inode of the socket that connected from `from` to `to`, or `None` if it is closed.
 fn socket_number(from: SocketAddr, to: SocketAddr) -> Option<String> {
     let (from, to) = (as_the_kernel_writes(from)?, as_the_kernel_writes(to)?);
-    // A closed connection is listed without a number, and a further look would not change that.
+    // A closed connection is listed with inode 0, so there is no need to retry.
     (0..LOOKS).find_map(|_| listed_number(&from, &to)).filter(|number| number != "0")
 }
 
-/// Reads no further than needed, for the kernel writes the table as it is read.
+/// Looks up the inode. Stops at the first match, because the kernel generates the table on demand.
 fn listed_number(from: &str, to: &str) -> Option<String> {
     let table = BufReader::new(fs::File::open("/proc/net/tcp").ok()?);
     table.lines().map_while(Result::ok).find_map(|line| {
         let mut columns = line.split_ascii_whitespace();
         let is_it = columns.nth(1) == Some(from) && columns.next() == Some(to);
-        // Three columns are taken already.
+        // The iterator has already consumed three columns.
         if is_it { columns.nth(INODE_COLUMN - 3).map(str::to_owned) } else { None }
     })
 }
 
-/// The bytes of the address as a number of this machine.
+/// Formats an address as in `/proc/net/tcp`: hexadecimal, with the IP in native byte order.
 fn as_the_kernel_writes(address: SocketAddr) -> Option<String> {
     let SocketAddr::V4(address) = address else { return None };
     Some(format!("{:08X}:{:04X}", u32::from_ne_bytes(address.ip().octets()), address.port()))
@@ -79,7 +78,7 @@ fn a_socket_is_found_by_its_ends() {
     assert_eq!(format!("socket:[{number}]"), link);
     let nodes = ["node1"];
     assert_eq!(node_at(address, dialled, Path::new("/nowhere"), &nodes), None, "it is no node's");
-    // The test itself is one whose executable lies where it lies.
+    // Treat the test process as a node that is named after its executable.
     let executable = std::env::current_exe().expect("there is one");
     let name: &'static str =
         executable.file_name().and_then(|n| n.to_str()).expect("text").to_owned().leak();

@@ -1,8 +1,8 @@
-//! A file system of its own for the log of each node, so that it can be full without harm to
-//! anything else. Needs root; whoever is not goes without.
+//! Separate file systems for the nodes' logs, which can be filled without affecting anything else.
+//! Mounting them requires root.
 //!
-//! It lies in memory and ends with [`Disks`], but not with a node's process: what a killed node had
-//! written is there when it comes back, as with any disk whose machine goes on.
+//! Each is held in memory until [`Disks`] is dropped. Like a real disk, it keeps its data when a
+//! node is killed and restarted.
 
 use crate::harness::{Cluster, pause, poll_until};
 use crate::workload;
@@ -17,27 +17,28 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
 
-/// So many nodes, the first ones, have a disk of their own; the others are on the machine's, whose
-/// syncs take the time that they take.
+/// How many nodes get their own file system. The remaining nodes use the machine's, with its real
+/// sync latency.
 pub const NODES: usize = 2;
 
-/// More than any run writes; memory is taken only for what is written.
+/// The mount size, which exceeds what any run writes. Only written data uses memory.
 const ROOM: &str = "size=8g";
 
-/// A segment of the log, and half of the next one that may be prepared already.
+/// How much filler data to write: one log segment, plus half of the next, which may be
+/// preallocated.
 const BALLAST_BYTES: usize = 28 << 20;
 
-/// What one write of the ballast holds: as large as the store takes.
+/// The size of each filler value.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// Writes of the ballast that are under way at once.
+/// The number of concurrent filler writes.
 const PIECES_AT_ONCE: usize = 8;
 
-/// What a piece may take.
+/// The timeout of a filler write.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long the disk of a node may take to become full, or to have room again. The ballast goes to
-/// all nodes, and these are on the same processors.
+/// How long a node may take to report that its disk is full, or free again. The filler data is
+/// replicated to all nodes, which share the same CPUs.
 pub const FULL_WITHIN: Duration = Duration::from_secs(30);
 
 /// The logs' file systems.
@@ -46,10 +47,10 @@ pub struct Disks {
 }
 
 impl Disks {
-    /// Mounts one for the log of each of the first nodes of a planned cluster.
+    /// Mounts a log file system for the first `NODES` nodes of a cluster that is not yet deployed.
     ///
     /// # Errors
-    /// Why there are none.
+    /// Returns the reason if mounting is not possible.
     pub fn mount(cluster: &Cluster) -> Result<Disks, String> {
         if !rustix::process::getuid().is_root() {
             return Err("only root may mount".to_owned());
@@ -67,11 +68,11 @@ impl Disks {
         Ok(disks)
     }
 
-    /// Takes away the room for anything new, and has so much written through `by` that the log of
-    /// `node` needs some. Answers whether it said so.
+    /// Shrinks the file system of `node` to its used size, then writes through the node `by` until
+    /// the log must grow. Returns whether `node` reported a full disk.
     pub fn fill(runtime: &Runtime, cluster: &Cluster, node: &'static str, by: &str) -> bool {
         let path = log(cluster, node);
-        // What is being prepared just now may take a page more in between.
+        // Retry, because the node may allocate another page between measuring and resizing.
         poll_until("the disk is as small as what is on it", || {
             let now = rustix::fs::statvfs(&path).expect("it is mounted");
             let used = (now.f_blocks - now.f_bfree) * now.f_frsize;
@@ -88,12 +89,12 @@ impl Disks {
         said_so
     }
 
-    /// Gives the room back.
+    /// Restores the original size of the node's file system.
     pub fn heal(cluster: &Cluster, node: &str) {
         resize(&log(cluster, node), ROOM).expect("it had as much before");
     }
 
-    /// Copies what is there to files that stay.
+    /// Copies the logs to directories that survive the unmount.
     pub fn keep(&self) {
         for path in &self.mounted {
             let copy = path.with_extension("kept");
@@ -116,7 +117,7 @@ impl Drop for Disks {
     }
 }
 
-/// Whether the node says that its disk is full.
+/// Returns whether the node reports a full disk.
 pub fn is_full(cluster: &Cluster, node: &str) -> bool {
     cluster.ssh(node, "paxos metrics").out().contains("\npaxos_log_disk_full 1")
 }
@@ -138,7 +139,7 @@ fn mount(command: &mut Command, path: &Path) -> Result<(), String> {
     }
 }
 
-/// Writes large values over each other. What becomes of each does not matter.
+/// Repeatedly overwrites keys with large values, ignoring errors.
 async fn ballast(client: Client) {
     let client = Arc::new(client);
     let mut writers = tokio::task::JoinSet::new();

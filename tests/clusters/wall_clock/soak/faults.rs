@@ -1,9 +1,8 @@
-//! What can go wrong, drawn by a seed.
+//! Generates random faults from a seed.
 //!
-//! A turn has one fault of the network, or one of a process or its disk, or both at once. All are
-//! over before the next turn begins, and each lasts at most [`LONGEST`]: a cluster that loses its
-//! quorum meanwhile has it back. The draws are the same for the same seed; who leads when a leader
-//! is wanted is not.
+//! A turn is one round of the test. It has a network fault, a process or disk fault, or both. Each
+//! fault lasts at most [`LONGEST`] and is healed before the next turn, so a lost quorum always
+//! returns. A seed determines the faults, but not which node is the leader at the time.
 
 use super::disks;
 use crate::random::Random;
@@ -16,23 +15,23 @@ const LONGEST: u64 = 4_000;
 /// Two faults of one turn begin at most this far from each other, in milliseconds.
 const APART: u64 = 600;
 
-/// Whom a fault meets.
+/// The target of a fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Whom {
     Leader,
     Anybody,
 }
 
-/// What goes wrong.
+/// The kind of a fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// Processes and disks.
+    /// This and the next four kinds affect processes and disks.
     Killed,
     TwoKilled,
     AllKilled,
     Frozen,
     DiskFull,
-    /// The network.
+    /// This and the remaining kinds affect the network.
     Isolated,
     HearsNobody,
     NobodyHearsIt,
@@ -45,13 +44,13 @@ pub enum Kind {
     Reset,
 }
 
-/// How often each is drawn, of all of its sort.
+/// The process and disk faults, with their relative weights.
 const OF_PROCESSES: [(Kind, u64); 5] = [
     (Kind::Killed, 40),
     (Kind::TwoKilled, 15),
     (Kind::AllKilled, 8),
     (Kind::Frozen, 30),
-    // Each takes some hundred megabytes, for logs do not shrink.
+    // Rare, because each one grows the logs by hundreds of megabytes.
     (Kind::DiskFull, 4),
 ];
 const OF_THE_NETWORK: [(Kind, u64); 10] = [
@@ -73,7 +72,7 @@ impl Kind {
         OF_PROCESSES.into_iter().chain(OF_THE_NETWORK).map(|(kind, _)| kind)
     }
 
-    /// Whether processes start anew afterwards.
+    /// Returns whether nodes may restart after this fault.
     pub fn kills(self) -> bool {
         matches!(self, Kind::Killed | Kind::TwoKilled | Kind::AllKilled | Kind::DiskFull)
     }
@@ -99,21 +98,21 @@ impl Kind {
     }
 }
 
-/// One fault, drawn.
+/// A generated fault.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fault {
     pub kind: Kind,
     pub whom: Whom,
-    /// Nodes in the order in which they are met.
+    /// The order in which nodes are picked as victims.
     order: Vec<usize>,
     pub lasts: Duration,
-    /// Later than the turn.
+    /// The time from the start of the turn to the start of this fault.
     pub after: Duration,
-    /// Of what is slow.
+    /// The added latency, for faults that slow a link.
     pub delay: Duration,
 }
 
-/// The faults of one turn, and the quiet after it.
+/// The faults of one turn, and the fault-free time that follows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Turn {
     pub faults: Vec<Fault>,
@@ -161,7 +160,7 @@ pub fn draw(random: &mut Random, nodes: usize, has_disks: bool) -> Turn {
     if sorts >= 3 {
         faults.push(draw_one(random, nodes, &OF_THE_NETWORK));
     }
-    // It takes longest to begin, and needs the network for that.
+    // Filling a disk is slow and needs a working network, so no network fault is added.
     if faults.first().is_some_and(|fault: &Fault| fault.kind == Kind::DiskFull) {
         faults.truncate(1);
     }
@@ -173,16 +172,16 @@ pub fn draw(random: &mut Random, nodes: usize, has_disks: bool) -> Turn {
     Turn { faults, quiet }
 }
 
-/// A turn with this one fault only, for a kind that chance has left out so far.
+/// Generates a turn with a single fault of this kind, for kinds that have not yet occurred.
 pub fn draw_kind(random: &mut Random, nodes: usize, kind: Kind) -> Turn {
     let fault = draw_one(random, nodes, &[(kind, 1)]);
     Turn { faults: vec![fault], quiet: milliseconds(random, 200, 2_000) }
 }
 
-/// The nodes that a fault meets, its victim first.
+/// Orders the nodes for a fault, with the main victim first.
 pub fn met(fault: &Fault, leader: Option<usize>) -> Vec<usize> {
     let mut met = fault.order.clone();
-    // Only some have a disk of their own.
+    // Only some nodes have a file system that can be filled.
     let may_be = |node: &usize| fault.kind != Kind::DiskFull || *node < disks::NODES;
     let leader = leader.filter(|node| fault.whom == Whom::Leader && may_be(node));
     let victim = leader.or_else(|| met.iter().copied().find(may_be)).expect("some have disks");
@@ -191,7 +190,7 @@ pub fn met(fault: &Fault, leader: Option<usize>) -> Vec<usize> {
     met
 }
 
-/// Those of them that a fault kills.
+/// Returns the nodes in `met` that a fault of this kind kills.
 pub fn victims(kind: Kind, met: &[usize]) -> &[usize] {
     match kind {
         Kind::TwoKilled => &met[..2],

@@ -1,19 +1,19 @@
-//! Real processes under faults of every kind, for as long as one likes: five nodes whose every
-//! connection runs through a network of ours, killed, frozen, cut off, slowed and filled up, while
-//! clients write and read, and are told nothing but the truth.
+//! A soak test of five real nodes, whose connections all pass through a fault-injecting proxy.
+//! Nodes are killed, frozen, partitioned and slowed, and their disks are filled. Clients read and
+//! write throughout, and every response must be correct.
 //!
-//! | variable | default | |
+//! | variable | default | meaning |
 //! |---|---|---|
-//! | `PAXOS_TEST_SOAK_SECONDS` | 12 | how long faults go on |
-//! | `PAXOS_TEST_SEED` | drawn | which faults, and which requests |
+//! | `PAXOS_TEST_SOAK_SECONDS` | 12 | how long faults are injected |
+//! | `PAXOS_TEST_SEED` | random | the seed for faults and requests |
 //! | `PAXOS_TEST_SOAK_WITHOUT_DISKS` | | `1`: no disk is filled |
 //!
-//! From [`DEMANDING_FROM`] on, a run that did not see every kind of fault take effect has failed:
-//! what chance left out of its first half is tried then. Disks are filled by root only; whoever is
-//! not must ask for a run without that, and the last line says so.
+//! A run of at least [`DEMANDING_FROM`] fails unless every kind of fault took effect. Kinds that
+//! did not occur in the first half are forced in the second. Filling disks requires root, so other
+//! users must opt out, which the last line of output reports.
 //!
-//! `scripts/soak` sets them. A seed repeats what is tried, not what comes of it: real processes
-//! have a time of their own.
+//! `scripts/soak` sets these variables. A seed reproduces the faults and requests, but not their
+//! outcomes, which depend on timing.
 
 mod dialler;
 mod disks;
@@ -36,33 +36,33 @@ use crate::workload::{self, Workload, Write};
 use crate::{alone, linearizable};
 use std::time::{Duration, Instant, SystemTime};
 
-/// Once all faults are over, a write that begins then is acknowledged within this time. Above the
-/// longest election timeout (5 s), a dial that was begun too early (5 s) and its pause (2 s).
+/// How soon a new write must be acknowledged after all faults are healed. This exceeds the sum of
+/// the longest election timeout (5 s), a failing connection attempt (5 s) and its backoff (2 s).
 const ANSWERS_WITHIN: Duration = Duration::from_secs(15);
 
-/// ... plus what it takes those who were killed to read their logs, all of them at once. A node
-/// reads its whole log when it starts. Five at once were seen to read 400 MB/s on two idle cores;
-/// here clients and a network run beside them.
+/// The assumed total speed of log replay, used to extend `ANSWERS_WITHIN` after nodes were killed.
+/// A node reads its whole log at startup. Five nodes together read 400 MB/s on two idle cores, but
+/// here they share the CPUs with the clients and the proxy.
 const READ_BYTES_PER_SECOND: u64 = 200 << 20;
 
-/// Each of the writers begins a write this often: rare enough that all writes of an hour can be
-/// kept, frequent enough that pauses are seen.
+/// The interval between a writer's writes. It is long enough to keep an hour of writes in memory,
+/// and short enough to detect pauses.
 const WRITES_EVERY: Duration = Duration::from_millis(20);
 
-/// How many nodes have such a writer.
+/// How many nodes have a writer.
 const WRITERS: usize = 3;
 
-/// Each client whose history is searched begins a request at most this often.
+/// The minimum request interval of each client whose history is checked for linearizability.
 const REQUESTS_EVERY: Duration = Duration::from_millis(15);
 
-/// Pauses of this length are told one by one.
+/// Pauses of at least this length are reported individually.
 const LONG: Duration = Duration::from_secs(1);
 
-/// In shorter runs no disk is filled, for that alone takes several seconds.
+/// The shortest run that fills disks, because filling one takes several seconds.
 const FILLED_FROM: Duration = Duration::from_secs(60);
 
-/// From this length on, every kind of fault must have taken effect: half of it has room for one
-/// turn of each.
+/// The shortest run in which every kind of fault must take effect. Half of this time is enough to
+/// inject each kind once.
 const DEMANDING_FROM: Duration = Duration::from_secs(600);
 
 fn from_environment(name: &str) -> Option<u64> {
@@ -77,10 +77,10 @@ fn seed() -> u64 {
     })
 }
 
-/// The stage, with disks to fill if that is wanted, and there is time.
+/// Creates the cluster. It gets fillable disks unless they are disabled or the run is too short.
 ///
 /// # Panics
-/// A run that must fill some and cannot does not begin.
+/// If the run requires fillable disks and they cannot be mounted.
 fn found(length: Duration) -> Rig {
     let without = std::env::var("PAXOS_TEST_SOAK_WITHOUT_DISKS").is_ok_and(|value| value == "1");
     let rig = Rig::found(match without {
@@ -106,7 +106,7 @@ fn owed(noted: &[Noted], has_disks: bool) -> Vec<Kind> {
     Kind::all().filter(may_be).filter(|kind| report::happened(noted, *kind) == 0).collect()
 }
 
-/// How long the nodes may read after faults that killed some of them.
+/// Returns the extra time allowed for log replay if these faults killed any nodes.
 fn reading(rig: &Rig, faults: &[Noted]) -> Duration {
     if !faults.iter().any(|fault| fault.kind.kills()) {
         return Duration::ZERO;
@@ -119,15 +119,15 @@ fn reading(rig: &Rig, faults: &[Noted]) -> Duration {
     Duration::from_secs(NODES.iter().map(bytes).sum::<u64>() / READ_BYTES_PER_SECOND)
 }
 
-/// What happened.
+/// The injected faults and the recovery times.
 #[derive(Default)]
 struct Played {
     noted: Vec<Noted>,
-    /// From the moment when all was healed to the next acknowledged write, for each turn.
+    /// For each round of faults, the time from healing to the next acknowledged write.
     back: Pauses,
 }
 
-/// Plays turns until the time is over; answers what happened.
+/// Injects rounds of faults until `length` has elapsed.
 fn play(
     rig: &Rig,
     seed: u64,
@@ -173,7 +173,7 @@ fn play(
     Played { noted, back }
 }
 
-/// Panics unless everything that anybody was told is true; prints what there was.
+/// Asserts that all responses to clients were correct, and prints statistics.
 fn judge(rig: &Rig, history: &[Write], mut record: Record) {
     let (slot, revision) = truth::same_position(&rig.cluster);
     let held = truth::held(&rig.cluster);
@@ -252,7 +252,7 @@ fn what_clients_are_told_is_true_whatever_goes_wrong() {
     let mut dialled = rig.network.dialled();
     let by_clients = dialled.pop().expect("clients are counted");
     println!("connections: by each node {dialled:?}, by clients {by_clients}");
-    // Nodes that were taken for clients would never be cut off from each other.
+    // If the proxy mistook nodes for clients, partitions would have no effect.
     assert!(dialled.iter().all(|count| *count > 0), "a node's connections are not known as its");
     judge(&rig, &history, record);
     let owed = owed(&noted, rig.disks.is_ok());

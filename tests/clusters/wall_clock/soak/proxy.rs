@@ -1,8 +1,8 @@
-//! The network between nodes: every connection runs through here, and each direction between each
-//! two of them is shaped apart.
+//! A TCP proxy that carries all connections to nodes. Faults such as delay and loss (a `Shape`) are
+//! set separately for each direction between each pair of endpoints.
 //!
-//! Each node is known to everybody under an address of ours, behind which its own listener stands.
-//! [`super::dialler`] finds out which node dialled; any other process is a client.
+//! Each node advertises a proxy port, which forwards to its real port. [`super::dialler`]
+//! identifies the node that opened a connection. Any other process counts as a client.
 
 use super::dialler;
 use super::stream::{Shape, carry};
@@ -18,19 +18,19 @@ use tokio::runtime::Runtime;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// How often a port is tried that something else still holds.
+/// The retry interval for binding a port that is still in use.
 const BIND_EVERY: Duration = Duration::from_millis(20);
 
 /// The ports of one node.
 #[derive(Debug, Clone, Copy)]
 pub struct Ports {
-    /// Under which everybody knows it; ours.
+    /// The advertised port, on which the proxy listens.
     pub known: u16,
-    /// On which it listens.
+    /// The port on which the node itself listens.
     pub own: u16,
 }
 
-/// The network. It ends when it is dropped.
+/// The proxy, which stops when it is dropped.
 pub struct Network {
     runtime: Runtime,
     wires: Arc<Wires>,
@@ -39,18 +39,18 @@ pub struct Network {
 }
 
 struct Wires {
-    /// Has a directory for each node.
+    /// The parent of the nodes' data directories.
     directory: PathBuf,
     nodes: Vec<&'static str>,
-    /// By sender, then by receiver; clients have the number behind the last node's.
+    /// Indexed by sender, then by receiver. All clients share the index after the last node.
     shapes: Vec<Vec<watch::Sender<Shape>>>,
     live: Mutex<BTreeMap<u64, Live>>,
     next: AtomicU64,
-    /// How often each end dialled.
+    /// How many connections each endpoint has opened.
     dialled: Vec<AtomicU64>,
 }
 
-/// A connection, to be reset.
+/// An open connection, with a handle to reset it.
 struct Live {
     dialler: usize,
     node: usize,
@@ -58,16 +58,16 @@ struct Live {
 }
 
 impl Network {
-    /// For the nodes of a planned cluster.
+    /// Starts a proxy for a cluster that is not yet deployed.
     pub fn around(cluster: &Cluster, ports: &[Ports]) -> Network {
-        // As the kernel tells it, for executables are found by it.
+        // The path must be canonical, because it is compared with executable paths from `/proc`.
         let root = std::fs::canonicalize(cluster.path("")).expect("it was made");
         let directories = cluster.directories();
         let below = directories.strip_prefix(cluster.path("")).expect("it lies in it");
         Network::start(root.join(below), &cluster.nodes, ports)
     }
 
-    /// Starts to listen at every node's known port.
+    /// Starts listening on every node's advertised port.
     pub fn start(directory: PathBuf, nodes: &[&'static str], ports: &[Ports]) -> Network {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
@@ -85,7 +85,7 @@ impl Network {
         let mut open = Vec::new();
         for (node, ports) in ports.iter().copied().enumerate() {
             let (sender, is_open) = watch::channel(true);
-            // Bound before anybody is told of it.
+            // Bind now, so that the port is open before any process connects.
             let listener = runtime.block_on(bind(ports.known));
             runtime.spawn(listen(Arc::clone(&wires), node, ports, listener, is_open));
             open.push(sender);
@@ -93,41 +93,41 @@ impl Network {
         Network { runtime, wires, open }
     }
 
-    /// The number of all clients together, as an end.
+    /// Returns the endpoint index that all clients share.
     pub fn clients(&self) -> usize {
         self.wires.nodes.len()
     }
 
-    /// Shapes what `from` sends to `to`.
+    /// Sets the faults for traffic from `from` to `to`.
     pub fn shape(&self, from: usize, to: usize, shape: Shape) {
         self.wires.shapes[from][to].send_replace(shape);
     }
 
-    /// All is well again.
+    /// Clears the faults on all links.
     pub fn heal(&self) {
         for shape in self.wires.shapes.iter().flatten() {
             shape.send_replace(Shape::default());
         }
     }
 
-    /// Resets every connection of a node, those of clients as well; answers how many there were.
+    /// Resets all of a node's peer and client connections, and returns their number.
     pub fn reset(&self, node: usize) -> usize {
         let live = self.wires.live.lock().expect("no holder of this lock panics");
         let its = live.values().filter(|live| live.node == node || live.dialler == node);
         its.inspect(|live| live.reset.cancel()).count()
     }
 
-    /// How often each node reached another one; at last, how often clients did.
+    /// Returns how many connections each node has opened. The last entry is for clients.
     pub fn dialled(&self) -> Vec<u64> {
         self.wires.dialled.iter().map(|count| count.load(Ordering::Relaxed)).collect()
     }
 
-    /// Refuses who dials a node, as a kernel does for a process that is gone; or no longer.
+    /// Sets whether connections to a node are refused, as they would be if its process had exited.
     pub fn refuse(&self, node: usize, refuse: bool) {
         self.open[node].send_replace(!refuse);
     }
 
-    /// Where else things that this network's owner starts may run.
+    /// Returns the proxy's runtime, on which callers may spawn their own tasks.
     pub fn runtime(&self) -> &Runtime {
         &self.runtime
     }
@@ -172,10 +172,10 @@ async fn listen(
     }
 }
 
-/// One connection, from when it was dialled to its end.
+/// Forwards one connection until it closes.
 async fn serve(wires: Arc<Wires>, node: usize, own: u16, dialled: TcpStream, from: SocketAddr) {
     let Ok(reached) = TcpStream::connect((Ipv4Addr::LOCALHOST, own)).await else {
-        // The node does not listen. The proxy has accepted already, so it refuses late.
+        // The node is not listening. The proxy has already accepted the connection, so reset it.
         let _gone = dialled.set_zero_linger();
         return;
     };
@@ -268,7 +268,7 @@ mod tests {
     #[test]
     fn a_reset_reaches_both_ends_and_a_closed_port_refuses() {
         let Line { network, ports, mut client, mut node } = line();
-        // It is listed a moment after the node took it.
+        // The proxy registers the connection shortly after the node accepts it.
         crate::harness::poll_until("it is reset", || (network.reset(0) == 1).then_some(()));
         for stream in [&mut client, &mut node] {
             let gone = stream.read(&mut [0; 8]).expect_err("it is reset");

@@ -6,18 +6,18 @@ use crate::workload::{Told, Write};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// One turn's fault, when it began, and when all of its turn was healed.
+/// An injected fault, with its start time and the time when all faults of its round were healed.
 #[derive(Debug, Clone)]
 pub struct Noted {
     pub kind: Kind,
-    /// Otherwise the fault had no effect, like a full disk that no node noticed.
+    /// False if the fault had no effect, such as a full disk that no node noticed.
     pub effective: bool,
     pub text: String,
     pub from: Instant,
     pub to: Instant,
 }
 
-/// The longest time without an acknowledged write.
+/// A period without an acknowledged write.
 pub struct Pause {
     pub began: Instant,
     pub lasted: Duration,
@@ -39,7 +39,7 @@ pub fn longest_pause(times: &[Instant], from: Instant, to: Instant) -> Option<Pa
     gaps.max_by_key(|gap| gap.lasted)
 }
 
-/// The pauses of this length at least, each with the faults that it overlaps with.
+/// Describes each pause that lasted at least `from`, with the faults that overlap it.
 pub fn long_pauses(noted: &[Noted], times: &[Instant], from: Duration) -> Vec<String> {
     let gaps = times.windows(2).map(|gap| Pause { began: gap[0], lasted: gap[1] - gap[0] });
     let line = |pause: Pause| {
@@ -54,7 +54,7 @@ pub fn happened(noted: &[Noted], kind: Kind) -> usize {
     noted.iter().filter(|fault| fault.kind == kind && fault.effective).count()
 }
 
-/// How often each kind of fault happened, and the longest pause that it went with.
+/// Reports how often each kind of fault occurred, and the longest pause during that kind.
 pub fn by_kind(noted: &[Noted], times: &[Instant]) -> Vec<String> {
     let mut kinds: BTreeMap<Kind, (usize, Duration)> = BTreeMap::new();
     let mut in_vain = 0;
@@ -77,7 +77,7 @@ pub fn by_kind(noted: &[Noted], times: &[Instant]) -> Vec<String> {
     Kind::all().map(line).chain(in_vain).collect()
 }
 
-/// What was asked of a key and told, in the order in which it was asked.
+/// Formats the operations on a key and their results, in order of start time.
 pub fn history(events: &[Event], key: &str) -> Vec<String> {
     let mut events: Vec<&Event> = events.iter().filter(|event| event.key == key).collect();
     events.sort_by_key(|event| event.begun);

@@ -1,27 +1,27 @@
-//! A cluster whose nodes know each other only by addresses of the network in between, and whose
-//! disks can be filled.
+//! A cluster whose nodes connect through a fault-injecting proxy, and whose disks can be filled.
 //!
-//! Nothing of it outlives the [`Rig`], also when a test fails; then the nodes' directories stay.
+//! Dropping the [`Rig`] cleans up everything, except that a failed test keeps the nodes'
+//! directories.
 
 use super::disks::Disks;
 use super::proxy::{Network, Ports};
 use crate::harness::{CLUSTER, Cluster, free_port};
 use std::fmt::Write;
 
-/// Each has all roles; two may be away.
+/// Five nodes with all roles, so two may fail.
 pub const NODES: [&str; 5] = ["node1", "node2", "node3", "node4", "node5"];
 
-/// The whole stage.
+/// The cluster with its proxy and disks.
 pub struct Rig {
     pub cluster: Cluster,
     pub network: Network,
-    /// Or why there are none.
+    /// The fillable disks, or the reason why there are none.
     pub disks: Result<Disks, String>,
 }
 
 impl Rig {
-    /// Founds it, and waits until all of it is healthy. Disks are made for who fills them; who does
-    /// not says why.
+    /// Creates the cluster and waits until it is healthy. `fills_disks` is `Ok` to mount fillable
+    /// disks, or otherwise the reason for omitting them.
     pub fn found(fills_disks: Result<(), String>) -> Rig {
         let mut cluster = Cluster::planned(NODES.to_vec());
         cluster.keep_when_it_fails();
@@ -47,7 +47,7 @@ impl Drop for Rig {
     }
 }
 
-/// For as many nodes as there are ports.
+/// Builds an inventory with one node for each entry of `ports`.
 pub fn inventory(ports: &[Ports]) -> String {
     let mut text = format!(
         "all:\n  vars:\n    paxos_cluster: {CLUSTER}\n    ansible_connection: local\n    \

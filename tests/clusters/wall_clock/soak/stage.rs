@@ -1,7 +1,7 @@
-//! What a drawn fault does to the cluster, and how it ends.
+//! Applies generated faults to the cluster, and heals them.
 //!
-//! A fault of a process is a signal to it, and its port is closed meanwhile; a fault of the network
-//! is a shape of the proxy's. Nothing is asked of the nodes that a person could not ask as well.
+//! A process fault sends a signal, and a killed node's proxy port is closed. A network fault
+//! changes how the proxy forwards traffic. Only the nodes' public commands are used.
 
 use super::disks::{self, Disks};
 use super::faults::{Fault, Kind, Turn, met, victims};
@@ -11,30 +11,30 @@ use crate::harness::{Cluster, pause, poll_until};
 use rustix::process::Signal;
 use std::time::Instant;
 
-/// Lets time pass: that is what a fault does while it lasts.
+/// Sleeps until `end`.
 pub fn last_until(end: Instant) {
     while Instant::now() < end {
         pause();
     }
 }
 
-/// What faults are done to.
+/// The cluster and proxy that faults are applied to.
 pub struct Stage<'a> {
     pub cluster: &'a Cluster,
     pub network: &'a Network,
 }
 
-/// A fault that began.
+/// An active fault.
 struct Begun<'a> {
     fault: &'a Fault,
-    /// The nodes that it met, the first of which is its victim.
+    /// The nodes involved, with the main victim first.
     met: Vec<usize>,
     ends: Instant,
 }
 
 impl Stage<'_> {
-    /// Does all that a turn says, and ends it; hands each fault to `say` when it begins, and
-    /// whether it took effect.
+    /// Applies and then heals one round of faults. Calls `say` at the start of each fault with its
+    /// kind, whether it took effect, and a description.
     pub fn play(&self, turn: &Turn, mut say: impl FnMut(Kind, bool, String)) {
         let leader = self.leader();
         let mut planned: Vec<(&Fault, Vec<usize>)> =
@@ -47,7 +47,7 @@ impl Stage<'_> {
             let victim = self.name(met[0]);
             let role = if leader == Some(met[0]) { " (leads)" } else { "" };
             let mut text = format!("{}: {victim}{role}, {:?}", fault.kind.name(), fault.lasts);
-            // Before it begins, for it takes effect at once.
+            // Report the fault before applying it, because it takes effect immediately.
             if fault.kind != Kind::DiskFull {
                 say(fault.kind, true, text);
                 self.begin(fault, &met);
@@ -70,7 +70,7 @@ impl Stage<'_> {
         self.cluster.nodes[node]
     }
 
-    /// Who says that it leads, if anybody does just now.
+    /// Returns the node that currently reports being the leader, if any.
     fn leader(&self) -> Option<usize> {
         let leads = |node: &'static str| {
             self.cluster.status(node).is_some_and(|status| status["state"] == "leader")
@@ -87,7 +87,7 @@ impl Stage<'_> {
                     self.cluster.signal(self.name(*node), Signal::KILL);
                 }
                 for node in victims(fault.kind, met) {
-                    // As soon as its kernel would.
+                    // Refuse connections immediately, as the kernel does for a dead process.
                     self.network.refuse(*node, true);
                 }
             }
@@ -110,7 +110,8 @@ impl Stage<'_> {
                 }
             }
             Kind::Lossy => {
-                // Most chunks pass; among a few thousand in a second some connections break.
+                // Most chunks pass, but at thousands of chunks per second some connections are
+                // reset.
                 let lossy = Shape { lost_per_mille: 20, reset_per_mille: 1, ..Shape::default() };
                 for (at, node) in met.iter().enumerate() {
                     self.between(*node, &met[at + 1..], lossy, lossy);
@@ -124,7 +125,7 @@ impl Stage<'_> {
         }
     }
 
-    /// Shapes what a node sends to others, and what these send to it.
+    /// Applies `there` to traffic from `node` to `others`, and `back` to the opposite direction.
     fn between(&self, node: usize, others: &[usize], there: Shape, back: Shape) {
         for other in others {
             self.network.shape(node, *other, there);

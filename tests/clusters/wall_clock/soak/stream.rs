@@ -1,8 +1,8 @@
-//! One connection through the network of [`super::proxy`]: bytes both ways, each way in its shape.
+//! Forwards one connection of [`super::proxy`], with separate faults in each direction.
 //!
-//! What flows is never changed, reordered or dropped inside of a connection, for TCP does not do so
-//! either: a cut keeps bytes until it heals, loss is a wait for the repetition, and a connection
-//! may be reset. What is kept is bounded, and then the sender's kernel waits.
+//! As with TCP, bytes within a connection are never changed, reordered or dropped. A partition
+//! holds bytes until it heals, packet loss appears as a retransmission delay, and a connection may
+//! be reset. Buffers are bounded, so the sender gets backpressure.
 
 use bytes::{Bytes, BytesMut};
 use rand::RngExt;
@@ -15,34 +15,34 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// What one read takes: a packet on loopback has no more.
+/// The size of one read, which is the largest packet on loopback.
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// Chunks of one direction that are on their way: as much as a fast link over 100 ms holds.
+/// The most chunks in flight per direction, about what a fast link with 100 ms latency holds.
 const CHUNKS_WAITING: usize = 64;
 
-/// How long TCP waits at first before it sends again what was lost; doubled each time.
+/// TCP's initial retransmission timeout, which doubles on each further loss.
 const REPEAT_AFTER: Duration = Duration::from_millis(200);
 
-/// Repetitions that are lost as well, at most.
+/// The most times that one chunk can be lost.
 const REPEATS_MAX: u32 = 3;
 
-/// How one direction between two ends is.
+/// The faults of one direction of a link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Shape {
-    /// Nothing arrives; what was sent arrives once this is over.
+    /// Whether data is held back until the link heals.
     pub cut: bool,
-    /// Everything takes this long.
+    /// The fixed latency.
     pub delay: Duration,
-    /// Up to this much longer, drawn anew for each chunk.
+    /// The maximum random latency added to each chunk.
     pub jitter: Duration,
-    /// So many of 1000 chunks have to be sent again.
+    /// How many chunks per 1000 need a retransmission.
     pub lost_per_mille: u32,
-    /// So many of 1000 chunks reset their connection.
+    /// How many chunks per 1000 reset their connection.
     pub reset_per_mille: u32,
 }
 
-/// Moves bytes both ways until both ends have closed, or it is reset.
+/// Forwards bytes in both directions until both ends have closed or the connection is reset.
 pub async fn carry(
     mut dialled: TcpStream,
     mut reached: TcpStream,
@@ -65,7 +65,7 @@ pub async fn carry(
         }
     };
     if !moved {
-        // What is dropped now is reset, not closed in order.
+        // With zero linger, dropping the sockets sends a reset.
         let _gone = (dialled.set_zero_linger(), reached.set_zero_linger());
     }
 }
@@ -82,7 +82,7 @@ async fn pass(
 
 type Chunk = (Instant, Bytes);
 
-/// Reads, and says when each chunk will have arrived.
+/// Reads chunks and queues each with its delivery time.
 async fn take(
     mut from: ReadHalf<'_>,
     chunks: mpsc::Sender<Chunk>,
@@ -98,7 +98,7 @@ async fn take(
         if happens(shape.reset_per_mille) {
             return Err(io::ErrorKind::ConnectionReset.into());
         }
-        // Whatever comes after a chunk that is late waits for it.
+        // A delayed chunk also delays the chunks behind it.
         last = last.max(Instant::now() + transit(shape));
         if chunks.send((last, bytes.freeze())).await.is_err() {
             return Ok(());
@@ -106,7 +106,7 @@ async fn take(
     }
 }
 
-/// Writes each chunk when its time has come and the way is free.
+/// Writes each chunk once it is due and the link is not cut.
 async fn give(
     mut to: WriteHalf<'_>,
     mut chunks: mpsc::Receiver<Chunk>,
@@ -118,7 +118,7 @@ async fn give(
         shape.wait_for(|shape| !shape.cut).await.map_err(gone)?;
         to.write_all(&bytes).await?;
     }
-    // That it is closed does not arrive through a cut either.
+    // A cut link also holds back the end of the stream.
     shape.wait_for(|shape| !shape.cut).await.map_err(gone)?;
     to.shutdown().await
 }

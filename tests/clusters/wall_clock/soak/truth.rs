@@ -1,10 +1,12 @@
-//! Whether what clients were told was true, once all is over.
+//! Validates the responses that clients received, at the end of a soak run.
 //!
-//! Three questions of independent records: does one store that does one thing at a time explain
-//! what each key's clients saw, what each node holds in the end included; was every write that was
-//! acknowledged applied, once, with the revision that was told; and do all nodes hold the same. A
-//! checker that sees nothing would answer yes as well, so each question is asked again of records
-//! into which one lie was planted.
+//! Three properties are checked, on independent records:
+//!
+//! - Each key's history is linearizable, including its final value on every node.
+//! - Every acknowledged write was applied exactly once, at the reported revision.
+//! - All nodes hold the same data.
+//!
+//! A broken checker could pass everything, so each check is repeated with an injected error.
 
 use crate::harness::{Cluster, poll_until};
 use crate::history::Clients;
@@ -13,18 +15,18 @@ use crate::workload::{self, Stored, Told, Write};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
-/// What one node holds.
+/// The final data of one node.
 pub struct Held {
     pub node: &'static str,
     pub begun: Instant,
     pub ended: Instant,
-    /// Of the writers that write each key once.
+    /// The keys that were each written only once.
     pub once: BTreeMap<String, Stored>,
-    /// Of the clients whose histories are searched.
+    /// The shared keys, whose histories are checked for linearizability.
     pub shared: BTreeMap<String, Stored>,
 }
 
-/// What every node holds, one after the other.
+/// Reads the data of each node in turn.
 pub fn held(cluster: &Cluster) -> Vec<Held> {
     let ask = |node: &&'static str| {
         let begun = Instant::now();
@@ -35,7 +37,7 @@ pub fn held(cluster: &Cluster) -> Vec<Held> {
     cluster.nodes.iter().map(ask).collect()
 }
 
-/// Waits until all nodes have applied the same; answers up to which slot, and the revision.
+/// Waits until all nodes have applied the same slot, and returns that slot and the revision.
 pub fn same_position(cluster: &Cluster) -> (u64, u64) {
     poll_until("all nodes have applied the same", || {
         let mut positions = BTreeSet::new();
@@ -48,12 +50,12 @@ pub fn same_position(cluster: &Cluster) -> (u64, u64) {
     })
 }
 
-/// Numbers that may be large are text.
+/// Parses a number. Fields that can be large are encoded as JSON strings.
 fn number(value: &serde_json::Value) -> Option<u64> {
     value.as_u64().or_else(|| value.as_str()?.parse().ok())
 }
 
-/// What is found by reading every key of the histories at this node, in the end.
+/// Returns a read event for each key in `events`, with the key's final value on one node.
 pub fn last_reads(events: &[Event], held: &Held) -> Vec<Event> {
     let keys: BTreeSet<&str> = events.iter().map(|event| event.key.as_str()).collect();
     let read = |key: &str| {
@@ -65,7 +67,7 @@ pub fn last_reads(events: &[Event], held: &Held) -> Vec<Event> {
     keys.into_iter().map(read).collect()
 }
 
-/// Acknowledged writes that are not there.
+/// Returns the keys of acknowledged writes that are missing from the store.
 pub fn lost<'a>(history: &'a [Write], stored: &BTreeMap<String, Stored>) -> Vec<&'a str> {
     let is_lost =
         |write: &&Write| matches!(write.told, Told::Done(_)) && !stored.contains_key(&write.key);
@@ -82,11 +84,11 @@ pub fn acknowledged(events: &[Event]) -> usize {
     events.iter().filter(is_one).count()
 }
 
-/// Panics unless lies that are planted into these true records are found. `reads` of the events,
-/// the last ones, are those of [`last_reads`].
+/// Injects errors into valid records and asserts that they are detected. The last `reads` entries
+/// of `events` must come from [`last_reads`].
 pub fn planted_lies_are_found(history: &[Write], held: &Held, events: &mut [Event], reads: usize) {
     let first = events.len() - reads;
-    // Nothing that is still open may explain that the key is gone.
+    // Skip keys with an operation of unknown outcome, which could explain a missing key.
     let open: BTreeSet<&str> =
         events.iter().filter(|e| e.ended.is_none()).map(|e| e.key.as_str()).collect();
     let is_sure = |event: &Event| !open.contains(event.key.as_str());

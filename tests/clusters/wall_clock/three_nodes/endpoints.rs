@@ -1,4 +1,4 @@
-//! What the stock OpenSSH client meets at a node: what it is served, and what it is refused.
+//! Tests what a node allows and rejects for the standard OpenSSH client.
 
 use crate::harness::{Cluster, Guarded, NODES, free_port, poll_until, run};
 use crate::terminal::AtTerminal;
@@ -11,16 +11,15 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// The most that a value may hold.
+/// The maximum size of a value.
 const VALUE_BYTES_MAX: usize = 3 << 19;
 
-/// ssh's own exit status, for a connection that did not come about or a forwarding that was
-/// refused.
+/// The exit code of `ssh` when a connection fails or forwarding is refused.
 const SSH_FAILED: i32 = 255;
 
 type Check = (&'static str, fn(&Cluster));
 
-/// All checks, with what they show.
+/// All checks, with their names.
 pub const CHECKS: &[Check] = &[
     ("status", status_is_healthy_everywhere),
     ("put and get", what_one_node_takes_another_gives),
@@ -80,7 +79,7 @@ fn what_one_node_takes_another_gives(cluster: &Cluster) {
     assert_eq!(other["error"]["code"], "condition_failed");
     cluster.ssh("node3", "paxos delete k").expect(0);
     cluster.ssh("node1", "paxos get k").expect(3);
-    // A retry by hand, at another node, has the first outcome.
+    // A manual retry on another node returns the original result.
     let put = "paxos put once v --request-id r1 -o json";
     let first = cluster.ssh("node1", put).expect(0).json();
     let again = cluster.ssh("node2", put).expect(0).json();
@@ -104,7 +103,7 @@ fn standard_input_keeps_every_byte(cluster: &Cluster) {
         let got = cluster.ssh("node3", "paxos get k --raw").expect(0);
         assert!(got.stdout == value, "{} bytes became {}", value.len(), got.stdout.len());
     }
-    // As an operator would type it, through a shell at the near end.
+    // Run the command through a local shell, as an operator would.
     let config = cluster.ssh_config();
     let line = "echo '{\"a\": 1}' | ssh -F \"$1\" -o BatchMode=yes node1 paxos put k -";
     run(Command::new("sh").args(["-c", line, "sh"]).arg(&config), b"").expect(0);
@@ -134,7 +133,7 @@ fn wrong_words_change_nothing(cluster: &Cluster) {
         "bash",
         "paxos put k 'no end",
     ] {
-        // sh -c would take the last one apart, a node must say what is wrong with it.
+        // Bypass the local shell, so that the node itself must report the syntax error.
         let ran = run(cluster.ssh_with(&cluster.ssh_config()).args(["node1", words]), b"");
         assert_eq!(ran.exit(), 64, "{words}: {}", ran.said());
         assert!(ran.said().contains("hint") || ran.said().contains("help"), "{}", ran.said());
@@ -200,7 +199,7 @@ fn lines_begin_at_the_left_of_a_terminal(cluster: &Cluster) {
     assert!(said.contains("ssh NODE paxos status"), "{said}");
     assert!(!said.contains("PTY allocation"), "{said}");
     no_staircase(&said);
-    // Without a terminal nothing is translated.
+    // Without a terminal, newlines are not translated to CRLF.
     let plain = cluster.ssh("node1", "paxos status").expect(0);
     assert!(!plain.stdout.contains(&b'\r'));
 }
@@ -242,7 +241,7 @@ fn operator_key(cluster: &Cluster) -> PathBuf {
     PathBuf::from(line.expect("it names a key").trim_matches('"'))
 }
 
-/// The controller's ssh_config without the lines that name a key, and with these instead.
+/// Writes a copy of the generated `ssh_config` with its identity options replaced by `lines`.
 fn config_with(cluster: &Cluster, name: &str, lines: &str) -> PathBuf {
     let config = fs::read_to_string(cluster.ssh_config()).expect("the controller wrote it");
     let own = ["IdentityFile", "CertificateFile", "IdentitiesOnly"];
@@ -258,7 +257,7 @@ fn config_with(cluster: &Cluster, name: &str, lines: &str) -> PathBuf {
     path
 }
 
-/// An agent of our own with these keys in it; its socket.
+/// Starts a private `ssh-agent` with these keys, and returns the process and its socket.
 fn agent(cluster: &Cluster, name: &str, keys: &[&Path]) -> (Guarded, PathBuf) {
     let socket = cluster.path(name);
     let mut agent = Command::new("ssh-agent");
@@ -273,7 +272,7 @@ fn agent(cluster: &Cluster, name: &str, keys: &[&Path]) -> (Guarded, PathBuf) {
 }
 
 fn a_key_in_an_agent_serves(cluster: &Cluster) {
-    // ssh-add takes the certificate beside the key along.
+    // `ssh-add` also loads the certificate next to the key.
     let (_agent, socket) = agent(cluster, "agent", &[&operator_key(cluster)]);
     let lines = format!("  IdentityAgent {}\n  IdentityFile none\n", socket.display());
     let config = config_with(cluster, "agent_config", &lines);
@@ -309,7 +308,7 @@ fn an_unknown_key_is_refused(cluster: &Cluster) {
     let key = new_key(cluster, "stranger");
     let lines = format!("  IdentitiesOnly yes\n  IdentityFile {}\n", key.display());
     assert_denied(cluster, &config_with(cluster, "stranger_config", &lines));
-    // The operator's own key without its certificate is as unknown.
+    // The operator's own key is also rejected without its certificate.
     let copy = cluster.path("bare");
     fs::copy(operator_key(cluster), &copy).expect("it can be read");
     let lines = format!("  IdentitiesOnly yes\n  IdentityFile {}\n", copy.display());
@@ -342,11 +341,11 @@ fn ports_are_not_forwarded(cluster: &Cluster) {
     let _ssh = Guarded(ssh.spawn().expect("ssh can be started"));
     let mut stream = poll_until("ssh listens", || TcpStream::connect(("127.0.0.1", near)).ok());
     let mut bytes = Vec::new();
-    // ssh closes what the node does not forward.
+    // `ssh` closes the connection when the node refuses to forward it.
     let _end_or_reset = stream.read_to_end(&mut bytes);
     assert!(bytes.is_empty());
     assert!(target.accept().is_err(), "the node opened a connection");
-    // The same as ProxyJump would ask for it.
+    // `-W` makes the same forwarding request as `ProxyJump`.
     let to = format!("127.0.0.1:{port}");
     let ran = run(cluster.ssh_with(&cluster.ssh_config()).args(["-W", &to, "node1"]), b"x");
     assert_eq!(ran.exit(), SSH_FAILED, "{}", ran.said());
@@ -369,7 +368,7 @@ fn an_agent_is_not_forwarded(cluster: &Cluster) {
     ssh.env("SSH_AUTH_SOCK", &socket).args(["-A", "-X", "-v", "node1", "paxos version"]);
     let ran = run(&mut ssh, b"").expect(0);
     assert!(ran.said().contains("Requesting authentication agent forwarding"), "{}", ran.said());
-    // What a server would open towards us if it wanted to use the agent.
+    // A server would open this channel type to use the forwarded agent.
     assert!(!ran.said().contains("auth-agent@openssh.com"), "{}", ran.said());
 }
 
@@ -392,7 +391,7 @@ fn the_log_calls_members_by_their_names(cluster: &Cluster) {
     }
 }
 
-/// The connections of a stopped process stand; only its silence tells.
+/// A frozen process keeps its connections open, so peers can detect it only by its silence.
 fn peers_that_say_nothing_are_not_called_reachable(cluster: &Cluster) {
     cluster.wait_healthy();
     let leader = cluster.leader();

@@ -1,5 +1,5 @@
-//! More requests than a node can answer: many connections to one node, each with as many calls
-//! under way as it may have, asked again as soon as they are answered.
+//! Overloads a node with many connections, each of which keeps the maximum number of calls in
+//! flight.
 
 use crate::harness::Cluster;
 use bytes::Bytes;
@@ -20,20 +20,20 @@ use tokio::task::JoinHandle;
 /// Connections to the node.
 const CONNECTIONS: usize = 16;
 
-/// Calls under way on each; together more than the node lets wait.
+/// Calls in flight per connection. The total exceeds what the node will queue.
 const CALLS: usize = 1024;
 
-/// What one call may take.
+/// The timeout of a call.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What the flood was told.
+/// The outcomes of the calls.
 #[derive(Debug, Default, Clone)]
 pub struct Told {
-    /// Answered as asked.
+    /// Calls that succeeded.
     pub done: usize,
-    /// Refused as too much, or not in time.
+    /// Calls that were rejected because of overload, or timed out.
     pub refused: usize,
-    /// Calls that waited at one moment.
+    /// The peak number of calls in flight.
     pub most_under_way: usize,
     /// Errors that no client should get here.
     pub other: Vec<String>,
@@ -83,7 +83,7 @@ impl Flood {
         Flood { runtime, stop, told, connections, callers }
     }
 
-    /// Waits for what is under way.
+    /// Stops the flood, waits for the calls in flight, and returns the outcomes.
     pub fn stop(mut self) -> Told {
         self.stop.store(true, Ordering::Relaxed);
         for caller in self.callers.drain(..) {
@@ -94,8 +94,8 @@ impl Flood {
     }
 }
 
-/// A test that fails ends its callers too. Without a connection they never wait, so the runtime
-/// could not end them.
+/// Stops the calling tasks if a test fails. Without a connection they never yield, so the runtime
+/// could not cancel them.
 impl Drop for Flood {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);

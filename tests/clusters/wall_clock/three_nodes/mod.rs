@@ -1,7 +1,7 @@
-//! Three real processes, founded by `paxos-ctl deploy` and reached by the stock `ssh`: what an
-//! operator meets, and what is left of acknowledged writes when nodes die.
+//! Tests three real nodes, created by `paxos-ctl deploy` and accessed with the standard `ssh`
+//! client. Covers an operator's commands, and the durability of acknowledged writes when nodes die.
 //!
-//! The environment variable `PAXOS_TEST_KILLS` says how often the leader is killed (3 by default).
+//! `PAXOS_TEST_KILLS` sets how often the leader is killed (3 by default).
 
 mod endpoints;
 pub(super) mod flood;
@@ -17,11 +17,11 @@ use std::fs;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// Added to a request's own timeout: the way there and back on a busy machine.
+/// An allowance for the round trip on a busy machine, added to a request's timeout.
 const ON_THE_WAY: Duration = Duration::from_secs(4);
 
-/// The pause that a change of leader may cost on a machine that does other things as well; the aims
-/// are a tenth of it, and the benchmark reports against them.
+/// The longest write pause that a leader change may cause on a busy machine. The benchmark reports
+/// against the real targets, which are a tenth of this.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
 #[test]
@@ -30,7 +30,7 @@ fn an_operator_with_a_stock_ssh_client_is_served() {
     let cluster = steady::three_nodes();
     let mut failed = Vec::new();
     for (name, check) in endpoints::CHECKS {
-        // The others are still worth knowing.
+        // Run the remaining checks even if this one fails.
         let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| check(&cluster)));
         if outcome.is_err() {
             failed.push(*name);
@@ -68,7 +68,8 @@ fn a_leader_may_die_hang_or_resign() {
     }
 }
 
-/// A write that must not succeed, and how it was refused: 69 or 74, in time.
+/// Asserts that a write fails in time, and returns its exit code: 69 (no quorum) or 74 (unknown
+/// outcome).
 #[track_caller]
 fn refused(cluster: &Cluster, node: &str, key: &str) -> i32 {
     let put = cluster.ssh(node, &format!("paxos put {key} v --timeout 1s"));
@@ -88,7 +89,8 @@ fn without_a_majority_nothing_is_acknowledged_and_the_cluster_recovers() {
     let cluster = Cluster::found();
     cluster.ssh("node1", "paxos put before v").expect(0);
 
-    // The leader is left alone. What it proposes now may be chosen later: 74.
+    // Only the leader survives. Its proposals may still be chosen later, so writes can exit with
+    // 74.
     let left = cluster.leader();
     let others: Vec<&str> = NODES.into_iter().filter(|node| *node != left).collect();
     others.iter().for_each(|node| cluster.kill(node));
@@ -99,7 +101,7 @@ fn without_a_majority_nothing_is_acknowledged_and_the_cluster_recovers() {
         _ => perhaps.push(key),
     };
     sort(refused(&cluster, left, "first"), "first".to_owned());
-    // Soon it notices, says so, and takes nothing on any more: 69.
+    // The leader soon reports that it has no quorum, and rejects new writes with exit code 69.
     let status = poll_until("it says that there is no quorum", || {
         cluster.status(left).filter(|status| status["health"] == "no_quorum")
     });
@@ -136,7 +138,7 @@ fn without_a_majority_nothing_is_acknowledged_and_the_cluster_recovers() {
         }
     }
 
-    // A follower that is left alone recovers as well, when but one of the others returns.
+    // A lone follower also recovers as soon as one other node returns.
     let leader = cluster.leader();
     let left = NODES.into_iter().find(|node| *node != leader).expect("there are three");
     let last = NODES.into_iter().find(|node| ![leader, left].contains(node)).expect("the third");
@@ -161,7 +163,7 @@ fn start_by_hand(cluster: &Cluster, node: &str) -> Guarded {
     Guarded(command.spawn().expect("it was started from here before"))
 }
 
-/// A leader drowned in requests must go on being heard by its peers and by its operator.
+/// An overloaded leader must stay responsive to its peers and to the operator.
 #[test]
 #[ignore = "long, so .ci/run runs it; see every_state_has_its_answers"]
 fn a_leader_under_a_flood_of_requests_stays_leader() {
@@ -187,7 +189,7 @@ fn a_leader_under_a_flood_of_requests_stays_leader() {
     assert!(told.done > 1000 && told.most_under_way > 1000, "this was no flood: {told:?}");
     assert_eq!(told.other, Vec::<String>::new());
     assert!(looks.longest() < ON_THE_WAY, "{looks:?}");
-    // What was refused as too much was not applied, and what was acknowledged is there.
+    // The cluster must become healthy again after the flood.
     cluster.wait_healthy();
 }
 
@@ -223,7 +225,7 @@ fn a_node_that_lost_its_log_does_not_vote() {
     let cluster = Cluster::found();
     cluster.ssh("node1", "paxos put before v").expect(0);
     cluster.kill("node3");
-    // It is started anyway, with keys and settings, but cannot know what it promised.
+    // Start node3 with its keys and settings but without its log, so it has forgotten its promises.
     fs::remove_dir_all(cluster.directory("node3").join("log")).expect("it had a log");
     let blank = start_by_hand(&cluster, "node3");
     poll_until("the blank node answers", || cluster.status("node3"));

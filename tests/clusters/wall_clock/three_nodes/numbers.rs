@@ -1,9 +1,9 @@
-//! Whether the metrics page is right: its numbers match what happened.
+//! Tests that the metrics match what happened in the cluster.
 
 use crate::harness::{Cluster, NODES, poll_until};
 use std::collections::BTreeMap;
 
-/// Series that may be zero on every node of a cluster that does well, and what would move them.
+/// Series that may be zero on every node of a healthy cluster, and what would make them nonzero.
 const MAY_REST: &[(&str, &str)] = &[
     ("paxos_slots_in_flight", "zero whenever nothing is being written"),
     ("paxos_requests_pending", "zero whenever nothing is being asked"),
@@ -78,7 +78,7 @@ const MAY_REST: &[(&str, &str)] = &[
     ("paxos_ssh_dials_failed", "a peer that is gone"),
 ];
 
-/// Series that some node counts and not each: who leads differs, and so does who is asked.
+/// Series that are nonzero only on some nodes, depending on which node leads or gets requests.
 const SOMEWHERE: &[&str] = &[
     "paxos_is_leader",
     "paxos_elections_started",
@@ -99,8 +99,7 @@ const ROUNDS: usize = 5;
 /// Large enough to tell the log's bytes from everything else that is written meanwhile.
 const VALUE_BYTES: usize = 200_000;
 
-/// Every series of a node by its registered name: the value, or how many there were; those with
-/// labels added up.
+/// Returns a node's metrics by registered name, summed over labels. A histogram yields its count.
 fn page(cluster: &Cluster, node: &str) -> BTreeMap<String, f64> {
     let text = cluster.ssh(node, "paxos metrics").expect(0).out();
     let mut series = BTreeMap::new();
@@ -128,14 +127,14 @@ fn page(cluster: &Cluster, node: &str) -> BTreeMap<String, f64> {
     series
 }
 
-/// One sample of a node, as the page has it.
+/// Returns the value of one sample on a metrics page.
 #[track_caller]
 fn sample(page: &str, name: &str) -> f64 {
     let value = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
     value.and_then(|value| value.parse().ok()).unwrap_or_else(|| panic!("{name} in\n{page}"))
 }
 
-/// What one series grew by, on all nodes together.
+/// Returns the increase of a series, summed over all nodes.
 fn growth(before: &[BTreeMap<String, f64>], after: &[BTreeMap<String, f64>], name: &str) -> f64 {
     let sum = |pages: &[BTreeMap<String, f64>]| pages.iter().map(|page| page[name]).sum::<f64>();
     sum(after) - sum(before)
@@ -154,7 +153,7 @@ pub fn every_series_is_counted(cluster: &Cluster) {
     let led = cluster.leader();
     cluster.ssh(led, "paxos leader transfer").expect(0);
     cluster.ssh(led, "paxos put counted v").expect(0);
-    // A follower applies, and its gauges are renewed, a moment after the leader.
+    // A follower applies entries and updates its gauges shortly after the leader.
     let after = poll_until("all have applied the same", || {
         let pages = NODES.map(|node| page(cluster, node));
         let applied = |page: &BTreeMap<String, f64>| page["paxos_applied_slot"];
@@ -186,7 +185,7 @@ pub fn every_series_is_counted(cluster: &Cluster) {
         assert!((requests..3.0 * requests).contains(&count), "{name} grew by {count}");
     }
     assert!((1.0..=requests).contains(&grew("paxos_read_rounds")));
-    // A busy machine may have cost the leader its place once more.
+    // A busy machine may have caused an extra election.
     assert!(grew("paxos_elections_won") >= 1.0, "leadership was handed over");
     assert!(grew("paxos_leader_changes") >= 3.0, "and all three saw it");
     let written = requests * VALUE_BYTES as f64;
@@ -197,7 +196,7 @@ pub fn every_series_is_counted(cluster: &Cluster) {
     }
 }
 
-/// The leader is killed under the eyes of the two others.
+/// Kills the leader and checks the metrics of the other two nodes.
 pub fn a_new_leader_is_counted_where_it_leads(cluster: &Cluster) {
     let killed = cluster.leader();
     let others: Vec<&str> = NODES.into_iter().filter(|node| *node != killed).collect();

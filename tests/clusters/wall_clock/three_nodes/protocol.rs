@@ -1,5 +1,4 @@
-//! What real nodes say to one another, as operators see it: events, the trace of a slot, all nodes
-//! as one story.
+//! Tests the operator's views of the peer protocol: events, slot traces and merged logs.
 
 use crate::harness::{Cluster, Guarded, NODES, poll_until};
 use rustix::process::{Pid, Signal, kill_process};
@@ -8,7 +7,7 @@ use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
-/// Writes through the leader; answers its name and the slot that the write, or one after it, got.
+/// Writes through the leader. Returns the leader's name and the slot of that write or a later one.
 fn write(cluster: &Cluster) -> (&'static str, u64) {
     let leader = cluster.leader();
     cluster.ssh(leader, "paxos put story told").expect(0);
@@ -49,7 +48,7 @@ pub fn a_write_can_be_followed_to_its_votes(cluster: &Cluster) {
 pub fn a_slot_tells_how_it_was_chosen(cluster: &Cluster) {
     let (leader, slot) = write(cluster);
     let elsewhere = NODES.into_iter().find(|node| *node != leader).expect("there are three");
-    // The others hear of it a moment later.
+    // The other nodes learn the chosen slot a moment later.
     let report = poll_until("all nodes know the slot", || {
         let ran = cluster.ssh(elsewhere, &format!("paxos trace {slot} -o json"));
         let report = ran.expect(0).json();
@@ -88,7 +87,7 @@ impl Following {
     fn interrupt(mut self) -> i32 {
         let pid = i32::try_from(self.child.0.id()).ok().and_then(Pid::from_raw);
         kill_process(pid.expect("a pid is a small number"), Signal::INT).expect("it runs");
-        // Its output is taken meanwhile, so that it never waits for us.
+        // Keep draining the output, so that the process never blocks on it.
         let status = poll_until("it ends", || {
             while self.lines.try_recv().is_ok() {}
             self.child.0.try_wait().expect("a child can be waited for")

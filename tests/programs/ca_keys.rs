@@ -1,4 +1,4 @@
-//! Where the keys of CAs may be kept: in files with a passphrase, and in an ssh-agent.
+//! Tests CA keys that are protected by a passphrase or held in an `ssh-agent`.
 
 use crate::harness::{Guarded, poll_until, run};
 use crate::terminal::AtTerminal;
@@ -38,10 +38,11 @@ impl Scene {
         scene
     }
 
-    /// `paxos-ctl keys` behind the words of `setsid`, which gives it a terminal or takes it away.
+    /// Builds a `paxos-ctl keys` command under `setsid`, whose flags decide whether it has a
+    /// terminal.
     fn command(&self, setsid: &[&str], words: &[&str], environment: &[(&str, &Path)]) -> Command {
         let mut command = Command::new("setsid");
-        // Tests that run in the background of a script have these ignored, and so would this.
+        // The command would inherit ignored signals if the tests run in the background of a script.
         command.args(setsid).args(["env", "--default-signal=HUP,INT,QUIT,TERM"]);
         command.arg(env!("CARGO_BIN_EXE_paxos-ctl")).arg("keys").args(words);
         command.arg("-i").arg(self.folder.path().join("i.yaml")).arg("--keys-dir").arg(&self.keys);
@@ -53,7 +54,7 @@ impl Scene {
         command
     }
 
-    /// Runs it without a terminal, and gives what it said.
+    /// Runs `paxos-ctl keys` without a terminal, checks the exit code, and returns the output.
     #[track_caller]
     fn ctl(&self, words: &[&str], environment: &[(&str, &Path)], code: i32) -> String {
         run(&mut self.command(&["--wait"], words, environment), b"").expect(code).said()
@@ -71,14 +72,14 @@ impl Scene {
         ClusterKeys::open_existing(&self.keys, "c").unwrap().bundle().epoch
     }
 
-    /// Whether this passphrase opens a key, as the stock tool judges.
+    /// Returns whether `ssh-keygen` can decrypt a key with this passphrase.
     fn opens(&self, name: &str, passphrase: &str) -> bool {
         let mut command = Command::new("ssh-keygen");
         command.args(["-y", "-P", passphrase, "-f"]).arg(self.path(name));
         run(&mut command, b"").status.success()
     }
 
-    /// Gives a key a passphrase, with the stock tool.
+    /// Adds a passphrase to a key, using `ssh-keygen`.
     fn protect(&self, name: &str) {
         let mut command = Command::new("ssh-keygen");
         command.args(["-q", "-p", "-P", "", "-N", PASSPHRASE, "-f"]).arg(self.path(name));
@@ -86,7 +87,7 @@ impl Scene {
         assert!(!self.opens(name, ""));
     }
 
-    /// A program that answers this, and notes each question.
+    /// Writes an askpass script that logs each prompt and prints `answer`.
     fn askpass(&self, answer: &str) -> PathBuf {
         let path = self.folder.path().join("askpass");
         let asked = self.folder.path().join("asked");
@@ -96,7 +97,7 @@ impl Scene {
         path
     }
 
-    /// The questions since the last look.
+    /// Returns the prompts that the askpass script has logged since the last call.
     fn asked(&self) -> Vec<String> {
         let path = self.folder.path().join("asked");
         let text = fs::read_to_string(&path).unwrap_or_default();
@@ -105,7 +106,7 @@ impl Scene {
     }
 }
 
-/// A stock agent that ends with the test.
+/// An `ssh-agent` that is killed when this value is dropped.
 struct Agent {
     _child: Guarded,
     socket: PathBuf,
@@ -146,7 +147,7 @@ fn the_root_key_may_live_in_an_agent() {
     let said = scene.ctl(&["revoke", "alice"], &with, 0);
     assert!(said.contains("n1: not installed yet"), "{said}");
     assert_eq!(scene.epoch(), 2);
-    // Another root key, which the one in the agent signs as well. It lies in a file at first.
+    // Rotate the root key. The old key in the agent signs the new key, which is written to a file.
     scene.ctl(&["rotate", "--authority", "root"], &with, 0);
     assert_eq!(scene.epoch(), 5);
     fs::remove_file(&root).unwrap();
@@ -188,7 +189,7 @@ fn an_agent_may_hold_unusual_keys_and_decline_to_sign() {
     make.args(["-q", "-t", "ed25519", "-N", "", "-C"]).arg(OsStr::from_bytes(b"caf\xe9"));
     run(make.arg("-f").arg(&odd), b"").expect(0);
     agent.add(&[], &odd);
-    // The agent asks before each use, by a program that says no.
+    // The agent requires confirmation for each use, and its askpass program declines.
     let ca = scene.path("operator-authority");
     agent.add(&["-c"], &ca);
     fs::remove_file(&ca).unwrap();
@@ -207,7 +208,7 @@ fn a_rotation_goes_on_with_the_old_ca_in_an_agent() {
     fs::remove_file(&ca).unwrap();
     let rotate = ["rotate", "--authority", "host"];
     scene.ctl(&["rotate", "--authority", "host", "--until", "switched"], &with, 0);
-    // Back to a CA whose key is gone.
+    // Try to roll back to a CA whose key is unavailable.
     let before = scene.epoch();
     let said = scene.ctl(&["rollback"], &[], 78);
     assert!(said.contains("the host key"), "{said}");
@@ -242,7 +243,7 @@ fn a_ca_may_have_a_passphrase() {
     ctl(&scene, &["issue", "bob", "--role", "read"], 0);
     scene.asked();
 
-    // Once for all that it signs, and the new one has the same.
+    // Each command prompts only once, and a new CA key gets the old key's passphrase.
     ctl(&scene, &["rotate", "--operators"], 0);
     assert_eq!(scene.asked().len(), 1);
     let old = print(load_key_file(&scene.path("operator-authority")).unwrap().public_key());
@@ -343,7 +344,7 @@ fn a_passphrase_is_typed_on_a_terminal_that_does_not_show_it() {
     let (code, screen, said) = typed(&issue, &[line.as_bytes()]);
     assert_eq!(code, Some(0), "{screen}{said}");
     assert!(screen.contains("issued alice@c/1") && !screen.contains(PASSPHRASE), "{screen:?}");
-    // Ctrl-C ends it, and the terminal shows again what is typed.
+    // Ctrl-C exits the command and restores the terminal's echo.
     let (code, screen, said) = typed(&issue, &[b"half\x03"]);
     assert_eq!(code, Some(130), "{screen}{said}");
     scene.protect("root");
@@ -352,7 +353,7 @@ fn a_passphrase_is_typed_on_a_terminal_that_does_not_show_it() {
     assert_eq!(scene.epoch(), 1);
 }
 
-/// As a timer may have one.
+/// A scheduled renewal has no terminal, but may have an askpass program.
 #[test]
 fn a_renewal_gets_a_passphrase_from_a_program() {
     let scene = Scene::made();
@@ -479,7 +480,7 @@ fn a_terminal_gets_its_echo_back_whatever_ends_the_program() {
     scene.protect("operator-authority");
     for signal in ["TERM", "INT", "QUIT", "HUP"] {
         let (mut shown, pid) = asked(&scene);
-        // Ctrl-S stops nothing.
+        // Ctrl-S must not block the terminal.
         shown.press(b"half\x13");
         send(signal, &pid);
         shown.until_mode(LocalModes::ECHO, true);
@@ -494,7 +495,7 @@ fn a_program_that_was_stopped_asks_anew_and_shows_nothing() {
     let scene = Scene::made();
     scene.protect("operator-authority");
     let (mut shown, pid) = asked(&scene);
-    // Ctrl-Z does nothing; what was typed goes with the line.
+    // Ctrl-Z is ignored, and the partly typed line is discarded later.
     shown.press(b"half\x1a");
     send("STOP", &pid);
     let terminal = fs::read_link(format!("/proc/{pid}/fd/0")).unwrap();

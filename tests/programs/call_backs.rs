@@ -1,4 +1,6 @@
-//! Links to a node that cannot be dialled: it makes the connection, and proves itself as always.
+//! Tests call-backs, which link to a node that accepts no incoming connections (here "the office").
+//! That node receives a one-time ticket, opens the TCP connection itself, and authenticates as
+//! usual.
 
 use crate::gossip::greeted;
 use crate::transport_fixture::*;
@@ -30,7 +32,7 @@ fn office_at(address: SocketAddr) -> PeerAddress {
     PeerAddress { id: OFFICE, name: "node3".to_owned(), address: address.to_string() }
 }
 
-/// A node that has this address for the office, and the office; linked both ways.
+/// Starts the office and a cloud node that knows it by `address`, and waits until they are linked.
 async fn linked(cluster: &Cluster, address: SocketAddr) -> (TestNode, TestNode) {
     let cloud = cluster.node(1, Settings::default()).await;
     let office = cluster.node(OFFICE.0, Settings::default()).await;
@@ -50,7 +52,8 @@ async fn until(what: &str, holds: impl Fn() -> bool) {
     within(what, polling).await;
 }
 
-/// The test makes the office's offer, and so gets the tickets.
+/// A fixture in which the test offers call-backs on the office's behalf, and so receives the
+/// tickets.
 struct Tickets {
     cluster: Cluster,
     cloud: TestNode,
@@ -85,7 +88,8 @@ impl Tickets {
         self.unread.pop_front().unwrap()
     }
 
-    /// Calls back with the server of `node` behind the line. The task ends with the connection.
+    /// Connects to the cloud node, sends the ticket, and relays the connection to the server of
+    /// `node`. The task finishes when the connection closes.
     fn call(&self, ticket: Ticket, node: &TestNode) -> JoinHandle<()> {
         let (cloud, node) = (self.cloud.address, node.address);
         tokio::spawn(async move {
@@ -139,7 +143,8 @@ async fn after_a_call_back_a_refusal_is_no_evidence_of_death() {
     let (cloud, office) = linked(&cluster, closed.local_addr().unwrap()).await;
     let before = cloud.events.downs().len();
     office.kill();
-    // For each of two lanes: the break, and the first failed dial after the probes.
+    // Each of the two links goes down twice: when it breaks, and at the first failed dial after the
+    // probes.
     within("failed dials", cloud.events.wait_downs(OFFICE, before + 4)).await;
     assert!(cloud.events.downs().iter().all(|(_, down)| !down.refused));
 }
@@ -195,7 +200,8 @@ async fn ten_thousand_half_lines_keep_no_call_back_out() {
         let mut stream = TcpStream::connect(it.cloud.address).await.unwrap();
         stream.write_all(&line.as_bytes()[..LINE_BYTES / 2]).await.unwrap();
         open.push_back(stream);
-        // Each stays open until the node ends it. A call-back has the same source address.
+        // Each connection stays open until the node closes it. The real call-back comes from the
+        // same source address.
         if open.len() > places {
             let mut oldest = open.pop_front().unwrap();
             let read = within("the oldest to be cut", oldest.read(&mut [0])).await;

@@ -1,6 +1,5 @@
-//! The program `paxos` itself, as a process, against a node in miniature behind a local socket:
-//! arguments, streams, exit statuses, broken pipes, signals. What nodes answer is tested in
-//! tests/library/api.rs.
+//! Runs the `paxos` command against a fake node on a Unix socket, to test arguments, streams, exit
+//! codes, broken pipes and signals. `tests/library/api.rs` tests the responses of nodes.
 
 use crate::backend::{Fake, Mood};
 use crate::program::{code, feed, paxos, text};
@@ -16,10 +15,10 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
-/// No step here takes longer, on the slowest machine.
+/// The timeout for each step, long enough for the slowest machine.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// A node in miniature with a socket of its own.
+/// A fake node with its own socket.
 struct Node {
     fake: Fake,
     directory: TempDir,
@@ -210,7 +209,7 @@ fn data_commands_wait_for_a_node_and_status_commands_do_not() {
     assert_eq!((code(&output), text(&output.stdout)), (0, "revision 1\n"));
 }
 
-/// On a host the node is found where it is by default.
+/// Without flags, `paxos` looks for a node's socket in the default location.
 #[test]
 fn the_node_of_this_machine_is_found_by_itself() {
     let state = tempfile::tempdir().unwrap();
@@ -222,12 +221,12 @@ fn the_node_of_this_machine_is_found_by_itself() {
     node.fake.set(b"k", b"v");
     std::os::unix::fs::symlink(node.socket(), home.join("paxos.sock")).unwrap();
     assert_eq!(text(&ask().stdout), "v\n");
-    // A second node of the same cluster, dead: the first is asked.
+    // With a second, dead node of the same cluster, the live node is used.
     let other = state.path().join("paxos/local/node0");
     std::fs::create_dir_all(&other).unwrap();
     drop(std::os::unix::net::UnixListener::bind(other.join("paxos.sock")).unwrap());
     assert_eq!(text(&ask().stdout), "v\n");
-    // A node of another cluster: it is not ours to guess.
+    // With nodes of two clusters, `paxos` refuses to guess.
     let stranger = state.path().join("paxos/other/node1");
     std::fs::create_dir_all(&stranger).unwrap();
     std::fs::write(stranger.join("paxos.sock"), "").unwrap();
@@ -266,7 +265,7 @@ fn a_batch_goes_through() {
     assert!(lines[4999].starts_with("{\"id\":\"id4999\",\"ok\":true,\"key\":\"k4999\","));
 }
 
-/// Each answer comes before the next request, as a user at a terminal expects.
+/// Each response arrives before the next request is sent, as an interactive user expects.
 #[test]
 fn a_batch_is_a_conversation() {
     let node = Node::start();
@@ -333,7 +332,7 @@ fn ctrl_c_ends_it_with_130() {
     assert_eq!(end_in_time(&mut child).code(), Some(130));
 }
 
-/// The program acts by its name: `paxos-ctl` is another one.
+/// The `paxos-ctl` binary behaves as `paxos` when it is run under another name.
 #[test]
 fn the_name_decides() {
     let directory = tempfile::tempdir().unwrap();

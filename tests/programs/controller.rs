@@ -1,5 +1,5 @@
-//! What the controller answers about hosts on which no node runs yet, as a program and as a library
-//! that starts programs there.
+//! Tests what `paxos-ctl` reports about hosts that have no node yet, both as a command and through
+//! the library.
 
 use crate::harness::{free_port, poll_until};
 use paxos_ssh::internal::controller::{Grade, Row, Sources, Topology, check_locally};
@@ -31,7 +31,7 @@ fn the_plan_is_shown_before_confirmation_and_marked_as_a_plan() {
     assert_eq!((status.status.code(), &json["ok"]), (Some(69), &serde_json::json!(true)));
 }
 
-/// Ports that are free, as far as that can be known.
+/// Returns two ports that are currently free.
 fn free_ports() -> [u16; 2] {
     [free_port(), free_port()]
 }
@@ -65,7 +65,7 @@ fn a_check_finds_a_port_that_is_taken_and_leaves_nothing_behind() {
             assert!(passed, "{node} {check}: {verdict:?}");
         }
     }
-    // A process that another test starts holds the socket, too, until its program begins.
+    // A child process that another test is starting keeps a copy of the socket until its `exec`.
     let bind = || TcpListener::bind(("127.0.0.1", second)).ok();
     let taken = poll_until("the test listener is gone", bind);
     let report = check_locally(inventory, keys, tool, &mut |_text| Ok(())).unwrap();
@@ -79,7 +79,7 @@ fn a_check_finds_a_port_that_is_taken_and_leaves_nothing_behind() {
     assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
 }
 
-/// The inventory may well be right.
+/// An unreachable host must not be reported as a configuration error.
 #[test]
 fn a_host_out_of_reach_is_no_fault_of_the_inventory() {
     let folder = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! A disk that fails: the process must end, at once and for good.
+//! Tests that the process exits immediately, without retrying, when a disk write or sync fails.
 
 use crate::disk_fixture::{Faults, PATIENCE, SMALL, beat_of, faulty, genesis, owner};
 use crate::skip::skip;
@@ -18,7 +18,7 @@ use std::sync::mpsc::channel;
 
 const SIGABRT: i32 = 6;
 
-/// Fails as a broken disk does.
+/// A disk whose writes or syncs fail with `EIO` once `broken` is set.
 struct Broken {
     writes: bool,
     broken: AtomicBool,
@@ -89,7 +89,8 @@ fn a_failed_sync_or_write_ends_the_process() {
         assert_eq!(child.status.signal(), Some(SIGABRT), "{what}: {out} {complaint}");
         assert!(complaint.contains(words), "{complaint}");
         assert!(!out.contains("reported") && !out.contains("lived on"), "{out}");
-        // Whether the record is there after a failed sync is anybody's guess; the genesis is.
+        // After a failed sync the new record may or may not exist, but the initial genesis record
+        // must.
         let (files, metrics) = (Arc::new(Kernel), LogMetrics::default());
         let (_, recovered) = open_with(
             directory.path(),

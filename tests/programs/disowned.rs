@@ -1,5 +1,5 @@
-//! What becomes of open connections when trust changes: those that it is taken from end at once,
-//! and all others go on. And of a login whose certificate expires.
+//! Tests that a change of trusted keys immediately closes the connections that lost their trust,
+//! and no others. Also tests certificates that expire during or after a login.
 
 use crate::time_limits;
 use crate::transport_fixture::*;
@@ -14,10 +14,10 @@ use std::time::{Duration, Instant, SystemTime};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
-/// The aim; what is seen is a few milliseconds.
+/// The target time for closing a connection. In practice it takes a few milliseconds.
 const CUT_MAX: Duration = Duration::from_secs(1);
 
-/// Long enough to see that nothing happens where something would happen in milliseconds.
+/// How long to wait before concluding that an event, which would take milliseconds, did not happen.
 const NOTHING_HAPPENS: Duration = Duration::from_millis(300);
 
 /// A command that runs until its input ends, as a batch does.
@@ -69,7 +69,7 @@ async fn a_session_that_does_not_read_is_cut_as_well() {
     node.wait_seen("alice Exec(\"wait\")").await;
     cluster.revoke(&[Revocation::KeyId("alice@test/7".to_owned())]);
     is_cut(&mut channel, Instant::now()).await;
-    // Whoever answers it is told, too.
+    // The session's handler is notified too.
     node.wait_seen("gone").await;
 }
 
@@ -162,11 +162,11 @@ async fn links_with_a_revoked_node_end_both_ways_and_the_others_stay() {
 
     cluster.revoke(&[Revocation::Fingerprint(print)]);
     let begun = Instant::now();
-    // Those that it dialled, and those that were dialled to it.
+    // Both the outgoing and the incoming links must close.
     within("links to end", one.events.wait_downs(NodeId(2), 2)).await;
     within("links to end", two.events.wait_downs(NodeId(1), 2)).await;
     time_limits::check("the cut", begun.elapsed(), CUT_MAX);
-    // Two that one dialled, and two that it took in.
+    // Node 1 closed two outgoing and two incoming connections.
     assert!(one.counters.disowned.value() >= 4, "{}", one.counters.disowned.value());
     let heard = one.events.frames().len();
     two.peers.send(NodeId(1), Lane::Consensus, Bytes::from_static(b"lost"));

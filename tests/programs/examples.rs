@@ -1,7 +1,7 @@
-//! The examples in examples/, run against a node, and the clients that they show.
+//! Runs the programs in `examples/` against a node, and tests the client libraries that they use.
 //!
-//! Examples in Rust are modules here, and run as processes of their own: [`rust`] starts this
-//! program of tests anew. So they are never older than the library, and no cargo runs inside tests.
+//! The Rust examples are compiled in as modules, and [`rust`] runs one by starting this test binary
+//! again. This keeps them in step with the library without running cargo inside a test.
 
 use crate::harness::{ALL_ROLES, Cluster, Quorums, Ran, free_port, poll_until, run};
 use crate::skip::skip;
@@ -20,12 +20,12 @@ mod list;
 #[path = "../../examples/put_get.rs"]
 mod put_get;
 
-/// Names the example that a process of this program is to run.
+/// The environment variable that selects the example to run in a child process.
 const EXAMPLE: &str = "PAXOS_EXAMPLE";
 
 const FRUIT: &str = "fruit/apple is red\nfruit/banana is yellow\nfruit/lime is green\n";
 
-/// [`rust`] starts it.
+/// The entry point of the child processes that [`rust`] starts.
 #[test]
 #[ignore = "the child process of other tests"]
 fn as_a_process() {
@@ -39,7 +39,7 @@ fn as_a_process() {
     ended.unwrap();
 }
 
-/// An example in Rust, still to be started.
+/// Builds the command that runs a Rust example.
 fn rust(name: &str) -> Command {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command.args(["--exact", "examples::as_a_process", "--ignored", "--nocapture"]);
@@ -47,7 +47,7 @@ fn rust(name: &str) -> Command {
     command
 }
 
-/// An example in Python, still to be started.
+/// Builds the command that runs a Python example.
 fn python(name: &str) -> Command {
     let mut command = Command::new("python3");
     command.arg(folder().join(name).with_extension("py")).env("PYTHONDONTWRITEBYTECODE", "1");
@@ -58,7 +58,7 @@ fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("examples")
 }
 
-/// Whether there is what the examples in Python need; if not, the test says so.
+/// Returns whether `python3` and `ssh` are installed, and reports a skip if not.
 fn has_python() -> bool {
     let is_there = |name: &str, flag: &str| {
         Command::new(name).arg(flag).output().is_ok_and(|ran| ran.status.success())
@@ -74,7 +74,7 @@ fn one_node() -> Cluster {
     Cluster::found_with(&[("node1", ALL_ROLES)], Quorums::Majority)
 }
 
-/// A directory in which the cluster's keys lie where the README's first steps put them.
+/// Creates a directory with the cluster's keys at the path used in the README's quick start.
 fn clone_of(cluster: &Cluster) -> PathBuf {
     let clone = cluster.path("clone");
     fs::create_dir_all(clone.join("keys")).unwrap();
@@ -101,7 +101,7 @@ fn the_examples_do_what_they_say() {
         let said = example(language("list"), &clone).out();
         assert!(said.contains(FRUIT), "{said}");
     }
-    // Processes that count at the same time, in both languages.
+    // Increment the counter from concurrent processes in both languages.
     const EACH: usize = 4;
     std::thread::scope(|scope| {
         for language in &languages {
@@ -130,7 +130,7 @@ fn a_program_can_tell_errors_apart() {
     assert!(matches!(client.delete("k"), Err(Error::NotFound(_))));
     assert!(matches!(client.put("k", vec![0_u8; 2 << 20]), Err(Error::Invalid(_))));
 
-    // Longer than one answer of a node.
+    // This list is too large for a single response.
     let value = vec![b'v'; 1 << 20];
     for at in 0..6 {
         client.put(format!("long/{at}"), &value).unwrap();
@@ -138,7 +138,7 @@ fn a_program_can_tell_errors_apart() {
     let listed = client.list("long/").unwrap();
     assert!(listed.len() == 6 && listed.iter().all(|entry| entry.value == value));
 
-    // A key without the right to write, which is then revoked.
+    // Use a read-only key, and then revoke it.
     cluster.keys(&["issue", "reader", "--role", "read"]).expect(0);
     let text = fs::read_to_string(cluster.ssh_config()).unwrap();
     let config = cluster.path("reader_config");
@@ -154,7 +154,7 @@ fn a_program_can_tell_errors_apart() {
 
     cluster.kill("node1");
     let client = client.with_timeout(Duration::from_secs(1));
-    // A write first could be sent on a connection whose end is not known yet.
+    // Read first. A write could be sent before the client notices that its connection has closed.
     assert!(matches!(client.get("k"), Err(Error::NoQuorum(_))));
     assert!(matches!(client.put("k", "v"), Err(Error::NoQuorum(_))));
     assert!(matches!(Client::open(cluster.path("none")), Err(Error::Settings(_))));
@@ -176,7 +176,7 @@ fn a_dropped_client_ends_its_connection() {
 #[test]
 fn a_repeated_write_is_applied_once() {
     let cluster = one_node();
-    // The first node of the file does not run.
+    // The first node in the SSH configuration is down.
     let text = fs::read_to_string(cluster.ssh_config()).unwrap();
     let dead = format!("Host node0\n  HostName 127.0.0.1\n  Port {}\n", free_port());
     let rest = text.lines().filter(|line| line.starts_with("  "));
@@ -202,7 +202,7 @@ fn a_repeated_write_is_applied_once() {
     assert_eq!(client.get("k").unwrap().revision, applied);
 }
 
-/// The same, in Python.
+/// A script that repeats the checks of the Rust client with the Python client.
 const IN_PYTHON: &str = r#"
 import os, signal, sys, paxos
 

@@ -1,5 +1,4 @@
-//! Connections for gossip: made when they are needed, answered on the way back, and slow for a peer
-//! that floods them.
+//! Tests gossip connections: they are opened on demand, carry responses back, and are rate limited.
 
 use crate::time_limits;
 use crate::transport_fixture::*;
@@ -35,7 +34,7 @@ async fn both_ends_of_an_exchange_use_one_connection() {
     assert!(one.events.frames().is_empty() && two.events.frames().is_empty());
 }
 
-/// A channel on which node 3 has greeted.
+/// Opens a channel as node 3 and sends the `Hello` greeting.
 pub(crate) async fn greeted(cluster: &Cluster, node: &TestNode, subsystem: &str) -> ExecChannel {
     let connection = node.dial_as(&cluster.peer(3)).await.unwrap();
     let mut channel = connection.subsystem(subsystem).await.unwrap();

@@ -31,7 +31,7 @@ impl Node {
         Node { process: None, directory, _folder: folder }
     }
 
-    /// Starts it through a command, such as a supervisor, and waits until it listens.
+    /// Starts the node under the wrapper command `through`, and waits until it listens.
     fn start(&mut self, through: &[&str]) -> SocketAddr {
         let log = File::options().append(true).create(true).open(self.log()).unwrap();
         let words = [through, &[PAXOS, "node", "--config", "config.yaml"]].concat();
@@ -53,7 +53,7 @@ impl Node {
         self.directory.join("paxos.log")
     }
 
-    /// The node's own process, also under a supervisor.
+    /// Returns the PID of the node itself, even if it runs under a supervisor.
     fn pid(&self) -> i32 {
         let holder = fs::read_to_string(self.directory.join("log/LOCK")).unwrap();
         holder.trim().trim_start_matches("process ").parse().unwrap()
@@ -81,7 +81,7 @@ fn fail_logins(address: SocketAddr, count: usize) {
     }
 }
 
-/// The words that run a command after a script, in a mount namespace of its own.
+/// Returns a command prefix that runs `script` in a new mount namespace before the command.
 fn after_mounts(script: &str) -> [&str; 6] {
     ["unshare", "-m", "sh", "-ec", script, "-"]
 }
@@ -121,7 +121,7 @@ fn a_node_and_its_supervisor_follow_logrotate() {
     let has = |part: &str| {
         poll_until(part, || fs::read_to_string(node.log()).ok().filter(|log| log.contains(part)))
     };
-    // With `create`, and without.
+    // Rotate with and without logrotate's `create` option.
     for creates in [true, false] {
         fs::rename(node.log(), node.directory.join("paxos.log-yesterday")).unwrap();
         if creates {
@@ -151,7 +151,7 @@ fn a_node_takes_no_huge_pages() {
 
 #[test]
 fn the_store_has_the_same_limit_when_the_unit_hides_most_of_proc() {
-    // What ProcSubset=pid does.
+    // Imitate systemd's `ProcSubset=pid`.
     let hidden = after_mounts("mount -t proc -o subset=pid proc /proc; exec \"$@\"");
     if !succeeds(&hidden, Path::new("/")) {
         return skip("mounting /proc needs root");

@@ -1,8 +1,7 @@
-//! Certificates, keys and the trust bundle: what is believed, and one test for each thing that is
-//! not.
+//! Tests which certificates, keys and trust bundles are accepted, with a test for each reason to
+//! reject one.
 //!
-//! Certificates that our own signer cannot make are made here with the library's builder, as a
-//! stranger would.
+//! Certificates that our own signer would refuse to create are built directly with the SSH library.
 
 use paxos_ssh::paxos::ballot::{ClusterId, NodeId};
 use paxos_ssh::transport::pki::bundle::{
@@ -118,7 +117,7 @@ fn grant(name: &str, rights: &str) -> PersonGrant {
     }
 }
 
-/// Any certificate at all.
+/// Signs a certificate with arbitrary contents.
 fn forge(
     ca: &PrivateKey,
     subject: &PublicKey,
@@ -188,26 +187,26 @@ fn each_ca_vouches_for_its_own_kind_only() {
     let trust = cluster.trust();
     let key = key();
     let subject = key.public_key();
-    // The operator CA makes no nodes, whatever it signs.
+    // The operator CA cannot certify nodes.
     let node = forge(&cluster.operator, subject, CertType::User, &["node:local:1"], &[]);
     assert!(matches!(refusal(&trust, &node), Refusal::WrongPrincipal { .. }));
     let both = ["person:local:eve", "right:local:admin", "node:local:1"];
     let both = forge(&cluster.operator, subject, CertType::User, &both, &[]);
     assert!(matches!(refusal(&trust, &both), Refusal::WrongPrincipal { .. }));
-    // The peer CA makes no people.
+    // The peer CA cannot certify users.
     let person = ["person:local:eve", "right:local:admin"];
     let person = forge(&cluster.peer, subject, CertType::User, &person, &[]);
     assert!(matches!(refusal(&trust, &person), Refusal::WrongPrincipal { .. }));
     // A certificate of the host CA does not allow a login.
     let node = forge(&cluster.host, subject, CertType::User, &["node:local:1"], &[]);
     assert!(matches!(refusal(&trust, &node), Refusal::UnknownCa { .. }));
-    // Nor do the others vouch for hosts.
+    // Only the host CA can certify hosts.
     for ca in [&cluster.peer, &cluster.operator, &cluster.root] {
         let host = forge(ca, subject, CertType::Host, &["node1.local.paxos"], &[]);
         let judged = trust.accept_host(&host, "node1.local.paxos", now());
         assert!(matches!(judged, Err(Refusal::UnknownCa { .. })), "{judged:?}");
     }
-    // And root signs bundles only.
+    // The root key signs only trust bundles.
     let node = forge(&cluster.root, subject, CertType::User, &["node:local:1"], &[]);
     assert!(matches!(refusal(&trust, &node), Refusal::UnknownCa { .. }));
 }
@@ -343,7 +342,8 @@ fn an_expired_member_is_tolerated_and_reported_by_default() {
     let judged = strict.accept_host(&host, "node1.local.paxos", late);
     assert!(matches!(judged, Err(Refusal::Expired { .. })));
 
-    // Not for a node that is no member any more, nor for people, nor for what is not valid yet.
+    // The tolerance does not apply to former members, users, or certificates that are not yet
+    // valid.
     let former = cluster.node(&key(), 3);
     let judged = trust.accept_certificate(&former, here(), late);
     assert!(matches!(judged, Err(Refusal::Expired { .. })));
@@ -372,7 +372,7 @@ fn unknown_critical_options_are_refused() {
         let node = forge(&cluster.peer, subject, CertType::User, &["node:local:1"], options);
         assert!(matches!(refusal(&cluster.trust(), &node), Refusal::CriticalOption { .. }));
     }
-    // Of a host, every one.
+    // A host certificate is rejected if it has any critical option.
     let source = [("source-address", "127.0.0.1")];
     for options in [&odd, &force, &source] {
         let name = ["node1.local.paxos"];
@@ -474,7 +474,8 @@ fn nodes_have_ed25519_keys_and_nothing_else() {
     assert!(matches!(judged, Err(Refusal::Algorithm { .. })));
 }
 
-/// An RSA key and its certificates, made with OpenSSH: the library here is built without RSA.
+/// Uses OpenSSH to create the RSA key and certificates, because our SSH library is built without
+/// RSA.
 #[test]
 fn rsa_is_refused_as_ca_and_as_key() {
     let directory = tempfile::tempdir().unwrap();
@@ -517,7 +518,7 @@ fn plain_keys_are_those_that_were_listed() {
         if name == "bob" && rights.may_read(b"x") && !rights.may_write(b"x")));
     let judged = trust.accept_key(other.public_key(), here(), now());
     assert!(matches!(judged, Err(Refusal::UnknownKey(_))));
-    // The CAs themselves open nothing.
+    // A CA's own key cannot be used to log in.
     for ca in [&cluster.operator, &cluster.peer, &cluster.root] {
         assert!(trust.accept_key(ca.public_key(), here(), now()).is_err());
     }
@@ -547,7 +548,7 @@ fn a_bundle_is_trusted_only_as_the_root_key_signed_it() {
     assert!(forged(&bundle.sign(&cluster.operator).unwrap()));
     let text = &signed[..signed.find("-----BEGIN").unwrap()];
     assert!(matches!(Bundle::verify(text, root), Err(BundleError::Unsigned)));
-    // Signed by root, but for something else.
+    // Signed by the root key, but in another signature namespace.
     let elsewhere = cluster.root.sign("file", Default::default(), text.as_bytes()).unwrap();
     assert!(forged(&format!("{text}{}", elsewhere.to_pem(LineEnding::LF).unwrap())));
     // Signed by root, but not a bundle that this version understands.
@@ -621,8 +622,8 @@ fn a_keys_directory_is_read_back() {
     assert!(matches!(Trust::load(directory.path()), Err(TrustError::Malformed { .. })));
 }
 
-/// russh turns an expired certificate away by itself, so a member whose certificate has run out
-/// comes with its plain key.
+/// russh itself rejects expired certificates, so a member whose certificate has expired logs in
+/// with its plain key.
 #[test]
 fn an_expired_member_may_come_with_its_plain_key() {
     let directory = tempfile::tempdir().unwrap();
@@ -692,7 +693,7 @@ fn openssh_reads_what_we_write() {
         assert!(listed.contains(part), "{part} is not in {listed}");
     }
 
-    // The bundle's signature holds for ssh-keygen too.
+    // `ssh-keygen` can also verify the bundle's signature.
     let signed = cluster.bundle().sign(&cluster.root).unwrap();
     let (text, signature) = signed.split_at(signed.find("-----BEGIN").unwrap());
     std::fs::write(path("text"), text).unwrap();

@@ -1,6 +1,6 @@
-//! What a node tells the supervisor that started it: how far it is with its log; that it is ready
-//! once it listens, with nobody to agree with; and that it ends. And with which exit status a start
-//! ends that may succeed later, for two of them keep it from being started again.
+//! Tests the notifications that a node sends to its supervisor: log replay progress, readiness (as
+//! soon as it listens, even without a quorum), and shutdown. Also tests that temporary startup
+//! failures avoid the two exit codes that prevent a restart.
 
 use paxos_ssh::controller::host::NodePaths;
 use paxos_ssh::controller::keys::issuer::Issuer;
@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, SystemTime};
 
-/// Nothing here takes a second.
+/// A generous timeout. Each step normally takes less than a second.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 fn paxos() -> Command {
@@ -36,8 +36,8 @@ impl Drop for Running {
     }
 }
 
-/// The first of three nodes with keys, settings and a genesis. The others do not run; it listens
-/// where there is room. Gives its directory.
+/// Prepares the keys, settings and genesis (initial membership) of the first of three nodes, and
+/// returns its directory. The node will listen on any free port, and its peers never run.
 pub(crate) fn first_of_three(folder: &Path) -> PathBuf {
     let inventory = "all:\n  vars: {paxos_cluster: c, ansible_connection: local}\n  hosts:\n    \
                      n1: {paxos_id: 1, paxos_port: 1}\n    n2: {paxos_id: 2, paxos_port: 2}\n    \
@@ -65,7 +65,7 @@ pub(crate) fn first_of_three(folder: &Path) -> PathBuf {
     place.directory
 }
 
-/// The next datagram that says something else than what it is about.
+/// Returns the next notification that is not a `STATUS=` update.
 fn next(socket: &UnixDatagram) -> String {
     let mut buffer = [0; 4096];
     loop {
@@ -146,7 +146,7 @@ fn a_node_extends_its_start_while_it_reads_its_log() {
 fn a_disk_that_does_not_take_the_log_is_no_reason_to_stay_down() {
     let folder = tempfile::tempdir().unwrap();
     let settings = first_of_three(folder.path()).join("config.yaml");
-    // Files may become no larger than some kilobytes: an error, and not the signal (25).
+    // Limit files to a few kilobytes. SIGXFSZ (25) is ignored, so that writes return an error.
     let limited = "trap '' 25; ulimit -f 20; exec \"$0\" node --config \"$1\"";
     let mut command = Command::new("sh");
     command.args(["-c", limited, env!("CARGO_BIN_EXE_paxos")]).arg(settings);

@@ -1,4 +1,4 @@
-//! What stock OpenSSH clients do with a node: slow logins, agents, tokens in ssh config.
+//! Tests the standard OpenSSH client against a node: slow logins, agents and `ssh_config` tokens.
 
 use crate::transport_fixture::*;
 use paxos_ssh::controller::host::reach::login::Login;
@@ -27,7 +27,7 @@ impl Drop for Running {
     }
 }
 
-/// An agent that holds what `ssh-add` makes of this file.
+/// Starts an `ssh-agent` and loads this key with `ssh-add`.
 pub(crate) fn agent_with(key: &Path) -> (Running, PathBuf) {
     let socket = key.with_file_name("agent");
     let mut agent = Command::new("ssh-agent");
@@ -50,7 +50,7 @@ pub(crate) fn agent_with(key: &Path) -> (Running, PathBuf) {
 
 #[tokio::test]
 async fn a_passphrase_may_take_longer_than_a_keepalive() {
-    // What would end the connection comes every tenth of a second, and the person needs one.
+    // Keepalives are due every 100 ms, while entering the passphrase takes a second.
     let client_keepalive = Duration::from_millis(100);
     let settings = Settings { client_keepalive, ..Settings::default() };
     assert!(settings.login_grace >= Duration::from_secs(120), "sshd gives as much");
@@ -95,7 +95,7 @@ async fn the_sixth_key_is_let_in_and_the_seventh_is_not() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn uploads_over_one_connection_survive_new_keys() {
-    // Each MiB of either end would do.
+    // Allow a rekey after every MiB, started by either side.
     let settings = Settings { rekey_bytes: 1 << 20, ..Settings::default() };
     let Some(stock) = Stock::with(settings).await else { return };
     let control = format!("ControlPath={}", stock.directory.path().join("control").display());
@@ -116,7 +116,8 @@ async fn uploads_over_one_connection_survive_new_keys() {
     assert_eq!(stock.node.counters.authenticated.value(), 2, "a connection was not shared");
 }
 
-/// The one whose connection it shares ends its input as if it were complete.
+/// When a multiplexed client is killed, the SSH control master sends EOF as if the input were
+/// complete.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_a_killed_client_sent_is_no_whole_input() {
     let Some(stock) = Stock::new().await else { return };
@@ -132,7 +133,7 @@ async fn what_a_killed_client_sent_is_no_whole_input() {
         client.0.stdin.as_mut().unwrap().write_all(b"a part").unwrap();
         within("its input", stock.node.wait_seen_times("a piece", times + 1)).await;
         client.0.kill().unwrap();
-        // The other one says nothing before it has something else to do.
+        // The control master sends nothing until it has other work, so run another command.
         assert_eq!(stock.run_with(&share, &["both", "out", "err", "0"], b"").await.2, Some(0));
         within("its end", stock.node.wait_seen_times("cut off", times)).await;
     }
@@ -202,7 +203,7 @@ fn target(name: &str, port: u16) -> SshTarget {
     SshTarget { name: name.to_owned(), host: "127.0.0.1".to_owned(), port, proxy_command: None }
 }
 
-/// What the stock client would do for this name.
+/// Returns the settings that `ssh -G` resolves for this host name.
 async fn settings_for(config: &Path, name: &str) -> String {
     let mut ssh = tokio::process::Command::new("ssh");
     let output = ssh.arg("-F").arg(config).args(["-G", name]).stdin(Stdio::null()).output();
@@ -217,7 +218,7 @@ async fn the_host_alias_any_picks_a_node_that_answers() {
     let directory = stock.directory.path().join("100% any");
     let issuer = Issuer::open_or_init(&directory, "test", nobody).unwrap();
     let port = stock.node.address.port();
-    // The first takes connections and says nothing, as a stopped process does; the second is gone.
+    // Node `a` accepts connections but never responds, like a frozen process. Node `b` is down.
     let stopped = TcpListener::bind("127.0.0.1:0").unwrap();
     let gone = crate::harness::free_port();
     let stopped_port = stopped.local_addr().unwrap().port();
@@ -227,10 +228,10 @@ async fn the_host_alias_any_picks_a_node_that_answers() {
     let has = |line: &str| found.lines().any(|l| l == line);
     assert!(has(&format!("port {port}")) && has("hostkeyalias c.test.paxos"), "{found}");
     assert!(has("stricthostkeychecking true") && has("serveraliveinterval 5"), "{found}");
-    // Without any, it is the first one, whose trouble ssh tells.
+    // If no node responds, the alias selects the first node, so that `ssh` reports its error.
     let config = issuer.write_ssh_config(&targets[1..2]).unwrap();
     assert!(settings_for(&config, "any").await.contains(&format!("port {gone}\n")));
-    // A node of that name is itself.
+    // A node that is actually named `any` takes precedence over the alias.
     let config = issuer.write_ssh_config(&[target("any", gone), target("c", port)]).unwrap();
     assert!(settings_for(&config, "any").await.contains(&format!("port {gone}\n")));
 }
@@ -242,7 +243,7 @@ async fn a_stopped_node_does_not_hold_the_stock_client() {
     let stopped = TcpListener::bind("127.0.0.1:0").unwrap();
     let target = target("a", stopped.local_addr().unwrap().port());
     let config = issuer.write_ssh_config(&[target]).unwrap();
-    // The same with less patience.
+    // Shorten the timeout to keep the test fast.
     let text = std::fs::read_to_string(&config).unwrap();
     assert!(text.contains("ConnectTimeout 10\n"), "{text}");
     std::fs::write(&config, text.replace("ConnectTimeout 10\n", "ConnectTimeout 1\n")).unwrap();
@@ -254,12 +255,13 @@ async fn a_stopped_node_does_not_hold_the_stock_client() {
     assert!(error.contains("timed out"), "{error}");
 }
 
-/// `ansible_ssh_common_args` with a bastion: its tokens are the host's, not the node's.
+/// In a bastion's `ansible_ssh_common_args`, `%h` and `%p` refer to the host's sshd, not to the
+/// node.
 #[tokio::test]
 async fn a_bastion_is_sent_to_the_host_of_a_node() {
     let directory = tempfile::tempdir().unwrap();
     let seen = directory.path().join("seen");
-    // ssh ends its command when that closes its output, so this writes to both.
+    // `ssh` kills a proxy command that closes its output, so use `tee` instead of a redirection.
     let gateway = format!("ProxyCommand=echo %h:%p | tee '{}'", seen.display());
     let login = Login {
         host: "db1.invalid".to_owned(),

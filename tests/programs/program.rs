@@ -1,9 +1,9 @@
-//! The program `paxos` as a process: what it is started with, given and asked afterwards.
+//! Helpers that run the `paxos` command and inspect its output.
 
 use std::io::Write;
 use std::process::{Command, Output, Stdio};
 
-/// The program, without anything of this shell's environment that would change its way.
+/// Builds a `paxos` command, without the environment variables that select a node or credentials.
 pub(crate) fn paxos() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_paxos"));
     for name in ["PAXOS_TO", "PAXOS_SSH_CONFIG", "PAXOS_SOCKET", "SSH_AUTH_SOCK"] {
@@ -18,7 +18,7 @@ pub(crate) fn feed(mut command: Command, stdin: &[u8]) -> Output {
     let mut child = command.stdin(Stdio::piped()).spawn().unwrap();
     let mut pipe = child.stdin.take().unwrap();
     std::thread::scope(|scope| {
-        // A program that ends without reading everything breaks this pipe, which is its right.
+        // The command may exit without reading all of its input.
         scope.spawn(move || pipe.write_all(stdin));
         child.wait_with_output().unwrap()
     })

@@ -1,5 +1,5 @@
-//! Certificates that are renewed by schedule: what a run tells scripts, a cluster that serves
-//! meanwhile, and the job of Kubernetes.
+//! Tests scheduled certificate renewal: its output for scripts, availability during a renewal, and
+//! the Kubernetes job.
 
 use crate::harness::{CLUSTER, Cluster, NODES, Ran, paxos_ctl, poll_until, run};
 use paxos_ssh::paxos::ballot::NodeId;
@@ -15,8 +15,8 @@ use std::time::{Duration, SystemTime};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
-/// What the certificates have left when their renewal begins. It must end within this time, also on
-/// a busy machine.
+/// The remaining validity of the certificates when renewal begins. Renewal must finish within this
+/// time, even on a busy machine.
 const SHORT_LIFE: Duration = Duration::from_secs(25);
 
 /// The keys of a cluster whose one node is not installed yet.
@@ -44,7 +44,7 @@ impl Scene {
         run(command.arg("keys").args(words), b"")
     }
 
-    /// A program that finds the inventory, and the keys in this folder.
+    /// Builds a command that uses this scene's inventory and the keys directory `keys`.
     fn command(&self, program: &Path, keys: &str) -> Command {
         let mut command = Command::new(program);
         command.env("PAXOS_INVENTORY", self.path("i.yaml")).env("PAXOS_KEYS_DIR", self.path(keys));
@@ -63,7 +63,7 @@ fn left(told: &Value) -> Duration {
 fn the_last_line_gives_a_script_the_result() {
     let scene = Scene::new();
     scene.keys(&["issue", "app", "--role", "write", "--valid", "30d"]).expect(0);
-    // It is valid from five minutes before, so it is in the last third of its life.
+    // The certificate is backdated by five minutes, so it is already in the last third of its life.
     scene.keys(&["issue", "short", "--role", "read", "--valid", "60s"]).expect(0);
     let renew = |people: &str| scene.keys(&["renew", "--yes", "--person", people, "-o", "json"]);
     let told = renew("app").expect(0).json();
@@ -105,7 +105,7 @@ fn a_schedule_is_printed_or_installed() {
     let said = scene.keys(&["schedule", "--into", &folder]).expect(0).out();
     assert!(said.contains("systemctl enable --now paxos-renew-c.timer"), "{said}");
     let service = fs::read_to_string(scene.path("paxos-renew-c.service")).unwrap();
-    // The command does what it says, wherever it is started.
+    // The unit's command works from any directory.
     let line = service.lines().find_map(|line| line.strip_prefix("ExecStart=")).unwrap();
     let words = shell_words::split(line).unwrap();
     let mut command = Command::new(&words[0]);
@@ -115,7 +115,7 @@ fn a_schedule_is_printed_or_installed() {
     scene.keys(&["schedule", "--into", "/nowhere"]).expect(1);
 }
 
-/// Gives every node certificates that end then, on its host and in the keys directory.
+/// Gives every node certificates that expire at `end`, on its host and in the keys directory.
 fn certify_until(cluster: &Cluster, end: SystemTime) {
     let keys = cluster.path("keys");
     let ca = |name: &str| certify::load_private_key(&keys.join(name)).expect("it is there");
@@ -137,7 +137,7 @@ fn certify_until(cluster: &Cluster, end: SystemTime) {
     }
 }
 
-/// What a node's host certificate has left.
+/// Returns the seconds until a node's host certificate expires.
 fn remaining(cluster: &Cluster, node: &str) -> Option<i64> {
     cluster.status(node)?["certificates"]["host"]["remaining_seconds"].as_i64()
 }
@@ -185,7 +185,7 @@ fn certificates_that_end_soon_are_renewed_and_no_write_fails() {
     assert!(left(&again) > 20 * 24 * HOUR, "{again}");
 }
 
-/// The script of the example for Kubernetes, with a folder for the volume.
+/// Runs the script from the Kubernetes example, with a directory in place of the volume.
 #[test]
 fn a_job_continues_with_the_keys_directory_of_the_last_one() {
     let scene = Scene::new();
@@ -199,7 +199,7 @@ fn a_job_continues_with_the_keys_directory_of_the_last_one() {
     run(tar.args(["--exclude=./runs", "."]), b"").expect(0);
     let volume = scene.path("volume");
     let job = |words: &[&str]| {
-        // The memory of a pod ends with it.
+        // Each job gets a new home, because a pod's in-memory files are lost when it exits.
         let home = tempfile::tempdir().unwrap();
         let mut command = scene.command(Path::new("sh"), "volume");
         command.arg(scene.path("with-keys")).arg(paxos_ctl()).arg("keys").args(words);

@@ -1,6 +1,6 @@
-//! The program `paxos` over SSH, through the real server of a node: keys from files, several nodes
-//! to choose from, values of every kind, and the Rust client's calls. Behind the server is a node
-//! in miniature; the stock ssh is tested in tests/programs/transport.rs and with whole clusters.
+//! Tests the `paxos` command and the Rust client over SSH: key files, failover between nodes, and
+//! values of every kind. The SSH server is real, but the node behind it is fake. The standard `ssh`
+//! client is tested in `tests/programs/transport.rs` and in the cluster tests.
 
 use crate::backend::{Fake, Mood};
 use crate::openssh::agent_with;
@@ -41,7 +41,7 @@ use tokio_util::sync::CancellationToken;
 
 const CLUSTER: &str = "test";
 
-/// Peers are not what is tested here.
+/// Ignores peer events, which these tests do not use.
 struct NoPeers;
 
 impl PeerEvents for NoPeers {
@@ -112,7 +112,7 @@ impl World {
         world
     }
 
-    /// A key and a certificate for it, as `paxos-ctl keys issue` leaves them.
+    /// Writes a key and its certificate, as `paxos-ctl keys issue` does.
     fn write_person(&self, name: &str, rights: &[&str]) {
         let key = new_key(name).unwrap();
         let grant = PersonGrant {
@@ -205,7 +205,7 @@ fn values_keep_every_byte() {
         assert_eq!(world.fake.value(b"k").unwrap(), value);
         assert_eq!(world.run(&["get", "--raw", "k"], b"").stdout, value);
     }
-    // Longer than what one SSH packet has to hold: it goes through standard input by itself.
+    // This argument may not fit in one SSH packet, so `paxos` sends it through standard input.
     let word = "w".repeat(100_000);
     assert_eq!(code(&world.run(&["put", "k", &word], b"")), 0);
     assert_eq!(world.fake.value(b"k").unwrap(), word);
@@ -229,7 +229,7 @@ fn the_next_node_is_asked_when_one_cannot_be_reached() {
     assert_eq!((code(&put), text(&put.stdout), text(&put.stderr)), (0, "revision 1\n", ""));
     assert_eq!(code(&world.run(&["put", "k", "-"], b"again")), 0);
     assert_eq!(world.fake.value(b"k").unwrap(), "again");
-    // A node that takes the connection and says nothing does not eat all of the time.
+    // A node that accepts the connection but never responds must not use up the whole timeout.
     let mute = TcpListener::bind("127.0.0.1:0").unwrap();
     world.write_config(mute.local_addr().unwrap().port(), world.addresses[1].port());
     assert_eq!(code(&world.run(&["put", "k", "v", "--timeout", "4s"], b"")), 0);

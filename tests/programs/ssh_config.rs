@@ -50,7 +50,7 @@ fn the_stock_client_understands_the_ssh_config() {
     let elsewhere = settings("example.org");
     assert!(!elsewhere.contains("keys/local"), "other hosts are left alone");
 
-    // The CA in known_hosts is the one that signs: OpenSSH finds it for the alias.
+    // OpenSSH finds the signing host CA in `known_hosts` under the node's alias.
     let output = Command::new("ssh-keygen")
         .args(["-F", "node1.local.paxos", "-f"])
         .arg(directory.join("known_hosts"))
@@ -61,7 +61,7 @@ fn the_stock_client_understands_the_ssh_config() {
     assert!(found.contains(ca.trim()), "{found}");
 }
 
-/// What `ssh` and `paxos -F` make of a file that names paths of all kinds.
+/// Checks how `ssh` and `paxos -F` parse paths with special characters.
 #[test]
 fn both_clients_find_keys_at_any_path_that_can_be_written() {
     let directory = tempfile::tempdir().unwrap();
@@ -107,7 +107,7 @@ fn a_path_that_ssh_config_cannot_express_is_refused_before_deployment() {
     assert!(error.contains("change paxos_address"), "{error}");
 }
 
-/// A few blocks that a person might add to a printed file.
+/// Generates a few blocks that a user might add to a generated `ssh_config`.
 fn additions(random: &mut StdRng) -> String {
     const HOSTS: [&str; 7] = ["n1", "n2", "n1 n2", "n?", "*2", "n* !n1", "*"];
     const OPTIONS: [&str; 14] = [
@@ -136,7 +136,7 @@ fn additions(random: &mut StdRng) -> String {
     lines.join("\n")
 }
 
-/// The words that lead to a node, as `ssh -G` shows them.
+/// Formats a proxy command as the `proxycommand` or `proxyjump` line of `ssh -G`.
 fn way(words: &[String]) -> String {
     if words[0] != "ssh" {
         return format!("proxycommand {}", words.join(" "));
@@ -149,7 +149,8 @@ fn way(words: &[String]) -> String {
     format!("proxyjump {}{}{host}{}", flag("-J", "", ","), flag("-l", "", "@"), flag("-p", ":", ""))
 }
 
-/// Where `ssh` would go for this name; none if it refuses the file.
+/// Returns the host, port and proxy that `ssh` resolves for `name`, or `None` if it rejects the
+/// file.
 fn place_by_ssh(config: &Path, name: &str) -> Option<Vec<String>> {
     let output = Command::new("ssh").arg("-F").arg(config).args(["-G", name]).output().unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
@@ -175,7 +176,7 @@ fn generated_files_are_read_as_ssh_reads_them_or_refused_by_line() {
             Ok(config) => config,
             Err(ConfigError::Line { line, .. }) => {
                 assert!(text.lines().nth(line - 1).unwrap().starts_with("ProxyJump"), "{text}");
-                // For ssh too, the bastion lies behind a bastion.
+                // `ssh` must agree that the bastion itself has a `ProxyJump`.
                 let place = place_by_ssh(&path, "gate");
                 assert!(place.is_none_or(|it| it.concat().contains("proxyjump")), "{text}");
                 refused += 1;

@@ -1,4 +1,4 @@
-//! The small supervisor of hosts without one: who is started again, and who is not.
+//! Tests when the built-in supervisor, used on hosts without a service manager, restarts a node.
 
 use paxos_ssh::controller::host::connection::Connection;
 use paxos_ssh::controller::host::{Layout, NodePaths};
@@ -9,10 +9,10 @@ use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-/// Nothing here takes a second.
+/// A generous timeout. Each step normally takes less than a second.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// A supervisor over a shell script that notes each of its starts in a file.
+/// Starts a supervisor for a shell script that appends its PID to `starts` each time it runs.
 fn supervise(starts: &Path, script: &str) -> Child {
     let script = format!("echo $$ >> \"$STARTS\"; {script}");
     let mut command = Command::new(env!("CARGO_BIN_EXE_paxos"));
@@ -20,13 +20,13 @@ fn supervise(starts: &Path, script: &str) -> Child {
     command.stdin(Stdio::null()).stderr(Stdio::null()).spawn().expect("the program is built")
 }
 
-/// The pids of all that were started.
+/// Returns the PIDs of all runs of the script.
 fn started(starts: &Path) -> Vec<u32> {
     let text = fs::read_to_string(starts).unwrap_or_default();
     text.lines().filter_map(|line| line.parse().ok()).collect()
 }
 
-/// Looks until there is something.
+/// Calls `look` until it returns a value.
 fn wait<T>(mut look: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + PATIENCE;
     loop {
@@ -121,10 +121,10 @@ fn removing_a_node_also_ends_its_supervisor() {
     };
     fs::create_dir(&place.directory).unwrap();
     let node = place.executable();
-    // By another process: what is open for writing cannot be executed.
+    // Copy in another process, because a file that is open for writing cannot be executed.
     assert!(Command::new("cp").arg("/bin/sh").arg(&node).status().unwrap().success());
-    // Both show the node's words, as on a host. The node heeds nothing but SIGKILL, and has noted
-    // itself in the place of whoever watches over it.
+    // The fake supervisor and node both have a node's arguments, as on a real host. The node
+    // ignores SIGTERM, and the PID file has the node's PID instead of the supervisor's.
     let deaf = "trap '' TERM; echo $$ > \"$PID\"; while :; do sleep 0.01; done";
     let settings = place.path("config.yaml");
     let watch = "while :; do \"$0\" -c \"$DEAF\" sh \"$1\" --supervised; done";

@@ -1,7 +1,7 @@
-//! The transport as its users meet it: real SSH on loopback, our own client, and the stock one.
+//! Tests the transport with real SSH on loopback, using both our client and OpenSSH's.
 //!
-//! No test sleeps for a condition; each waits for it and fails when it does not come in time. The
-//! floods take a few seconds each, or `PAXOS_FLOOD_SECONDS`.
+//! Tests wait for conditions with a timeout instead of sleeping. Each flood lasts a few seconds, or
+//! `PAXOS_FLOOD_SECONDS` if that is set.
 
 use crate::skip::skip;
 use crate::time_limits;
@@ -25,7 +25,7 @@ fn flood_time() -> Duration {
     Duration::from_secs(seconds.unwrap_or(3))
 }
 
-// Requests of people.
+// Client requests.
 
 #[tokio::test]
 async fn exec_returns_output_errors_and_status() {
@@ -91,7 +91,7 @@ async fn a_fast_client_is_held_back_and_other_channels_go_on() {
         }
     })
     .await;
-    // While the first channel's input is clogged, whole requests pass on others.
+    // While the first channel's input is blocked, requests on other channels still complete.
     for _ in 0..20 {
         let mut quick = connection.exec("both out err 0").await.unwrap();
         assert_eq!(within("an answer", collect(&mut quick)).await.2, Some(0));
@@ -183,7 +183,7 @@ async fn unknown_subsystems_and_too_many_channels_are_refused() {
     })
     .await;
     drop(held);
-    // Over its life, a connection gets only so many.
+    // The total number of channels over a connection's lifetime is limited too.
     let mut opened = 0;
     let over = loop {
         opened += 1;
@@ -199,7 +199,7 @@ async fn unknown_subsystems_and_too_many_channels_are_refused() {
     assert!(over, "channels are not bounded over a connection's life");
 }
 
-// Who gets in.
+// Authentication.
 
 #[tokio::test]
 async fn only_known_keys_and_certificates_get_in_and_others_learn_nothing() {
@@ -216,11 +216,11 @@ async fn only_known_keys_and_certificates_get_in_and_others_learn_nothing() {
         assert!(matches!(error, DialError::Denied { .. }), "{error}");
         texts.push(error.to_string());
     }
-    // A key whose certificate is refused is tried without it, as by ssh; russh itself refuses one
-    // of the wrong type.
+    // As in OpenSSH, a key whose certificate is rejected is retried without the certificate. russh
+    // itself rejects a certificate of the wrong type.
     assert_eq!(node.counters.refused_keys.value(), 4);
     assert_eq!(node.counters.authenticated.value(), 1);
-    // The same words each time, but for what was presented.
+    // The messages are identical, except for the credential that was presented.
     assert!(texts.iter().all(|text| text.ends_with("in `paxos-ctl logs`")), "{texts:?}");
     assert!(node.dial_as(&cluster.person("alice")).await.is_ok());
 }
@@ -255,7 +255,7 @@ async fn silent_strangers_do_not_crowd_out_clients() {
         silent.push(tokio::net::TcpStream::connect(node.address).await.unwrap());
     }
     assert!(node.dial_as(&cluster.person("alice")).await.is_ok());
-    // The oldest were cut: their streams end.
+    // The oldest connections were evicted.
     let mut rest = Vec::new();
     within("the cut", silent[0].read_to_end(&mut rest)).await.ok();
     assert!(node.counters.unauthenticated_cut.value() >= 22);
@@ -325,7 +325,7 @@ async fn a_taken_port_is_named() {
     assert!(error.contains(&node.address.to_string()) && error.contains("ss -ltnp"), "{error}");
 }
 
-/// Whether this machine has an address of IPv6, if only to itself.
+/// Returns whether IPv6 loopback is available, and reports a skip if not.
 fn has_ipv6() -> bool {
     let has = std::net::TcpListener::bind("[::1]:0").is_ok();
     if !has {

@@ -1,5 +1,5 @@
-//! Nodes that have nothing but a transport, each on a runtime of its own so that it can die like a
-//! process.
+//! Test nodes that consist only of the transport layer. Each has its own Tokio runtime, so that it
+//! can be killed like a process.
 
 use crate::skip::skip;
 use crate::time_limits;
@@ -41,7 +41,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-/// Whatever should happen does so well within this time, even on a busy machine.
+/// The timeout for expected events, generous even on a busy machine.
 pub(crate) const LONG: Duration = Duration::from_secs(60);
 
 /// Waits for something that must happen.
@@ -50,8 +50,8 @@ pub(crate) async fn within<T>(what: &str, future: impl Future<Output = T>) -> T 
     waited.unwrap_or_else(|_| panic!("waited {LONG:?} for {what}"))
 }
 
-/// Settings whose timeouts outlast every wait of a test. So a connection that closes or resumes was
-/// not helped by a timeout or a keepalive.
+/// Returns settings whose timeouts are longer than any wait in a test. If a connection then closes
+/// or resumes, the cause cannot be a timeout or a keepalive.
 pub(crate) fn without_timeouts() -> Settings {
     let never = LONG * 10;
     Settings {
@@ -79,7 +79,7 @@ fn certify(
     certify_for(3600, subject, ca, kind, key_id, principals)
 }
 
-/// A certificate that ends in so many seconds, which may be in the past.
+/// Signs a certificate that expires in `seconds`, which may be negative.
 fn certify_for(
     seconds: i64,
     subject: &PublicKey,
@@ -161,14 +161,14 @@ impl Cluster {
         ClientIdentity::Certificate { key: Arc::new(key), certificate }
     }
 
-    /// A host certificate in place of a person's.
+    /// Returns a user identity whose certificate wrongly has the host type.
     pub(crate) fn wrong_type(&self, name: &str) -> ClientIdentity {
         let key = new_key();
         let certificate = Box::new(self.person_certificate(&key, name, CertType::Host));
         ClientIdentity::Certificate { key: Arc::new(key), certificate }
     }
 
-    /// Two members, the second of which will show a certificate that ran out an hour ago.
+    /// Sets up two members. Node 2 will present a certificate that expired an hour ago.
     pub(crate) fn expire_two(&self, peer_expiry: PeerExpiry) {
         let mut keys = self.keys(2);
         let names = [identity::node_principal(NodeId(2), NAME)];
@@ -204,7 +204,7 @@ impl Cluster {
         NodeKeys { host_key: Arc::clone(&key), host_certificate, peer_key: key, peer_certificate }
     }
 
-    /// The fingerprint of the key that this node will have, whenever it is started.
+    /// Generates a node's keys before it starts, and returns the fingerprint.
     pub(crate) fn prepare(&self, id: u64) -> String {
         let keys = self.keys(id);
         let print = fingerprint(keys.host_key.public_key());
@@ -212,7 +212,7 @@ impl Cluster {
         print
     }
 
-    /// A person whose certificate ends in so many seconds.
+    /// Returns a user identity whose certificate expires in `seconds`.
     pub(crate) fn person_for(&self, seconds: i64, name: &str) -> ClientIdentity {
         let key = new_key();
         let names =
@@ -240,12 +240,12 @@ impl Cluster {
         self.trust.replace(Trust::new(bundle, listed.clone()));
     }
 
-    /// Revokes these, and nothing else.
+    /// Replaces the list of revocations.
     pub(crate) fn revoke(&self, revocations: &[Revocation]) {
         self.believe(|bundle| bundle.revocations = revocations.to_vec(), |_| Rights::all());
     }
 
-    /// What a node shows to those it dials.
+    /// Returns the identity that a node presents when it connects to a peer.
     pub(crate) fn peer(&self, id: u64) -> ClientIdentity {
         let keys = self.keys(id);
         let certificate = Box::new(keys.peer_certificate);
@@ -260,12 +260,12 @@ impl Cluster {
         TestNode::start(self, id, listen, settings).await
     }
 
-    /// What binding to an address that cannot be had says.
+    /// Returns the error message from binding to an unavailable address.
     pub(crate) async fn bind_error(&self, listen: &str) -> String {
         self.bind(&[listen.to_owned()]).await.err().unwrap().to_string()
     }
 
-    /// A server that listens and does not answer.
+    /// Binds a server without starting to serve connections.
     pub(crate) async fn bind(&self, listen: &[String]) -> Result<Server, BindError> {
         let options = ServerOptions {
             local: local(9),
@@ -353,7 +353,7 @@ impl StuckPeer {
 
 pub(crate) type ReceivedFrame = (NodeId, Lane, Bytes);
 
-/// Notes what the transport tells.
+/// Records the events that the transport reports.
 #[derive(Default)]
 pub(crate) struct Recorder {
     state: Mutex<Recorded>,
@@ -402,7 +402,7 @@ impl Recorder {
         self.wait(|r| (r.frames.len() >= count).then(|| r.frames.clone())).await
     }
 
-    /// Messages of gossip that came; at least this many.
+    /// Waits for at least `count` gossip messages, and takes all that have arrived.
     pub(crate) async fn take_gossip(&self, count: usize) -> Vec<GossipArrival> {
         self.wait(|r| (r.gossip.len() >= count).then_some(())).await;
         std::mem::take(&mut self.state.lock().unwrap().gossip)
@@ -412,12 +412,12 @@ impl Recorder {
         self.wait_ups(peer, 1).await;
     }
 
-    /// Links to `peer` came up this often, over all lanes.
+    /// Waits until links to `peer` have come up `count` times, summed over all lanes.
     pub(crate) async fn wait_ups(&self, peer: NodeId, count: usize) {
         self.wait(|r| r.ups.get(&peer).is_some_and(|ups| *ups >= count).then_some(())).await;
     }
 
-    /// A link to `peer` went down this often.
+    /// Waits until links to `peer` have gone down `count` times.
     pub(crate) async fn wait_downs(&self, peer: NodeId, count: usize) {
         let downs = |r: &Recorded| r.downs.iter().filter(|(id, _)| *id == peer).count();
         self.wait(|r| (downs(r) >= count).then_some(())).await;
@@ -460,7 +460,7 @@ impl PeerEvents for Recorder {
     }
 }
 
-/// What the answering side of a test shares with the test.
+/// State shared between a test and the server's command handler.
 #[derive(Default)]
 pub(crate) struct Controls {
     pub(crate) seen: Arc<Mutex<Vec<String>>>,
@@ -493,7 +493,7 @@ impl Sessions for Answers {
     }
 }
 
-/// Answers the few commands that the tests need.
+/// Handles the few commands that the tests need.
 pub(crate) async fn answer(session: ExecSession, controls: Arc<Controls>) {
     let ExecSession { request, mut stdin, output, pty, .. } = session;
     let words = match &request {
@@ -573,7 +573,7 @@ pub(crate) async fn answer(session: ExecSession, controls: Arc<Controls>) {
     }
 }
 
-/// One node: a server, links, and nothing behind them.
+/// A node with an SSH server and peer links, but no consensus or store.
 pub(crate) struct TestNode {
     pub(crate) id: u64,
     pub(crate) address: SocketAddr,
@@ -705,13 +705,13 @@ impl TestNode {
         .await;
     }
 
-    /// Stops the server in good order.
+    /// Shuts the server down gracefully.
     pub(crate) async fn stop(&self) {
         self.stop.cancel();
         within("the server to stop", self.stopped.cancelled()).await;
     }
 
-    /// Ends it like `kill -9`: its sockets close without a disconnect message.
+    /// Stops the node like `kill -9`: its sockets close without a disconnect message.
     pub(crate) fn kill(mut self) {
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
@@ -727,7 +727,7 @@ impl Drop for TestNode {
     }
 }
 
-/// Everything that comes out of a channel until it closes.
+/// Reads a channel until it closes. Returns standard output, standard error and the exit status.
 pub(crate) async fn collect(channel: &mut ExecChannel) -> (Vec<u8>, Vec<u8>, Option<u32>) {
     let (mut out, mut err, mut exit) = (Vec::new(), Vec::new(), None);
     loop {
@@ -743,8 +743,8 @@ pub(crate) async fn collect(channel: &mut ExecChannel) -> (Vec<u8>, Vec<u8>, Opt
 /// The longest stall of a flood on a quiet machine: well below the default interval of keepalives.
 const STALL_MAX: Duration = Duration::from_millis(500);
 
-/// Sends from each to the other as fast as it goes for a time, and demands progress in each tenth
-/// of it. The nodes should be [`without_timeouts`], because a keepalive would end a stall.
+/// Sends frames in both directions at full speed, and asserts progress in each tenth of `time`. The
+/// nodes should use [`without_timeouts`], because a keepalive could hide a stall.
 pub(crate) async fn flood(
     one: &TestNode,
     two: &TestNode,
@@ -800,7 +800,7 @@ pub(crate) async fn flood(
     for sender in senders {
         sent.push(sender.await.unwrap());
     }
-    // Nothing but what was dropped for lack of room is missing.
+    // Every frame was either received or counted as dropped.
     for (n, (from, to)) in [(one, two), (two, one)].into_iter().enumerate() {
         within("the rest of the flood", async {
             loop {
@@ -818,7 +818,7 @@ pub(crate) async fn flood(
     format!("{} and {} in {seconds:.1} s", rate(before[0]), rate(before[1]))
 }
 
-/// The stock client, set up for one node.
+/// The standard OpenSSH client, configured for one test node.
 pub(crate) struct Stock {
     pub(crate) node: TestNode,
     pub(crate) directory: tempfile::TempDir,
@@ -826,7 +826,7 @@ pub(crate) struct Stock {
 }
 
 impl Stock {
-    /// `None` (and a note) where there is no stock client.
+    /// Returns `None` and reports a skip if `ssh` is not installed.
     pub(crate) async fn new() -> Option<Stock> {
         Stock::with(Settings::default()).await
     }
@@ -892,8 +892,7 @@ impl Stock {
         let mut stdout = child.stdout.take().unwrap();
         let mut stderr = child.stderr.take().unwrap();
         let (mut out, mut err) = (Vec::new(), Vec::new());
-        // A connection shared in the background keeps standard error open; its first words are
-        // enough.
+        // A background control master keeps standard error open, so read only its initial output.
         let running = async {
             let writing = async {
                 let _closed = stdin.write_all(input).await;

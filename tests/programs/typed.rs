@@ -1,4 +1,4 @@
-//! What people type and what files hold: byte-order marks, aliases, hints.
+//! Tests how the commands handle user input and files: byte-order marks, aliases and hints.
 
 use super::program::{code, feed, paxos, text};
 use serde_json::Value;
@@ -7,13 +7,13 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::sync::{PoisonError, RwLock};
 
-/// Inventories get ports that are free when they are made, so two that are made at once have the
-/// same. A test that runs nodes has the ports to itself: the commands of another test would take
-/// these nodes for their own in a wrong place, and refuse to work.
+/// Guards the ports of generated inventories. `init` picks ports that are currently free, so
+/// concurrent tests get the same ones. A test that runs nodes takes the write lock, because another
+/// test's commands would mistake those nodes for their own and fail.
 static PORTS: RwLock<()> = RwLock::new(());
 
-/// `paxos-ctl` in a folder that is its home, without anything of this shell's environment: what is
-/// set to nothing counts as not set.
+/// Runs `paxos-ctl` with `home` as its home and working directory. Inherited settings are set to
+/// empty strings, which count as unset.
 fn ctl(home: &Path, line: &str) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_paxos-ctl"));
     for name in ["PAXOS_INVENTORY", "PAXOS_KEYS_DIR", "SSH_AUTH_SOCK", "XDG_STATE_HOME"] {
@@ -48,7 +48,7 @@ fn home() -> Home<impl Sized> {
     Home::new(PORTS.read().unwrap_or_else(PoisonError::into_inner))
 }
 
-/// A cluster of a test, which ends with it.
+/// Destroys the test's cluster when dropped.
 struct Ends<'a>(&'a Path);
 
 impl Drop for Ends<'_> {
@@ -76,7 +76,7 @@ fn a_first_inventory_needs_no_repository() {
     let planned = ctl(home.path(), "plan my.yaml");
     assert_eq!(code(&planned), 2, "{}", said(&planned));
     assert!(said(&planned).contains("node3: start"), "{}", said(&planned));
-    // Without an extension, and with a confirmation that is not needed.
+    // An inventory needs no file extension, and `plan` accepts a redundant `--yes`.
     fs::copy(home.path().join("my.yaml"), home.path().join("hosts")).unwrap();
     assert_eq!(code(&ctl(home.path(), "plan hosts --yes")), 2);
     let older = "[coord]\r\nn1 ansible_host=127.0.0.1 paxos_id=1\r\n";
@@ -88,7 +88,7 @@ fn a_first_inventory_needs_no_repository() {
     assert!(none.contains("\"host\" is no file here"), "{none}");
 }
 
-/// What the first page says, without a clone.
+/// Follows the README's quick start without a clone of the repository.
 #[test]
 fn a_first_cluster_serves_what_any_editor_saved() {
     let home = Home::new(PORTS.write().unwrap_or_else(PoisonError::into_inner));
@@ -106,7 +106,7 @@ fn a_first_cluster_serves_what_any_editor_saved() {
     assert_eq!(text(&batch.stdout).matches("\"ok\":true").count(), 2, "{}", said(&batch));
     assert_eq!(text(&ask(&ssh_config, &["get", "first"], b"").stdout), "1\n");
 
-    // A reader's own file makes a reader.
+    // The `ssh_config` generated for a read-only user grants only read access.
     assert_eq!(code(&ctl(home.path(), "keys issue app my.yaml --role read")), 0);
     let reader = home.path().join("keys/mine/people/app.ssh_config");
     assert_eq!(text(&ask(&reader, &["get", "first"], b"").stdout), "1\n");
@@ -218,7 +218,7 @@ fn hints_repeat_the_flags_that_were_given() {
     assert!(status.contains(&format!("{program} deploy -i my.yaml")), "{status}");
 }
 
-/// A line for a shell in this home, which finds the programs by `PATH`.
+/// Runs a shell command line in `home`, with the built binaries on the `PATH`.
 fn sh(home: &Path, line: &str) -> Output {
     let programs = Path::new(env!("CARGO_BIN_EXE_paxos")).parent().unwrap().display();
     let path = format!("{programs}:{}", std::env::var("PATH").unwrap());
@@ -272,8 +272,8 @@ fn hints_work_as_typed() {
     run(&hinted("paxos-ctl status my.yaml", "start what is stopped: ", "\n"));
 }
 
-/// `cargo install --git URL` takes the one package that has programs; it looks into every folder
-/// but hidden ones.
+/// `cargo install --git URL` needs exactly one package with binaries, and it searches every
+/// directory that is not hidden.
 #[test]
 fn cargo_finds_one_package_in_the_repository() {
     fn packages(folder: &Path, found: &mut Vec<String>) {

@@ -1,8 +1,7 @@
-//! The unit of a node, as systemd's own tools see it: they must have nothing to say against it, and
-//! little about what it exposes. The units that renew certificates are judged as well.
+//! Checks the systemd units for nodes and for certificate renewal with `systemd-analyze`. They must
+//! cause no warnings, and a node's unit must have a low exposure score.
 //!
-//! No systemd needs to run for that, but `systemd-analyze` must be there and know `--root`;
-//! elsewhere these tests are skipped.
+//! systemd need not be running. The tests are skipped unless `systemd-analyze` supports `--root`.
 
 use crate::skip::skip;
 use paxos_ssh::controller::host::unit;
@@ -12,17 +11,18 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-/// The highest exposure that passes, in tenths; systemd calls 2.5 "OK", and a service that says
-/// nothing of itself has 96.
+/// The highest acceptable exposure score, in tenths. systemd rates 2.5 as "OK", and a service
+/// without any hardening scores 9.6.
 const EXPOSURE_MAX: &str = "25";
 
-/// The first version that verifies units of another root directory and judges one unit alone.
+/// The first systemd version that can verify units under another root and analyze a unit on its
+/// own.
 const VERSION_MIN: u32 = 250;
 
-/// Where a systemd's own units lie.
+/// The directories that may contain systemd's standard units.
 const OWN_UNITS: [&str; 2] = ["/usr/lib/systemd/system", "/lib/systemd/system"];
 
-/// What keeps this from being run here.
+/// Returns the reason why these tests cannot run on this machine, if there is one.
 fn missing() -> Option<String> {
     let Ok(output) = Command::new("systemd-analyze").arg("--version").output() else {
         return Some("systemd-analyze is not installed".to_owned());
@@ -35,7 +35,7 @@ fn missing() -> Option<String> {
     }
 }
 
-/// A root directory in which a version of the program lies, and systemd's own units.
+/// Creates a root directory with an installed `paxos` binary and systemd's standard units.
 fn host() -> tempfile::TempDir {
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name);
@@ -72,8 +72,7 @@ fn analyze(host: &Path, words: &[&str], unit: &str) -> Output {
     command.env("LC_ALL", "C").env("SYSTEMD_PAGER", "").output().unwrap()
 }
 
-/// What `systemd-analyze verify` complains about in the unit of the node, unless it is about
-/// nothing.
+/// Returns the warnings of `systemd-analyze verify` about the node's unit, if there are any.
 fn complaint(host: &Path) -> Option<String> {
     complaint_about(host, &unit::name("c"))
 }

@@ -1,5 +1,5 @@
-//! Inventories made by chance, in all forms that Ansible takes: groups in groups, hosts in several
-//! places, ranges, ports, priorities, merge keys, and files of variables under all their names.
+//! Generates random inventories in all the forms that Ansible accepts: nested groups, hosts in
+//! several groups, ranges, ports, priorities, merge keys, and variable files with every valid name.
 
 use std::fmt::Write;
 use std::path::Path;
@@ -24,7 +24,7 @@ impl Chance {
         from[self.below(from.len())]
     }
 
-    /// Some of them, each once, in any order.
+    /// Picks up to `most` distinct items, in random order.
     fn some<'a>(&mut self, from: &[&'a str], most: usize) -> Vec<&'a str> {
         let mut left = from.to_vec();
         let count = self.below(most.min(from.len()) + 1);
@@ -32,7 +32,7 @@ impl Chance {
     }
 }
 
-/// Groups that can hold each other: each only those behind it, so that there is no loop.
+/// Group names. A group may contain only groups later in this list, which prevents cycles.
 const GROUPS: [&str; 10] =
     ["zone", "site_b", "site_a", "web", "db1", "db", "paxos_acceptors", "core", "alone", "x.y"];
 
@@ -53,7 +53,7 @@ const HOSTS: [&str; 14] = [
     "core",
 ];
 
-/// Names of hosts in files; some are in no inventory.
+/// Host names for `host_vars` files. Some appear in no inventory.
 const HOST_NAMES: [&str; 9] =
     ["db1", "db2", "db3", "web01", "na", "db1.example.org", "10.0.0.4", "core", "stranger"];
 
@@ -99,7 +99,7 @@ const VALUES: [&str; 27] = [
     "2024-01",
 ];
 
-/// An inventory and the files beside it, by their names.
+/// An inventory and its variable files, as pairs of path and contents.
 pub struct Made {
     files: Vec<(String, String)>,
 }
@@ -149,7 +149,7 @@ fn variable_files(chance: &mut Chance, name: &str, files: &mut Vec<(String, Stri
     }
 }
 
-/// Names with values, each once. The priority of a group has to be a number.
+/// Picks distinct variables and their values. A group's priority must be a number.
 fn variables(chance: &mut Chance, is_of_group: bool) -> Vec<(&'static str, &'static str)> {
     let names = chance.some(&VARIABLES, 4);
     let with_value = |name| match name {
@@ -183,7 +183,7 @@ fn inventory(chance: &mut Chance) -> String {
     text
 }
 
-/// Writes a group, which starts a line, and all that it holds.
+/// Appends a group and its contents to `text`, starting at the beginning of a line.
 fn group(chance: &mut Chance, name: &str, level: usize, has_anchor: bool, text: &mut String) {
     let indent = "  ".repeat(level);
     let sections = chance.some(&["hosts", "vars", "children"], 3);
@@ -205,7 +205,7 @@ fn group(chance: &mut Chance, name: &str, level: usize, has_anchor: bool, text: 
                 }
             }
             _ => {
-                // Behind this one in the list, so that no group comes to hold itself.
+                // Choose only from later groups, so that no group contains itself.
                 let behind = GROUPS.iter().position(|group| *group == name).map_or(0, |at| at + 1);
                 let most = if level > 5 || name == "ungrouped" { 0 } else { 3 };
                 let children = chance.some(&GROUPS[behind..], most);

@@ -1,7 +1,7 @@
-//! Inventories as Ansible reads them: made by chance, read by both, and compared.
+//! Generates random inventories and checks that `paxos-ctl` and Ansible parse them identically.
 //!
-//! Needs `ansible-inventory` on the PATH; `scripts/ansible` installs it and compares thousands.
-//! `ANSIBLE_CASES` says how many, `ANSIBLE_SEED` from which seed on.
+//! Needs `ansible-inventory` on the `PATH`. `scripts/ansible` installs it and compares thousands of
+//! inventories. `ANSIBLE_CASES` sets the number of cases, and `ANSIBLE_SEED` the first seed.
 
 mod made;
 
@@ -16,7 +16,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// Few enough for each run of the tests: one takes 60 ms, and the start of Ansible a second.
+/// Few enough for every test run: a case takes 60 ms, and Ansible takes a second to start.
 const CASES_DEFAULT: u64 = 40;
 
 fn number(variable: &str, default: u64) -> u64 {
@@ -24,7 +24,7 @@ fn number(variable: &str, default: u64) -> u64 {
     text.map_or(default, |text| text.parse().unwrap_or_else(|_| panic!("{variable} is {text}")))
 }
 
-/// The Python that runs `ansible-inventory`, from the first line of that program.
+/// Returns the Python interpreter from the shebang line of `ansible-inventory`.
 fn python_of_ansible() -> Option<PathBuf> {
     let folders = std::env::var_os("PATH")?;
     let programs = std::env::split_paths(&folders).map(|folder| folder.join("ansible-inventory"));
@@ -62,7 +62,7 @@ fn inventories_mean_what_they_mean_to_ansible() {
     assert!(refused.len() <= count / 10, "too many for a comparison: {refused:?}");
 }
 
-/// Has Ansible read the inventories in these folders.
+/// Runs Ansible on the inventories in these folders.
 fn list(python: &Path, place: &Path, folders: impl Iterator<Item = PathBuf>) {
     let empty = place.join("empty");
     std::fs::create_dir(&empty).unwrap();
@@ -71,14 +71,15 @@ fn list(python: &Path, place: &Path, folders: impl Iterator<Item = PathBuf>) {
     std::fs::write(&settings, "").unwrap();
     let mut ansible = Command::new(python)
         .args(["-W", "ignore", "-c", include_str!("list.py")])
-        // Files in the working directory would count, too.
+        // Ansible would also read files in the working directory.
         .current_dir(empty)
         .env("ANSIBLE_CONFIG", &settings)
         .env("ANSIBLE_HOME", place.join("home"))
         .env("ANSIBLE_INVENTORY_ANY_UNPARSED_IS_FAILED", "1")
         .env("ANSIBLE_LOCALHOST_WARNING", "0")
         .stdin(Stdio::piped())
-        // Ansible refuses a non-blocking stream, and an `ssh` of another test may make ours so.
+        // Ansible rejects non-blocking streams, and another test's `ssh` may make ours
+        // non-blocking.
         .stdout(Stdio::null())
         .stderr(std::fs::File::create(&messages).unwrap())
         .spawn()
@@ -95,8 +96,8 @@ fn compare(folder: &Path) -> Result<(), String> {
     let explain = |what: String| format!("{what}\n{}:\n{text}", folder.display());
     let listed = std::fs::read(folder.join("listed.json")).unwrap();
     let listed: Json = serde_json::from_slice(&listed).unwrap();
-    // A host with the name of a group can put that group into `ungrouped`. For hosts that are also
-    // written there, Ansible's answer depends on the order in which it comes to them.
+    // A host that has the name of a group can put that group into `ungrouped`. If the inventory
+    // also lists hosts under `ungrouped`, Ansible's result depends on its iteration order.
     if listed["ungrouped"]["children"].is_array() && text.contains("\nungrouped:") {
         return Ok(());
     }
@@ -156,7 +157,7 @@ fn is_same(ours: &Value, theirs: &Json) -> bool {
             ours.to_text().and_then(|text| text.parse().ok()) == theirs.as_f64()
         }
         (Value::Scalar(ours), Json::String(theirs)) => ours.to_text().as_ref() == Some(theirs),
-        // How Ansible marks text that is no template.
+        // Ansible uses this key to mark text that must not be expanded as a template.
         (ours, Json::Object(theirs)) if theirs.contains_key("__ansible_unsafe") => {
             is_same(ours, &theirs["__ansible_unsafe"])
         }

@@ -1,6 +1,5 @@
-//! What a client of a node sees: bytes, exit statuses and errors of every verb, batches, the
-//! subsystem for programs. The node behind is a small imitation, so each answer can be known in
-//! advance.
+//! Tests a node's client API: the output, exit codes and errors of every command, batches, and the
+//! RPC subsystem. The backend is a fake node, so every response is predictable.
 
 use crate::backend::{Fake, Mood};
 use bytes::{Bytes, BytesMut};
@@ -23,7 +22,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
-/// What a client got.
+/// The exit code and output of a command.
 #[derive(Debug, PartialEq, Eq)]
 struct Got {
     exit: u32,
@@ -61,7 +60,7 @@ fn open_command(fake: &Fake, command: &str) -> (Attachment, JoinHandle<()>) {
     open(fake, person(&["admin"], None), ExecRequest::Exec(command.as_bytes().to_vec()))
 }
 
-/// Reads to the end; a session that does not end fails the test.
+/// Reads a session's output until it exits. Fails the test on a timeout.
 async fn collect(far: &mut Attachment) -> Got {
     let mut got = Got { exit: u32::MAX, out: Vec::new(), err: String::new() };
     let all = async {
@@ -187,13 +186,13 @@ async fn standard_input_keeps_every_byte() {
 #[tokio::test]
 async fn a_value_at_the_limit_passes_and_one_above_is_too_large() {
     let fake = Fake::new();
-    // The imitation has the limit of the released versions; tests/clusters tries that of version 4.
+    // The fake node has the old size limit. `tests/clusters` tests the limit of cluster version 4.
     let value = vec![7; (3 << 19) + 1];
     assert_eq!(ask_with(&fake, "paxos put k -", &value[..1 << 20]).await.exit, 0);
     assert_eq!(ask(&fake, "paxos get k --raw").await.out, value[..1 << 20]);
     let (mut far, serving) = open_command(&fake, "paxos put big - --json");
     far.push(&value).await;
-    // The input has not ended: the answer does not wait for the rest of it.
+    // The input is still open, so the error must not wait for EOF.
     let got = collect(&mut far).await;
     assert_eq!((got.exit, &got.json()["error"]["code"]), (64, &json!("too_large")));
     assert_eq!(fake.value(b"big"), None);
@@ -279,7 +278,7 @@ async fn the_node_s_refusals_have_their_codes() {
     }
 }
 
-/// A node that says nothing at all must not keep a client waiting for ever.
+/// A node that never responds must not keep a client waiting forever.
 #[tokio::test]
 async fn a_silent_node_is_given_up_after_the_deadline() {
     let fake = Fake::new();
@@ -609,7 +608,7 @@ async fn a_batch_answers_every_line_in_order() {
     assert_eq!(answers[8]["items"][0]["key"], "k");
 }
 
-/// As editors, PowerShell and Windows save it.
+/// Covers the encodings that editors, PowerShell and Windows produce.
 #[tokio::test]
 async fn a_batch_is_the_same_however_its_file_was_saved() {
     let text = "# Städte\nput a Köln\n\nput b 2\nget a\n";
@@ -690,7 +689,7 @@ async fn without_a_window_each_line_sees_the_one_before() {
     assert_eq!(fake.running_most(), 1);
 }
 
-/// Interactive use: each answer comes before the next line is sent.
+/// In interactive use, each response must arrive before the next line is sent.
 #[tokio::test]
 async fn a_batch_answers_while_its_input_is_open() {
     let fake = Fake::new();
@@ -802,7 +801,7 @@ async fn programs_have_many_requests_under_way() {
     for id in 2..=5000 {
         input.extend_from_slice(&rpc_put(id, &format!("k{id}")));
     }
-    // In pieces that cut frames anywhere.
+    // Send the input in chunks that split frames at arbitrary points.
     let (input_end, mut output) = far.streams();
     let give = async {
         for piece in input.chunks(1009) {
@@ -912,7 +911,7 @@ async fn the_protocol_is_shown_line_by_line() {
     assert_eq!(ask(&fake, "paxos logs --protocol").await.exit, 75);
 }
 
-/// Reads standard output until it holds that much.
+/// Reads standard output until it is as long as `expected`.
 async fn read_until(far: &mut Attachment, expected: &str) {
     let mut out = String::new();
     let reading = async {
@@ -945,7 +944,7 @@ async fn a_slow_reader_is_told_what_it_lost() {
     fake.record(recorded(1));
     let (mut far, _serving) = open_command(&fake, "paxos logs --protocol -f");
     read_until(&mut far, &line(1)).await;
-    // More than are read at once, and gone before they are.
+    // Overflow the event buffer before the client can read it.
     fake.overrun((2..=9).map(recorded).collect(), 8);
     let told = "paxos: 7 events were lost to this slow reader\n";
     let next = tokio::time::timeout(Duration::from_secs(20), far.next()).await.unwrap();

@@ -1,5 +1,5 @@
-//! A node in miniature: a map behind the same trait as the real one, which can be told to have no
-//! quorum, to be full, or to hold a write back until it is let go.
+//! A fake node: an in-memory map behind the same trait as the real node. Tests can make it lose its
+//! quorum, become overloaded, or block a write until they release it.
 
 use bytes::Bytes;
 use paxos_ssh::config::autopilot::AutopilotMode;
@@ -44,7 +44,7 @@ pub(crate) enum Mood {
     NoQuorum,
     Unknown,
     Busy,
-    /// Never answers.
+    /// Never responds.
     Silent,
 }
 
@@ -67,14 +67,14 @@ struct Inner {
     proposed: usize,
     transfers: Vec<Option<NodeId>>,
     changes: Vec<MemberChange>,
-    /// What the recorder holds, and how many events it dropped before those.
+    /// The recorded protocol events. `forgotten` counts the older events that were dropped.
     events: Vec<Recorded>,
     forgotten: u64,
-    /// What the members' recorders hold.
+    /// The events that members return for a slot trace.
     traced: Vec<ProtocolEvent>,
 }
 
-/// Few, so that pages are turned.
+/// Small, so that tests exercise paging.
 const EVENTS_PER_RECALL: usize = 2;
 
 pub(crate) struct View {
@@ -122,7 +122,7 @@ impl Fake {
         self.inner.lock().unwrap().health = Some(health);
     }
 
-    /// Stores a value past every check.
+    /// Stores a value, bypassing all checks.
     pub(crate) fn set(&self, key: &[u8], value: &[u8]) {
         let (key, value) = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
         self.inner.lock().unwrap().put(key, value);
@@ -137,14 +137,14 @@ impl Fake {
         self.inner.lock().unwrap().events.push(recorded);
     }
 
-    /// Drops the oldest events, as a full ring does.
+    /// Drops the oldest events, as a full ring buffer does.
     pub(crate) fn forget(&self, count: usize) {
         let mut inner = self.inner.lock().unwrap();
         inner.events.drain(..count);
         inner.forgotten += count as u64;
     }
 
-    /// Records events and drops the oldest, before anybody can look.
+    /// Records events and drops the oldest in one step, so that no reader sees the dropped events.
     pub(crate) fn overrun(&self, events: Vec<Recorded>, dropped: usize) {
         let mut inner = self.inner.lock().unwrap();
         inner.events.extend(events);
@@ -152,17 +152,17 @@ impl Fake {
         inner.forgotten += dropped as u64;
     }
 
-    /// What members will tell of slots.
+    /// Sets the events that members return for a slot trace.
     pub(crate) fn traced(&self, events: Vec<ProtocolEvent>) {
         self.inner.lock().unwrap().traced = events;
     }
 
-    /// How many writes were handed over.
+    /// Returns how many writes were proposed.
     pub(crate) fn proposed(&self) -> usize {
         self.inner.lock().unwrap().proposed
     }
 
-    /// The most writes that were under way at once.
+    /// Returns the peak number of concurrent writes.
     pub(crate) fn running_most(&self) -> usize {
         self.inner.lock().unwrap().running_most
     }
@@ -194,7 +194,7 @@ impl Fake {
         if held {
             self.gate.acquire().await.unwrap().forget();
         } else {
-            // Others get their turn, as with a real node.
+            // Let other requests run, as a real node would.
             tokio::task::yield_now().await;
         }
         self.refuse().await?;

@@ -1,5 +1,5 @@
-//! The Rust client against nodes in miniature: many calls on one channel, broken channels, nodes
-//! that are gone, and above all: that no write without a request id is ever sent twice when it may
+//! Tests the Rust client against fake nodes: concurrent calls on one channel, broken channels and
+//! unreachable nodes. Most importantly, a write without a request ID must never be resent if it may
 //! have been applied.
 
 use crate::backend::{Fake, Mood};
@@ -41,7 +41,7 @@ impl Receives for From {
     }
 }
 
-/// A channel to a node in miniature; cancelling `cut` breaks it.
+/// Opens a channel to a fake node. Cancelling `cut` breaks the channel.
 fn connect(fake: &Fake, cut: CancellationToken) -> RpcClient {
     connect_to(&fake.api(), cut)
 }
@@ -263,7 +263,7 @@ async fn with_every_node_gone_nothing_was_applied() {
     assert!(failure.message.contains("connection refused"), "{}", failure.message);
 }
 
-/// A node that takes all the time that it gets, and more callers than can try it in turn.
+/// A node for which every connection attempt uses up its whole timeout.
 struct Tarpit;
 
 impl Opens for Tarpit {
@@ -277,7 +277,7 @@ impl Opens for Tarpit {
     }
 }
 
-/// A node that cannot be reached, and how much time it got to be.
+/// An unreachable node that records the timeout of each connection attempt.
 #[derive(Clone, Default)]
 struct Gone(Arc<std::sync::Mutex<Vec<Duration>>>);
 
@@ -292,8 +292,8 @@ impl Opens for Gone {
     }
 }
 
-/// A handshake that is begun to be given up a moment later helps nobody, and keeps a busy node
-/// busy. A call that has no more time from the start may try once all the same.
+/// A handshake that is abandoned a moment later only adds load to a busy node. However, a call
+/// whose whole timeout is that short still gets one attempt.
 #[tokio::test]
 async fn a_call_near_its_deadline_begins_no_handshake() {
     let enough = Duration::from_millis(500);
@@ -333,7 +333,7 @@ impl Opens for Distant {
     }
 }
 
-/// As a watch in a `select!` is not polled while another branch makes a call.
+/// This happens to a watch in a `select!`, which is not polled while another branch makes a call.
 #[tokio::test]
 async fn calls_that_are_not_polled_while_they_connect_hold_up_no_other() {
     let node = Node::new("one", &Fake::new());
@@ -349,7 +349,7 @@ async fn calls_that_are_not_polled_while_they_connect_hold_up_no_other() {
     assert_eq!(node.opened.load(Ordering::Relaxed), 1);
 }
 
-/// More calls than the channel's queue holds, twice over.
+/// Starts more than twice as many calls as the channel's queue holds.
 #[tokio::test]
 async fn calls_that_are_not_polled_while_they_queue_hold_up_no_other() {
     let client = connect(&Fake::new(), CancellationToken::new());

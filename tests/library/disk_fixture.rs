@@ -1,4 +1,4 @@
-//! The node whose log is tested, what its log begins with, and disks that fail.
+//! Fixtures for log tests: the owning node, the genesis (first) record, and disk fault injection.
 
 use bytes::Bytes;
 use paxos_ssh::disk::files::{Handle, Kernel, Storage};
@@ -26,7 +26,7 @@ pub(crate) fn owner() -> LogOwner {
     LogOwner { cluster_name: "test".into(), node: NodeId(1) }
 }
 
-/// Of a writer that this watchdog watches.
+/// Registers a log writer with this watchdog, and returns the writer's heartbeat handle.
 pub(crate) fn beat_of(watchdog: &Watchdog, limit: Duration) -> Beat {
     watchdog.watch(Watched { limit, ..watched() })
 }
@@ -50,7 +50,7 @@ pub(crate) fn genesis() -> Record<Bytes> {
     }
 }
 
-/// Holds up every thread that passes while it is closed.
+/// Blocks threads while it is closed.
 #[derive(Default)]
 pub(crate) struct Barrier {
     state: Mutex<BarrierState>,
@@ -85,7 +85,7 @@ impl Barrier {
     }
 }
 
-/// What is wrong with a disk; what is not said is as it should be.
+/// Hooks for injecting disk faults. The default methods behave like a healthy disk.
 pub(crate) trait Faults: Send + Sync + 'static {
     fn open(&self, path: &Path) -> io::Result<Box<dyn Handle>> {
         Kernel.open(path)
@@ -116,7 +116,7 @@ pub(crate) trait Faults: Send + Sync + 'static {
     }
 }
 
-/// The kernel's files with these faults.
+/// Returns real file storage with these faults injected.
 pub(crate) fn faulty(faults: Arc<impl Faults>) -> Arc<dyn Storage> {
     Arc::new(Faulty(faults))
 }

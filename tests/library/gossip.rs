@@ -1,7 +1,7 @@
-//! Gossip among up to a thousand nodes: how soon all know what is new, and what it costs.
+//! Simulates gossip among up to a thousand nodes, and measures convergence time and traffic.
 //!
-//! Nodes take their turns in an order that stays, as nodes whose clocks tick at different moments
-//! do. Every message is encoded, to be counted. A lost message ends its exchange.
+//! Nodes act in a fixed order in each round, like real nodes with staggered timers. Every message
+//! is encoded so that its size can be counted. A lost message aborts its exchange.
 
 use paxos_ssh::gossip::ROUND_SECONDS;
 use paxos_ssh::gossip::exchange::{Gossip, Seen};
@@ -26,7 +26,7 @@ struct Node {
     gossip: Gossip,
     health: Health,
     runs: bool,
-    /// Nodes on different sides of a cut do not reach each other.
+    /// The node's side of a partition. Nodes on different sides cannot communicate.
     side: usize,
 }
 
@@ -34,7 +34,7 @@ struct World {
     nodes: Vec<Node>,
     members: BTreeMap<NodeId, bool>,
     random: Jitter,
-    /// Of a thousand messages so many are lost.
+    /// How many messages per thousand are lost.
     loss: u32,
     started: u64,
     traffic: Traffic,
@@ -53,7 +53,7 @@ impl World {
         world
     }
 
-    /// A new process of that node, which knows the members and has its links.
+    /// Creates the gossip state of a newly started node, with its member list and links.
     fn start(&mut self, at: usize) -> Gossip {
         self.started += 1;
         let seed = u64::from(self.random.up_to(u32::MAX));
@@ -69,13 +69,13 @@ impl World {
         self.nodes[at].gossip = self.start(at);
     }
 
-    /// The node in the middle of those without a vote.
+    /// Returns the index of a non-voting node from the middle of the list.
     fn some_client(&self) -> usize {
         VOTERS + (self.nodes.len() - VOTERS) / 2
     }
 
     fn round(&mut self) {
-        // Each number once, in an order that is unrelated to which nodes know each other.
+        // Visit each node once, in an order unrelated to which nodes know each other.
         let size = self.nodes.len();
         for at in (0..size).map(|turn| turn * 7 % size) {
             let Node { gossip, health, runs, .. } = &mut self.nodes[at];
@@ -104,7 +104,7 @@ impl World {
         }
     }
 
-    /// How many rounds pass until it is so at each node that runs.
+    /// Returns how many rounds pass until `is_so` holds on every running node.
     #[track_caller]
     fn rounds_until(&mut self, rounds_max: usize, is_so: impl Fn(&Gossip) -> bool) -> usize {
         for round in 0..rounds_max {
@@ -129,7 +129,8 @@ fn has(gossip: &Gossip, at: usize, health: Health) -> bool {
     seen(gossip, at).is_some_and(|seen| seen.record.report.health == health)
 }
 
-/// Rounds until a change is known everywhere, and messages and bytes of one node in one second.
+/// Returns the rounds until all nodes know a change, and the messages and bytes per node per
+/// second.
 fn measure(size: usize) -> (usize, f64, f64) {
     let mut world = World::new(size);
     let clients = world.clients();
@@ -196,7 +197,7 @@ fn loss_restarts_and_partitions_delay_news_and_no_more() {
     world.nodes[changed].health = Health::Degraded;
     world.rounds_until(40, |gossip| has(gossip, changed, Health::Degraded));
 
-    // Restarted nodes know nothing, and all others know that they are other processes.
+    // Restarted nodes lose their state, and the other nodes must learn their new incarnations.
     world.nodes[changed].health = Health::Healthy;
     for at in [0, 1, 50, 60, 70, changed] {
         world.restart(at);
@@ -207,7 +208,7 @@ fn loss_restarts_and_partitions_delay_news_and_no_more() {
         known == Some(incarnation) && all_up(gossip)
     });
 
-    // Each side counts the other as gone, and neither counts one of its own.
+    // In a partition, nodes mark the other side as unknown, but no node of their own side.
     for (at, node) in world.nodes.iter_mut().enumerate() {
         node.side = at % 2;
     }
@@ -251,7 +252,7 @@ fn a_dead_node_is_suspect_then_unknown_and_goes_when_it_is_removed() {
         let members = world.members.clone();
         world.nodes[at].gossip.set_members(members);
     }
-    // The others still know it as a member, and cannot bring its record back.
+    // Nodes that still list the dead node as a member must not restore its record on the others.
     (0..20).for_each(|_| world.round());
     let half = &world.nodes[..world.nodes.len() / 2];
     assert!(half.iter().all(|node| seen(&node.gossip, dead).is_none()));

@@ -1,4 +1,4 @@
-//! Inventories as people write them, and as they get them wrong: each error with its line.
+//! Tests parsing of valid and invalid inventories. Every error must report its line.
 
 mod beside;
 mod options;
@@ -22,7 +22,7 @@ fn desired(text: &str) -> Result<Desired, InventoryError> {
     Desired::from_sources(&sources, Path::new("/state"))
 }
 
-/// Three local nodes, with lines put in before the hosts and after each of them.
+/// Builds an inventory of three local nodes, with extra group variables and extra lines per host.
 fn three(vars: &str, hosts: [&str; 3]) -> String {
     let mut text =
         String::from("all:\n  vars:\n    paxos_cluster: c\n    ansible_connection: local\n");
@@ -123,7 +123,7 @@ fn nine_nodes_with_a_role_each_and_the_genesis_made_of_them() {
         assert_eq!(proposer, (role == "p").then_some(id.0), "{}", member.name);
         assert_eq!(roles.acceptor.is_some(), role == "a", "{}", member.name);
         assert_eq!(roles.learner, role == "l", "{}", member.name);
-        // Each node's own file says whether it votes, and as which voter.
+        // Each node's genesis file has its voter generation, if the node votes.
         let file = decode_genesis(&state.genesis_file(&member.name).unwrap()).unwrap();
         assert_eq!((file.generation, &file.genesis), (roles.acceptor, &genesis));
     }

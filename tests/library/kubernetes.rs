@@ -1,6 +1,6 @@
-//! The manifests in `k8s/` and those that `paxos-ctl k8s render` writes. What tools from outside
-//! say to them is in `scripts/manifests`, which also runs these rules on what kustomize and helm
-//! make: in `PAXOS_MANIFESTS`, a folder with one file for each.
+//! Tests the manifests in `k8s/` and the output of `paxos-ctl k8s render`. `scripts/manifests` runs
+//! external validators. It also runs these rules on the output of kustomize and helm, which it
+//! passes as files in the folder `PAXOS_MANIFESTS`.
 
 mod rules;
 
@@ -26,7 +26,7 @@ fn parsed(text: &str) -> Vec<Value> {
     serde_saphyr::from_multiple(text).expect("manifests are YAML")
 }
 
-/// The files of a folder, by their names.
+/// Returns the YAML files in a folder, sorted by name.
 fn files(folder: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(folder).expect("the folder is there");
     let mut files: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();
@@ -103,7 +103,7 @@ fn what_kustomize_and_helm_make_holds_it_too() {
     assert_eq!(comparable(&of("chart-podmonitor.yaml")), monitored, "with a PodMonitor too");
 }
 
-/// Each edit of the base breaks something; the text is a part of the finding.
+/// Each row breaks the base manifests, and gives a substring of the expected finding.
 #[test]
 fn each_fault_is_found() {
     let container = "/spec/template/spec/containers/0";
@@ -156,7 +156,7 @@ fn each_fault_is_found() {
     }
 }
 
-/// The rights of the example that renews certificates.
+/// Breaks the RBAC rules of the certificate renewal example.
 #[test]
 fn each_fault_in_rights_is_found() {
     for (kind, path, value, finding) in [
@@ -346,7 +346,7 @@ fn a_secret_has_what_an_application_in_a_pod_needs() {
     assert!(!config.contains("kubectl"), "pods have none: {config}");
 }
 
-/// As in each pod, where the file is the same and the host's name is the pod's.
+/// All pods share one settings file, and each identifies its node by its host name.
 #[test]
 fn every_pod_finds_itself_in_the_settings() {
     let base = objects("k8s/base");

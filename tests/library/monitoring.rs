@@ -1,8 +1,8 @@
-//! Dashboards, rules and runbooks, compared with each other and with the metrics of a node.
+//! Checks dashboards, Prometheus rules and runbooks against each other and against the metrics.
 //!
-//! Metrics are those of `docs/reference/metrics.md` and `docs/use/sidecar.md`, which other tests
-//! compare with the code. Whether queries return data is tried by `scripts/monitoring`, against a
-//! real cluster.
+//! The list of metrics comes from `docs/reference/metrics.md` and `docs/use/sidecar.md`, which
+//! other tests compare with the code. `scripts/monitoring` checks on a real cluster that the
+//! queries return data.
 
 mod promql;
 
@@ -21,7 +21,7 @@ const RUNBOOKS: &str = "docs/runbooks.md";
 /// Labels that the configuration of Prometheus gives to every target.
 const TARGET_LABELS: [&str; 3] = ["cluster", "node", "job"];
 
-/// Units of Grafana that the dashboards use. A wrong word would be shown as it is.
+/// The Grafana units that the dashboards use. Grafana would display a misspelled unit literally.
 const UNITS: [&str; 9] =
     ["none", "s", "dtdurations", "percentunit", "bytes", "Bps", "reqps", "ops", "cps"];
 
@@ -65,7 +65,7 @@ fn alerts() -> BTreeMap<String, Rule> {
     rules.filter_map(|rule| Some((rule.alert.clone()?, rule))).collect()
 }
 
-/// Names and contents, in order.
+/// Returns the file name and contents of each dashboard, sorted by name.
 fn dashboards() -> Vec<(String, Value)> {
     let entries = std::fs::read_dir(root().join(DASHBOARDS)).expect("the folder is there");
     let mut files: Vec<PathBuf> = entries.map(|entry| entry.expect("readable").path()).collect();
@@ -89,7 +89,7 @@ fn text<'v>(value: &'v Value, key: &str) -> &'v str {
     value[key].as_str().unwrap_or_default()
 }
 
-/// Each panel, and how to call it in a complaint.
+/// Returns each panel, with a label for error messages.
 fn panels(dashboards: &[(String, Value)]) -> Vec<(String, &Value)> {
     let mut panels = Vec::new();
     for (name, dashboard) in dashboards {
@@ -112,7 +112,7 @@ fn metrics() -> BTreeMap<String, (String, BTreeSet<String>)> {
         })
         .collect();
     assert!(metrics.len() > 80, "the metrics were not found");
-    // That page does not say of which type they are; their names do.
+    // The sidecar page does not list metric types, so infer them from the names.
     let page = read("docs/use/sidecar.md");
     let names = page.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());
     metrics.extend(names.filter(|name| name.starts_with("paxos_sidecar_")).map(|name| {
@@ -122,7 +122,7 @@ fn metrics() -> BTreeMap<String, (String, BTreeSet<String>)> {
     metrics
 }
 
-/// What a query can ask for.
+/// The metrics and recording rules that a query may use.
 struct Known {
     metrics: BTreeMap<String, (String, BTreeSet<String>)>,
     recorded: BTreeSet<String>,
@@ -134,7 +134,7 @@ impl Known {
         Known { metrics: metrics(), recorded }
     }
 
-    /// Type and labels of what a query names.
+    /// Returns the type and labels of the metric `name`.
     fn find(&self, name: &str) -> Option<(&str, BTreeSet<String>)> {
         let family = ["_bucket", "_sum", "_count"].iter().find_map(|part| name.strip_suffix(part));
         let histogram = family.and_then(|family| self.metrics.get(family));
@@ -145,7 +145,7 @@ impl Known {
         Some((kind, own.chain(bound).map(str::to_owned).collect()))
     }
 
-    /// What is wrong with the names in a query, and with counters that are not made into rates.
+    /// Reports unknown metrics and labels in a query, and counters that are used without a rate.
     fn complaints(&self, query: &str, legend: &str) -> Vec<String> {
         let uses = uses(query);
         let mut labels: BTreeSet<String> = TARGET_LABELS.map(str::to_owned).into();
@@ -236,8 +236,8 @@ fn panels_explain_themselves() {
                 let fits = range == "$__rate_interval"
                     || (range == "$__range" && query.contains("increase("));
                 demand(fits, "has a fixed range: use $__rate_interval");
-                // Grafana makes the window four times as long. Without it, the window is a minute,
-                // and holds one sample where Prometheus has its default scrape interval.
+                // Grafana's rate window is four times the min step. The default window of a minute
+                // holds only one sample at the default scrape interval of Prometheus.
                 let is_wide = range != "$__rate_interval" || target["interval"] == "30s";
                 demand(is_wide, "has a rate without the min step \"interval\": \"30s\"");
             }
@@ -261,7 +261,7 @@ fn dashboards_work_with_any_data_source() {
         for user in variables[1..].iter().chain(panels).chain(targets) {
             assert_eq!(text(&user["datasource"], "uid"), "${datasource}", "{name}: {user}");
         }
-        // They follow the time that is shown.
+        // Variables must refresh when the time range changes.
         assert!(variables[1..].iter().all(|variable| variable["refresh"] == 2), "{name}");
     }
 }
@@ -316,7 +316,6 @@ fn every_recording_rule_is_used() {
     }
 }
 
-/// Names of dashboards and metrics in the pages.
 #[test]
 fn pages_name_dashboards_and_metrics_that_exist() {
     let (metrics, dashboards) = (metrics(), dashboards());
@@ -342,7 +341,7 @@ fn pages_name_dashboards_and_metrics_that_exist() {
     assert!(seen > 5, "the pages name no dashboards");
 }
 
-/// For the Prometheus Operator: the same rules in an envelope.
+/// The manifest wraps the same rules in a `PrometheusRule` for the Prometheus Operator.
 #[test]
 fn the_manifest_has_the_same_rules() {
     let rules = read(RULES);

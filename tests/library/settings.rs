@@ -1,4 +1,4 @@
-//! The settings of a node: files of all kinds, the environment, and what is said of mistakes.
+//! Tests loading a node's settings from files and the environment, including the error messages.
 
 use paxos_ssh::config::autopilot::AutopilotMode;
 use paxos_ssh::config::{
@@ -7,7 +7,7 @@ use paxos_ssh::config::{
 use std::path::Path;
 use std::time::Duration;
 
-/// What a node cannot do without.
+/// The required settings.
 const NEEDED: &str = "cluster: c\nnode: n1\nid: 1\nlisten: ['127.0.0.1:7101']\ndata_dir: /d\n";
 
 /// One file for three pods.
@@ -39,7 +39,7 @@ fn parse(text: &str) -> Result<Settings, String> {
     parse_in(text, &environment(&[], "elsewhere")).map(|loaded| loaded.settings)
 }
 
-/// What is said of the file with these lines behind the needed ones.
+/// Returns the error for a file with the required settings followed by `more`.
 fn refusal(more: &str) -> String {
     parse(&format!("{NEEDED}{more}")).expect_err(more)
 }
@@ -179,7 +179,7 @@ fn people_may_write_values_in_their_way() {
     ] {
         assert_eq!(parse(&format!("{NEEDED}{text}")).as_ref(), Ok(&same), "{text}");
     }
-    // What Helm makes of 1000000, and of off.
+    // Helm renders `1000000` as `1e+06`, and `off` as `false`.
     let helm = parse(&format!("{NEEDED}connections_max: 1e+06\nhttp: false\n")).unwrap();
     assert_eq!((helm.connections_max, helm.http), (1_000_000, None));
     let named = parse(&NEEDED.replace("/d", "/srv/l’archive")).unwrap();
@@ -194,7 +194,7 @@ fn http_is_served_on_this_machine_and_apart_from_other_nodes() {
         ("['127.0.0.1:7024']", "127.0.0.1:8024"),
         ("['127.0.1.1:7024', '0.0.0.0:7024']", "127.0.0.1:7023"),
         ("['127.0.0.1:65000']", "127.0.0.1:64000"),
-        // The port is one of SSH: the node's own, or that of others, which may be on its host.
+        // The default skips the SSH ports of the node and of its peers, which may share its host.
         ("['0.0.0.0:7023']", "127.0.0.1:7024"),
         ("['0.0.0.0:7022']\npeers: [{name: m, id: 2, address: 'h:7023'}]", "127.0.0.1:7024"),
         ("['127.0.0.1:7000']\npeers: [{name: m, id: 2, address: 'h:8000'}]", "127.0.0.1:8001"),
@@ -212,7 +212,8 @@ fn a_file_that_cannot_be_read_is_named() {
     assert!(error.to_string().contains("no/such/config.yaml"), "{error}");
 }
 
-/// What `paxos config show` prints can be put into a file, but for lists of nodes.
+/// The values that `paxos config show` prints are valid in a settings file, except for lists of
+/// nodes.
 #[test]
 fn values_that_are_shown_can_be_written() {
     let mut settings = Settings::default();
@@ -234,7 +235,7 @@ fn the_autopilot_is_off_unless_it_is_told_otherwise() {
     let usual = of("").unwrap();
     assert_eq!((usual.mode, usual.dead_after), (AutopilotMode::Off, Duration::from_secs(600)));
     assert!(usual.zones.is_empty());
-    // Also as Helm and YAML's older rules write them.
+    // Helm and YAML 1.1 turn `on` and `off` into booleans, so those are accepted too.
     for (text, mode) in [
         ("off", AutopilotMode::Off),
         ("false", AutopilotMode::Off),

@@ -1,9 +1,9 @@
-//! The eight checks against a cluster that is made up: green when all is well, and each of them
-//! red, with the node in its evidence, when one node misbehaves.
+//! Runs the eight checks of `paxos-ctl verify` against a fake cluster. All must pass when it is
+//! healthy. When a node misbehaves, the matching check must fail and identify that node.
 //!
-//! The test listener answers as nodes do and keeps recorders as they do, but no protocol runs in
-//! it, so it can also do what no real node can be made to: tell clients "Not the leader", lead
-//! without votes, agree with nobody.
+//! The fake responds and records events like real nodes, but runs no protocol. It can therefore
+//! show faults that cannot be induced in a real node, such as responding "Not the leader", leading
+//! without votes, or disagreeing with all peers.
 
 use paxos_ssh::internal::controller::membership::{MemberRoles, Membership};
 use paxos_ssh::internal::controller::verify::transfer::Timed;
@@ -20,50 +20,50 @@ use std::time::Duration;
 const PACE: Pace =
     Pace { leader: Duration::ZERO, settle: Duration::ZERO, watch: Duration::from_millis(400) };
 
-/// What is wrong with the cluster, if anything.
+/// A fault of the fake cluster. The first field, if there is one, is the affected node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fault {
-    /// Nothing.
+    /// The cluster is healthy.
     None,
-    /// It does not answer.
+    /// The node does not respond.
     Silent(&'static str),
-    /// It answers, but its logs may not be read.
+    /// The node responds, but denies access to its logs.
     Secretive(&'static str),
-    /// Requests of clients fail at it.
+    /// Client requests fail on the node.
     Refuses(&'static str),
-    /// It answers reads with something else.
+    /// The node returns wrong results for reads.
     Forgets(&'static str),
-    /// While leadership moves, it says so to clients.
+    /// During a leader change, the node responds "Not the leader".
     SaysNotTheLeader(&'static str),
-    /// While leadership moves, it lets requests fail.
+    /// During a leader change, requests fail on the node.
     FailsMeanwhile(&'static str),
-    /// It does not answer requests that came while leadership moved.
+    /// The node never responds to requests that arrived during a leader change.
     DropsMeanwhile(&'static str),
-    /// It is asked to resign and does not.
+    /// The leader ignores the request to resign.
     Clings,
-    /// It leads with one promise.
+    /// The leader was elected with only one promise.
     LeadsWithoutVotes,
-    /// A second one leads as well.
+    /// The node acts as a second leader.
     LeadsToo(&'static str),
-    /// It campaigns and neither wins nor gives up.
+    /// The node campaigns forever without winning.
     KeepsTrying(&'static str),
-    /// It reports another node as the leader.
+    /// The first node reports the second as the leader.
     Follows(&'static str, &'static str),
-    /// It leads and calls itself a follower.
+    /// The leader reports that it is a follower.
     DoesNotKnow,
-    /// It campaigns although there is a leader.
+    /// The node campaigns although there is a leader.
     Campaigns(&'static str),
-    /// It leads and campaigns.
+    /// The leader keeps starting elections.
     LeaderCampaigns,
-    /// No message of a proposer reaches it.
+    /// The node receives no messages from proposers.
     Deaf(&'static str),
-    /// Its answers do not reach the leader.
+    /// The node's responses do not reach the leader.
     Mute(&'static str),
-    /// It learns nothing.
+    /// The node learns no chosen values.
     Ignorant(&'static str),
-    /// It learns, and does not apply.
+    /// The node learns values but does not apply them.
     Lags(&'static str),
-    /// It keeps another value.
+    /// The node stores a wrong value.
     Corrupts(&'static str),
     /// Not a fault: other clients write all the time, and learners learn a moment later.
     Busy,
@@ -71,38 +71,38 @@ enum Fault {
     FewReached,
     /// No request happens to be in flight when leadership moves.
     NothingUnderWay,
-    /// No request can be sent to it.
+    /// No request can be sent to the node.
     Unreachable(&'static str),
-    /// It is elected again.
+    /// The leader resigns and is elected again.
     WinsAgain,
-    /// It resigns, and no node takes over.
+    /// The leader resigns, and no node takes over.
     NobodyWins,
-    /// It wins and does not record that it leads.
+    /// The winner of the election does not record that it leads.
     WinsUnseen,
     /// A leader that votes records no vote of its own.
     NoOwnVotes,
-    /// It hears what is chosen, and is never asked.
+    /// The node learns what is chosen, but is never asked to vote.
     HearsOnlyChosen(&'static str),
     /// Only the first acceptor accepts.
     FewAccept,
-    /// It campaigns although there is a leader, and does not always show its metrics.
+    /// The node campaigns although there is a leader, and sometimes returns no metrics.
     CampaignsInSecret(&'static str),
     /// Quorums are larger than the inventory says.
     OtherQuorums,
-    /// It has more roles than the inventory says.
+    /// The node has more roles than the inventory gives it.
     OtherRoles(&'static str),
-    /// It is no member.
+    /// The node is in the inventory but is not a member.
     NoMember(&'static str),
     /// There is a member that the inventory does not name.
     Stowaway,
 }
 
-/// The cluster that is made up.
+/// The fake cluster.
 struct Stand {
     fault: Fault,
     roster: Membership,
     state: RefCell<State>,
-    /// The user stops the run after so many questions.
+    /// The number of requests after which the user interrupts the run.
     patience: usize,
 }
 
@@ -124,7 +124,7 @@ impl State {
     fn record(&mut self, node: &str, event: &str, what: &str, peers: &[&str], run: (u64, u64)) {
         self.moment += 1;
         let recorder = self.recorders.entry(node.to_owned()).or_default();
-        // Clocks run backwards here, for none may decide anything.
+        // Timestamps run backwards, to prove that no check depends on them.
         let event = json!({
             "at": format!("2026-11-25T00:00:00.{:06}Z", 999_999 - self.moment), "node": node,
             "seq": recorder.len(), "event": event, "what": what, "peers": peers,
@@ -178,7 +178,7 @@ impl Stand {
         self.names("proposer")
     }
 
-    /// A question of the leader's and the acceptors' answers, as both record them.
+    /// Records a request from the leader and the acceptors' responses, on both sides.
     fn phase(&self, leader: &str, words: (&str, &str), run: (u64, u64)) {
         let mut state = self.state.borrow_mut();
         let acceptors = self.names("acceptor");
@@ -295,7 +295,7 @@ impl Stand {
         })
     }
 
-    /// As a status tells of it.
+    /// Returns a member's entry in the status JSON.
     fn member(&self, role: &MemberRoles) -> Option<Value> {
         let more = self.fault.is(Fault::OtherRoles, &role.name);
         let roles: Vec<&str> = ROLES.into_iter().filter(|word| more || role.has(word)).collect();
@@ -312,7 +312,7 @@ impl Stand {
         let mut state = self.state.borrow_mut();
         state.looks += 1;
         let secret = self.fault.is(Fault::CampaignsInSecret, node);
-        // Nodes are asked in turn, three of them: every other look at one of them.
+        // Three nodes are polled in turn, so this hides every second poll of one node.
         if secret && (state.looks - 1) / 3 % 2 == 1 {
             return String::new();
         }
@@ -378,7 +378,7 @@ impl Stand {
 }
 
 impl Fault {
-    /// Whether it is this fault at this node.
+    /// Returns whether this fault is of the given kind and affects `node`.
     fn is(self, kind: fn(&'static str) -> Fault, node: &str) -> bool {
         ["p1", "p2", "p3", "a1", "a2", "a3", "l1", "l2", "c1"]
             .into_iter()
@@ -466,14 +466,14 @@ fn demand_green(verdicts: &[Verdict]) {
     assert!(verdicts.iter().all(|verdict| !verdict.evidence.is_empty()));
 }
 
-/// The checks that fail under this fault, each with all of these words in one line of evidence
-/// against the cluster.
+/// Asserts that exactly the expected checks fail, each with all its strings in one line of
+/// evidence.
 #[track_caller]
 fn demand_red(fault: Fault, expected: &[(Check, &[&str])]) {
     demand_red_of(apart(), fault, expected);
 }
 
-/// The same of a cluster of these nodes; answers what was asked of it.
+/// Like `demand_red`, for the given members. Returns the commands that the cluster received.
 #[track_caller]
 fn demand_red_of(roster: Membership, fault: Fault, expected: &[(Check, &[&str])]) -> Vec<String> {
     let (verdicts, stand) = run(roster, fault, false);

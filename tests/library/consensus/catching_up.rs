@@ -1,5 +1,6 @@
-//! A node that lags asks the one who tells of the most; if nothing comes of that, it asks the
-//! others, one after the other, though the first goes on telling of the most.
+//! Tests how a lagging node fetches missing entries. It starts with the peer that reports the
+//! highest chosen slot. If that fails, it tries the other peers in turn, even if the first is still
+//! furthest ahead.
 
 use paxos_ssh::paxos::ballot::{
     Ballot, ClusterId, Incarnation, NodeId, ProposalNumber, ProposerId, Slot, VoterGeneration,
@@ -18,14 +19,14 @@ const TIMING: Timing = Timing { heartbeat: 5, election: 25, request: 12 };
 
 const ME: NodeId = NodeId(2);
 const LEADER: NodeId = NodeId(3);
-/// Neither holds a log nor is ever asked.
+/// A member without a log, which must never get a fetch request.
 const CLIENT: NodeId = NodeId(4);
 const NODES: u64 = 4;
 
-/// The end of what is chosen when it begins, as the leader tells.
+/// The highest chosen slot that the leader initially reports.
 const CHOSEN: Slot = Slot(10);
 
-/// So many bytes of something.
+/// A dummy command with this size in bytes.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Command(usize);
 
@@ -54,7 +55,7 @@ fn genesis() -> Genesis {
 struct Laggard {
     replica: Replica<Command>,
     effects: Effects<Command>,
-    /// The end of what is chosen, as the leader tells.
+    /// The highest chosen slot that the leader reports.
     chosen: Slot,
 }
 
@@ -75,7 +76,8 @@ impl Laggard {
         self.replica.step(from, statement.into(), &mut self.effects);
     }
 
-    /// Whom it asks next for what, while the leader goes on telling of the most.
+    /// Sends leader heartbeats until the node fetches. Returns the peer and first slot of the
+    /// request.
     fn asks(&mut self) -> Option<(NodeId, Slot)> {
         let number = ProposalNumber::from_raw(100 + LEADER.0);
         let ballot = Ballot { number, incarnation: Incarnation(9) };
@@ -109,7 +111,7 @@ impl Laggard {
         );
     }
 
-    /// What it says when it is asked for everything: first slots, and whether more follows.
+    /// Fetches all entries from the node. Returns the first slot and the `more` flag of each chunk.
     fn answers(&mut self, peer: NodeId) -> Vec<(Slot, bool)> {
         self.effects.take_statements();
         self.hears(peer, Statement::Fetch { first: Slot(1) });
@@ -126,7 +128,7 @@ impl Laggard {
 fn a_lagging_node_asks_another_peer_when_one_does_not_answer() {
     let mut laggard = Laggard::new();
     assert_eq!(laggard.asks(), Some((LEADER, Slot(1))), "it tells of the most");
-    // The leader's disk cannot read those entries back. It goes on leading.
+    // The leader cannot read those entries from its disk, but remains the leader.
     assert_eq!(laggard.asks(), Some((NodeId(1), Slot(1))));
     laggard.is_told(NodeId(1), Slot(1), 4);
     assert_eq!(laggard.asks(), Some((NodeId(1), Slot(5))), "who helped once is asked on");
@@ -177,7 +179,7 @@ fn a_piece_that_follows_is_waited_for_and_not_asked_for() {
     assert_eq!(laggard.asks(), Some((NodeId(1), Slot(8))), "what was to follow got lost");
 }
 
-/// What comes again long after it was asked for says nothing about how long an answer takes.
+/// A very late duplicate response must not count as a sample of the response time.
 #[test]
 fn a_late_answer_does_not_delay_the_next_question() {
     let mut laggard = Laggard::new();
@@ -201,7 +203,7 @@ fn a_running_wait_shortens_when_the_timeouts_do() {
     assert_eq!(laggard.asks(), Some((NodeId(1), Slot(1))));
 }
 
-/// Links over SSH keep the order, but nothing here may depend on it.
+/// SSH links preserve order, but the protocol must not depend on that.
 #[test]
 fn pieces_that_overtake_one_another_do_not_make_it_wait() {
     let mut laggard = Laggard::new();
@@ -236,8 +238,8 @@ fn an_answer_has_several_pieces_and_an_end() {
     assert_eq!(holder.answers(CLIENT), [(Slot(1), false)], "hundreds may ask at once");
 }
 
-/// The line carries one piece at a time, in order, and each takes ten request timeouts. The log
-/// grows at first, so answers to repeated questions reach further than the first one did.
+/// The link carries one chunk at a time, in order, and each takes ten request timeouts. The log
+/// grows at first, so responses to retries cover more slots than the first response did.
 #[test]
 fn answers_to_repeated_questions_do_not_keep_a_slow_line_full() {
     const PIECE_TICKS: u32 = 10 * TIMING.request;
@@ -282,7 +284,7 @@ fn the_empty_answer_of_a_peer_that_is_further_behind_is_no_offence() {
 fn a_slow_source_is_asked_again_if_it_alone_holds_the_entries() {
     let mut laggard = Laggard::new();
     assert_eq!(laggard.asks(), Some((LEADER, Slot(1))));
-    // Each piece is slower than the one before, and comes just in time.
+    // Each chunk is slower than the previous one, and arrives just before the timeout.
     for (slot, ticks) in (1..).zip([10, 18, 34, 66, 130]) {
         (0..ticks).for_each(|_| laggard.replica.tick(&mut laggard.effects));
         laggard.is_told_a_piece(LEADER, Slot(slot), 1, slot < 5);

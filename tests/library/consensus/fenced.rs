@@ -1,5 +1,5 @@
-//! An acceptor that forgot what it pledged votes no more, and what it had given its own node by
-//! then counts no more either: neither its promise to a candidate nor its votes.
+//! Tests fencing: an acceptor that has lost promises or votes must stop voting. The promise and
+//! votes that it already gave to the proposer on its own node must stop counting too.
 
 use paxos_ssh::paxos::ballot::{
     Ballot, ClusterId, Incarnation, NodeId, ProposalNumber, ProposerId, Slot, VoterGeneration,
@@ -36,7 +36,7 @@ fn genesis() -> Genesis {
     Genesis { cluster: ClusterId(1), window: 64, configuration: configuration.expect("sound") }
 }
 
-/// A node over a perfect disk, and all that it wrote.
+/// A node with an ideal disk, and all the records that it wrote.
 struct Node {
     replica: Replica<u64>,
     effects: Effects<u64>,
@@ -51,14 +51,14 @@ impl Node {
         Node { replica, effects, log }
     }
 
-    /// Everything that was appended is durable.
+    /// Makes all appended records durable.
     fn persist(&mut self) {
         self.log.extend(self.effects.take_records());
         self.replica.persisted(self.effects.end(), &mut self.effects);
         self.log.extend(self.effects.take_records());
     }
 
-    /// Its own promise is durable and counts; another's is missing.
+    /// Starts a campaign. The node's own promise is durable, and it needs one more from a peer.
     fn campaign(&mut self) -> Ballot {
         self.replica.campaign(&mut self.effects);
         self.persist();

@@ -1,5 +1,5 @@
-//! Hundreds of members without a role: what they cost the leader, and how they follow it. Each test
-//! is a cluster of the core alone, where messages and disks take no time.
+//! Tests clusters with hundreds of clients (members without a role): the load that they put on the
+//! leader, and how they track it. Only the consensus core runs, with instant messages and disks.
 
 use paxos_ssh::paxos::ballot::{ClusterId, Incarnation, NodeId, ProposerId, Slot, VoterGeneration};
 use paxos_ssh::paxos::configuration::{Configuration, ConfigurationNumber, Genesis, Member, Roles};
@@ -25,26 +25,26 @@ const N1: NodeId = NodeId(1);
 const N2: NodeId = NodeId(2);
 const N3: NodeId = NodeId(3);
 
-/// The first of the others.
+/// The first member without a role.
 const CLIENT: NodeId = NodeId(4);
 
 struct Node {
     replica: Replica<u64>,
     effects: Effects<u64>,
-    /// Commands that it learned.
+    /// The commands that the node has learned.
     learned: Vec<u64>,
-    /// Reads that it may serve.
+    /// The reads that the node may now serve.
     reads: Vec<Token>,
 }
 
 #[derive(Default)]
 struct Cluster {
     nodes: BTreeMap<NodeId, Node>,
-    /// Messages from the first to the second get lost.
+    /// The (sender, receiver) pairs whose messages are dropped.
     cut: BTreeSet<(NodeId, NodeId)>,
-    /// Clients with an older program.
+    /// Clients that run an older version.
     old: BTreeSet<NodeId>,
-    /// What was sent since it was looked at last: from, to, what.
+    /// The messages sent since the last `take_sent`: (sender, receiver, kind).
     sent: Vec<(NodeId, NodeId, &'static str)>,
 }
 
@@ -81,7 +81,8 @@ fn kind(message: &Message<u64>) -> &'static str {
 }
 
 impl Cluster {
-    /// Three members with all roles, of which the first leads, and these others, which follow.
+    /// Creates three members with all roles, led by the first, plus `clients` members without
+    /// roles.
     fn led(clients: u64) -> Cluster {
         let genesis =
             Genesis { cluster: ClusterId(1), configuration: configuration(1, clients), window: 4 };
@@ -112,7 +113,7 @@ impl Cluster {
         self.clients().map(|(_, client)| client.status().leader).collect()
     }
 
-    /// One input for one node; then messages travel until there are none.
+    /// Gives one node an input, then delivers messages until none are left.
     fn act(&mut self, at: NodeId, act: impl FnOnce(&mut Replica<u64>, &mut Effects<u64>)) {
         let mut travelling = VecDeque::new();
         self.input(at, act, &mut travelling);
@@ -164,7 +165,7 @@ impl Cluster {
         }
     }
 
-    /// Time passes everywhere.
+    /// Advances all nodes by `ticks`.
     fn run(&mut self, ticks: u32) {
         for _ in 0..ticks {
             let ids: Vec<NodeId> = self.nodes.keys().copied().collect();
@@ -172,7 +173,7 @@ impl Cluster {
         }
     }
 
-    /// Time passes until something holds; says how long that took.
+    /// Advances time until the condition holds, and returns the number of ticks.
     fn run_until(&mut self, ticks_max: u32, holds: impl Fn(&Cluster) -> bool) -> u32 {
         for tick in 0..ticks_max {
             if holds(self) {
@@ -187,8 +188,7 @@ impl Cluster {
         std::mem::take(&mut self.sent)
     }
 
-    /// What the first member sent since this was asked last: to the other members with a role, by
-    /// kind, and to clients.
+    /// Counts the messages that `N1` sent since the last call: to voters by kind, and to clients.
     fn take_cost(&mut self) -> (BTreeMap<&'static str, usize>, usize) {
         let (mut voters, mut clients) = (BTreeMap::new(), 0);
         for (_, to, kind) in self.take_sent().into_iter().filter(|(from, ..)| *from == N1) {
@@ -233,7 +233,7 @@ fn clients_keep_a_leader_that_they_hear_once_a_second_and_find_the_next_one_at_o
     }
     let asks = |(_, _, kind): &(NodeId, NodeId, &str)| *kind == "pre-vote request";
     assert!(!cluster.take_sent().iter().any(asks), "a node misses the leader");
-    // No connection shows that it died.
+    // The leader dies silently, without closing its connections.
     cluster.nodes.remove(&N1);
     let next =
         |cluster: &Cluster| [N2, N3].into_iter().find(|id| cluster.nodes[id].replica.is_leading());
@@ -254,7 +254,7 @@ fn requests_of_a_client_that_knows_an_older_leader_are_passed_on() {
     assert_eq!(cluster.nodes[&N3].learned, [7]);
     cluster.act(CLIENT, |replica, effects| replica.read(Token(8), effects));
     assert_eq!(cluster.nodes[&CLIENT].reads, [Token(8)]);
-    // Then the older leader dies, and no connection shows it.
+    // Then the previous leader dies silently.
     cluster.nodes.remove(&N1);
     let relay = |cluster: &Cluster| cluster.nodes[&CLIENT].replica.passes_on_to();
     let took = cluster.run_until(DEADLINE, |cluster| relay(cluster) == Some(N3));
@@ -272,7 +272,7 @@ fn a_client_that_may_not_follow_gets_every_heartbeat() {
     let every = SECOND / TIMING.heartbeat;
     let mut cluster = Cluster::led(2);
     cluster.old.insert(CLIENT);
-    // It starts anew, with an older program.
+    // The client restarts with an older version.
     cluster.act(N1, |replica, _| replica.linked(CLIENT));
     cluster.run(SECOND);
     assert_eq!(heard(&mut cluster, CLIENT), every);

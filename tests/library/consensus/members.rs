@@ -1,6 +1,5 @@
-//! Members that change while the cluster works: a handful of nodes with their drivers, over perfect
-//! disks. Links are kept as each node says, so a node that is not told where others are reaches
-//! none of them. The test says what time it is.
+//! Tests membership changes on a few node drivers with ideal disks and a fake clock. Links follow
+//! each node's own list of peers, so a node that lacks a peer's address cannot reach that peer.
 
 mod autopilot;
 mod rebuild;
@@ -37,17 +36,18 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// Slots that may be open; few, so that a node which lags is soon far behind.
+/// The maximum number of open slots. It is small, so that a lagging node soon falls out of the
+/// window.
 const WINDOW: u32 = 16;
 
-/// What a request may take, in ticks: several elections.
+/// The request timeout in ticks, long enough for several elections.
 const TICKS_MAX: usize = 1000;
 
 const NONE: RoleSet = RoleSet { proposer: false, acceptor: false, learner: false };
 const LEARNER: RoleSet = RoleSet { learner: true, ..NONE };
 const ACCEPTOR: RoleSet = RoleSet { acceptor: true, ..NONE };
 
-/// A log that reads old entries for peers at once.
+/// A log that reads old entries for peers synchronously.
 struct ReadingLog {
     log: MemoryLog,
     id: u64,
@@ -96,12 +96,12 @@ type Answer<T> = Arc<Mutex<Option<Result<T, RequestError>>>>;
 struct Cluster {
     processes: BTreeMap<u64, Process>,
     disks: BTreeMap<u64, MemoryDisk>,
-    /// Where the snapshots are.
+    /// Each node's snapshot directory.
     folders: BTreeMap<u64, TempDir>,
     snapshot_after: u64,
-    /// The node whose snapshots are neither written nor read for now.
+    /// The node whose snapshot I/O is currently paused.
     stalled: Option<u64>,
-    /// Where each node is reached now.
+    /// Each node's current address.
     addresses: BTreeMap<u64, String>,
     links: BTreeSet<(u64, u64)>,
     wire: FakePeers,
@@ -127,7 +127,7 @@ fn genesis() -> Genesis {
 }
 
 impl Cluster {
-    /// Freshly founded, and at the version at which members change.
+    /// Creates a cluster and raises it to the version that supports membership changes.
     fn new() -> Cluster {
         let mut cluster = Cluster::founded();
         cluster.raise();
@@ -157,7 +157,7 @@ impl Cluster {
         cluster
     }
 
-    /// All nodes learn that the cluster is at version 3.
+    /// Raises the cluster version to 3.
     fn raise(&mut self) {
         for to in [2, 3] {
             let outcome = self.write(1, Operation::RaiseVersion { to });
@@ -165,7 +165,7 @@ impl Cluster {
         }
     }
 
-    /// A node starts for the first time, with the founding genesis and a log that is this voter.
+    /// Starts a node whose log has only the genesis (initial membership) and this voter generation.
     fn join(&mut self, id: u64, voter: Option<u64>) {
         let disk = MemoryDisk::new();
         let (mut log, _) = disk.open().unwrap();
@@ -182,7 +182,7 @@ impl Cluster {
         self.start_with(id, |_| ());
     }
 
-    /// Something happens to the snapshot that it loads.
+    /// Starts a node, applying `change` to the snapshot that it loads.
     fn start_with(&mut self, id: u64, change: fn(&mut Loaded)) {
         let (log, recovered) = self.disks[&id].open().unwrap();
         let keeps_store = recovered.members().unwrap().keeps_store(NodeId(id));
@@ -224,7 +224,7 @@ impl Cluster {
         }
     }
 
-    /// Links stand to the nodes that are where a node looks for them.
+    /// Links each node to the running peers for which it has the correct address.
     fn connect(&mut self) {
         let mut wanted = BTreeSet::new();
         for (id, process) in &self.processes {
@@ -246,12 +246,12 @@ impl Cluster {
         }
     }
 
-    /// Messages arrive and disks sync until nothing is left to do.
+    /// Delivers messages and syncs disks until nothing is left to do.
     fn settle(&mut self) {
         while self.go_on() {}
     }
 
-    /// Disks sync, and the messages that are on their way arrive; says whether there was anything.
+    /// Syncs all disks and delivers pending messages once. Returns whether anything happened.
     fn go_on(&mut self) -> bool {
         let mut goes_on = false;
         for id in self.processes.keys().copied().collect::<Vec<_>>() {
@@ -333,7 +333,7 @@ impl Cluster {
         outcome.unwrap_or_else(|error| panic!("a write at n{at} failed: {error}"))
     }
 
-    /// A client of this node writes, and the write succeeds.
+    /// Writes a key through the node `at`, and asserts success.
     #[track_caller]
     fn put(&mut self, at: u64) {
         self.written += 1;
@@ -342,7 +342,7 @@ impl Cluster {
         assert!(matches!(self.write(at, operation), Outcome::Written { .. }));
     }
 
-    /// A client of this node asks for other members.
+    /// Requests a membership change through the node `at`, and waits for the result.
     #[track_caller]
     fn change(&mut self, at: u64, change: MemberChange) -> Result<MembersChanged, Failure> {
         let answer = self.begin(at, change);
@@ -359,7 +359,7 @@ impl Cluster {
         answer
     }
 
-    /// As [`Cluster::change`], which must succeed; answers the configuration's number.
+    /// Like [`Cluster::change`], but asserts success and returns the configuration number.
     #[track_caller]
     fn make(&mut self, at: u64, change: MemberChange) -> u64 {
         match self.change(at, change.clone()) {
@@ -368,7 +368,7 @@ impl Cluster {
         }
     }
 
-    /// It must be refused, with these words among those that say why and what to do.
+    /// Asserts that a change fails with `code` and an error text that contains `words`.
     #[track_caller]
     fn refuse(&mut self, at: u64, change: MemberChange, code: Code, words: &str) {
         let failure = self.change(at, change.clone()).expect_err("it was made");
@@ -393,7 +393,7 @@ impl Cluster {
         });
     }
 
-    /// The roles of a member as the leader's log has them.
+    /// Returns a member's roles according to the leader's log.
     fn roles(&mut self, id: u64) -> Option<RoleSet> {
         let leader = self.leader();
         let replica = self.processes[&leader].driver.replica().unwrap();
@@ -427,11 +427,11 @@ fn a_new_node_takes_the_place_of_the_leader_while_clients_write() {
     let mut cluster = Cluster::new();
     let leader = cluster.leader();
     let other = if leader == 1 { 2 } else { 1 };
-    // The node runs before it is a member: its log has the founding genesis, and nothing else.
+    // The node runs before it is a member, with only the genesis record in its log.
     cluster.join(4, Some(44));
     assert_eq!(cluster.make(other, add(4)), 2);
     assert_eq!(cluster.make(other, add(4)), 2, "it is registered already");
-    // It read the log for the sake of the members, and as a client reads no further.
+    // n4 fetched the log only to learn the membership. Without a role, it now falls behind.
     (0..2 * WINDOW).for_each(|_| cluster.put(other));
     cluster.refuse(other, promote(4, ACCEPTOR), Code::ConditionFailed, "promote n4 --to learner");
     let learner = cluster.change(other, promote(4, LEARNER)).unwrap();
@@ -442,7 +442,7 @@ fn a_new_node_takes_the_place_of_the_leader_while_clients_write() {
     assert_eq!(cluster.make(4, promote(4, RoleSet::ALL)), 4);
     assert_eq!(cluster.roles(4), Some(RoleSet::ALL));
     cluster.put(4);
-    // The leader hands over by itself, and is asked to: its client gets the answer all the same.
+    // Ask the leader to remove itself. It hands over, and its client still gets the response.
     let leader = cluster.leader();
     assert_eq!(cluster.make(leader, remove(leader)), 5);
     assert_eq!(cluster.make(4, remove(leader)), 5, "it is gone already");
@@ -472,7 +472,7 @@ fn a_change_that_would_stop_the_cluster_is_refused() {
     let sizes = |phase1, phase2| MemberChange::Quorums { phase1, phase2 };
     cluster.refuse(a, sizes(2, 1), Code::ConditionFailed, "must be above 3");
     cluster.make(a, add(4));
-    // It does not run.
+    // n4 is not running.
     cluster.refuse(a, promote(4, ACCEPTOR), Code::ConditionFailed, "start n4");
     cluster.stop(b);
     cluster.pass(100);
@@ -487,7 +487,7 @@ fn a_removed_node_turns_its_clients_away() {
     let removed = leader % 3 + 1;
     cluster.put(removed);
     let delete = || Operation::delete(Bytes::new(), Condition::Always);
-    // The leader never hears of this one.
+    // This write never reaches the leader.
     let under_way = cluster.begin_write(removed, delete());
     cluster.wire.take();
     cluster.make(leader, remove(removed));
@@ -560,13 +560,14 @@ fn a_node_that_lost_its_log_votes_again_as_a_new_voter() {
     cluster.put(other);
     let replace = MemberChange::Replace { name: name(lost) };
     cluster.refuse(other, replace.clone(), Code::ConditionFailed, "does not answer the leader");
-    // One comes back as another voter, and then as none at all: it draws a generation when asked.
+    // The node first returns with a new voter generation, and then without one, in which case it
+    // generates one on request.
     for (voter, number) in [(Some(77), 2), (None, 3)] {
         cluster.join(lost, voter);
         cluster.pass(200);
         assert_eq!(cluster.make(other, replace.clone()), number);
         assert_eq!(cluster.make(other, replace.clone()), number, "it votes already");
-        // Its vote is needed now.
+        // Stop another node, so that the quorum needs the replaced node's vote.
         let leader = cluster.leader();
         let idle = (1..=3).find(|id| ![leader, lost].contains(id)).unwrap();
         cluster.stop(idle);
@@ -616,7 +617,7 @@ fn a_member_moves_to_another_address() {
     cluster.wait_until_caught_up(moved);
 }
 
-/// Nothing keeps its own store up to date any more.
+/// After the demotion, the node's own store is no longer updated.
 #[test]
 fn a_node_that_is_no_learner_any_more_serves_from_the_store_of_another() {
     let mut cluster = Cluster::new();
@@ -632,8 +633,8 @@ fn a_node_that_is_no_learner_any_more_serves_from_the_store_of_another() {
     assert!(cluster.processes[&voter].driver.store().is_some());
 }
 
-/// Wherever it dies: before it hears of the change, with the proposal on its way, or when it is
-/// chosen and a leader is to be elected among the new members.
+/// Kills the leader at every stage: before it receives the change, while the proposal is in flight,
+/// and after the change is chosen, when the new members must elect a leader.
 #[test]
 fn a_change_outlives_the_leader_that_began_it() {
     for steps in 0..16 {

@@ -1,9 +1,9 @@
-//! A leader that was overruled misleads no follower.
+//! Tests that a deposed leader cannot make a follower learn a wrong value.
 //!
-//! Five nodes; messages are delayed and dropped, none is invented. The old leader's proposal lies
-//! with one acceptor, the new leader has something else chosen in that slot, and the old one hears
-//! of it by a roundabout way without hearing of the new leader. What it then says is chosen must
-//! not be taken for a word about its own proposal.
+//! Among five nodes, messages are delayed and dropped but never forged. One acceptor holds the old
+//! leader's proposal, while the new leader gets another value chosen in that slot. The old leader
+//! learns that value indirectly, without learning of the new leader. When it then announces that
+//! the slot is chosen, the acceptor must not conclude that the old proposal won.
 
 use super::replicas::{Cluster, Request, is};
 use paxos_ssh::paxos::ballot::NodeId;
@@ -14,7 +14,7 @@ use paxos_ssh::paxos::replica::Replica;
 fn an_overruled_leader_misleads_no_follower() {
     let mut cluster = Cluster::new();
 
-    // n1 once asked whether it should campaign; its question to n3 is still under way.
+    // Hold back a pre-vote request from n1 to n3.
     let question = |(_, to, m): &(u64, u64, Message<Request>)| {
         *to == 3 && is(m, |s| matches!(s, Statement::PreVoteRequest { .. }))
     };
@@ -38,7 +38,7 @@ fn an_overruled_leader_misleads_no_follower() {
     });
     cluster.wire.clear();
 
-    // n2 leads n3 and n5, fills that slot with its opening, and goes on.
+    // n2 becomes the leader of n3 and n5, fills that slot with its first entry, and proposes more.
     let others = [2, 3, 5];
     let among_others = |from, to, _: &_| others.contains(&from) && others.contains(&to);
     cluster.with(2, Replica::campaign);
@@ -48,10 +48,10 @@ fn an_overruled_leader_misleads_no_follower() {
     assert!(cluster.nodes[&2].chosen.contains_key(&contested));
     cluster.wire.clear();
 
-    // The late question arrives. From the answer n1 knows that more is chosen, and fetches it from
-    // n3.
+    // The delayed pre-vote request arrives. The response shows n1 that more slots are chosen, and
+    // n1 fetches them from n3.
     cluster.with(3, |replica, effects| replica.step(NodeId(1), late, effects));
-    // Not at once: what it misses might be on its way.
+    // n1 waits a few ticks before it fetches, because the missing entries might be in flight.
     for _ in 0..16 {
         cluster.deliver(|from, to, m| {
             [(1, 3), (3, 1)].contains(&(from, to))
@@ -68,7 +68,7 @@ fn an_overruled_leader_misleads_no_follower() {
     }
     assert!(cluster.nodes[&1].chosen.contains_key(&contested), "n1 did not catch up");
 
-    // Whatever n1 has to say reaches n4, which holds n1's own proposal for the slot.
+    // Deliver n1's messages to n4, which holds n1's old proposal for the slot.
     cluster.deliver(|from, to, _| (from, to) == (1, 4));
 
     for (id, node) in &cluster.nodes {

@@ -1,5 +1,4 @@
-//! What a node counts of elections and votes: one node with all roles, for which the test plays the
-//! two others and the clock.
+//! Tests a node's election and voting metrics. The test simulates both peers and the clock.
 
 use crate::fakes::{FakePeers, FakeWorld};
 use bytes::Bytes;
@@ -24,17 +23,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const ME: NodeId = NodeId(1);
-/// Answers what it is asked.
+/// A peer that responds to every request.
 const VOTER: NodeId = NodeId(2);
-/// Wants to lead, and does at times.
+/// A peer that competes for leadership.
 const RIVAL: NodeId = NodeId(3);
 
 const CONFIGURATION: ConfigurationNumber = ConfigurationNumber(1);
 
-/// What the voter takes for an answer.
+/// The response time of `VOTER`.
 const DELAY: Duration = Duration::from_millis(3);
 
-/// Ticks within which a leader is missed and replaced, many times over.
+/// Many times the number of ticks needed to detect a lost leader and elect another.
 const TICKS_MAX: usize = 1000;
 
 struct Node {
@@ -66,7 +65,7 @@ fn ballot(counter: u64) -> Ballot {
     Ballot { number, incarnation: Incarnation(99) }
 }
 
-/// What the voter says to that.
+/// Returns the response of `VOTER` to a message.
 fn answer(message: Message<Bytes>) -> Option<Message<Bytes>> {
     let generation = VoterGeneration(VOTER.0);
     let Message::Statement(statement) = message else { return None };
@@ -117,7 +116,7 @@ impl Node {
         Node { driver: Driver::new(parts).unwrap(), disk, clock, peers, numbers }
     }
 
-    /// Something happens, and what it writes is durable at once.
+    /// Handles an event and immediately syncs the resulting writes.
     fn hear(&mut self, event: Event) {
         self.driver.step(event);
         self.driver.finish();
@@ -137,7 +136,7 @@ impl Node {
         self.rival_says(Statement::Heartbeat { ballot, round, chosen, configuration });
     }
 
-    /// Lets the voter answer until it is asked no more.
+    /// Responds as `VOTER` until the node sends no more requests.
     fn converse(&mut self) {
         loop {
             let asked = self.peers.take_each().into_iter().filter_map(|sent| match sent {
@@ -155,8 +154,8 @@ impl Node {
         }
     }
 
-    /// Lets time pass until this node leads; answers how many campaigns that took for this cause,
-    /// and for all.
+    /// Advances time until this node leads. Returns the number of campaigns with this cause, and
+    /// the total number of campaigns.
     fn lead(&mut self, cause: CampaignCause) -> (u64, u64) {
         let counted = |numbers: &ConsensusMetrics| {
             (numbers.phases.campaigns(cause).get(), numbers.elections_started.get())

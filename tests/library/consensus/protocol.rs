@@ -1,5 +1,5 @@
-//! The core alone, message by message: what it refuses, what it never does, and who leads in the
-//! awkward cases.
+//! Tests the consensus core one message at a time: invalid messages, safety rules, and corner cases
+//! of elections.
 
 use paxos_ssh::paxos::ballot::{
     Ballot, COUNTER_JUMP_MAX, ClusterId, ClusterTime, Incarnation, NodeId, ProposalNumber,
@@ -36,7 +36,7 @@ fn genesis() -> Genesis {
     Genesis { cluster: ClusterId(1), configuration: configuration.unwrap(), window: 64 }
 }
 
-/// A node over a log that holds its genesis, and whose disk is always done at once.
+/// A node whose log starts with only the genesis record, on a disk that syncs instantly.
 struct Node {
     replica: Replica<u64>,
     effects: Effects<u64>,
@@ -58,7 +58,7 @@ impl Node {
         self
     }
 
-    /// The disk catches up, and everything that gathered leaves.
+    /// Makes all records durable and flushes the batched messages.
     fn settle(&mut self) -> &mut Node {
         self.replica.persisted(self.effects.end(), &mut self.effects);
         self.replica.flush(&mut self.effects);
@@ -71,7 +71,7 @@ impl Node {
         notes.filter_map(|n| if let Note::Refused(_, why) = n { Some(why) } else { None }).collect()
     }
 
-    /// Leads under its first ballot, with node 2's promise and vote.
+    /// Makes this node the leader under its first ballot, with node 2's promise and vote.
     fn lead(&mut self) -> Ballot {
         self.replica.campaign(&mut self.effects);
         self.settle();
@@ -108,7 +108,8 @@ impl Node {
     }
 }
 
-/// The `counter`-th ballot of a proposer. The first number of proposer 1 is 1, with counter 0.
+/// Returns a proposer's `counter`-th ballot, counting from 1. Proposer 1's first ballot has number
+/// 1.
 fn ballot(proposer: u64, counter: u64, incarnation: u64) -> Ballot {
     let number = ProposalNumber::from_raw((counter - 1) * 100 + proposer);
     Ballot { number, incarnation: Incarnation(incarnation) }
@@ -132,7 +133,7 @@ fn heartbeat(ballot: Ballot, round: u64) -> Statement<u64> {
     Statement::Heartbeat { ballot, round, chosen: Slot(0), configuration }
 }
 
-/// The acceptor's disk has just begun one sync of two seconds, and the promise needs the next.
+/// The acceptor has just begun a two-second sync, and its promise must wait for the next sync.
 #[test]
 fn a_candidate_waits_four_seconds_for_a_promise_that_is_being_written() {
     let (mut node, promised) = (Node::new(), ballot(1, 1, 7));
@@ -327,8 +328,8 @@ fn a_promise_in_parts_counts_when_all_arrived_and_answers_are_not_mixed() {
     };
     node.hear(2, part(1, 0, 3)).hear(2, part(1, 1, 3)).settle();
     assert_eq!(node.replica.status().leading, None, "a third of the promise is missing");
-    // The acceptor answers again, in two parts now: part 1 of the first answer must not complete
-    // it.
+    // The acceptor responds again, now in two parts. Part 1 of the first response must not complete
+    // the second response.
     node.hear(2, part(1, 0, 2)).settle();
     node.hear(2, part(1, 2, 3)).settle();
     assert!(node.replica.status().leading.is_some(), "the first answer is complete");
@@ -485,7 +486,7 @@ fn a_pre_vote_stops_a_campaign_while_peers_hear_a_leader() {
     assert!(campaigning(&mut node), "two of three miss a leader");
 }
 
-/// In the words of the prototype: leaders gone, proposers restarted, and a request issued first.
+/// The scenario: the leader is gone and all proposers have restarted.
 #[test]
 fn a_node_is_elected_without_a_previous_leader() {
     let mut node = Node::new();
@@ -496,7 +497,7 @@ fn a_node_is_elected_without_a_previous_leader() {
     assert_eq!(node.replica.status().leading, Some(mine));
 }
 
-/// How often a leader asks for a transfer in so many ticks. Its followers never take over.
+/// Counts the leader's transfer requests during `ticks`. Its followers never take over.
 fn transfers(node: &mut Node, ticks: u32, is_full: impl Fn(u32) -> bool) -> usize {
     let mut transfers = 0;
     for tick in 0..ticks {

@@ -1,4 +1,4 @@
-//! A request that its node repeats takes no further slot while the leader holds a copy.
+//! Tests that a retried request gets no additional slot while the leader still holds a copy of it.
 
 use super::replicas::{Cluster, Request, is};
 use paxos_ssh::paxos::message::{Message, Payload, Statement};

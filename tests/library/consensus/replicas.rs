@@ -81,7 +81,7 @@ impl Cluster {
         Cluster { nodes: (1..=NODES).map(node).collect(), wire: Vec::new() }
     }
 
-    /// Has one node do something, and carries out what comes of it.
+    /// Calls `act` on one replica and carries out the resulting effects.
     pub fn with(
         &mut self,
         id: u64,
@@ -110,7 +110,7 @@ impl Cluster {
         }
     }
 
-    /// Delivers what passes until nothing does; the rest stays under way.
+    /// Delivers messages that match `passes` until none are left. Other messages stay in flight.
     pub fn deliver(&mut self, passes: impl Fn(u64, u64, &Message<Request>) -> bool) {
         for _ in 0..DELIVERIES_MAX {
             let found = self.wire.iter().position(|(from, to, m)| passes(*from, *to, m));

@@ -1,5 +1,5 @@
-//! The core where each node has one role: who is told what, who counts, and who may be asked to
-//! lead.
+//! Tests the consensus core with one role per node: which nodes receive which messages, whose votes
+//! count, and which nodes can take over leadership.
 
 use bytes::Bytes;
 use paxos_ssh::paxos::ballot::{
@@ -20,7 +20,8 @@ use std::sync::Arc;
 
 const TIMING: Timing = Timing { heartbeat: 5, election: 25, request: 12 };
 
-/// Slots that may be open; small, so that a node which lags is far out of its reach.
+/// The maximum number of open slots. It is small, so that a lagging node soon falls out of the
+/// window.
 const WINDOW: u32 = 4;
 
 const P1: NodeId = NodeId(1);
@@ -91,7 +92,7 @@ impl<V: Value> Node<V> {
         (0..times).for_each(|_| self.replica.tick(&mut self.effects));
     }
 
-    /// The first proposer leads, with the promises and votes of these acceptors.
+    /// Makes the first proposer the leader, with the promises and votes of these acceptors.
     fn lead_with(&mut self, acceptors: &[NodeId]) {
         self.replica.campaign(&mut self.effects);
         for acceptor in acceptors.iter().copied() {
@@ -112,7 +113,7 @@ impl<V: Value> Node<V> {
         self.lead_with(&[A1, A2]);
     }
 
-    /// The round of the newest heartbeat among what it said, which is taken.
+    /// Drains the node's sent messages and returns the round of the newest heartbeat.
     fn round(&mut self) -> u64 {
         let rounds = self.said().into_iter().filter_map(|(_, statement)| match statement {
             Statement::Heartbeat { round, .. } => Some(round),
@@ -122,7 +123,7 @@ impl<V: Value> Node<V> {
     }
 }
 
-/// The answer to a heartbeat of the first proposer's first ballot.
+/// Builds an acknowledgement of a heartbeat under the first proposer's first ballot.
 fn ack<V>(voter: Option<NodeId>, round: u64, promised: Ballot) -> Statement<V> {
     let generation = voter.map(generation);
     let (ballot, disk, chosen) = (ballot(1), DiskHealth::Healthy, Slot(1));
@@ -225,7 +226,7 @@ fn a_learner_that_missed_messages_fetches_them_from_a_voter() {
     learner.tick(TIMING.request);
     let fetch = (vec![A2], Statement::Fetch { first: Slot(1) });
     assert!(learner.said().contains(&fetch), "it asks nobody");
-    // Far more than α slots at once, and at once all of them.
+    // The learner takes all fetched slots at once, although they far exceed `WINDOW`.
     let entries: Vec<_> = (1..=1000).map(entry).collect();
     let (chosen, truncation_point) = (Slot(1000), Slot(1));
     learner.hear(
@@ -248,7 +249,7 @@ fn votes_are_not_counted_by_a_possibly_outdated_configuration() {
     let mut learner = Node::with(L1, QuorumSystem::flexible(3, 3, 1).unwrap());
     let far = 2 + u64::from(WINDOW);
     learner.hear(P1, accept(far, &[60], 2)).hear(A1, accepted(A1, far, far));
-    // From slot 5 on two votes are a quorum, and one was before.
+    // At slot 5, the quorum grows from one vote to two.
     let payload = Payload::Configuration(configuration(2, QuorumSystem::majority(3).unwrap()));
     let mut entries = vec![Arc::new(Entry { payload, ..Entry::noop() })];
     entries.extend((2..far).map(entry));
@@ -317,7 +318,7 @@ fn a_client_follows_and_fetches_nothing_but_a_newer_configuration() {
     let forward = Statement::Forward { commands: vec![42], hops: 0 };
     assert!(client.said().contains(&(vec![P1], forward)));
     client.hear(P1, heartbeat(500, 2));
-    // Each client has its own moment.
+    // Clients stagger their fetches by node ID.
     client.tick(CLIENT.0 as u32 + 1);
     assert!(fetches(&mut client), "it never learns who takes part");
 }
@@ -352,7 +353,8 @@ fn a_node_that_cannot_lead_looks_for_a_peer_that_hears_the_leader() {
     }
 }
 
-/// What a live leader gets chosen is no progress of a candidate whose question was lost.
+/// A candidate whose request was lost must not count the live leader's chosen slots as its own
+/// progress.
 #[test]
 fn an_unanswered_candidate_follows_a_leader_with_a_lower_ballot() {
     let mut candidate = Node::new(P2);
@@ -373,7 +375,7 @@ fn leadership_passes_to_a_proposer_that_has_no_vote() {
     assert_eq!(leader.replica.successor(), None, "nobody who could lead was heard");
     leader.tick(TIMING.heartbeat);
     let round = leader.round();
-    // An acceptor that lost its log does not become a follower by saying that it has no vote.
+    // An acceptor that lost its log also responds without a vote, but must not count as a follower.
     leader.hear(A3, ack(None, round, Ballot::ZERO));
     leader.tick(TIMING.election - 2 * TIMING.heartbeat);
     leader.hear(P2, ack(None, round, Ballot::ZERO));
@@ -392,7 +394,7 @@ fn leadership_passes_to_a_proposer_that_has_no_vote() {
         leader.hear(acceptor, ack(Some(acceptor), round, Ballot::ZERO));
     }
     assert!(leader.said().contains(&asked));
-    // Its own followers are the acceptors that agreed, and nobody else keeps it in office.
+    // Only acknowledgements from a quorum of acceptors keep the leader from stepping down.
     for _ in 1..TIMING.election / TIMING.heartbeat {
         leader.tick(TIMING.heartbeat);
         let round = leader.round();
@@ -403,8 +405,8 @@ fn leadership_passes_to_a_proposer_that_has_no_vote() {
     assert_eq!(leader.replica.status().leading, None, "P2 and A3 are no quorum");
 }
 
-/// With a phase-1 quorum of all three and a phase-2 quorum of one, a leader serves with one
-/// acceptor left, and nobody could take its place.
+/// With a phase 1 quorum of three and a phase 2 quorum of one, a leader can serve with a single
+/// acceptor, although no successor could be elected.
 #[test]
 fn a_leader_stays_if_no_other_node_could_be_elected() {
     let mut leader: Node = Node::with(P1, QuorumSystem::flexible(3, 3, 1).unwrap());
@@ -423,19 +425,19 @@ fn a_leader_stays_if_no_other_node_could_be_elected() {
     let asks = |(_, said): &(_, _)| matches!(said, Statement::TransferLeadership { .. });
     assert!(!leader.said().iter().any(asks), "it gives up what nobody can take");
 
-    // A2 is back, and has promised a candidate that died. It is one too few for a phase 1.
+    // A2 returns, having promised a candidate that died. Phase 1 still lacks one acceptor.
     leader.tick(TIMING.heartbeat);
     let round = leader.round();
     leader.hear(A1, ack(Some(A1), round, Ballot::ZERO));
     leader.hear(A2, ack(Some(A2), round, ballot(202)));
     assert_eq!(leader.replica.status().leading, Some(ballot(1)), "A1 is quorum enough");
-    // With A3 it can go above that promise, and does.
+    // Once A3 is back too, the leader campaigns with a ballot above that promise.
     leader.hear(A3, ack(Some(A3), round, Ballot::ZERO));
     leader.hear(A2, ack(Some(A2), round, ballot(202)));
     assert!(leader.replica.status().campaigning);
 }
 
-/// The acceptors die a moment before the leader is asked to hand over, and still count as heard.
+/// The acceptors die just before the transfer is requested, so they still count as reachable.
 #[test]
 fn a_leadership_transfer_waits_for_answers_of_the_acceptors() {
     let mut leader: Node = Node::with(P1, QuorumSystem::flexible(3, 3, 1).unwrap());
@@ -463,7 +465,7 @@ fn a_leadership_transfer_waits_for_answers_of_the_acceptors() {
     }
     assert_eq!(leader.replica.status().leading, Some(ballot(1)));
 
-    // Evidence that they are dead counts at once.
+    // Direct evidence that the acceptors are dead takes effect immediately.
     let mut leader: Node = Node::with(P1, QuorumSystem::flexible(3, 3, 1).unwrap());
     leader.lead_with(&[A1, A2, A3]);
     leader.tick(TIMING.heartbeat);
@@ -519,7 +521,7 @@ fn commands_for_the_leader_travel_in_messages_of_a_bounded_size() {
     assert_eq!(arrived, commands);
 }
 
-/// Its heartbeats would be refused, for its log names other members.
+/// The node would reject that peer's heartbeats, because its own log has an outdated membership.
 #[test]
 fn a_node_fetches_from_one_that_it_does_not_know() {
     let stranger = NodeId(99);

@@ -1,6 +1,6 @@
-//! `docs/reference/cli.md`, written from the code: the verbs of `paxos` from its grammar, those of
-//! `paxos-ctl` from clap's definitions, exit codes from their table, and the fields of JSON from
-//! the doc comments of the types that are serialised.
+//! Generates `docs/reference/cli.md` from the code. The `paxos` commands come from its grammar, the
+//! `paxos-ctl` commands from clap, the exit codes from their table, and the JSON fields from the
+//! doc comments of the serialised types.
 
 use super::fields;
 use clap::{Arg, ArgAction, Command};
@@ -75,7 +75,7 @@ pub fn page(controller: &Command) -> String {
     page
 }
 
-/// A row of a table; what stands in a cell cannot end it.
+/// Appends a table row, escaping the characters that would break it.
 fn row(page: &mut String, cells: &[&str]) {
     for cell in cells {
         let _ = write!(page, "| {} ", cell.trim().replace('|', "\\|").replace('\n', " "));
@@ -123,7 +123,7 @@ fn paxos_ctl(page: &mut String, controller: &Command) {
     options(page, controller);
 }
 
-/// The commands that do something, each with all its words.
+/// Collects the commands that have no subcommands, with their full names.
 fn leaves<'c>(command: &'c Command, name: &str, found: &mut Vec<(String, &'c Command)>) {
     for inner in command.get_subcommands().filter(|inner| !inner.is_hide_set()) {
         let name = format!("{name} {}", inner.get_name());
@@ -143,10 +143,10 @@ fn value_names(arg: &Arg) -> String {
     names.iter().map(|name| name.as_str()).collect::<Vec<_>>().join(" ")
 }
 
-/// An operand with a blank before it.
+/// Formats a positional argument, with a leading space.
 fn operand(arg: &Arg) -> String {
     let names = value_names(arg);
-    // An inventory takes any number of words, and is one.
+    // `INVENTORY` is declared as repeatable, but stands for a single file.
     let several = matches!(arg.get_action(), ArgAction::Append) && names != "INVENTORY";
     match arg.is_last_set() {
         true => format!(" -- {names} …"),

@@ -1,20 +1,20 @@
-//! Commands that pages show, tried against the grammars of both programs.
+//! Checks the commands in the documentation against the parsers of `paxos` and `paxos-ctl`.
 
 use super::readme::spans;
 use clap::error::ErrorKind;
 use paxos_ssh::internal::wire::check_words;
 
-/// What parts two commands in a line for a shell.
+/// The shell operators that end a command's arguments.
 const BETWEEN: [&str; 8] = ["|", "&", "&&", ";", ">", "2>", "<", "||"];
 
-/// Programs of others. Ours are run by them behind "--"; elsewhere `paxos` is the name of an
-/// object.
+/// External tools. In their arguments, `paxos` is a command only after `--`. Elsewhere it is the
+/// name of a resource.
 const FOREIGN: [&str; 4] = ["docker", "helm", "kind", "kubectl"];
 
 /// Flags of the local program `paxos`, which come before the verb and take a value.
 const LOCAL: [&str; 4] = ["-F", "--to", "--socket", "--cluster"];
 
-/// The lines that a reader may type: those of `sh` blocks, and of `console` blocks behind a `$`.
+/// Returns the lines of `sh` blocks, and the lines of `console` blocks that start with `$`.
 pub fn typed(page: &str) -> Vec<&str> {
     let (mut block, mut lines) = ("", Vec::new());
     for line in page.lines() {
@@ -28,13 +28,13 @@ pub fn typed(page: &str) -> Vec<&str> {
     lines
 }
 
-/// The commands that a page names in its text.
+/// Returns the commands in a page's inline code spans.
 pub fn named(page: &str) -> Vec<&str> {
     spans(page).filter(|code| code.contains(' ') && !code.contains('…')).collect()
 }
 
-/// Why a program of ours would refuse a line; none if it takes it, or if it is another's.
-/// A command in a text may lack its operands.
+/// Returns the parse error for a line, or `None` if it is valid or runs another program. If `whole`
+/// is false, missing arguments are allowed.
 pub fn refusal(line: &str, whole: bool) -> Option<String> {
     let words = match shell_words::split(line) {
         Ok(words) => words,
@@ -80,7 +80,7 @@ fn node(words: &[String], whole: bool) -> Option<String> {
         let read = paxos_ssh::cli::sidecar::grammar().try_get_matches_from(words);
         return read.err().filter(clap::Error::use_stderr).map(|error| error.to_string());
     }
-    // A variable of the shell, and a name in capitals, stand for a number or an id.
+    // Replace shell variables and uppercase placeholders with a number.
     let is_open = |word: &str| word.starts_with('$') || matches!(word, "R" | "ID");
     let words = words.iter().take_while(|word| !word.starts_with("<<"));
     let words: Vec<Vec<u8>> =
@@ -94,7 +94,8 @@ pub fn hinted(source: &str) -> Vec<String> {
     let (source, mut lines) = (source.replace("\\\"", ""), Vec::new());
     for (call, program) in [("ctl_hint!(", "paxos-ctl"), ("paxos_hint!(", "paxos")] {
         for arguments in source.split(call).skip(1) {
-            // Code and literals take turns, and the first literal is the text.
+            // Splitting at quotes alternates between code and literals. The first literal is the
+            // message.
             let mut pieces = arguments.split('"').skip(2).map(str::trim).peekable();
             while let (Some(","), Some(words)) = (pieces.next(), pieces.next()) {
                 let has_operand = pieces.peek().is_some_and(|code| code.starts_with('+'));
@@ -106,7 +107,7 @@ pub fn hinted(source: &str) -> Vec<String> {
     lines
 }
 
-/// What may stand for a word of a hint.
+/// Replaces a placeholder in a hint with an example value.
 fn example(word: &str) -> &str {
     match word {
         "{verb}" | "{form}" => "--help #",

@@ -1,13 +1,13 @@
-//! The JSON fields of a type, with the doc comments that explain them.
+//! Extracts the JSON fields of a type, with their doc comments.
 //!
-//! Read from the source, as nothing else holds the comments. It understands what `rustfmt` makes of
-//! a struct with named fields: a field on each line, its comment and attributes above it.
+//! The comments exist only in the source, so this module parses it. It expects a struct as
+//! `rustfmt` formats it: one named field per line, preceded by its comment and attributes.
 
 use std::path::Path;
 
 /// A field as it appears in JSON.
 pub struct Field {
-    /// With the path to it: `quorum.phase1`, `members[].name`.
+    /// The field's full path, such as `quorum.phase1` or `members[].name`.
     pub name: String,
     /// Its type, in JSON's terms.
     pub kind: String,
@@ -15,7 +15,7 @@ pub struct Field {
     pub meaning: String,
 }
 
-/// The fields of a struct and of the structs in it that stand in the same file.
+/// Returns the fields of a struct, including those of nested structs defined in the same file.
 pub fn of(file: &str, name: &str) -> Vec<Field> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(file);
     let source = std::fs::read_to_string(&path)
@@ -50,7 +50,7 @@ fn collect(source: &str, name: &str, prefix: &str, found: &mut Vec<Field>) {
     }
 }
 
-/// What JSON calls a type, and the type that is in it.
+/// Returns the JSON name of a Rust type, and the type inside any `Option` or `Vec`.
 fn json_kind(kind: &str) -> (String, &str) {
     let within = |start: &str| kind.strip_prefix(start).and_then(|rest| rest.strip_suffix('>'));
     if let Some(inner) = within("Option<") {

@@ -1,4 +1,4 @@
-//! `docs/reference/limits.md` against the constants that it tells of.
+//! Checks `docs/reference/limits.md` against the constants in the code.
 
 use super::read;
 use paxos_ssh::api::local::CONNECTIONS_MAX;
@@ -15,7 +15,7 @@ use paxos_ssh::wire::words::request::{
     TIMEOUT_MAX,
 };
 
-/// As people write it: 1,048,576.
+/// Formats a number with thousands separators, such as 1,048,576.
 fn grouped(number: usize) -> String {
     let digits = number.to_string();
     let mut text = String::new();

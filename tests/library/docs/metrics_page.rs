@@ -1,4 +1,5 @@
-//! `docs/reference/metrics.md` and the metrics of a node, in one form that can be compared.
+//! Parses `docs/reference/metrics.md` and a node's actual metrics into a common form for
+//! comparison.
 
 use crate::keys::keyring::Scene;
 use paxos_ssh::api::health_http;

@@ -1,4 +1,4 @@
-//! The pages for people, compared with each other and with the code.
+//! Checks the documentation pages against each other and against the code.
 
 mod cli_page;
 mod commands;
@@ -64,7 +64,7 @@ fn the_page_of_settings_is_that_of_the_code() {
     compare(SETTINGS_PAGE, &settings_page::page());
 }
 
-/// Compares a generated page with the stored one, or stores it.
+/// Compares a generated page with the committed one, which `UPDATE_GOLDEN` rewrites.
 fn compare(name: &str, page: &str) {
     let path = root().join(name);
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
@@ -103,7 +103,7 @@ fn every_metric_of_a_sidecar_is_described() {
     assert_eq!(rows.collect::<BTreeSet<_>>(), typed.collect::<BTreeSet<_>>());
 }
 
-/// Pages of this project, with what is in them.
+/// Returns the path and text of every documentation page.
 fn pages() -> Vec<(PathBuf, String)> {
     let mut pages = Vec::new();
     let manual = std::fs::read_dir(root().join("docs")).expect("the manual is there");
@@ -126,7 +126,7 @@ fn pages() -> Vec<(PathBuf, String)> {
 fn commands_in_pages_exist() {
     let mut refused = Vec::new();
     let mut tried = 0;
-    // The reference has names for operands where a reader types values.
+    // Skip the command reference, which has placeholders instead of values.
     let reference = root().join(CLI_PAGE);
     for (page, text) in pages().iter().filter(|(page, _)| *page != reference) {
         let typed = commands::typed(text).into_iter().map(|line| (line, true));
@@ -150,7 +150,7 @@ fn commands_in_hints_exist() {
     }
     let mut lines = hinted(&root().join("src"));
     assert!(lines.len() > 100, "the commands were not found");
-    // These two are named, and not meant to be typed as they are.
+    // Hints only mention these two commands, without their required arguments.
     lines.retain(|line| !["paxos undo", "paxos members add"].contains(&line.as_str()));
     let refusal = |line: &String| Some(format!("{line}: {}", commands::refusal(line, true)?));
     let refused: Vec<String> = lines.iter().filter_map(refusal).collect();
@@ -196,7 +196,7 @@ fn files_named_in_pages_exist() {
     assert!(missing.is_empty(), "files that are not there:\n{missing:#?}");
 }
 
-/// How a heading is named in a link: as GitHub does it.
+/// Returns the anchor that GitHub generates for a heading.
 fn anchor(heading: &str) -> String {
     let kept = heading.trim_start_matches('#').trim().to_lowercase();
     let kept = kept.chars().filter(|c| c.is_alphanumeric() || matches!(c, ' ' | '-' | '_'));
@@ -213,8 +213,8 @@ fn leads_somewhere(page: &Path, target: &str) -> bool {
     path.exists() && (section.is_empty() || text.lines().any(is_named))
 }
 
-/// Released alerts, charts and messages stay in use, so a page that they name leaves a link behind
-/// when it moves. A release adds its new links to the list.
+/// Released alerts, charts and messages stay in use, so their documentation links must keep working
+/// when a page moves. Each release adds its new links to `released_links.txt`.
 #[test]
 fn released_links_lead_somewhere() {
     let top = root().join(ENGLISH);

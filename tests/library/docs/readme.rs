@@ -1,4 +1,4 @@
-//! What two versions of one page have in common, whatever language they are in.
+//! Extracts the language-independent structure of a page, so that translations can be compared.
 
 /// A page without its prose.
 #[derive(Debug, PartialEq, Eq)]
@@ -13,7 +13,7 @@ pub struct Outline {
     pub table_rows: Vec<usize>,
 }
 
-/// Takes a page in Markdown apart.
+/// Returns the outline of a Markdown page.
 pub fn outline(page: &str) -> Outline {
     let (mut headings, mut links, mut commands) = (Vec::new(), Vec::new(), Vec::new());
     let mut table_rows = Vec::new();
@@ -42,13 +42,13 @@ pub fn outline(page: &str) -> Outline {
     Outline { headings, links, commands, table_rows }
 }
 
-/// Where the links of a line lead.
+/// Returns the link targets in a line.
 pub fn targets(line: &str) -> impl Iterator<Item = String> {
     let ends = line.split("](").skip(1);
     ends.filter_map(|rest| rest.split_once(')')).map(|(target, _)| target.to_owned())
 }
 
-/// What stands in backticks in the text of a page, outside of code blocks.
+/// Returns a page's inline code spans, excluding code blocks.
 pub fn spans(page: &str) -> impl Iterator<Item = &str> {
     let prose = page.split("```").step_by(2).flat_map(str::lines);
     prose.flat_map(|line| line.split('`').skip(1).step_by(2))

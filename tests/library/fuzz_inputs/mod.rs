@@ -1,13 +1,13 @@
-//! What the fuzzer once found, and what it begins with, on stable and without cargo-fuzz.
+//! Replays the fuzzer's seeds and past crashes on stable Rust, without cargo-fuzz.
 //!
-//! Every target's check runs over its seeds (`fuzz/seeds/TARGET/`) and over every input that ever
-//! crashed it (`fuzz/crashes/TARGET/`). A target without seeds, or a folder that no target has,
-//! fails: nothing here may pass because it looked in the wrong place.
+//! Each target's check runs on its seeds (`fuzz/seeds/TARGET/`) and on every input that ever
+//! crashed it (`fuzz/crashes/TARGET/`). A target without seeds, or a folder without a target, is an
+//! error, so that a wrong path cannot make the tests pass.
 //!
-//! `UPDATE_SEEDS=1 cargo test --release --test library fuzz_inputs` writes the seeds that are made
-//! by hand (`seeds.rs`). Those named `generated-*` come from `src/wire/properties/fuzz_seeds.rs`,
-//! and `released-*` were encoded by 0.4.0. The others, named by a digest, were kept by the fuzzer
-//! because they reach code that nothing else reaches.
+//! `UPDATE_SEEDS=1 cargo test --release --test library fuzz_inputs` writes the handwritten seeds of
+//! `seeds.rs`. Seeds named `generated-*` come from `src/wire/properties/fuzz_seeds.rs`, and
+//! `released-*` were encoded by 0.4.0. Seeds named by a digest were kept by the fuzzer because they
+//! add coverage.
 
 #[path = "../../../fuzz/checks/mod.rs"]
 mod checks;
@@ -16,14 +16,14 @@ mod seeds;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-/// All seeds together: they are read by people and cloned by everybody.
+/// The limit on the total size of the seeds, which people review and every clone includes.
 const SEED_BYTES_MAX: usize = 200 * 1000;
 
 fn folder(of: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz").join(of)
 }
 
-/// What is in a folder, in order; nothing if it is not there.
+/// Lists a folder in sorted order. A missing folder counts as empty.
 fn entries(folder: &Path) -> Vec<PathBuf> {
     let Ok(entries) = std::fs::read_dir(folder) else { return Vec::new() };
     let mut paths: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();
@@ -33,7 +33,7 @@ fn entries(folder: &Path) -> Vec<PathBuf> {
 
 fn run(target: &str, check: checks::Check, inputs: &[PathBuf]) {
     for path in inputs {
-        // Told before, so that the last one is to blame when the process ends.
+        // Print the path first, so that the last line identifies the input if the process crashes.
         println!("{target}: {}", path.display());
         check(&std::fs::read(path).unwrap());
     }
@@ -136,7 +136,7 @@ fn snapshot() {
     check_target("snapshot");
 }
 
-/// The test above of each target, its program, its folder, and its place in the list are one.
+/// Every target in `checks::ALL` needs a test in this file, a fuzzer binary and a seed folder.
 #[test]
 fn each_target_is_run_here_and_has_a_program() {
     let names: BTreeSet<String> = checks::ALL.iter().map(|(name, _)| name.to_string()).collect();
@@ -170,7 +170,7 @@ fn seeds_are_few_and_small() {
     assert!(bytes <= SEED_BYTES_MAX, "{bytes} bytes of seeds; minimise them (scripts/fuzz)");
 }
 
-/// Seeds that are made by hand are there as they are made: a layout that changes shows here too.
+/// The committed seeds must match the output of `seeds.rs`, so this also detects format changes.
 #[test]
 fn seeds_made_by_hand_are_those_of_this_code() {
     let update = std::env::var_os("UPDATE_SEEDS").is_some();

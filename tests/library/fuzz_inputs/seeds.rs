@@ -1,6 +1,6 @@
-//! Inputs that are made by hand: one for each thing that a target can be told, so that the fuzzer
-//! need not find out how a certificate begins or what a configuration looks like.
-//! The seeds of messages, requests and records are generated in `src/wire/properties`.
+//! Handwritten fuzzer seeds, one for each kind of input, so that the fuzzer need not discover the
+//! format of a certificate or a configuration. The seeds for messages, requests and records are
+//! generated in `src/wire/properties`.
 
 use super::checks::memory_files::MemoryFiles;
 use super::checks::{certificate, snapshot};
@@ -26,7 +26,7 @@ use std::time::Duration;
 
 type Seed = (&'static str, String, Vec<u8>);
 
-/// Target, file name, bytes.
+/// Returns every seed as (target, file name, bytes).
 pub(crate) fn all() -> Vec<Seed> {
     let mut seeds = Vec::new();
     let mut add = |target: &'static str, inputs: Vec<Vec<u8>>| {
@@ -56,7 +56,8 @@ fn certificates() -> Vec<Vec<u8>> {
     inputs.push(with_prefix(b"b", certificate::signed_bundle().as_bytes()));
     let key = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIMr8mCnMZ8iqP8V5FUoNcRk1eLwLGFfHwqFyW5KJj5pQ";
     inputs.extend([
-        // Of the first certificate one byte is another; a byte more; one less; another's part.
+        // Certificate edits: change a byte, insert one, remove one, and splice in another
+        // certificate.
         b"e\0\0\0\0\x40\x01".to_vec(),
         b"e\0\0\x02\0\x40\x01".to_vec(),
         b"e\0\x01\x03\0\x40".to_vec(),
@@ -184,8 +185,8 @@ const INVENTORIES: &[&str] = &[
     "all:\n  hosts:\n    n[a:c]x[01:03]: {paxos_id: &i 1}\n    m[3:1]: *i\n    k: [\n",
 ];
 
-/// See `fuzz/checks/log_recovery.rs` for how a story is told: the kind; for each turn how many
-/// records, and each of them; how the last write is torn, and what else happens.
+/// Returns scenarios in the format of `fuzz/checks/log_recovery.rs`: the kind of scenario, the
+/// records of each write, how the last write is torn, and any further damage.
 fn logs() -> Vec<Vec<u8>> {
     // Genesis and a vote; a learned value, and both are chosen.
     let story: &[u8] = b"\0\x01\x01\x01\x01\x05\x02\x03abc\x01\x02\x02\0\x02\x03xyz\x03";
@@ -193,23 +194,24 @@ fn logs() -> Vec<Vec<u8>> {
     let large = [b"\0\x06\x06\x01\x01\x01\x05\x07\xff".as_slice(), &[7; 255]].concat();
     let segments = large.repeat(3).into_iter().filter(|byte| *byte != 0);
     vec![
-        // The process starts anew, and goes on.
+        // The process restarts and continues writing.
         told(b"\x10\x02\0\x07\x01\0\x01\0\x01\x04\x02\0"),
         // The last write is torn at a byte, not at all, or by sectors.
         told(b"\0\x01\0\x28"),
         told(b"\0\x01\xff\xff"),
         [&large[..], b"\0\x02\x55\x55"].concat(),
-        // A bit of the first write, of the last one and behind it is another.
+        // A bit is flipped in the first write, in the last write, or after the last write.
         told(b"\0\0\0\0\x10\x24\x01"),
         told(b"\0\0\0\0\x11\x04\x01"),
         told(b"\0\0\0\0\x1f\0\x01"),
-        // A file is shorter, gone, or zero in places.
+        // A file is truncated, deleted, or partly zeroed.
         told(b"\0\0\0\x04\x10\x20"),
         told(b"\0\0\0\x05\0\0"),
         told(b"\0\0\0\x07\x10\0\0\x80"),
-        // Several segments, of which two have each other's names.
+        // Several segments, two of which are swapped.
         [&[0], &segments.collect::<Vec<u8>>()[..], b"\0\0\0\x06\0\x01"].concat(),
-        // By hand: records that follow, that contradict each other, that are none; lies.
+        // Raw segments with consistent, contradictory or invalid records, or with false block
+        // headers.
         b"\x01\0\0\0\x01\x05\0\x01\x07\x01\x01\x01\x09\x02\x05\x03\x03abc\x03\x01\x01\x01\0"
             .to_vec(),
         b"\x01\x01\0\0\x02\x02\x03\x05\x01\x01\0\x03\x07\x03xyz\0".to_vec(),
@@ -252,8 +254,8 @@ fn configuration() -> Configuration {
     Configuration::new(ConfigurationNumber(3), members, quorums).unwrap()
 }
 
-/// A snapshot with rows in each space, and one without a store. The layout of both may change only
-/// with a number in it.
+/// Returns one snapshot with rows in every key space, and one without a store. Their format may
+/// change only together with a version number in the file.
 fn snapshots() -> Vec<Vec<u8>> {
     let mut store = Store::new(MemoryEngine::new());
     let operations = [

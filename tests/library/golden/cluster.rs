@@ -1,5 +1,4 @@
-//! Nodes of the core, and everything between them that a scenario moves by hand: messages that are
-//! on their way, and disks that have not synced yet.
+//! A cluster of consensus replicas, whose message delivery and disk syncs a scenario controls.
 
 use super::words;
 use paxos_ssh::paxos::ballot::{
@@ -14,13 +13,13 @@ use paxos_ssh::paxos::replica::{Replica, Start};
 use paxos_ssh::paxos::timing::Timing;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// A heartbeat each 5 ticks, an election after 25: round numbers for people.
+/// A heartbeat every 5 ticks and an election after 25. Round numbers keep the traces readable.
 const TIMING: Timing = Timing { heartbeat: 5, election: 25, request: 12 };
 
-/// Steps after which messages that cause messages are taken for an endless exchange.
+/// After this many steps, a message exchange is assumed to be endless.
 const STEPS_MAX: usize = 10_000;
 
-/// The voter that a node is after it lost its disk.
+/// The voter generation of a node after it has lost its disk.
 const SECOND_LIFE: VoterGeneration = VoterGeneration(1000);
 
 struct Process {
@@ -28,7 +27,7 @@ struct Process {
     replica: Replica<u64>,
     effects: Effects<u64>,
     held: Vec<PendingPledge<u64>>,
-    /// Its disk does not sync until it is let.
+    /// Whether automatic disk syncs are suspended.
     stalled: bool,
 }
 
@@ -45,7 +44,7 @@ struct Letter {
     message: Message<u64>,
 }
 
-/// See the module's documentation.
+/// The replicas, their disks, and the messages in flight.
 pub struct Cluster {
     processes: BTreeMap<String, Process>,
     disks: BTreeMap<String, Disk>,
@@ -55,18 +54,18 @@ pub struct Cluster {
     wiped: BTreeSet<NodeId>,
     /// The last configuration that was proposed.
     newest: Configuration,
-    /// Heartbeats and their answers are not worth a line.
+    /// Whether heartbeats and their acknowledgements are omitted from the trace.
     pub quiet: bool,
     story: Vec<String>,
 }
 
-/// The number in a node's name: `n2`, and `n2b` for a second process with the same identity.
+/// Parses the ID from a name such as `n2`, or `n2b` for a second process with the same identity.
 fn id_of(name: &str) -> NodeId {
     let digits: String = name.chars().filter(char::is_ascii_digit).collect();
     NodeId(digits.parse().unwrap_or_else(|_| panic!("{name} is no node")))
 }
 
-/// All nodes, of which some have all roles.
+/// Builds a configuration in which the nodes that match `has_roles` have all roles.
 fn configuration(
     number: u64,
     nodes: u64,
@@ -92,7 +91,7 @@ fn configuration(
 }
 
 impl Cluster {
-    /// So many nodes with all roles, and so many without any.
+    /// Creates `nodes` members with all roles and `clients` members without any.
     pub fn new(nodes: u64, clients: u64, quorums: QuorumSystem, window: u32) -> Cluster {
         let all = nodes + clients;
         let newest = configuration(1, all, |id| id.0 <= nodes, &BTreeSet::new(), quorums);
@@ -118,7 +117,7 @@ impl Cluster {
         cluster
     }
 
-    /// What happened since this was asked last.
+    /// Returns the trace lines added since the last call.
     pub fn told(&mut self) -> Vec<String> {
         std::mem::take(&mut self.story)
     }
@@ -144,7 +143,7 @@ impl Cluster {
         self.tell(format!("{name} starts"));
     }
 
-    /// A second process with the identity and a copy of the disk of the first.
+    /// Starts the process `twin` with the identity of `name` and a copy of its disk.
     pub fn clone_node(&mut self, name: &str, twin: &str) {
         let mut disk = self.disks[name].clone();
         disk.records.truncate(disk.synced);
@@ -177,7 +176,7 @@ impl Cluster {
         self.processes.get_mut(name).unwrap_or_else(|| panic!("{name} does not run"))
     }
 
-    /// One input for one node, and all that comes of it before a message travels or a disk turns.
+    /// Gives one node an input and records the effects, without delivering messages or syncing.
     fn input(&mut self, name: &str, act: impl FnOnce(&mut Replica<u64>, &mut Effects<u64>)) {
         let process = self.process(name);
         act(&mut process.replica, &mut process.effects);
@@ -228,7 +227,7 @@ impl Cluster {
         }
     }
 
-    /// The disk takes everything that was handed to it.
+    /// Makes all of a node's appended records durable.
     pub fn sync(&mut self, name: &str) {
         let disk = self.disks.get_mut(name).expect("a disk for each node");
         disk.synced = disk.records.len();
@@ -250,7 +249,7 @@ impl Cluster {
         !process.stalled && process.effects.awaited() > LogPosition(disk.synced as u64)
     }
 
-    /// All messages that are on their way now from one node to another, in order.
+    /// Delivers, in order, the messages currently in flight from one node to another.
     pub fn deliver(&mut self, from: &str, to: &str) {
         let is_it = |letter: &mut Letter| letter.from.0 == from && letter.to == to;
         let mut due = VecDeque::new();
@@ -266,7 +265,7 @@ impl Cluster {
         }
     }
 
-    /// Messages that are on their way now are lost.
+    /// Drops the messages currently in flight from one node to another.
     pub fn lose(&mut self, from: &str, to: &str) {
         let before = self.wire.len();
         self.wire.retain(|letter| letter.from.0 != from || letter.to != to);
@@ -298,7 +297,7 @@ impl Cluster {
         (0..ticks).for_each(|_| self.input(name, |replica, effects| replica.tick(effects)));
     }
 
-    /// Time passes everywhere, and messages and disks take no time.
+    /// Advances all nodes by `ticks`, with instant message delivery and disk syncs.
     pub fn run(&mut self, ticks: u32) {
         self.quiet = true;
         for _ in 0..ticks {

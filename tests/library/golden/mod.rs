@@ -1,13 +1,12 @@
-//! Scenarios of the protocol, told step by step: what each node says, logs, counts and decides.
+//! Golden tests of the protocol, which trace what each node sends, logs, counts and decides.
 //!
-//! A scenario is a text file in `tests/golden/scenarios`. Lines that begin with `> ` are commands
-//! (see `script`), lines that begin with `#` explain, and all others are what the core answered. A
-//! change of the core that changes any answer fails here, with the difference; if the new answers
-//! are the right ones, `UPDATE_GOLDEN=1 cargo test --test library golden` writes them
-//! down, for a reviewer to read.
+//! A scenario is a text file in the `scenarios` folder. Lines that begin with `> ` are commands
+//! (see `script`), lines that begin with `#` are comments, and all others are expected output. A
+//! change in the output fails the test and prints the difference. If the new output is correct,
+//! `UPDATE_GOLDEN=1 cargo test --test library golden` saves it for review.
 //!
-//! It is the core alone, without driver, disk, network or clock: nothing happens but what a command
-//! asks for.
+//! Only the consensus core runs, without a driver, disk, network or clock, so the commands
+//! determine everything that happens.
 
 mod cluster;
 mod script;
@@ -16,7 +15,7 @@ mod words;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// All scenarios, so that none can go missing unnoticed, and none lies there unplayed.
+/// The expected scenarios, listed so that a missing or unused file is noticed.
 const SCENARIOS: [&str; 18] = [
     "chained_election",
     "constrained_election",

@@ -1,36 +1,36 @@
-//! The commands of a scenario.
+//! Interprets the commands of a protocol scenario.
 //!
-//! | command | what happens |
+//! | command | effect |
 //! |---|---|
 //! | `nodes N [clients C] [quorums Q1 Q2] [window W]` | N nodes with all roles, C without |
-//! | `campaign NODE` | it tries to lead, without a pre-vote |
-//! | `put NODE NUMBER` | a client of this node wants the number chosen |
-//! | `read NODE NUMBER` | a client of this node wants to read |
-//! | `deliver FROM TO` | all messages that are on their way between the two arrive |
-//! | `lose FROM TO` | they do not |
-//! | `sync NODE` | its disk takes what was handed to it |
-//! | `settle` | messages arrive and disks sync until nothing is left to do |
-//! | `run TICKS` | time passes everywhere, settling after each tick; heartbeats are not told |
-//! | `tick NODE TICKS` | time passes at one node alone |
-//! | `cut FROM TO`, `mend` | what goes from one to the other is lost from now on; until `mend` |
-//! | `stall NODE`, `free NODE` | its disk does not sync when things settle; it does again |
-//! | `crash NODE`, `start NODE` | a power cut; a start from what the disk holds |
-//! | `wipe NODE` | it loses its disk, and starts as another voter, which later changes name |
-//! | `truncate NODE SLOT` | a snapshot holds everything up to the slot |
-//! | `twin NODE NEW` | a second process with its identity and a copy of its disk |
-//! | `suspect NODE PEER` | evidence that the peer is dead |
-//! | `transfer NODE TO` | the leader passes leadership on |
-//! | `change LEADER NODE …` | the leader proposes that these nodes have all roles, and no others |
-//! | `status` | a line for each node |
+//! | `campaign NODE` | starts an election, without a pre-vote |
+//! | `put NODE NUMBER` | proposes the number through this node |
+//! | `read NODE NUMBER` | starts a read on this node |
+//! | `deliver FROM TO` | delivers the messages in flight from one node to the other |
+//! | `lose FROM TO` | drops those messages instead |
+//! | `sync NODE` | makes the node's appended records durable |
+//! | `settle` | delivers messages and syncs disks until nothing is left to do |
+//! | `run TICKS` | ticks all nodes, settling after each tick; heartbeats are not traced |
+//! | `tick NODE TICKS` | ticks only this node |
+//! | `cut FROM TO`, `mend` | drops all messages in this direction until `mend` |
+//! | `stall NODE`, `free NODE` | stops `settle` from syncing this node's disk until `free` |
+//! | `crash NODE`, `start NODE` | cuts the power; restarts from the durable records |
+//! | `wipe NODE` | restarts with an empty disk and a new voter generation, used by later changes |
+//! | `truncate NODE SLOT` | truncates the log as if a snapshot covered it up to the slot |
+//! | `twin NODE NEW` | starts a second process with the node's identity and a copy of its disk |
+//! | `suspect NODE PEER` | gives the node evidence that the peer is dead |
+//! | `transfer NODE TO` | transfers leadership |
+//! | `change LEADER NODE …` | proposes that exactly these nodes have all roles |
+//! | `status` | prints one line per node |
 
 use super::cluster::Cluster;
 use paxos_ssh::paxos::quorum::QuorumSystem;
 use std::fmt::Write as _;
 
-/// Slots that may be open unless a scenario says otherwise.
+/// The default maximum number of open slots.
 const WINDOW: u32 = 16;
 
-/// The scenario with its answers written anew.
+/// Runs a scenario and returns its text with the actual output filled in.
 pub fn play(scenario: &str) -> String {
     let mut text = String::new();
     let mut cluster = None;

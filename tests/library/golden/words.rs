@@ -1,5 +1,5 @@
-//! Protocol words for what nodes say, log and decide. Ballots are told by their number alone, but
-//! for the run of the process behind it where two runs share a number.
+//! Formats messages, log records and events for the golden traces. Ballots include the incarnation
+//! of the issuing process, because two incarnations can use the same ballot number.
 
 use paxos_ssh::paxos::ballot::{Ballot, NodeId, Slot};
 use paxos_ssh::paxos::effects::{ConfirmedRead, Note, Rejection, Token};
@@ -7,7 +7,7 @@ use paxos_ssh::paxos::message::{DiskHealth, Entry, Message, Payload, Pledge, Sta
 use paxos_ssh::paxos::record::Record;
 use paxos_ssh::paxos::replica::Status;
 
-/// The number, and the run of the process that issued it.
+/// Formats a ballot as its number and incarnation.
 fn ballot(ballot: Ballot) -> String {
     match ballot == Ballot::ZERO {
         true => "0".to_owned(),
@@ -46,7 +46,7 @@ fn entries<'a>(all: impl IntoIterator<Item = &'a Entry<u64>>) -> String {
     format!("[{}]", all.join(", "))
 }
 
-/// What a node noticed; none for what its messages say as well.
+/// Formats an event, or returns `None` if the traced messages already show it.
 pub fn note(note: &Note) -> Option<String> {
     Some(match *note {
         Note::PreVoting => "misses a leader, and asks around".to_owned(),

@@ -1,10 +1,10 @@
-//! Files of variables beside an inventory, and groups and hosts in all their forms.
+//! Tests `group_vars` and `host_vars` files, and the ways to declare groups and hosts.
 
 use super::load;
 use paxos_ssh::internal::controller::{InventoryError, Topology};
 use std::path::Path;
 
-/// Nodes of this machine at the port that each file or group gives them.
+/// Writes an inventory and its variable files to a temporary directory, and loads them.
 fn inventory(text: &str, files: &[(&str, &str)]) -> Result<Topology, InventoryError> {
     let folder = tempfile::tempdir().unwrap();
     let write = |name: &str, text: &str| {
@@ -75,7 +75,7 @@ fn encrypted_files_and_those_of_no_host_or_group_are_skipped() {
         ("group_vars/web/vars.yml", "paxos_port: 7451\n"),
     ];
     assert_eq!(port(ONE, &files, "db1.example.org"), 7451);
-    // What is needed may be in the encrypted file.
+    // The error mentions the encrypted file, because the missing variable may be in it.
     let text = ONE.replace("{paxos_id: 1}", "");
     let error = inventory(&text, &files).unwrap_err().to_string();
     assert!(error.contains("has no paxos_id"), "{error}");
@@ -134,7 +134,7 @@ ungrouped: {vars: {paxos_port: 9}}
 east: {vars: {paxos_zone: east}}
 db: &once {vars: {paxos_port: 1}}
 ";
-    // A group can be there several times, but a mapping has each name once.
+    // A group may appear several times, but not twice in the same YAML mapping.
     let error = load(text).unwrap_err().to_string();
     assert!(error.contains("i.yaml:18: \"db\" stands here a second time"), "{error}");
     let text = text.replace("db: &once", "unused: &once").replace("lone: ~\n", "");

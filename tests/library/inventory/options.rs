@@ -1,5 +1,5 @@
-//! Ansible's variables: what is used is understood as Ansible understands it, or refused with its
-//! line; what is not used does no harm.
+//! Tests Ansible's own variables. A variable that `paxos-ctl` uses is interpreted as Ansible would,
+//! or rejected with its line number. Other variables are ignored.
 
 use super::load;
 use paxos_ssh::controller::host::connection::Connection;
@@ -91,7 +91,7 @@ fn connections_are_known_by_all_their_names_or_refused() {
     }
 }
 
-/// Of several names of an option the last in Ansible's list counts, wherever it is set.
+/// If several aliases of an option are set, the last in Ansible's list wins, wherever it is set.
 #[test]
 fn older_names_count_everywhere() {
     let old = node(&[
@@ -142,7 +142,7 @@ fn text_of_ours_stays_as_it_is_written() {
     }
 }
 
-/// The home directory is that of a user on the host, which the host knows.
+/// For a remote host, `~` must be expanded on that host.
 #[test]
 fn a_home_directory_on_the_host_is_not_taken_from_this_machine() {
     let there = node(&["paxos_data_dir: ~/data"]).unwrap();

@@ -1,5 +1,5 @@
-//! An inventory as people, editors and Windows save it: the same cluster as from the clean file, or
-//! a refusal that names the cause and the line.
+//! Tests inventories in the encodings and layouts that editors and Windows produce. Each must
+//! either match the clean file or be rejected with the cause and the line.
 
 use paxos_ssh::internal::controller::{NodeSpec, Topology};
 use std::path::Path;
@@ -30,7 +30,7 @@ fn utf16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
     text.encode_utf16().flat_map(bytes).collect()
 }
 
-/// One letter for each character, as in the code page of Western Windows.
+/// Encodes text with one byte per character, as in Windows-1252.
 fn cp1252(text: &str) -> Vec<u8> {
     text.chars().map(|c| u8::try_from(u32::from(c)).unwrap()).collect()
 }

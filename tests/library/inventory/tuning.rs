@@ -1,4 +1,5 @@
-//! Settings of nodes that an inventory gives: judged as in a node's own file, with the line.
+//! Tests node settings in an inventory. They are validated as in a node's own file, and errors
+//! report the line.
 
 use super::{load, three};
 use paxos_ssh::config::autopilot::AutopilotMode;
@@ -19,7 +20,7 @@ fn settings_are_for_all_nodes_or_for_one() {
     };
     let common = tuning(&[("election_timeout.min", "500ms"), ("election_timeout.max", "10s")]);
     assert_eq!((&nodes[0].tuning, nodes[0].connections_max), (&common, Some(100)));
-    // As with every variable, the host's value takes the place of the weaker one.
+    // As with every variable, a host's value replaces the group's value.
     let other = tuning(&[("log_level", "debug"), ("ssh.logins_max", "300")]);
     assert_eq!((&nodes[1].tuning, nodes[1].connections_max), (&other, None));
     assert_eq!((&nodes[2].tuning, nodes[2].connections_max), (&Tuning::new(), None));
@@ -67,7 +68,7 @@ fn the_limit_of_connections_is_given_once() {
     assert!(error.contains("i.yaml:5: paxos_connections_max is \"99\", but must be"), "{error}");
 }
 
-/// Programs of the first release know neither the autopilot nor zones.
+/// The first release supports neither the autopilot nor zones.
 #[test]
 fn only_nodes_with_an_autopilot_are_told_the_zones() {
     let zones = ["north", "a, b", "east"].map(|zone| format!("      paxos_zone: {zone}\n"));
@@ -80,7 +81,7 @@ fn only_nodes_with_an_autopilot_are_told_the_zones() {
     let expected = format!("{first}=north, {second}=a  b");
     assert!(inventory.nodes.iter().all(|node| node.tuning["autopilot.zones"] == expected));
 
-    // A node reads them back, however long the line gets.
+    // A node can parse the zones, however long the line is.
     let many = (0..50).map(|n| format!("n{n}=zone {n}")).collect::<Vec<_>>().join(", ");
     inventory.nodes[0].tuning.insert("autopilot.zones", many);
     let text = settings_text(&inventory, None, &inventory.nodes[0]).unwrap();

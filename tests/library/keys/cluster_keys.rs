@@ -1,5 +1,5 @@
-//! The directory of a cluster's keys: made once, taken up after any interruption, and
-//! never mixed up.
+//! Tests the cluster's keys directory: it is created once, its creation resumes after an
+//! interruption, and it is never confused with another cluster's.
 
 use paxos_ssh::controller::host::wait::poll_until;
 use paxos_ssh::controller::keys::issuer::Issuer;
@@ -45,7 +45,7 @@ fn target(name: &str, port: u16) -> SshTarget {
     SshTarget { name: name.to_owned(), host: "127.0.0.1".to_owned(), port, proxy_command: None }
 }
 
-/// Every file below, with its text.
+/// Returns the path and contents of every file under `directory`.
 fn snapshot(directory: &Path) -> BTreeSet<(String, Vec<u8>)> {
     let mut files = BTreeSet::new();
     for entry in fs::read_dir(directory).unwrap() {
@@ -125,7 +125,7 @@ fn an_interrupted_initialisation_is_resumed() {
         issuer(directory.path());
         fs::read(directory.path().join("root")).unwrap()
     };
-    // As if the controller had died before the bundle: nothing refers to the keys yet.
+    // Simulate a crash before the trust bundle was written, when nothing refers to the keys yet.
     for name in ["bundle", "known_hosts", "peer-authority", "peer-authority.pub"] {
         fs::remove_file(directory.path().join(name)).unwrap();
     }
@@ -178,7 +178,7 @@ fn two_controllers_do_not_work_at_once() {
     assert_eq!(Failure::from(second.unwrap_err()).code, Code::Busy);
     assert!(ClusterKeys::open(directory.path(), "local").unwrap().is_some(), "reading is free");
     drop(first);
-    // A process that another test starts just now has all files open for the moment of its birth.
+    // A child process that another test is starting keeps a copy of the lock until its `exec`.
     let look = || Ok::<_, ()>(Issuer::open_or_init(directory.path(), "local", nobody).ok());
     let freed = poll_until(Duration::from_secs(10), Duration::from_millis(1), look);
     assert!(matches!(freed, Ok(Some(_))), "the lock outlives its holder");
@@ -217,7 +217,7 @@ fn a_node_takes_what_it_is_given() {
     assert!(matches!(judged, Principal::Person { rights, .. } if rights.admin()));
     let members = fs::read_to_string(node1.join(identity::MEMBERS)).unwrap();
     assert_eq!(members.lines().count(), 2);
-    // Lifetimes differ, so that not all of them end in the same hour.
+    // Lifetimes differ, so that the certificates do not all expire in the same hour.
     let (_, node2) = members.split_once('\n').unwrap();
     let node2 = certify::Certificate::from_openssh(node2.trim()).unwrap();
     assert_ne!(node2.valid_before(), keys.peer_certificate.valid_before());
@@ -252,7 +252,7 @@ fn operator_certificates_match_the_request_and_serials_never_repeat() {
     assert_eq!(certificate.public_key(), key.public_key().key_data(), "the key stayed");
     assert_eq!(certificate.serial(), again.serial);
 
-    // With a key of one's own nothing private lies here.
+    // If the user supplies a public key, no private key is stored.
     let own = node_key();
     let bob = maker.issue(&grant("bob"), hours, Some(&own), now()).unwrap();
     assert_eq!(bob.key, None);

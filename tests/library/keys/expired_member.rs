@@ -1,6 +1,6 @@
-//! A member whose certificate has run out, over real connections: it is let in and counted, or
-//! refused when the cluster says so. (russh refuses the certificate itself; the node comes with its
-//! bare key.)
+//! Tests a member with an expired certificate over real connections. It is admitted and counted in
+//! a metric, unless the cluster enforces expiry. russh itself rejects the certificate, so the node
+//! logs in with its plain key.
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
@@ -28,16 +28,16 @@ use tokio_util::sync::CancellationToken;
 
 const HOUR: Duration = Duration::from_secs(3600);
 
-/// Far above what a link on one machine takes, and below what makes a failing test tiresome.
+/// Far longer than a local link takes to come up, but short enough that a failure is reported soon.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// One node has links on two lanes to one other; a few more are links that came up again.
+/// An upper bound on link-up events: two links to one peer, plus some reconnections.
 const LINKS_MAX: usize = 16;
 
 struct Cluster {
     host: PrivateKey,
     peer: PrivateKey,
-    /// Of every certificate made here.
+    /// The validity period of all certificates that this fixture signs.
     validity: Validity,
 }
 
@@ -48,7 +48,7 @@ impl PeerEvents for Events {
     fn frame(&self, _from: NodeId, _lane: Lane, _body: Bytes) {}
 
     fn link_up(&self, peer: NodeId, _lane: Lane) {
-        // The test may have seen enough and gone.
+        // The test may have finished already.
         self.0.try_send(peer).ok();
     }
 

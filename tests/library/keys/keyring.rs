@@ -1,5 +1,5 @@
-//! A node's keys while it runs: what is taken up, what is refused, and what is remembered over a
-//! restart.
+//! Tests key reloading on a running node: which certificates and trust bundles (signed lists of CAs
+//! and revocations) are loaded or rejected, and what persists across a restart.
 
 use paxos_ssh::paxos::ballot::{ClusterId, NodeId};
 use paxos_ssh::transport::pki::bundle::{Bundle, Ca, CaRole, CaStage, Replay, Revocation};
@@ -44,7 +44,7 @@ impl Scene {
         self.folder.path().join(KEPT)
     }
 
-    /// Writes certificates of this serial and the next.
+    /// Writes host and peer certificates with the serial numbers `serial` and `serial + 1`.
     fn certify(&self, serial: u64) {
         let subject = node_key::ensure(&Confined::open(&self.keys("")).unwrap(), "node1").unwrap();
         let validity = Validity::starting(SystemTime::now(), HOUR);
@@ -77,7 +77,7 @@ impl Scene {
         }
     }
 
-    /// As [`Scene::bundle`], with these root keys named, and signed by them.
+    /// Like [`Scene::bundle`], but the bundle lists these root keys and is signed by them.
     fn rooted(&self, epoch: u64, roots: &[(&PrivateKey, CaStage)]) -> String {
         let mut bundle = self.bundle(epoch, &[]);
         for (root, stage) in roots {
@@ -88,7 +88,7 @@ impl Scene {
         bundle.signed_by(&signatures.collect::<Vec<_>>()).unwrap()
     }
 
-    /// Lays a root key and a bundle there.
+    /// Writes a root public key and a bundle to the node's keys directory.
     fn lay(&self, root: &PrivateKey, bundle: &str) {
         fs::write(self.keys(identity::ROOT), certify::public_line(root.public_key())).unwrap();
         fs::write(self.keys(identity::BUNDLE), bundle).unwrap();
@@ -103,13 +103,13 @@ impl Scene {
     }
 }
 
-/// Epoch, and whether what lies in the keys directory is in use.
+/// Returns the active epoch, and whether the files in the keys directory were accepted.
 fn standing(keyring: &Keyring) -> (u64, bool) {
     let standing = keyring.standing(SystemTime::now());
     (standing.epoch, standing.problem.is_none())
 }
 
-/// How often files were taken up, and how often not.
+/// Returns the numbers of successful and rejected reloads.
 fn counts(keyring: &Keyring) -> (u64, u64) {
     (total(keyring, "reloads"), total(keyring, "reloads_refused"))
 }
@@ -134,13 +134,13 @@ fn a_newer_bundle_and_new_certificates_are_loaded() {
     assert_eq!(counts(&keyring), (1, 0));
     let levels = keyring.levels(SystemTime::now());
     assert!(levels.iter().any(|(name, _, value)| (*name, *value) == ("bundle_epoch", 2)));
-    // Its members are not in any file, and are still known.
+    // The member list is not stored in any file, but must survive the reload.
     let late = SystemTime::now() + 2 * HOUR;
     let certificate = keyring.keys().load().peer_certificate.clone();
     let judged =
         keyring.trust().load().accept_certificate(&certificate, "::1".parse().unwrap(), late);
     assert!(judged.is_ok(), "{judged:?}");
-    // The same once more is no offence.
+    // Reloading the same bundle is not an error.
     keyring.reload().unwrap();
     assert_eq!((standing(&keyring), counts(&keyring)), ((2, true), (2, 0)));
 }
@@ -163,7 +163,7 @@ fn an_invalid_successor_is_refused_and_the_old_keys_stay() {
     assert_eq!(refused(&scene.bundle(5, &[2])), Replay::Twice { epoch: 5 });
     let other = Bundle { cluster_id: ClusterId(8), ..scene.bundle(6, &[]) };
     assert_eq!(refused(&other), Replay::OtherCluster { epoch: 6 });
-    // By another root, with the root key of the cluster beside it, and with its own.
+    // A bundle signed by another root key is rejected, even if that key is installed with it.
     let stranger = certify::new_key("").unwrap();
     fs::write(scene.keys(identity::BUNDLE), scene.bundle(6, &[]).sign(&stranger).unwrap()).unwrap();
     assert!(matches!(keyring.reload(), Err(ReloadError::Files(_))));
@@ -234,8 +234,7 @@ fn a_bundle_that_was_active_is_remembered_over_a_restart() {
     assert_eq!(standing(&scene.open()), (4, false), "a start remembers as well");
 }
 
-/// Neither a copy that was cut short nor one of a cluster that was here before keeps a node from
-/// starting.
+/// The node must start even if its saved bundle is truncated or belongs to a previous cluster.
 #[test]
 fn a_kept_bundle_that_cannot_be_used_bricks_nothing() {
     let scene = Scene::new();
@@ -249,11 +248,11 @@ fn a_kept_bundle_that_cannot_be_used_bricks_nothing() {
     assert_eq!(fs::read(scene.kept()).unwrap(), fs::read(scene.keys(identity::BUNDLE)).unwrap());
 }
 
-/// What is revoked is revoked, although it cannot be written down.
+/// A revocation must take effect even if the bundle cannot be saved.
 #[test]
 fn a_bundle_that_cannot_be_kept_is_active_all_the_same() {
     let scene = Scene::new();
-    // A directory in its place is as bad as a disk without room, for every user.
+    // A directory at this path makes the write fail as a full disk would, even for root.
     fs::create_dir(scene.kept()).unwrap();
     fs::write(scene.kept().join("x"), "x").unwrap();
     let keyring = scene.open();
@@ -262,14 +261,14 @@ fn a_bundle_that_cannot_be_kept_is_active_all_the_same() {
     assert_eq!(standing(&keyring), (2, true));
 }
 
-/// A bundle comes by in the log.
+/// Simulates a bundle arriving through the replicated log.
 fn publish(keyring: &Keyring, epoch: u64, signed: &[u8]) {
     if let Some(believed) = keyring.succession().judge(epoch, signed) {
         keyring.take_published(believed);
     }
 }
 
-/// How often a bundle of the log was taken up, and how often a newer one was not.
+/// Returns how many bundles from the log were loaded, and how many newer ones were rejected.
 fn from_log(keyring: &Keyring) -> (u64, u64) {
     (total(keyring, "bundles_from_log"), total(keyring, "bundles_from_log_refused"))
 }
@@ -283,14 +282,14 @@ fn a_newer_bundle_from_the_log_is_loaded_and_stored() {
     assert_eq!((standing(&keyring), from_log(&keyring)), ((4, true), (1, 0)));
     assert_eq!(keyring.standing(SystemTime::now()).in_log, Some(4));
     assert_eq!((keyring.signed_bundle().epoch, &keyring.signed_bundle().text), (4, &signed));
-    // Its previous bundle, an unsigned one, and those signed by another key or cluster.
+    // Bundles that must be rejected: wrong signer, wrong cluster, truncated, and outdated.
     let stranger = certify::new_key("").unwrap();
     let other = Bundle { cluster_id: ClusterId(8), ..scene.bundle(6, &[]) };
     let refused = [
         scene.bundle(6, &[]).sign(&stranger).unwrap(),
         other.sign(&scene.root).unwrap(),
         signed[..signed.len() / 2].to_owned(),
-        // An older one under a number that it does not have.
+        // An old bundle, published under a newer epoch than its own.
         scene.bundle(3, &[]).sign(&scene.root).unwrap(),
     ];
     for (refused, count) in refused.iter().zip(1..) {
@@ -350,7 +349,7 @@ fn a_node_that_missed_a_rotation_starts_with_the_delivered_root_key() {
     let new = certify::new_key("").unwrap();
     scene.lay(&new, &scene.rooted(7, &[(&new, CaStage::Current)]));
     assert_eq!(standing(&scene.open()), (7, true));
-    // And is not led astray by what another cluster left in its data directory.
+    // The node also ignores a bundle that another cluster left in its data directory.
     let mut foreign = Bundle { cluster_id: ClusterId(8), ..scene.bundle(9, &[]) };
     let (role, key) = (CaRole::Root, scene.host.public_key().clone());
     foreign.ca_keys.push(Ca { role, stage: CaStage::Current, key });
@@ -368,7 +367,7 @@ fn an_unsigned_bundle_does_not_hide_one_from_the_log() {
     let garbage = scene.bundle(u64::MAX, &[]).sign(&new).unwrap();
     assert!(succession.judge(u64::MAX, garbage.as_bytes()).is_none());
     assert!(succession.judge(u64::MAX, b"not even text: \xff").is_none());
-    // A node that was away reads all of it before any of it is active.
+    // A node that is catching up validates the whole chain of bundles before it activates any.
     let both = scene.rooted(2, &[(&old, Current), (&new, Next)]);
     let switched = scene.rooted(3, &[(&new, Current), (&old, Retiring)]);
     let alone = scene.rooted(4, &[(&new, Current)]);
@@ -381,7 +380,7 @@ fn an_unsigned_bundle_does_not_hide_one_from_the_log() {
     assert!(succession.judge(5, forged.as_bytes()).is_none(), "by the root key of before");
     assert!(succession.judge(4, alone.as_bytes()).is_none(), "no news");
     assert_eq!(standing(&keyring), (1, true));
-    // What lies in the keys directory may be half of a delivery.
+    // The keys directory may be only partly updated.
     fs::write(scene.keys(identity::PEOPLE), "damaged").unwrap();
     keyring.take_published(last.unwrap());
     assert_eq!((standing(&keyring), from_log(&keyring)), ((4, true), (1, 3)));

@@ -1,10 +1,10 @@
-//! What must hold for manifests and no schema says: each rule is a function from all objects that
-//! are applied together to its findings.
+//! Checks of Kubernetes manifests that schema validation misses. Each rule takes all objects that
+//! are applied together, and returns the problems that it finds.
 
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 
-/// Fields with a fixed set of values, which schemas take for any text.
+/// Fields with a fixed set of values, for which the schemas accept any string.
 const ENUMS: &[(&str, &[&str])] = &[
     ("podManagementPolicy", &["OrderedReady", "Parallel"]),
     ("unhealthyPodEvictionPolicy", &["AlwaysAllow", "IfHealthyBudget"]),
@@ -22,7 +22,7 @@ const ENUMS: &[(&str, &[&str])] = &[
     ("verbs", &["create", "delete", "get", "list", "patch", "watch"]),
 ];
 
-/// What is applied here. The validator passes over a kind that it does not know.
+/// The kinds of object that this project uses. The schema validator silently skips unknown kinds.
 const KINDS: &[&str] = &[
     "apps/v1 Deployment",
     "apps/v1 StatefulSet",
@@ -39,7 +39,7 @@ const KINDS: &[&str] = &[
     "v1 ServiceAccount",
 ];
 
-/// Labels of pods and namespaces that other people make, or Kubernetes itself.
+/// Labels that users or Kubernetes set, and that our manifests therefore do not define.
 const FOREIGN_LABELS: [&str; 3] =
     ["paxos-client", "kubernetes.io/metadata.name", "statefulset.kubernetes.io/pod-name"];
 
@@ -52,7 +52,7 @@ type Rule = fn(&[Value]) -> Vec<String>;
 pub const RULES: &[Rule] =
     &[kinds, enums, names, selectors, ports, references, hardening, rights, probes, members];
 
-/// Calls `see` with each field of a tree, and the key of the mapping that it stands in.
+/// Calls `see` with the parent key, key and value of every field in a tree.
 fn walk<'v>(value: &'v Value, within: &str, see: &mut dyn FnMut(&str, &str, &'v Value)) {
     match value {
         Value::Array(items) => items.iter().for_each(|item| walk(item, within, see)),
@@ -81,7 +81,7 @@ fn items<'v>(value: &'v Value, key: &str) -> impl Iterator<Item = &'v Value> {
     value[key].as_array().into_iter().flatten()
 }
 
-/// An object in messages.
+/// Formats an object's kind and name for messages.
 fn title(object: &Value) -> String {
     format!("{} {}", text(object, "/kind"), text(object, "/metadata/name"))
 }
@@ -90,7 +90,7 @@ fn of_kind<'v>(objects: &'v [Value], kind: &'v str) -> impl Iterator<Item = &'v 
     objects.iter().filter(move |object| text(object, "/kind") == kind)
 }
 
-/// The specifications of all pods, with their objects.
+/// Returns each object that has a pod template, together with the template.
 pub fn pods(objects: &[Value]) -> impl Iterator<Item = (&Value, &Value)> {
     objects.iter().filter_map(|object| {
         let paths = ["/spec/template", "/spec/jobTemplate/spec/template"];
@@ -98,7 +98,7 @@ pub fn pods(objects: &[Value]) -> impl Iterator<Item = (&Value, &Value)> {
     })
 }
 
-/// The containers of a pod's template, those that start first included.
+/// Returns the containers of a pod template, including init containers.
 pub fn containers(template: &Value) -> impl Iterator<Item = &Value> {
     let spec = &template["spec"];
     items(spec, "initContainers").chain(items(spec, "containers"))
@@ -152,7 +152,7 @@ fn names(objects: &[Value]) -> Vec<String> {
     findings
 }
 
-/// Every selector selects a pod that is there.
+/// Checks that every selector matches a pod.
 fn selectors(objects: &[Value]) -> Vec<String> {
     let labels: Vec<&Value> = pods(objects).map(|(_, pod)| &pod["metadata"]["labels"]).collect();
     let is_ours = |selector: &Map<String, Value>| {
@@ -225,7 +225,7 @@ fn ports(objects: &[Value]) -> Vec<String> {
     findings
 }
 
-/// What a pod names is there. Secrets are made by hand, from keys.
+/// Checks that the objects a pod refers to exist. Secrets are exempt, because users create them.
 fn references(objects: &[Value]) -> Vec<String> {
     let is_there = |kind: &str, name: &str| {
         objects.iter().any(|o| text(o, "/kind") == kind && text(o, "/metadata/name") == name)
@@ -234,7 +234,7 @@ fn references(objects: &[Value]) -> Vec<String> {
     for (object, template) in pods(objects) {
         let spec = &template["spec"];
         let mut wanted = vec![("ServiceAccount", text(spec, "/serviceAccountName"))];
-        // Kubernetes makes this one in every namespace.
+        // Kubernetes creates the `default` service account in every namespace.
         wanted.retain(|(_, name)| *name != "default");
         if text(object, "/kind") == "StatefulSet" {
             wanted.push(("Service", text(object, "/spec/serviceName")));
@@ -253,7 +253,7 @@ fn references(objects: &[Value]) -> Vec<String> {
             if !volumes.contains(text(mount, "/name")) {
                 findings.push(format!("{}: no volume {}", title(object), mount["name"]));
             }
-            // The kubelet never replaces a file that is mounted alone.
+            // The kubelet never updates a file that is mounted with `subPath`.
             if !mount["subPath"].is_null() {
                 findings.push(format!("{}: {} is a subPath", title(object), mount["mountPath"]));
             }
@@ -262,12 +262,12 @@ fn references(objects: &[Value]) -> Vec<String> {
     findings
 }
 
-/// As the "restricted" standard of pod security demands, and a little more.
+/// Checks the "restricted" Pod Security Standard, and a few stricter rules.
 fn hardening(objects: &[Value]) -> Vec<String> {
     let mut findings = Vec::new();
     for (object, template) in pods(objects) {
         let spec = &template["spec"];
-        // Only what asks Kubernetes for something has a token.
+        // Only pods that call the Kubernetes API may mount a token.
         let has_rights = of_kind(objects, "RoleBinding").any(|binding| {
             items(binding, "subjects").any(|subject| subject["name"] == spec["serviceAccountName"])
         });
@@ -310,7 +310,8 @@ fn hardening(objects: &[Value]) -> Vec<String> {
     findings
 }
 
-/// Rights are given by name, for one kind of objects at a time, to a ServiceAccount that is there.
+/// Checks that each RBAC rule covers named objects of one kind, and that bound service accounts
+/// exist.
 fn rights(objects: &[Value]) -> Vec<String> {
     let mut findings = Vec::new();
     for role in of_kind(objects, "Role") {
@@ -333,12 +334,12 @@ fn rights(objects: &[Value]) -> Vec<String> {
     findings
 }
 
-/// Nodes and sidecars have three probes, each with a question of its own: the answer to one says
-/// nothing about the others.
+/// Checks that nodes and sidecars have startup, liveness and readiness probes. Each needs its own
+/// endpoint, because the three conditions are independent.
 fn probes(objects: &[Value]) -> Vec<String> {
     let mut findings = Vec::new();
     for (object, template) in pods(objects) {
-        // Containers that answer them; those of applications do not.
+        // Skip application containers, which do not serve these endpoints.
         let answers = |container: &&Value| items(container, "ports").any(|p| p["name"] == "http");
         for container in containers(template).filter(answers) {
             let probes = [
@@ -356,7 +357,7 @@ fn probes(objects: &[Value]) -> Vec<String> {
     findings
 }
 
-/// The settings name each pod with its DNS name and the port that it listens on.
+/// Checks that the settings list each pod with its DNS name and SSH port.
 fn members(objects: &[Value]) -> Vec<String> {
     let mut findings = Vec::new();
     let has_nodes = |set: &&Value| all(set, "args").iter().all(|args| args[0] != "sidecar");
@@ -371,7 +372,7 @@ fn members(objects: &[Value]) -> Vec<String> {
         let pods = 0..set["spec"]["replicas"].as_u64().unwrap_or_default();
         let pods: Vec<String> = pods.map(|ordinal| format!("{name}-{ordinal}")).collect();
         for settings in settings_files(objects) {
-            // Labels of the namespace may follow the service's name.
+            // The service name may be followed by more DNS labels, such as the namespace.
             let is_of = |member: &Value, pod: &String| {
                 let address = text(member, "/address").strip_prefix(&format!("{pod}.{service}"));
                 let port = format!(":{}", port("ssh"));

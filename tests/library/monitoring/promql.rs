@@ -1,12 +1,12 @@
-//! What a query in PromQL uses: metrics, labels and ranges. It does not judge the syntax, which is
-//! `promtool`'s work.
+//! Extracts the metrics, labels and ranges from a PromQL query. Syntax checks are left to
+//! `promtool`.
 
 use std::collections::BTreeSet;
 
-/// Words of the language that are followed by a list of labels.
+/// Keywords that are followed by a list of labels.
 const GROUPINGS: [&str; 6] = ["by", "without", "on", "ignoring", "group_left", "group_right"];
 
-/// Words of the language that stand where a metric could.
+/// Keywords that could be mistaken for metric names.
 const OPERATORS: [&str; 5] = ["and", "or", "unless", "bool", "offset"];
 
 /// One metric in a query.
@@ -19,7 +19,7 @@ pub struct Selector {
     pub range: Option<String>,
 }
 
-/// Everything in a query that can name something that does not exist.
+/// The metrics and labels that a query refers to.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Uses {
     pub selectors: Vec<Selector>,
@@ -27,7 +27,7 @@ pub struct Uses {
     pub groupings: BTreeSet<String>,
 }
 
-/// Takes a query apart.
+/// Returns the metrics and labels that a query uses.
 pub fn uses(query: &str) -> Uses {
     let mut uses = Uses::default();
     let mut rest = query;
@@ -62,7 +62,7 @@ pub fn uses(query: &str) -> Uses {
     uses
 }
 
-/// Whether what follows a word makes it a function, as in `sum(x)` and `sum by (y) (x)`.
+/// Returns whether `rest` makes the preceding name a function, as in `sum(x)` or `sum by (y) (x)`.
 fn is_function(rest: &str) -> bool {
     ["(", "by ", "by(", "without ", "without("].iter().any(|start| rest.starts_with(start))
 }
@@ -71,7 +71,7 @@ fn is_of_name(c: char) -> bool {
     c.is_ascii_alphanumeric() || c == '_' || c == ':'
 }
 
-/// Behind a text in quotes.
+/// Skips a quoted string and returns the remaining input.
 fn after_text(rest: &str) -> &str {
     let mut escaped = false;
     let end = rest[1..].find(|c| {
@@ -82,7 +82,7 @@ fn after_text(rest: &str) -> &str {
     &rest[end.expect("a text ends") + 2..]
 }
 
-/// The names of the labels in braces, if there are any, and what follows.
+/// Parses optional label matchers in braces. Returns the label names and the remaining input.
 fn matchers(rest: &str) -> (BTreeSet<String>, &str) {
     let mut labels = BTreeSet::new();
     let Some(mut rest) = rest.strip_prefix('{') else { return (labels, rest) };

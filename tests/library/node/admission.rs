@@ -1,5 +1,5 @@
-//! Which writes a node refuses because there is no space for more data. The node is the only
-//! acceptor of its cluster, so whatever it proposes is chosen; the test plays the other member.
+//! Tests which writes a node rejects for lack of space. The node is the only acceptor, so all its
+//! proposals are chosen. The test simulates the other member.
 
 use crate::fakes::{FakePeers, FakeWorld};
 use bytes::Bytes;
@@ -30,7 +30,7 @@ use std::time::Duration;
 
 const ME: NodeId = NodeId(1);
 
-/// It keeps a store and does not vote.
+/// A learner that stores data but does not vote.
 const PEER: NodeId = NodeId(2);
 
 /// Far longer than an election or a write takes.
@@ -93,7 +93,7 @@ impl Node {
         self.driver.finish();
     }
 
-    /// Time passes until this holds, and all is durable at once.
+    /// Advances time, syncing after every tick, until `done` holds or `PATIENCE` elapses.
     fn pass_until(&mut self, done: impl Fn(&Node) -> bool) -> bool {
         let end = self.clock.now() + PATIENCE;
         while !done(self) && self.clock.now() < end {
@@ -129,7 +129,7 @@ impl Node {
         self.write(put(key, bytes))
     }
 
-    /// Why a write of a new key is refused for want of space; none if it is made.
+    /// Writes a new key. Returns the out-of-space message, or `None` if the write succeeds.
     fn refusal(&mut self, key: &str) -> Option<String> {
         match self.put(key, 100) {
             Ok(Outcome::Written { .. }) => None,
@@ -142,7 +142,7 @@ impl Node {
         self.driver.store().map_or(0, Store::memory)
     }
 
-    /// Its settings let the store take so much more than it does.
+    /// Sets the store's limit to `more` bytes above its current size.
     fn limit(&mut self, more: u64) {
         let bytes = self.memory() + more;
         self.set_limit(bytes, false);
@@ -157,7 +157,7 @@ impl Node {
         self.hear(Event::Members(from, MemberMessage::Space(space)));
     }
 
-    /// What it told of its space since it was looked at last.
+    /// Returns the space reports that the node has sent since the last call.
     fn told(&mut self) -> Vec<MemberSpace> {
         let told = self.peers.take().into_iter().filter_map(|sent| match sent.message {
             PeerMessage::Members(MemberMessage::Space(space)) => Some(space),
@@ -181,7 +181,7 @@ fn delete(key: &str) -> Operation {
     Operation::delete(Bytes::from(key.to_owned()), Condition::Always)
 }
 
-/// Memory that a key of one byte takes with a value of so many.
+/// Returns the memory used by a one-byte key with a value of length `bytes`.
 fn row(bytes: usize) -> u64 {
     Store::<MemoryEngine>::memory_of(b"k", &vec![0; bytes])
 }
@@ -208,12 +208,12 @@ fn a_full_store_takes_deletions_and_then_new_data_again() {
     let store = status.store.expect("it keeps a store");
     assert_eq!((store.bytes, store.bytes_max), (node.memory(), node.memory()));
     assert!(status.no_space.is_some() && node.refusal("d").is_some());
-    // Other settings hold at once.
+    // A new limit takes effect immediately.
     node.limit(1 << 20);
     assert!(node.status().no_space.is_none() && node.refusal("d").is_none());
 }
 
-/// A cluster may have had more before it was upgraded to a program with a limit.
+/// A store may have outgrown the default before it was upgraded to a version with a limit.
 #[test]
 fn a_store_that_was_larger_than_the_default_at_its_start_may_grow() {
     let mut node = Node::leading(true);
@@ -289,7 +289,7 @@ fn a_node_announces_its_space_only_while_little_is_left() {
     assert!(told.len() == 1 && told[0].store_bytes_max > 1 << 20, "{told:?}");
 }
 
-/// Nodes of older versions admit everything.
+/// Nodes of older versions forward writes without checking for space.
 #[test]
 fn a_store_far_above_its_limit_takes_no_forwarded_data() {
     let mut node = Node::leading(true);

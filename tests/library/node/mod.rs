@@ -1,4 +1,4 @@
-//! One node by itself: admission, costs, snapshots, requests passed on, and the watchdog.
+//! Tests of a single node: admission control, costs, snapshots, forwarding and the watchdog.
 
 pub mod admission;
 pub mod cost;

@@ -1,6 +1,5 @@
-//! A node and its snapshots: when it takes them, what its log drops then, and how it goes on from a
-//! snapshot of a peer while clients wait for their writes. The test plays the rest of the cluster
-//! and the disk with the snapshots.
+//! Tests when a node takes snapshots, how it then truncates its log, and how it installs a peer's
+//! snapshot while client writes are pending. The test simulates the peers and the snapshot storage.
 
 mod rebuild;
 mod views;
@@ -42,7 +41,7 @@ use std::time::Duration;
 const ME: NodeId = NodeId(1);
 const LEADER: NodeId = NodeId(2);
 const PEER: NodeId = NodeId(3);
-/// It votes and keeps no store.
+/// A node that votes but stores no data.
 const WITNESS: NodeId = NodeId(4);
 
 const CLUSTER: ClusterId = ClusterId(1);
@@ -50,10 +49,10 @@ const CLUSTER: ClusterId = ClusterId(1);
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// Bytes of entries that a snapshot covers here.
+/// The bytes of log entries between snapshots in these tests.
 const SNAPSHOT_AFTER: u64 = 4096;
 
-/// What the node wants of its snapshots; the test does it, or not.
+/// The node's requests to its snapshot storage, which the test may complete or ignore.
 #[derive(Default)]
 struct Wishes {
     taken: Vec<Snapshot>,
@@ -98,11 +97,11 @@ fn genesis() -> Genesis {
     Genesis { cluster: CLUSTER, configuration, window: 64 }
 }
 
-/// What the cluster chose.
+/// The chosen log of the simulated cluster.
 #[derive(Default)]
 struct Chosen {
     entries: Vec<Arc<Entry<Bytes>>>,
-    /// Of the test's own client; 0 before there is one.
+    /// The session of the test's own client, or 0 before it is opened.
     session: u64,
     sequence: u64,
     time: ClusterTime,
@@ -121,7 +120,7 @@ impl Chosen {
         self.push(Payload::Command(encode_command(command)));
     }
 
-    /// The test's own client does something.
+    /// Appends an operation from the test's own client.
     fn run(&mut self, operation: Operation) {
         let command = |session, sequence, operation| Command {
             session: SessionId(session),
@@ -146,7 +145,7 @@ impl Chosen {
         }
     }
 
-    /// From here on there are snapshots.
+    /// Raises the cluster version to 3, which enables snapshots.
     fn raise(&mut self) {
         self.run(Operation::RaiseVersion { to: 2 });
         self.run(Operation::RaiseVersion { to: 3 });
@@ -196,7 +195,7 @@ struct Node {
 }
 
 impl Node {
-    /// On an empty disk.
+    /// Starts a node on an empty disk.
     fn start(id: NodeId) -> Node {
         let disk = MemoryDisk::new();
         let (mut log, _) = disk.open().unwrap();
@@ -232,13 +231,13 @@ impl Node {
         self.driver.finish();
     }
 
-    /// What was written so far is durable.
+    /// Makes all written records durable.
     fn sync(&mut self) {
         let durable = self.disk.sync();
         self.hear(Event::Persisted(durable, Duration::ZERO));
     }
 
-    /// Time passes, with a leader.
+    /// Advances the clock and delivers a heartbeat from the leader.
     fn pass(&mut self, time: Duration) {
         self.clock.advance(time);
         let number = ProposalNumber::from_raw(100 + LEADER.0);
@@ -249,7 +248,7 @@ impl Node {
         self.hear(Event::Tick);
     }
 
-    /// Time passes, in which its peers vote for it. Answers what it proposed.
+    /// Advances time while the peers vote for this node. Returns the node's proposals.
     fn lead(&mut self, time: Duration) -> Vec<Payload<Bytes>> {
         let (until, mut proposed) = (self.clock.now() + time, Vec::new());
         while self.clock.now() < until {
@@ -277,7 +276,7 @@ impl Node {
         self.hear(Event::Peer(LEADER, Message::Statement(fetched)));
     }
 
-    /// It learns what was chosen, so many slots at once.
+    /// Delivers the chosen entries to the node, `at_once` slots at a time.
     fn learn(&mut self, chosen: &Chosen, at_once: usize) {
         while self.driver.applied() < chosen.last() {
             let from = usize::try_from(self.driver.applied().0).unwrap();
@@ -287,7 +286,7 @@ impl Node {
         }
     }
 
-    /// The logs of its peers begin after this slot.
+    /// Informs the node that its peers have truncated their logs up to this slot.
     fn missed(&mut self, up_to: Slot) {
         self.fetched(&[], up_to, up_to.next());
     }
@@ -313,7 +312,7 @@ impl Node {
         self.peers.take().into_iter().map(|sent| (sent.to, sent.message)).collect()
     }
 
-    /// The commands that it passed to the leader since it was looked at last.
+    /// Returns the commands that the node has forwarded to the leader since the last check.
     fn forwarded(&mut self) -> Vec<Command> {
         let commands = self.sent().into_iter().filter_map(|(_, message)| match message {
             PeerMessage::Paxos(Message::Statement(Statement::Forward { commands, .. })) => {
@@ -324,7 +323,7 @@ impl Node {
         commands.flatten().map(|bytes| decode_command(&bytes).unwrap()).collect()
     }
 
-    /// What it said about snapshots since it was looked at last.
+    /// Returns the snapshot messages that the node has sent since the last check.
     fn said(&mut self) -> Vec<(Vec<NodeId>, SnapshotMessage)> {
         let said = self.sent().into_iter().filter_map(|(to, message)| match message {
             PeerMessage::Snapshot(message) => Some((to, message)),
@@ -333,8 +332,8 @@ impl Node {
         said.collect()
     }
 
-    /// A session of its own is open, under which it writes these keys. Answers the commands, none
-    /// of which is executed yet.
+    /// Opens a session for the node and starts writes of these keys. Returns the pending results
+    /// and the commands, none of which has been executed yet.
     fn write_in_session<const N: usize>(
         &mut self,
         chosen: &mut Chosen,
@@ -362,7 +361,7 @@ impl Node {
         self.shelf.0.lock().unwrap().kept_from.clone()
     }
 
-    /// The disk wrote the snapshot of this slot.
+    /// Reports to the node that the snapshot of this slot is on disk.
     fn taken(&mut self, slot: Slot, digest: u64) {
         let (bytes, took) = (1000, SECOND);
         self.hear(Event::Snapshot(SnapshotEvent::Taken { slot, digest, bytes, took }));
@@ -378,7 +377,7 @@ impl Node {
     }
 }
 
-/// What a peer answers a node that leads, or wants to.
+/// Returns a peer's response to a message from a leader or candidate.
 fn vote(peer: NodeId, statement: &Statement<Bytes>) -> Option<Message<Bytes>> {
     let generation = VoterGeneration(peer.0);
     Some(match *statement {
@@ -429,7 +428,7 @@ fn is_unknown(answer: &Answer) -> bool {
 fn writes_under_way_go_on_from_a_peers_snapshot_and_run_once() {
     let (mut node, mut chosen) = (Node::start(ME), Chosen::default());
     let ([a, b, c], commands) = node.write_in_session(&mut chosen, ["a", "b", "c"]);
-    // The first and the last are executed, and the node hears nothing of that.
+    // The first and last writes are executed without the node's knowledge.
     chosen.execute(&commands[0]);
     chosen.execute(&commands[2]);
     chosen.fill(10);
@@ -438,7 +437,7 @@ fn writes_under_way_go_on_from_a_peers_snapshot_and_run_once() {
     assert_eq!(node.driver.applied(), chosen.last());
     assert!(is_done(&a) && is_done(&c), "{:?}, {:?}", told(&a), told(&c));
     assert!(told(&b).is_none(), "{:?}", told(&b));
-    // The one that was not executed goes on under its number, whichever copy arrives.
+    // The remaining write is retried with the same sequence number, so only one copy is applied.
     node.pass(5 * SECOND);
     let again = node.forwarded();
     assert_eq!(again.len(), 1, "{again:?}");
@@ -547,12 +546,13 @@ fn all_stores_take_their_snapshots_at_the_same_slots() {
     third.go_on_from(chosen.snapshot(first));
     third.learn(&chosen, 100);
     let after: Vec<Slot> = third.snapshots().iter().map(|head| head.point.slot).collect();
-    // Of a batch only the newest is written.
+    // If several snapshots are due in one batch of entries, only the newest is written.
     assert!(!after.is_empty());
     assert!(after.iter().all(|slot| snapshots.iter().any(|head| head.point.slot == *slot)));
 }
 
-/// After a crash the only store would lack slots that others dropped for the sake of its snapshot.
+/// Otherwise, after a crash, the only node with a store could lack slots that its peers had
+/// truncated because of its snapshot.
 #[test]
 fn a_snapshot_waits_until_the_log_knows_its_slots_durably() {
     let (mut node, mut chosen) = (Node::start(ME), Chosen::default());
@@ -596,8 +596,8 @@ fn the_log_drops_what_a_durable_snapshot_holds_and_goes_on_from_there() {
     assert_eq!(again.driver.store().unwrap().digest(), digest);
 }
 
-/// A slow peer would get one useless snapshot after the other if the entries after each were
-/// dropped before it has read it.
+/// If the entries after a snapshot were truncated during its transfer, a slow peer would need one
+/// snapshot after another.
 #[test]
 fn snapshots_wait_while_a_peer_reads_one_but_not_for_ever() {
     let (mut node, mut other) = (Node::start(ME), Node::start(ME));
@@ -630,7 +630,7 @@ fn a_long_log_gives_the_same_store_after_a_restart() {
     assert_eq!(before.map(|(revision, _)| revision), Some(40_000));
 }
 
-/// It ended when the snapshot was durable and the log did not say so yet.
+/// The node crashed after the snapshot became durable, but before the log recorded it.
 #[test]
 fn a_node_that_starts_from_a_snapshot_truncates_its_log() {
     let (mut node, mut chosen) = (Node::start(ME), Chosen::default());
@@ -671,7 +671,7 @@ fn a_node_without_a_store_waits_for_the_word_of_the_log() {
     assert_eq!((again.driver.applied(), again.log_begins_at()), (chosen.last(), Slot(101)));
 }
 
-/// Otherwise the logs of nodes without a store would have no end while clients write much.
+/// Otherwise the logs of nodes without a store would grow without bound under heavy writes.
 #[test]
 fn a_leader_lets_witnesses_drop_entries_however_often_snapshots_are_taken() {
     let (mut node, mut chosen) = (Node::start(ME), Chosen::default());
@@ -711,7 +711,7 @@ fn stores_that_differ_are_reported() {
     assert!(node.why().contains("the store of this node differs from that of n2"));
 }
 
-/// The pieces that it requested: the peer, the snapshot and the offset.
+/// Returns the chunks that the node requested, as (peer, snapshot slot, offset).
 fn asked(node: &mut Node) -> Vec<(NodeId, Option<Slot>, u64)> {
     let asked = node.said().into_iter().filter_map(|(to, message)| match message {
         SnapshotMessage::Ask { slot, offset } => Some((to[0], slot, offset)),
@@ -746,7 +746,7 @@ fn a_transfer_goes_on_at_another_peer_where_the_first_left_off() {
     piece(&mut node, LEADER, slot, 30, TEN);
     node.hear(Event::Snapshot(SnapshotEvent::Received { slot, next: 20 }));
     assert_eq!(asked(&mut node), [next(50)]);
-    // One piece got lost, and no more come.
+    // One chunk is lost, and no more arrive.
     node.pass(3 * SECOND);
     let next = |offset| (PEER, Some(slot), offset);
     assert_eq!(asked(&mut node), [20, 30, 40, 50].map(next));
@@ -754,13 +754,13 @@ fn a_transfer_goes_on_at_another_peer_where_the_first_left_off() {
     let received = node.shelf.0.lock().unwrap().received.clone();
     let offsets: Vec<u64> = received.iter().map(|piece| piece.offset).collect();
     assert_eq!(offsets, [0, 10, 20]);
-    // That peer has a newer one only, and the first does not answer: it begins anew.
+    // Both peers now have only a newer snapshot, so the transfer restarts.
     piece(&mut node, PEER, Slot(200), 30, &[]);
     assert_eq!(asked(&mut node).first(), Some(&(LEADER, Some(slot), 20)));
     piece(&mut node, LEADER, Slot(200), 20, &[]);
     node.pass(2 * SECOND);
     assert_eq!(asked(&mut node), [(PEER, None, 0)]);
-    // A peer with the entries was found after all.
+    // The transfer stops once the node gets the missing entries from a peer's log.
     let mut chosen = Chosen::default();
     chosen.fill(120);
     node.learn(&chosen, 1000);
@@ -768,7 +768,7 @@ fn a_transfer_goes_on_at_another_peer_where_the_first_left_off() {
     assert_eq!(asked(&mut node), []);
 }
 
-/// It would wait for ever otherwise.
+/// Otherwise the node would wait for those entries forever.
 #[test]
 fn entries_after_a_snapshot_are_fetched_at_once_from_its_sender() {
     let (mut node, mut chosen) = (Node::start(ME), Chosen::default());
@@ -840,7 +840,7 @@ fn entries_stay_while_a_peer_reads_the_snapshot_before_them() {
     assert_eq!(node.said(), [(vec![PEER], sent)]);
     node.taken(slots[1], 2);
     assert_eq!(node.log_begins_at(), slots[0].next());
-    // But not for ever.
+    // The entries are not kept indefinitely.
     node.taken(slots[2], 3);
     assert_eq!(node.log_begins_at(), slots[2].next());
     node.pass(2 * MINUTE);
@@ -848,8 +848,8 @@ fn entries_stay_while_a_peer_reads_the_snapshot_before_them() {
     assert_eq!(node.log_begins_at(), slots[3].next(), "the peer is gone");
 }
 
-/// How many of a snapshot's 60 pieces come from the leader and from the peer, if they take so many
-/// milliseconds for each.
+/// Returns how many of a snapshot's 60 chunks come from the leader and from the peer. `paces` gives
+/// each source's milliseconds per chunk.
 fn pieces_by_source(paces: [u64; 2]) -> [u32; 2] {
     let (mut node, slot) = (Node::start(ME), Slot(100));
     node.pass(TICK);

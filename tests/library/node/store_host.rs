@@ -1,5 +1,5 @@
-//! A node with a store, by itself, asked by nodes without one: what it answers, what it keeps for
-//! them, and for how long.
+//! Tests how a node with a store serves nodes without one: its responses, the state that it keeps
+//! for them, and when that state expires.
 
 use crate::fakes::{FakePeers, FakeWorld};
 use bytes::Bytes;
@@ -93,7 +93,7 @@ impl Host {
         self.peers.take_each().into_iter().filter_map(answer).collect()
     }
 
-    /// It is the only acceptor, leads, and has so many keys, `k000` and on.
+    /// Starts a leader that is the only acceptor, and writes `keys` keys starting at `k000`.
     fn leading(keys: usize) -> Host {
         let mut host = Host::start(&[HOST]);
         for _ in 0..1000 {
@@ -108,7 +108,7 @@ impl Host {
         host
     }
 
-    /// There is no leader.
+    /// Starts a node whose cluster has no leader.
     fn following() -> Host {
         Host::start(&[HOST, DOWN])
     }
@@ -146,7 +146,7 @@ impl Host {
         assert!(matches!(told, Some(Ok(Outcome::Written { .. }))), "{told:?}");
     }
 
-    /// What it answers to the call.
+    /// Sends a call to the node and returns its responses.
     fn call(&mut self, from: NodeId, call: StoreCall) -> Vec<StoreAnswer> {
         self.peers.take();
         self.hear(Event::StoreCall(from, call));
@@ -155,7 +155,7 @@ impl Host {
     }
 
     fn list(&mut self, from: NodeId, token: u64, page: u64, limit: u64) -> Vec<StoreAnswer> {
-        // As many keys come before as were on the pages before.
+        // Skip the keys of the earlier pages.
         let before = page * limit;
         let after = before.checked_sub(1).map(|last| Bytes::from(format!("k{last:03}")));
         let query =
@@ -163,7 +163,7 @@ impl Host {
         self.call(from, read(token, page, query))
     }
 
-    /// A peer passes commands on to the leader.
+    /// Forwards a command from a peer to the leader, and returns the responses.
     fn forward(&mut self, from: NodeId, command: &Command) -> Vec<StoreAnswer> {
         self.peers.take();
         let commands = vec![encode_command(command)];
@@ -178,7 +178,7 @@ fn read(token: u64, page: u64, query: Query) -> StoreCall {
     StoreCall::Read { token, page, linearizable: true, patience: 10 * SECOND, query }
 }
 
-/// The one page that was found.
+/// Asserts that the responses are exactly one page, and returns it.
 fn found(answers: &[StoreAnswer]) -> &Found {
     match answers {
         [StoreAnswer::Found { found, .. }] => found,
@@ -186,7 +186,7 @@ fn found(answers: &[StoreAnswer]) -> &Found {
     }
 }
 
-/// Whether it said that it cannot, and whether for having too much to do.
+/// Returns the `busy` flag if the read was rejected, and `None` otherwise.
 fn refusal(answers: &[StoreAnswer]) -> Option<bool> {
     match answers {
         [StoreAnswer::Unreadable { busy, .. }] => Some(*busy),
@@ -208,7 +208,7 @@ fn a_look_up_that_is_repeated_waits_once() {
     host.hear(Event::Tick);
     assert_eq!(host.driver.pending(), 0);
     assert_eq!(host.answers().len(), 100, "each is told once");
-    // It may be asked again after that.
+    // The same lookup may be repeated afterwards.
     let query = Query::Get { key: Bytes::from_static(b"k") };
     host.call(C1, read(1, 0, query));
     assert_eq!(host.driver.pending(), 1);
@@ -230,7 +230,7 @@ fn the_last_page_of_a_list_can_be_asked_for_again() {
     assert!(!found(&host.list(C1, 7, 0, 2)).ended);
     let last = found(&host.list(C1, 7, 1, 2)).clone();
     assert!(last.ended);
-    // It is on its way for longer than the caller waits before it asks again.
+    // The last page is delayed, so the caller requests it again.
     host.put(9);
     host.pass(SECOND);
     assert_eq!(found(&host.list(C1, 7, 1, 2)), &last);

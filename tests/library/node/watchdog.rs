@@ -1,5 +1,5 @@
-//! Loops that stand still, in a whole node without a network: whoever asks is told, although the
-//! node's own thread is the one that hangs, and is told that it is over.
+//! Tests stall detection in a complete node without a network. The status must report a stall even
+//! when the node's main thread is the one that hangs, and must then report the recovery.
 
 use crate::disk_fixture::{Faults, PATIENCE, SMALL, beat_of, faulty, genesis, owner};
 use crate::fakes::FakePeers;
@@ -35,7 +35,7 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// So that the tests need not wait as long as operators would.
+/// A stall threshold shorter than in production, to keep the tests fast.
 const LIMIT: Duration = Duration::from_millis(100);
 
 /// Blocks every thread that passes while it is closed.
@@ -174,7 +174,7 @@ impl Node {
         (exit, String::from_utf8(out).unwrap())
     }
 
-    /// Asks for the status until it is as wanted.
+    /// Polls the status until `wanted` returns true.
     async fn status(&self, what: &str, wanted: impl Fn(&Value) -> bool) -> (u32, Value) {
         let started = Instant::now();
         loop {
@@ -236,7 +236,7 @@ async fn a_node_whose_thread_hangs_is_named_in_its_status_and_recovers() {
     for line in ["paxos_loop_stalled 1", "paxos_loop_stalls_total{loop=\"node\"} 1"] {
         assert!(page.lines().any(|shown| shown == line), "{line} is missing in\n{page}");
     }
-    // Stopping a leader waits for this, and must not wait for ever.
+    // A leader's shutdown waits for this transfer, so the transfer must time out.
     let transfer = Backend::transfer(&node.handle, None, Instant::now());
     let transferred = tokio::time::timeout(PATIENCE, transfer).await.expect("it hangs, too");
     assert!(matches!(transferred, Err(RequestError::UnknownOutcome(_))), "{transferred:?}");
@@ -276,7 +276,7 @@ fn a_sync_that_does_not_come_back_is_named_and_its_end_is_seen() {
     let directory = tempfile::tempdir().unwrap();
     let gate = Arc::new(Gate::default());
     let files = faulty(Arc::new(HangingDisk(Arc::clone(&gate))));
-    // The writer looks around once a second when it has nothing to do.
+    // An idle log writer wakes up only once a second.
     let beat = beat_of(&watchdog, Duration::from_millis(1_500));
     let metrics = LogMetrics::default();
     let (mut log, _) =

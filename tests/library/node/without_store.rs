@@ -1,5 +1,6 @@
-//! A node without a store, by itself: what it asks of whom, and what it tells its clients. The test
-//! plays the leader and both learners, and says what time it is.
+//! Tests a node that stores no data. It forwards writes to the leader, and gets reads and write
+//! outcomes from one learner, its upstream. The test simulates the leader, both learners and the
+//! clock.
 
 use crate::fakes::{FakePeers, FakeWorld};
 use bytes::Bytes;
@@ -46,7 +47,7 @@ struct Client {
     driver: Driver<MemoryLog, FakePeers, FakeWorld>,
     clock: FakeWorld,
     peers: FakePeers,
-    /// The nonce of the session that it opened last.
+    /// The nonce of the node's most recent session.
     nonce: u128,
 }
 
@@ -67,12 +68,12 @@ fn genesis() -> Genesis {
 }
 
 impl Client {
-    /// It follows the leader, and its links to both learners stand.
+    /// Starts a node that follows the leader and is linked to both learners.
     fn start() -> Client {
         Client::start_linked_to(&[L1, L2])
     }
 
-    /// It follows the leader, and of links to learners it knows these.
+    /// Starts a node that follows the leader and is linked to these learners.
     fn start_linked_to(learners: &[NodeId]) -> Client {
         let disk = MemoryDisk::new();
         let (mut log, _) = disk.open().unwrap();
@@ -108,7 +109,7 @@ impl Client {
         self.driver.finish();
     }
 
-    /// Time passes, with a leader.
+    /// Advances the clock and delivers a heartbeat from the leader.
     fn pass(&mut self, time: Duration) {
         self.clock.advance(time);
         let ballot =
@@ -119,7 +120,7 @@ impl Client {
         self.hear(Event::Tick);
     }
 
-    /// A tick passes, and the leader says nothing.
+    /// Advances one tick without a heartbeat.
     fn pass_in_silence(&mut self) {
         self.clock.advance(TICK);
         self.hear(Event::Tick);
@@ -140,7 +141,7 @@ impl Client {
         answer
     }
 
-    /// A client looks something up.
+    /// Starts a client read.
     fn look_up(&mut self, token: u64, page: u64, query: Query) -> Answer<Found> {
         let answer: Answer<Found> = Arc::default();
         let told = Arc::clone(&answer);
@@ -160,7 +161,7 @@ impl Client {
         self.driver.upstream().expect("it has an upstream")
     }
 
-    /// What it called a learner for since it was looked at last.
+    /// Returns the calls that the node has sent to learners since the last check.
     fn calls(&mut self) -> Vec<(NodeId, StoreCall)> {
         let calls = self.sent().into_iter().filter_map(|(to, message)| match message {
             PeerMessage::Call(call) => Some((to, call)),
@@ -169,7 +170,7 @@ impl Client {
         calls.collect()
     }
 
-    /// Time passes, and the host answers all the while but has nothing to tell.
+    /// Advances time while the upstream keeps responding, but reports no outcomes.
     fn pass_in_vain(&mut self, time: Duration) {
         let end = self.clock.now() + time;
         while self.clock.now() < end {
@@ -182,7 +183,7 @@ impl Client {
         self.peers.take_each()
     }
 
-    /// The commands that it passed to the leader since it was looked at last.
+    /// Returns the commands that the node has forwarded to the leader since the last check.
     fn forwarded(&mut self) -> Vec<Command> {
         let commands = self.sent().into_iter().filter_map(|(_, message)| match message {
             PeerMessage::Paxos(Message::Statement(Statement::Forward { commands, .. })) => {
@@ -200,7 +201,7 @@ impl Client {
         commands
     }
 
-    /// The session and number of the one command that it passed on.
+    /// Asserts that exactly one command was forwarded, and returns its session and sequence number.
     fn forwarded_one(&mut self) -> (SessionId, u64) {
         let commands = self.forwarded();
         assert_eq!(commands.len(), 1, "{commands:?}");
@@ -214,12 +215,12 @@ impl Client {
         self.hear(Event::StoreAnswer(from, answer));
     }
 
-    /// Its host says what became of things.
+    /// Delivers write outcomes from the upstream.
     fn host_tells(&mut self, session: SessionId, outcomes: &[(u64, Outcome)]) {
         self.tell(self.upstream(), session, outcomes);
     }
 
-    /// It writes under an open session; the write is under way.
+    /// Starts a write and opens `session` for it. The write is left pending.
     fn put_under(&mut self, session: SessionId, deadline: Duration) -> Answer<Outcome> {
         let answer = self.put(deadline);
         assert_eq!(self.forwarded_one(), (SessionId::NONE, 0), "no session was open");
@@ -262,13 +263,13 @@ fn a_leader_that_speaks_once_a_second_is_there() {
 fn a_write_whose_session_ended_may_have_been_executed() {
     let mut client = Client::start();
     let first = client.put_under(S1, 20 * MINUTE);
-    // It is executed, and no news comes through for so long that its session ends. The same looks
-    // shorter to a machine that was suspended meanwhile, or if too many sessions were opened.
+    // The write is executed, but its session expires before the outcome arrives. From the node's
+    // view this can happen quickly, if its machine was suspended or too many sessions were opened.
     client.pass(Duration::from_secs(2));
     assert_eq!(client.forwarded_one(), (S1, 1), "it is not tried again");
     client.host_tells(S1, &[(1, Outcome::SessionUnknown)]);
     assert!(is_unknown(&first), "{:?}", told(&first));
-    // Nor is it executed once more.
+    // The write must not be retried under a new session.
     assert_eq!(client.forwarded_one(), (SessionId::NONE, 0));
     client.host_tells(S2, &[]);
     client.pass(MINUTE);
@@ -314,7 +315,7 @@ fn a_write_of_which_one_copy_was_refused_may_have_been_executed() {
     let write = client.put_under(S1, Duration::from_secs(3));
     client.pass(Duration::from_secs(2));
     assert_eq!(client.forwarded_one(), (S1, 1), "there is one copy only");
-    // Both learners tell of the first one; the second is still on its way.
+    // Both learners report that the first copy was rejected. The second copy is still in flight.
     client.tell(L1, S1, &[(1, Outcome::WindowFull)]);
     client.tell(L2, S1, &[(1, Outcome::WindowFull)]);
     client.pass(Duration::from_secs(2));
@@ -333,7 +334,7 @@ fn an_upstream_that_reports_no_outcome_is_replaced() {
     assert_ne!(next, first, "it is never left");
     client.host_tells(S1, &[(1, DONE)]);
     assert_eq!(told(&write), Some(Ok(DONE)));
-    // What the next one tells keeps it.
+    // The new upstream is kept, because it reports outcomes.
     for sequence in 2..10 {
         client.put(MINUTE);
         client.pass_in_vain(Duration::from_secs(1));
@@ -395,7 +396,7 @@ fn a_silent_upstream_is_replaced_though_no_other_link_is_known_to_be_up() {
     let mut client = Client::start_linked_to(&[L1]);
     client.put_under(S1, 20 * MINUTE);
     assert_eq!(client.upstream(), L1);
-    // It falls silent, and no event reports a broken link.
+    // The upstream falls silent, and no event reports a broken link.
     let end = client.clock.now() + Duration::from_secs(1);
     while client.upstream() == L1 {
         assert!(client.clock.now() < end, "it asks a silent host again and again");
@@ -404,14 +405,13 @@ fn a_silent_upstream_is_replaced_though_no_other_link_is_known_to_be_up() {
     assert_eq!(client.upstream(), L2);
 }
 
-/// None of the requests lasts as long as the node has patience with a host that took its time
-/// before.
+/// Earlier slow responses have raised the upstream's timeout above the deadline of every request.
 #[test]
 fn a_silent_upstream_is_replaced_though_every_request_times_out_sooner() {
     let mut client = Client::start();
     let write = client.put_under(S1, MINUTE);
     let first = client.upstream();
-    // Each answer takes a little longer, and so does the patience with the next one.
+    // Each response is slower, which raises the timeout for the next one.
     for late in [150, 500] {
         client.pass(10 * TICK);
         client.pass(Duration::from_millis(late));

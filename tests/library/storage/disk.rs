@@ -1,5 +1,5 @@
-//! The log on a real directory: what a crash, a flipped bit, a full disk, a failed sync or a second
-//! process does to it.
+//! Tests the log in a real directory against crashes, flipped bits, a full disk, failed syncs and a
+//! second process.
 
 use crate::disk_fixture::{Barrier, Faults, PATIENCE, SMALL, beat_of, faulty, genesis, owner};
 use bytes::Bytes;
@@ -22,12 +22,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 use tempfile::TempDir;
 
-/// Sizes of the layout, written down again so that a change of the format shows.
+/// Sizes from the file format, duplicated here so that a format change fails the tests.
 const HEADER_BYTES: u64 = 4096;
 const BLOCK_ALIGNMENT: u64 = 32;
 
-/// In memory where there is such a place: these tests ask which bytes are found again, thousands of
-/// times, and a device that takes its time over each sync answers that no better.
+/// Creates a temporary directory, in memory if possible. These tests recover a log thousands of
+/// times, and real syncs would only slow them down.
 pub(crate) fn directory() -> TempDir {
     const IN_MEMORY: &str = "/dev/shm";
     tempfile::tempdir_in(IN_MEMORY).or_else(|_| tempfile::tempdir()).unwrap()
@@ -45,7 +45,7 @@ impl Opened {
         self.log.append(records);
     }
 
-    /// Appends, and returns once it is durable.
+    /// Appends the records and waits until they are durable.
     pub(crate) fn write(&mut self, records: Vec<Record<Bytes>>) {
         self.append(records);
         self.wait_durable(self.log.end());
@@ -123,7 +123,7 @@ pub(crate) fn replayed(records: &[Record<Bytes>]) -> Recovered<Bytes> {
     recovered
 }
 
-/// Records of every kind, that follow from each other.
+/// Returns a consistent sequence with every kind of record.
 fn every_kind() -> Vec<Record<Bytes>> {
     vec![
         genesis(),
@@ -240,13 +240,13 @@ fn a_log_goes_on_across_segments() {
     }
 }
 
-/// Votes for three slots, each of 500 bytes of its number.
+/// Returns the genesis and three votes, whose values are 500 bytes filled with the slot number.
 fn three_votes() -> Vec<Record<Bytes>> {
     let vote = |slot: u8| accepted(u64::from(slot), &[slot; 500]);
     vec![genesis(), vote(1), vote(2), vote(3)]
 }
 
-/// A node that runs serves what it can from a log that is damaged under it, and says so.
+/// If its log is damaged while it runs, a node serves the readable entries and reports the damage.
 #[test]
 fn entries_before_an_unreadable_one_are_read_and_the_damage_is_counted() {
     let directory = directory();
@@ -318,7 +318,7 @@ fn a_read_for_a_peer_returns_as_many_pieces_as_allowed() {
         assert!(next.0 > (40 * u64::from(pieces)).min(100), "{pieces} pieces end before {next}");
         assert_eq!(next > chosen, pieces == 9, "the last piece ends at slot {next}");
     }
-    // Nothing comes of what is not there, and the reader goes on.
+    // A read of missing entries produces no event, and later reads still work.
     log.log.read_for_peer(LogRead { to, first: Slot(101), chosen: Slot(101), pieces: 1 });
     log.log.read_for_peer(LogRead { to: NodeId(3), first: Slot(9), chosen: Slot(9), pieces: 1 });
     assert_eq!(log.read_back().entries, [entry(&value(9))]);
@@ -343,7 +343,7 @@ fn a_peer_with_a_role_gets_small_pieces_from_a_log_that_grows_slowly() {
     assert_eq!(log.read_back().entries.len(), 20, "a client gets one whole piece");
 }
 
-/// Reads hang once the test says so.
+/// A disk whose reads block while the barrier is closed.
 #[derive(Default)]
 struct HungReads(Barrier);
 
@@ -383,7 +383,7 @@ fn a_tear_at_any_byte_drops_the_last_block_and_nothing_else() {
         std::fs::write(&case.segment, &torn).unwrap();
         let mut log = open(case.directory.path());
         assert_eq!(log.recovered, replayed(&earlier), "cut at {}", cut - case.start);
-        // What is written over the torn place must not be disturbed by what is left of it.
+        // The remains of the torn block must not corrupt a new write at the same offset.
         log.write(vec![Record::Promised(ballot(201))]);
         drop(log);
         let log = open(case.directory.path());
@@ -469,8 +469,7 @@ fn a_lost_write_before_the_last_one_is_damage() {
     let mut lost = std::fs::read(&case.segment).unwrap();
     lost[case.start..case.end].copy_from_slice(&case.before[case.start..case.end]);
     std::fs::write(&case.segment, &lost).unwrap();
-    // What is left looks like a block whose first sectors did not arrive, but for the header of the
-    // next one.
+    // Only the header of the next block distinguishes this damage from a torn write.
     let found = error(case.directory.path());
     assert!(matches!(found, LogError::Corrupt { .. }), "{found}");
 }
@@ -595,7 +594,7 @@ fn an_overlong_cluster_name_is_refused() {
     assert!(matches!(found, LogError::NameTooLong { bytes: 256, bytes_max: 255 }), "{found}");
 }
 
-/// Writes down what is done to the disk.
+/// Records the writes and syncs on a disk.
 #[derive(Default)]
 struct Diary(Mutex<Vec<Deed>>);
 
@@ -623,8 +622,8 @@ impl Faults for Diary {
     }
 }
 
-/// A killed process leaves a block that can be read and is not durable; after a failed sync, only
-/// writing it again makes it so.
+/// A killed process can leave a block that is readable but not durable. After a failed sync, the
+/// block becomes durable only if it is written again.
 #[test]
 fn recovered_records_are_synced_before_the_log_opens() {
     let case = with_last_block(vec![genesis()], vec![accepted(1, b"value")]);
@@ -636,7 +635,7 @@ fn recovered_records_are_synced_before_the_log_opens() {
     assert_eq!(*diary.0.lock().unwrap(), wanted);
 }
 
-/// Does not wait for the disk, for tests that only read what was written.
+/// A disk that skips syncs, for tests that only read back what they wrote.
 struct Hasty;
 
 impl Faults for Hasty {
@@ -667,12 +666,13 @@ fn a_torn_repair_of_a_tear_leaves_a_tear() {
             for kept in 0..=bytes.len() {
                 if let Some(last) = kept.checked_sub(1) {
                     let at = *offset as usize + last;
-                    // A byte that was there already leaves the disk of the round before.
+                    // If the byte is unchanged, the previous iteration has already tested this
+                    // state.
                     if std::mem::replace(&mut disk[at], bytes[last]) == bytes[last] {
                         continue;
                     }
                 }
-                // In place: ext4 flushes a file that was truncated and written again.
+                // Overwrite in place, because ext4 flushes a file that is truncated and rewritten.
                 file.write_all_at(&disk, 0).unwrap();
                 let again = try_open(case.directory.path(), owner(), faulty(Arc::new(Hasty)));
                 let again = again.unwrap();
@@ -682,7 +682,7 @@ fn a_torn_repair_of_a_tear_leaves_a_tear() {
     }
 }
 
-/// Lets each sync wait for a word from the test, and counts them.
+/// Counts syncs, and blocks each one until the test releases it.
 struct Gate {
     entered: Mutex<Sender<()>>,
     leave: Mutex<Receiver<()>>,
@@ -720,7 +720,7 @@ fn appends_during_a_sync_share_the_next() {
     for slot in 1..=50 {
         log.append(vec![accepted(slot, b"value"), Record::Chosen(Slot(slot))]);
     }
-    // Chosen by others' votes before its own disk has it, an entry is read all the same.
+    // An entry that peers' votes have chosen is readable before it is durable locally.
     assert_eq!(log.log.read(Slot(50), Slot(50), 1).unwrap(), [entry(b"value")]);
     assert!(log.events.try_recv().is_err(), "nothing is durable while the sync runs");
     may_leave.send(()).unwrap();
@@ -735,7 +735,7 @@ fn appends_during_a_sync_share_the_next() {
     assert_eq!(log.log.read(Slot(50), Slot(50), 1).unwrap(), [entry(b"value")]);
 }
 
-/// Has no room while it is told so.
+/// A disk that is out of space while `full` is set.
 #[derive(Default)]
 struct FullDisk {
     full: AtomicBool,
@@ -757,7 +757,7 @@ impl Faults for FullDisk {
 
     fn write(&self, file: &dyn Handle, bytes: &[u8], offset: u64) -> io::Result<()> {
         if self.full.load(Ordering::SeqCst) {
-            // As the kernel does, some of it gets through.
+            // As on a real disk, part of the write succeeds.
             file.write(&bytes[..bytes.len() / 2], offset)?;
         }
         self.check().and_then(|()| file.write(bytes, offset))
@@ -792,7 +792,7 @@ fn a_full_disk_loses_nothing_and_recovers_when_space_returns() {
     assert!(metrics.written_bytes.get() > 200 * 400 && metrics.sync_seconds.count() > 1);
     let again = open(directory.path());
     assert_eq!(again.recovered, replayed(&records));
-    // All that does not fit in one segment; opened again, the log finds as many.
+    // The records span several segments, and the reopened log counts the same number.
     assert!(metrics.segments.get() > 1);
     assert_eq!(again.metrics.segments.get(), metrics.segments.get());
     assert_eq!(again.metrics.records.get(), 0);

@@ -1,5 +1,5 @@
-//! A log that is truncated on a real directory: what is deleted, what may come back, and what must
-//! not be missing. Crashes at each step are in `tests/properties/log.rs`.
+//! Tests log truncation in a real directory: which segments are deleted, which may reappear after a
+//! crash, and which are required. `tests/properties/log.rs` tests a crash at each step.
 
 use crate::disk_fixture::{Barrier, Faults, PATIENCE, SMALL, beat_of, faulty, genesis, owner};
 use crate::storage::disk::{
@@ -27,7 +27,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Where a segment's header has the version of its layout.
+/// The offset of the format version in a segment's header.
 const VERSION_AT: usize = 8;
 const HEADER_BYTES: usize = 4096;
 
@@ -65,25 +65,25 @@ impl Stepped {
         while self.writer.step().unwrap() != Step::Idle {}
     }
 
-    /// Chooses values of a kilobyte: some 28 fit in a small segment.
+    /// Writes a chosen 1 kB value for each slot. About 28 fit in a small segment.
     fn choose(&mut self, slots: RangeInclusive<u64>) {
         for slot in slots {
             self.write(vec![accepted(slot, &[slot as u8; 1000]), Record::Chosen(Slot(slot))]);
         }
     }
 
-    /// A snapshot holds everything up to this slot.
+    /// Records that a snapshot covers everything up to this slot.
     fn truncate(&mut self, slot: u64) {
         self.write(vec![Record::TruncationPoint(Slot(slot + 1))]);
     }
 
-    /// Deletes what is needed no more; answers how many files that were.
+    /// Deletes the obsolete segments and returns their number.
     fn delete(&mut self) -> usize {
         let Some(mut removal) = self.writer.removal() else { return 0 };
         std::iter::from_fn(|| removal.step().unwrap().then_some(())).count()
     }
 
-    /// The process ends and starts again: the log says what its whole history says.
+    /// Reopens the log, and asserts that its state equals a replay of the untruncated history.
     fn reopen(self, directory: &Path, settings: LogSettings) -> Stepped {
         drop((self.log, self.writer));
         let opened = try_open_after(directory, settings, self.history).unwrap();
@@ -92,7 +92,7 @@ impl Stepped {
     }
 }
 
-/// Without what only a log with a cut beginning says.
+/// Clears the fields that only a truncated log sets.
 fn uncut(recovered: &Recovered<Bytes>) -> Recovered<Bytes> {
     Recovered { is_cut: false, missing: None, ..recovered.clone() }
 }
@@ -131,7 +131,7 @@ fn segments_go_once_a_snapshot_holds_their_entries_and_a_later_one_has_a_checkpo
     assert_eq!(segments(directory.path()).len(), log.delete() + 1);
 }
 
-/// A node that catches up would hold all that it learns within a second in memory.
+/// Otherwise a node that is catching up would buffer a whole second of entries in memory.
 #[test]
 fn entries_that_no_message_waits_for_are_written_once_they_take_megabytes() {
     let directory = directory();
@@ -142,7 +142,7 @@ fn entries_that_no_message_waits_for_are_written_once_they_take_megabytes() {
     }
 }
 
-/// Power cuts bring deleted files back, in any number.
+/// After a power cut, any subset of the deleted files may reappear.
 #[test]
 fn deleted_segments_that_come_back_change_nothing_even_if_they_are_damaged() {
     let directory = directory();
@@ -157,7 +157,7 @@ fn deleted_segments_that_come_back_change_nothing_even_if_they_are_damaged() {
     assert_eq!(log.delete(), 5);
     let history = replayed(&log.history);
     drop((log.log, log.writer));
-    // Which come back, and which of these are damaged.
+    // Two bit masks select the segments that reappear and those that are damaged.
     for (back, damaged) in (1..32).flat_map(|back| [0, 0b10101, 0b11111].map(|bad| (back, bad))) {
         for (index, (path, bytes)) in all[..5].iter().enumerate() {
             let mut bytes = bytes.clone();
@@ -195,7 +195,7 @@ fn a_needed_segment_that_is_missing_or_damaged_is_detected() {
             let name = file.file_name().unwrap().to_str().unwrap();
             assert!(found.contains("the file is missing") && found.contains(name), "{found}");
         }
-        // In the header, the checkpoint and a record.
+        // Flip a bit in the header, in the checkpoint, or in a record.
         for at in [9, HEADER_BYTES - 10, HEADER_BYTES + 50, HEADER_BYTES + 1000] {
             let mut bytes = whole.clone();
             bytes[at] ^= 4;
@@ -234,7 +234,7 @@ fn any_flipped_bit_of_a_checkpoint_is_damage() {
     }
 }
 
-/// One node of all roles, and so many clients.
+/// Builds a configuration with one node that has all roles, and `clients` nodes without roles.
 fn members(number: u64, clients: u64) -> Configuration {
     let Record::Genesis { genesis, .. } = genesis() else { unreachable!("it is the genesis") };
     let mut members: BTreeMap<_, _> = genesis.configuration.members().clone();
@@ -271,8 +271,8 @@ fn a_checkpoint_holds_hundreds_of_members_or_is_left_out() {
     }
 }
 
-/// Whether a configuration is chosen may show only after the segment in which it was accepted. A
-/// checkpoint in between could not tell.
+/// A configuration may be accepted in one segment and chosen only in a later one. A checkpoint
+/// written in between cannot know the result.
 #[test]
 fn members_that_are_not_chosen_yet_are_not_lost_with_their_segment() {
     let directory = directory();
@@ -300,7 +300,7 @@ fn votes_for_open_slots_outlive_an_installed_snapshot() {
     let directory = directory();
     let mut log = Stepped::new(directory.path(), SMALL);
     log.choose(1..=10);
-    // A node that is far behind votes for what is proposed now.
+    // A node that is far behind still votes on new proposals.
     log.write((5_001..=5_060).map(|slot| accepted(slot, &[1; 1000])).collect());
     let configurations = vec![(Slot(1), members(4, 2))];
     log.write(vec![Record::Installed(SnapshotPoint { slot: Slot(5_010), configurations })]);
@@ -316,7 +316,7 @@ fn votes_for_open_slots_outlive_an_installed_snapshot() {
     log.reopen(directory.path(), SMALL);
 }
 
-/// No slot could follow, and a node that adds one to it would panic.
+/// No slot could follow it, and computing the next slot would panic.
 #[test]
 fn a_snapshot_of_the_last_possible_slot_is_no_record() {
     let installed = |slot| {
@@ -330,7 +330,7 @@ fn a_snapshot_of_the_last_possible_slot_is_no_record() {
     assert!(installed(u64::MAX).is_err());
 }
 
-/// Deletions hang while the test says so.
+/// A disk whose deletions block while the barrier is closed.
 #[derive(Default)]
 struct HungDeletions(Barrier);
 
@@ -341,7 +341,7 @@ impl Faults for HungDeletions {
     }
 }
 
-/// Chooses values of a kilobyte up to this slot; after each fortieth there is a snapshot.
+/// Writes a chosen 1 kB value for each slot, and truncates the log at every fortieth slot.
 fn choose_and_truncate(log: &mut Opened, slots: RangeInclusive<u64>) {
     for slot in slots {
         log.write(vec![accepted(slot, &[slot as u8; 1000]), Record::Chosen(Slot(slot))]);
@@ -351,8 +351,8 @@ fn choose_and_truncate(log: &mut Opened, slots: RangeInclusive<u64>) {
     }
 }
 
-/// Each write makes the log look for old segments. Without a pause there would be new ones sooner
-/// than old ones go.
+/// Writes until at most `most` segments remain, because each write triggers a cleanup. The pause
+/// keeps the log from creating segments faster than it deletes them.
 #[expect(clippy::disallowed_methods, reason = "a pause between writes, not for a condition")]
 fn write_until_segments_are(log: &mut Opened, directory: &Path, most: usize) {
     let begun = Instant::now();
@@ -379,7 +379,7 @@ fn a_deletion_that_hangs_holds_up_no_write() {
     assert!(log.log.read(Slot(200), Slot(200), 1).is_err(), "only a snapshot holds it");
 }
 
-/// Files open late while the test says so.
+/// A disk on which opening a file blocks while the barrier is closed.
 #[derive(Default)]
 struct HungOpens(Barrier);
 

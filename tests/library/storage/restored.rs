@@ -1,5 +1,5 @@
-//! How the log of a node begins whose cluster is formed from a backup: what a crash on the way, a
-//! damaged backup or another one does to it.
+//! Tests how a node initialises its log from a backup, including crashes, damaged backups and wrong
+//! backups.
 
 use crate::disk_fixture::{PATIENCE, SMALL, beat_of, genesis, owner};
 use crate::storage::disk::directory;
@@ -65,7 +65,7 @@ fn founder() -> GenesisFile {
     GenesisFile { genesis, generation, restored: None }
 }
 
-/// Puts a backup and the genesis that names it into a node's directory.
+/// Writes a backup, and a genesis file that refers to it, into a node's directory.
 fn hand_over(directory: &Path) -> Restored {
     let store = old_store();
     let configurations = vec![(Slot(1), founder().genesis.configuration)];
@@ -92,7 +92,7 @@ fn give_genesis(directory: &Path, restored: &Restored) {
     fs::write(directory.join(GENESIS_FILE), encode_genesis(&file).unwrap()).unwrap();
 }
 
-/// Opens the node's log, and has it begin.
+/// Opens the node's log and initialises it.
 fn begin(directory: &Path) -> (Recovered<Bytes>, Result<(), FoundingError>) {
     let (mut log, mut recovered, events) = open(directory);
     let disk: Arc<dyn Storage> = Arc::new(Kernel);
@@ -110,7 +110,7 @@ fn open(directory: &Path) -> (DiskLog, Recovered<Bytes>, Receiver<LogEvent>) {
     (log, recovered, events)
 }
 
-/// What the node starts from.
+/// Loads the snapshot that the node would start from.
 fn load(directory: &Path) -> Loaded {
     let (path, cluster) = (directory.join("store"), founder().genesis.cluster);
     let (snapshots, _worker) = open_stepped(&path, cluster, true, Arc::new(Kernel)).unwrap();

@@ -1,4 +1,4 @@
-//! Snapshots on a real directory: written, damaged, transferred, and without room.
+//! Tests snapshots in a real directory: writing, corruption, transfers and full disks.
 
 use crate::disk_fixture::{Faults, PATIENCE, beat_of, faulty, genesis};
 use bytes::Bytes;
@@ -27,7 +27,7 @@ use std::time::Duration;
 
 const CLUSTER: ClusterId = ClusterId(5);
 
-/// Rows of this size make three blocks of a dozen.
+/// Twelve values of this size fill three blocks.
 const LARGE: usize = 256 * 1024;
 
 /// A store at the first cluster version with snapshots, filled by one client.
@@ -96,7 +96,7 @@ fn path(directory: &Path, slot: Slot) -> PathBuf {
     directory.join(format!("{:020}.snapshot", slot.0))
 }
 
-/// A node's snapshots, with a worker whose steps the test takes.
+/// A node's snapshot storage, with a worker that the test steps manually.
 struct Stepped {
     directory: tempfile::TempDir,
     snapshots: DiskSnapshots,
@@ -125,7 +125,7 @@ impl Stepped {
         events
     }
 
-    /// Writes a snapshot; says which digest it has.
+    /// Writes a snapshot and returns its digest.
     fn take(&mut self, snapshot: Snapshot) -> u64 {
         let taken = snapshot.head.point.slot;
         self.snapshots.take(snapshot);
@@ -180,7 +180,7 @@ fn a_store_goes_on_from_its_snapshot_as_if_it_had_applied_everything() {
     let store = loaded.store.expect("the node keeps a store");
     let (session, sequence) = (filled.session, filled.sequence);
     let mut again = Filled { store, session, sequence };
-    // A retry finds its outcome, and what is new has the next revision.
+    // In both stores, a retry gets its original outcome and a new write gets the next revision.
     for filled in [&mut filled, &mut again] {
         filled.put(3..7, 100);
         let epoch = filled.store.revision();
@@ -226,7 +226,7 @@ fn a_transfer_goes_on_from_another_node() {
     };
     assert!(turns > 3, "that was no transfer of several pieces");
     assert_eq!(loaded.store.unwrap().digest(), filled.store.digest());
-    // It is a snapshot like any other now, and a late piece does not begin it again.
+    // The received snapshot can be served to peers, and a late chunk does not restart the transfer.
     let late = node.piece(None, 0);
     assert_eq!((late.slot, late.bytes.len()), (slot, PIECE_BYTES));
     assert!(matches!(node.receive(late), SnapshotEvent::Received { .. }));
@@ -246,7 +246,7 @@ fn a_node_without_a_store_receives_the_beginning_and_no_more() {
     assert!(loaded.store.is_none());
     let again = witness.snapshots.load_newest(Slot(u64::MAX)).unwrap().unwrap();
     assert_eq!(again.head, loaded.head);
-    // Its own snapshot is of use to another witness, and to no node with a store.
+    // A witness's snapshot has no data, so only another witness can use it.
     let small = witness.piece(None, 0);
     assert!(small.bytes.len() < 1000);
     let mut second = Stepped::new(false);
@@ -282,7 +282,7 @@ fn damage_is_found_wherever_it_is() {
     let expected = format!("{} is damaged at byte {}", path.display(), whole.len());
     assert!(error.starts_with(&expected), "{error}");
 
-    // An older one takes its place, and no peer receives the damaged one.
+    // The node falls back to an older snapshot, and sends no peer the damaged one.
     let loaded = node.snapshots.load_newest(Slot(u64::MAX)).unwrap().unwrap();
     assert_eq!(loaded.head.point.slot, first);
     assert!(node.names().iter().any(|name| name.ends_with(".damaged")));
@@ -290,7 +290,7 @@ fn damage_is_found_wherever_it_is() {
     assert_eq!(node.piece(None, 0).slot, first);
 }
 
-/// Another thread checks it while the rows are loaded.
+/// Another thread verifies the file while its rows are loaded.
 #[test]
 fn a_large_snapshot_is_loaded_whole_or_refused() {
     let mut filled = Filled::new();
@@ -318,7 +318,7 @@ fn a_file_is_checked_when_a_peer_begins_anew_and_a_damaged_one_is_not_sent() {
     let sound = fs::read(&file).unwrap();
     let mut damaged = sound.clone();
     damaged[sound.len() / 2] ^= 1;
-    // Answers whether the peer gets a piece, and whether the file is then found damaged.
+    // Returns whether the peer gets a chunk, and whether the file is then reported as damaged.
     let begin = |node: &mut Stepped| {
         node.snapshots.read_for_peer(PieceWanted { to: NodeId(9), slot: None, offset: 0 });
         match &node.run()[..] {
@@ -338,7 +338,7 @@ fn a_file_is_checked_when_a_peer_begins_anew_and_a_damaged_one_is_not_sent() {
     assert!(fs::read(&file).unwrap() == sound && begin(&mut node) == (true, false));
 }
 
-/// A disk that notes its longest write.
+/// A disk that records the size of its largest write.
 #[derive(Default)]
 struct Longest(AtomicUsize);
 
@@ -441,7 +441,7 @@ fn a_disk_that_fails_costs_one_snapshot() {
     assert!(matches!(node.receive(peer.piece(None, 0)), SnapshotEvent::Loaded(_)));
 }
 
-/// In a quiet cluster the next one may be due in days, and the node is degraded until then.
+/// Without a retry, the node would stay degraded until the next snapshot, which can take days.
 #[test]
 fn a_snapshot_without_room_is_written_once_there_is_some() {
     let faults = Arc::new(Failing::default());
@@ -489,7 +489,7 @@ fn an_old_snapshot_stays_while_a_peer_gets_it() {
     assert_eq!(node.names().len(), 1);
 }
 
-/// The node may have got the entries that it lacked from a peer that still had them.
+/// A transfer is abandoned if the node gets the missing entries from a peer's log instead.
 #[test]
 fn a_transfer_that_ends_in_the_middle_leaves_nothing() {
     let mut filled = Filled::new();

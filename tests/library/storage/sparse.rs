@@ -1,6 +1,7 @@
-//! Sparse segments: large values are written once, and damage is still told from a torn write.
+//! Tests sparse log segments, which are not prefilled with a pattern. Large values are therefore
+//! written only once, but corruption must still be distinguishable from a torn write.
 //!
-//! `sparse_log/` is a log that version 0.3.0 wrote. It must never be written again.
+//! `sparse_log/` is a log that version 0.3.0 wrote. It must never be regenerated.
 
 use crate::disk_fixture::{Faults, PATIENCE, beat_of, faulty, genesis, owner};
 use bytes::Bytes;
@@ -55,7 +56,7 @@ fn open(directory: &Path, segment_bytes: u64, disk: Arc<Counting>) -> Result<Ope
     open_stepped(directory, owner(), settings, faulty(disk), LogMetrics::default(), beat)
 }
 
-/// The lengths of the values that a start finds.
+/// Reopens the log and returns the lengths of the recovered values.
 fn values_in(directory: &Path) -> Result<Vec<usize>, LogError> {
     let length = |entry: Arc<Entry<Bytes>>| match &entry.payload {
         Payload::Command(value) => value.len(),
@@ -89,7 +90,7 @@ impl Rig {
         Rig { directory, log, writer, slot: Slot(0) }
     }
 
-    /// Its second segment is sparse, and holds all values but the first.
+    /// Creates a log whose second segment is sparse and holds all values except the first.
     fn tiny(values: &[usize]) -> Rig {
         let mut rig = Rig::new(TINY, Arc::default());
         rig.log.allow_sparse_segments();
@@ -109,7 +110,7 @@ impl Rig {
         self.log.append(vec![Record::Learned { slot: self.slot, entry: Arc::new(entry) }]);
     }
 
-    /// A block for each value.
+    /// Writes one block for each value length.
     fn write(&mut self, values: &[usize]) {
         for bytes in values {
             self.append(*bytes);

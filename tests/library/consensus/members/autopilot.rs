@@ -12,7 +12,7 @@ use paxos_ssh::wire::show::event::What;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// In ticks.
+/// How many ticks an acceptor may be silent before it is considered dead.
 const DEAD_AFTER: usize = 100;
 
 impl Cluster {
@@ -27,7 +27,7 @@ impl Cluster {
         cluster
     }
 
-    /// All nodes load these settings.
+    /// Sets the autopilot mode on all nodes.
     fn pilot(&mut self, mode: AutopilotMode) {
         let dead_after = Duration::from_millis(10 * DEAD_AFTER as u64);
         let settings = AutopilotSettings { mode, dead_after, zones: BTreeMap::new() };
@@ -92,7 +92,7 @@ fn a_dead_acceptor_is_replaced_and_comes_back_as_a_learner() {
     assert_eq!(cluster.recorded(leader), 2, "one more, of two changes");
     cluster.put(4);
 
-    // It gets what it missed, and its vote is not given back.
+    // The node catches up after its restart, but does not become a voter again.
     cluster.start(dead);
     cluster.wait_until_caught_up(dead);
     cluster.put(dead);
@@ -103,7 +103,7 @@ fn a_dead_acceptor_is_replaced_and_comes_back_as_a_learner() {
     assert_eq!(status.decision, "every acceptor answers");
 }
 
-/// With its vote missing as well, the cluster would have no quorum.
+/// A learner with a full disk could not vote either, so promoting it would cost the quorum.
 #[test]
 fn a_learner_takes_over_only_when_its_disk_has_room() {
     let mut cluster = Cluster::with_learner();

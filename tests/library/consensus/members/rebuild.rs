@@ -1,4 +1,4 @@
-//! Stores that are built while their node runs, with real files of snapshots.
+//! Tests rebuilding the store of a running node, using real snapshot files.
 
 use super::{ACCEPTOR, Cluster, LEARNER, NONE, demote, promote};
 use bytes::Bytes;
@@ -11,13 +11,13 @@ use paxos_ssh::paxos::members::change::MemberChange;
 use paxos_ssh::store::engine::{Batch, Change, Engine, ReadEngine, Space};
 use paxos_ssh::store::{KeyValue, Store};
 
-/// Bytes of entries that a snapshot covers: some twenty writes.
+/// The bytes of log entries between snapshots, which is about twenty writes.
 const SNAPSHOT_AFTER: u64 = 2048;
 
-/// More steps than a store takes from the snapshot that shows its damage until it is rebuilt.
+/// An upper bound on the steps from detecting a damaged store to finishing its rebuild.
 const STEPS: usize = 30;
 
-/// The first key gets the row of the second.
+/// Corrupts the store by overwriting key `1` with the row of key `2`.
 fn damage(loaded: &mut Loaded) {
     let mut rows = loaded.store.as_ref().unwrap().view().rows().clone();
     let (space, key) = (Space::Keys, Bytes::from_static(b"1"));
@@ -27,7 +27,7 @@ fn damage(loaded: &mut Loaded) {
 }
 
 impl Cluster {
-    /// All logs are cut. Answers a node that does not lead as well.
+    /// Creates a cluster whose logs have all been truncated. Also returns the ID of a follower.
     fn with_snapshots() -> (Cluster, u64) {
         let mut cluster = Cluster::founded_with(SNAPSHOT_AFTER);
         cluster.raise();
@@ -45,7 +45,8 @@ impl Cluster {
         Some(self.processes[&id].driver.store()?.view().list(b"", None, usize::MAX))
     }
 
-    /// Damages a store, and writes until its next snapshot is due and those of the others are done.
+    /// Corrupts a node's store, then writes until its next snapshot is due and its peers have
+    /// finished theirs.
     fn damage_until_snapshot(&mut self, id: u64) {
         self.stop(id);
         self.start_with(id, damage);
@@ -60,14 +61,14 @@ impl Cluster {
         self.stalled = None;
     }
 
-    /// A tick, and one step of each message and disk.
+    /// Advances one tick, with one round of message delivery and disk syncs.
     fn step(&mut self) {
         self.clock.advance(TICK);
         (1..=3).for_each(|id| self.event(id, Event::Tick));
         self.go_on();
     }
 
-    /// The node gets the keys of the leader, and has them at once after a restart.
+    /// Asserts that the node gets the same keys as the leader, and still has them after a restart.
     #[track_caller]
     fn is_rebuilt(&mut self, id: u64) {
         let leader = self.leader();
@@ -79,7 +80,7 @@ impl Cluster {
         assert!(self.keys(id).unwrap().iter().all(|(_, row)| row.version == 1), "written twice");
     }
 
-    /// The slot and the digest of the newest file.
+    /// Returns the slot and digest of the node's newest snapshot.
     fn snapshot(&self, id: u64) -> (Slot, u64) {
         let files = std::fs::read_dir(self.folders[&id].path()).unwrap();
         let files =
@@ -105,7 +106,7 @@ fn a_damaged_node_votes_and_serves_until_its_store_is_rebuilt() {
     assert_eq!(cluster.keys(damaged), None);
     cluster.stalled = None;
     cluster.wait_for("it has a store", |cluster| cluster.keys(damaged));
-    // It takes its snapshots where the others do, once the leader leaves none out for it.
+    // Once the leader stops postponing snapshots for the transfer, both snapshot at the same slots.
     cluster.pass(6_100);
     (0..60).for_each(|_| cluster.put(damaged));
     cluster.pass(1);
@@ -155,7 +156,8 @@ fn a_running_node_with_a_cut_log_gets_a_store_when_it_becomes_a_learner() {
         cluster.stop(node);
         cluster.start(node);
         (0..50).for_each(|_| cluster.put(leader));
-        // A witness takes a snapshot without rows, later than those of the stores.
+        // A witness (a voter without a store) takes a snapshot without data, later than the other
+        // nodes.
         cluster.pass(1_100);
         assert_eq!(cluster.keys(node), None);
         cluster.make(leader, promote(node, LEARNER));
@@ -173,7 +175,7 @@ fn a_former_learner_catches_up_from_a_snapshot_without_rows() {
     (0..50).for_each(|_| cluster.put(leader));
     cluster.pass(1_100);
     let before = cluster.log_begins_at(former);
-    // The only store sends no snapshot.
+    // Prevent the only node with a store from sending its snapshot.
     cluster.stalled = Some(leader);
     cluster.make(leader, MemberChange::Quorums { phase1: 2, phase2: 1 });
     cluster.pass(1_100);

@@ -1,4 +1,4 @@
-//! The right to a lease, what judging it costs, and leases that puts make.
+//! Tests lease permissions, the cost of checking them, and leases that puts create implicitly.
 
 use super::*;
 
@@ -7,7 +7,7 @@ fn a_lease_of_any_size_is_renewed_on_the_thread_that_applies() {
     for version in [4, 5] {
         let (mut node, app) = (Node::at(version), user("app"));
         let lease = node.grant(&app, 60);
-        // More than 4 MiB of names.
+        // The keys total more than 4 MiB.
         node.fill(&format!("app/{}", "x".repeat(1_000)), 5_000, b"v", Attach::Lease(lease));
         (node.threads_run, node.turn_work_max) = (false, 0);
         let colleague =

@@ -1,4 +1,4 @@
-//! Memory that short requests can make a store take.
+//! Tests that small requests cannot make a store use excessive memory.
 
 use super::*;
 use paxos_ssh::store::cost::KEPT_BYTES_MAX;

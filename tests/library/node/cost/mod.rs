@@ -1,5 +1,5 @@
-//! What requests may cost a node, counted in work and memory. The node is the only acceptor of its
-//! cluster, and the test runs the work of its other threads.
+//! Tests the bounds on the work and memory that requests can cost a node. The node is the only
+//! acceptor of its cluster, and the test itself runs the node's background tasks.
 
 mod leases;
 mod memory;
@@ -36,7 +36,7 @@ use std::time::Duration;
 
 const ME: NodeId = NodeId(1);
 
-/// It keeps a store and does not vote.
+/// A learner that stores data but does not vote.
 const PEER: NodeId = NodeId(2);
 
 /// Far longer than an election or a write takes.
@@ -61,9 +61,10 @@ struct Node {
     disk: MemoryDisk,
     world: FakeWorld,
     peers: FakePeers,
-    /// While false, the work of other threads does not end.
+    /// Whether background tasks run. While this is false, they stay queued.
     threads_run: bool,
-    /// The most work of one turn, and the most memory of store and history after one.
+    /// The peak work of one event loop iteration. `memory_max` is the peak size of store and
+    /// history.
     turn_work_max: u64,
     memory_max: u64,
 }
@@ -156,7 +157,7 @@ impl Node {
         self.world.task_count()
     }
 
-    /// One tick passes, in which all becomes durable.
+    /// Advances one tick and syncs the disk.
     fn tick(&mut self) {
         self.world.advance(TICK);
         self.turn(Event::Tick);
@@ -182,7 +183,7 @@ impl Node {
         self.pass_until(|node| node.driver.now() >= end);
     }
 
-    /// Hands a request in, without ending the turn.
+    /// Submits a request without finishing the current event loop iteration.
     fn hand_in(
         &mut self,
         caller: &Caller,
@@ -233,7 +234,7 @@ impl Node {
         self.ask(caller, Request::txn(Txn::of(vec![Op::put_with(key, "v", lease)]))).map(drop)
     }
 
-    /// Writes so many keys under a prefix.
+    /// Writes `count` keys under a prefix.
     fn fill(&mut self, prefix: &str, count: usize, value: &[u8], lease: Attach) {
         let put = |at| Op::put_with(format!("{prefix}{at:06}"), value, lease);
         let each = ((1 << 20) / (prefix.len() + value.len() + 64)).clamp(1, 2_048);
@@ -248,12 +249,12 @@ fn admin() -> Caller {
     Caller::new("admin", None)
 }
 
-/// A user who may write under its name and a slash.
+/// Returns a user who may write under the prefix `NAME/`.
 fn user(name: &str) -> Caller {
     Caller::new(name, Some(&[KeyRange::prefix(format!("{name}/"))]))
 }
 
-/// A transaction with these operations, nested as deep as their number needs.
+/// Builds a transaction from these operations, nesting them if there are too many for one level.
 fn nested(mut operations: Vec<Op>) -> Txn {
     const WIDTH: usize = 42;
     while operations.len() > WIDTH {
@@ -262,7 +263,7 @@ fn nested(mut operations: Vec<Op>) -> Txn {
     Txn::of(operations)
 }
 
-/// Holds of every key under the prefix.
+/// Returns a comparison that is true for every key under the prefix.
 fn all_exist(prefix: &str) -> Compare {
     Compare {
         keys: KeyRange::prefix(prefix),
@@ -271,7 +272,7 @@ fn all_exist(prefix: &str) -> Compare {
     }
 }
 
-/// A transaction with these compares, in nested ones, that puts a key.
+/// Builds a transaction that evaluates `compares` in nested transactions, and puts `key`.
 fn comparing(compares: &[Compare], key: &str) -> Request {
     let inner = |some: &[Compare]| Op::Txn(Txn { compares: some.to_vec(), ..Txn::default() });
     let operations = compares.chunks(42).map(inner).chain([Op::put(key, "")]);

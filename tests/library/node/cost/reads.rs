@@ -1,4 +1,4 @@
-//! Large reads: when they end, and how users share the threads for them.
+//! Tests when large reads are cancelled, and how users share the threads that run them.
 
 use super::*;
 use paxos_ssh::store::range::{RangeRead, SortBy};
@@ -17,7 +17,7 @@ fn with_keys() -> Node {
     node
 }
 
-/// It would visit 350 million keys, so the test would not end either.
+/// Builds a read that would visit 350 million keys, so the test hangs unless it is cancelled.
 fn endless() -> Request {
     sorted(70_000, 1)
 }

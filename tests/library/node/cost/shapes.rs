@@ -1,6 +1,6 @@
-//! Legal requests of the largest and oddest shapes, against stores of many shapes.
+//! Runs very large and unusual, but valid, requests against randomly generated stores.
 //!
-//! `COST_SEEDS=200` tries more of them.
+//! Set `COST_SEEDS=200` for more cases.
 
 use super::*;
 use paxos_ssh::store::cost::{COMPARED_ROWS_MAX, KEPT_BYTES_MAX};
@@ -9,7 +9,8 @@ use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 const LIMIT: u64 = 32 << 20;
 
-/// The last slot of a turn may pass its limit, and reads have a share of their own.
+/// The most work allowed in one event loop iteration. It exceeds `TURN_WORK_MAX`, because the last
+/// slot may overshoot that limit and reads have a separate budget.
 const TURN_WORK_BOUND: u64 = 4 * paxos_ssh::node::state::backlog::TURN_WORK_MAX;
 
 /// Keys under one prefix.
@@ -29,8 +30,8 @@ impl Draw {
         all[self.random.random_range(0..all.len())]
     }
 
-    /// Many small keys, some large values, or long names; without a lease, with one, or each with
-    /// its own.
+    /// Adds many small keys, a few large values, or long keys. They have no lease, a shared lease,
+    /// or one lease each.
     fn add_part(&mut self, node: &mut Node) {
         let (count, name, value) =
             self.one_of(&[(6_000, 0, 1), (4, 0, 1_400_000), (300, 3_000, 0), (50, 0, 9)]);
@@ -121,7 +122,7 @@ fn work_and_memory_stay_bounded_and_a_holder_keeps_its_lease() {
             let all: Vec<Pending> = requests.into_iter().map(|it| node.begin(&app, it)).collect();
             assert!(node.ask(&holder, Request::RenewLease(lease)).is_ok(), "seed {seed}");
             node.pass_until(|_| all.iter().all(Pending::is_answered));
-            // Each may visit or change the whole store a few times, and never once for each part.
+            // A request may scan or change the whole store a few times, but not once per operation.
             let linear = 4 * (2 * 6_000 + 4 * rows + (node.memory_max >> 10));
             let work = node.store().work() - work;
             assert!(work <= linear.min(4 * COMPARED_ROWS_MAX), "seed {seed}: {work} of {linear}");

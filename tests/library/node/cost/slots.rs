@@ -1,4 +1,4 @@
-//! The budget of compares, and slots of any size.
+//! Tests the work limit for a transaction's comparisons, and log entries that are costly to apply.
 
 use super::*;
 use paxos_ssh::internal::wire::PeerMessage;
@@ -10,7 +10,7 @@ use paxos_ssh::wire::log::marks::split_mark;
 
 const KEYS: usize = 8_192;
 
-/// Compares that take exactly the budget of rows.
+/// The number of range comparisons that exactly reaches `COMPARED_ROWS_MAX`.
 const COMPARES: usize = COMPARED_ROWS_MAX as usize / KEYS;
 
 /// Removes all messages that the node has sent, and returns its statements.
@@ -128,7 +128,7 @@ fn a_write_of_another_user_passes_a_queue_of_costly_ones() {
     assert!(costly.iter().all(|pending| node.wait_for(pending).is_ok()));
 }
 
-/// A node of an older program would skip such an entry, and its store would differ.
+/// A node of an older version would skip such an entry, and its store would diverge.
 #[test]
 fn no_entry_of_cluster_version_5_is_proposed_below_it() {
     let is_new = |command: &Bytes| {
@@ -147,6 +147,6 @@ fn no_entry_of_cluster_version_5_is_proposed_below_it() {
     };
     assert_eq!(new_entries_of_some_requests(&mut node), 0);
     node.raise(5);
-    // The version, the history's limit, and the four writes.
+    // The six entries are the version change, the history limit and the four writes.
     assert_eq!(new_entries_of_some_requests(&mut node), 6);
 }

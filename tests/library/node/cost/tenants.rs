@@ -1,4 +1,5 @@
-//! What one tenant may take of the room that all share, and the limits that an operator sets.
+//! Tests how much shared capacity one tenant can use, and the quotas and rate limits that operators
+//! set.
 
 use super::*;
 use paxos_ssh::config::{Environment, Loaded};
@@ -21,7 +22,7 @@ fn in_session(nonce: usize, sequence: usize) -> String {
     format!("session-{nonce:032x}-{sequence}-0")
 }
 
-/// Two certificates, and two users of one.
+/// Returns two pairs of tenants: one with separate certificates, and one that shares a sidecar's.
 fn pairs() -> [[Caller; 2]; 2] {
     let names = ["noisy", "quiet"];
     [names.map(|it| Caller::new(it, None)), names.map(|it| Caller::claiming("sidecar", it))]
@@ -56,7 +57,7 @@ impl Node {
         all.iter().filter(|it| matches!(it.take(), Ok(Ok(_)))).count()
     }
 
-    /// Puts under so many ids, and says how many were served.
+    /// Sends `count` puts with request IDs from `id`, and returns how many succeeded.
     fn flood(&mut self, caller: &Caller, count: usize, id: impl Fn(usize) -> String) -> usize {
         let some = |first: usize| {
             let one = |at| self.hand_in(caller, put("k", 1), Some(&id(at)), SECOND);
@@ -233,7 +234,7 @@ fn a_key_that_is_deleted_and_written_again_keeps_its_room_in_a_quota() {
     node.ask(&user, put("a/k", 60)).unwrap();
     let both = [put("a/k", 60), put("a/s", 1)].map(|it| node.begin(&user, it));
     assert_eq!(node.served(&both), 2, "a replacement does not count twice");
-    // The dear write fills the window, so the put waits.
+    // The expensive write fills the proposal window, so the put waits.
     let [deleted, _dear, again] =
         [delete("a/k"), comparing(&[all_exist("b/")], "k"), put("a/k", 60)]
             .map(|it| node.begin(&user, it));

@@ -1,5 +1,4 @@
-//! When a node discards its store, and what becomes of the writes of its clients until it has
-//! another.
+//! Tests when a node discards a damaged store, and how it handles client writes during the rebuild.
 
 use super::{Chosen, LEADER, ME, Node, PEER, SECOND, WITNESS, is_done, is_unknown, told};
 use bytes::Bytes;
@@ -14,7 +13,7 @@ use paxos_ssh::store::outcome::Outcome;
 use paxos_ssh::wire::peer::snapshot_call::SnapshotMessage;
 use paxos_ssh::wire::peer::store_call::StoreAnswer;
 
-/// Where the snapshots are compared. Those of [`Chosen`] have the digest 5.
+/// The slot at which snapshot digests are compared. Snapshots from [`Chosen`] have the digest 5.
 const AT: Slot = Slot(2);
 
 fn started() -> (Node, Chosen) {
@@ -37,7 +36,7 @@ impl Node {
         self.hear(Event::Snapshot(SnapshotEvent::Cleared));
     }
 
-    /// Its log was read from the snapshot up to this slot.
+    /// Delivers the entries between the snapshot and `last`, as if read from the node's own log.
     fn read_back(&mut self, chosen: &Chosen, last: Slot) {
         let entries = chosen.entries[AT.0 as usize..last.0 as usize].to_vec();
         let read = ReadBack { to: ME, first: AT.next(), entries, chosen: last, more: false };
@@ -136,7 +135,7 @@ fn an_upstream_that_is_ahead_of_the_new_store_neither_fails_a_write_nor_repeats_
     let put = node.forwarded().remove(0);
     chosen.execute(&put);
     node.rebuild(&chosen);
-    // Much later in the log, a copy of the write found its session gone.
+    // Much later in the log, a duplicate of the write fails because its session has expired.
     node.hear(answer(vec![(put.sequence, outcome_code(Outcome::SessionUnknown))]));
     assert_eq!(node.forwarded(), []);
     node.learn(&chosen, 1);

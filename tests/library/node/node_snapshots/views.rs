@@ -1,4 +1,4 @@
-//! What views of the store keep alive while their readers stall.
+//! Tests the limit on the old data that stalled readers can pin through their views of the store.
 
 use super::{Chosen, ME, Node, WITNESS};
 use bytes::Bytes;
@@ -9,7 +9,7 @@ use paxos_ssh::node::state::world::TICK;
 use paxos_ssh::store::command::Condition;
 use paxos_ssh::wire::peer::store_call::{Query, StoreAnswer, StoreCall};
 
-/// Keys of a mebibyte each: three such stores are more than views may keep, two are not.
+/// The number of 1 MiB values. Views may pin two versions of such a store, but not three.
 const KEYS: usize = 20;
 
 fn overwrite(node: &mut Node, chosen: &mut Chosen) {
@@ -21,7 +21,7 @@ fn overwrite(node: &mut Node, chosen: &mut Chosen) {
     node.pass(TICK);
 }
 
-/// A node without a store asks for a page of a list. Answers why it gets none.
+/// Requests a page of a list as a node without a store. Returns the error, if there is one.
 fn refusal(node: &mut Node, token: u64, page: u64) -> Option<String> {
     let query = Query::List { prefix: Bytes::new(), after: None, limit: 1, keys_only: true };
     let call = StoreCall::Read { token, page, linearizable: false, patience: TICK, query };

@@ -158,13 +158,13 @@ const TABLE: &[(&str, &[&str])] = &[
 const CONTROLLER_LAYERS: &[&[&str]] =
     &[&["host"], &["desired", "keys"], &["facts"], &["plan"], &["apply"], &["tools"]];
 
-/// What a folder of the controller may not name, and why.
+/// Identifiers that a controller folder must not use, with the advice for a violation.
 const CONTROLLER_BANS: &[(&str, &[&str], &str)] = &[
     ("apply", &["Desired", "Logins", "PlainKey", "SidecarSpec", "Sources"], "take it from a step"),
     ("plan", &["Cluster", "ClusterKeys", "Host", "SystemTime", "fs", "thread"], "make it a fact"),
 ];
 
-/// Only files whose paths start like this may use released items.
+/// The path prefixes of the files that may use the frozen compatibility API in `src/released/`.
 const NAMES_RELEASED: &[&str] = &[
     "src/released/",
     // The errors of the Rust client hold the released `Failure`.
@@ -176,7 +176,8 @@ const NAMES_RELEASED: &[&str] = &[
     "tests/library/stored_node.rs",
 ];
 
-/// Released methods that can be called without naming a frozen type, by their usual receiver.
+/// Compatibility methods that can be called without mentioning a frozen type, grouped by the usual
+/// name of their receiver.
 const RELEASED_CALLS: &[(&str, &[&str])] = &[
     ("NodeHandle", &["new", "status"]),
     ("driver", &["status"]),
@@ -191,7 +192,7 @@ const RELEASED_CALLS: &[(&str, &[&str])] = &[
 const PURE: &[(&str, &[&str])] =
     &[("paxos", &[]), ("gossip", &[]), ("store", &["bytes", "smallvec"])];
 
-/// What pure folders may not call.
+/// Paths that the `PURE` folders must not use, with the reason.
 const PATHS_NOT_PURE: &[(&str, &str)] = &[
     ("std::time", "time comes in as ticks or as replicated time"),
     ("core::time", "time comes in as ticks or as replicated time"),
@@ -210,7 +211,7 @@ const PATHS_NOT_PURE: &[(&str, &str)] = &[
     ("std::hash::RandomState", "differs from run to run"),
 ];
 
-/// Words that pure folders may not even import under a longer name.
+/// Identifiers that the `PURE` folders must not use under any path, with the reason.
 const WORDS_NOT_PURE: &[(&str, &str)] = &[
     ("Instant", "time comes in as ticks or as replicated time"),
     ("SystemTime", "time comes in as ticks or as replicated time"),
@@ -228,11 +229,11 @@ const WORDS_NOT_PURE: &[(&str, &str)] = &[
     ("getrandom", "randomness is handed in, as a seed"),
 ];
 
-/// Crates that one folder knows, whatever the others do.
+/// Crates that only one folder may use, with that folder.
 const CALLERS_OF: &[(&str, &str)] = &[("russh", "transport"), ("ssh_key", "transport")];
 
-/// Crates that wait, and what must run without them, tests included: one seed is one history only
-/// where nothing but the simulator decides what runs next.
+/// Async crates, which the code and tests in `NEVER_WAITS` must not use. A seed reproduces a run
+/// only if the simulator alone decides what runs next.
 const WAITING: &[&str] = &["tokio", "russh"];
 const NEVER_WAITS: &[&str] = &["tests/sim/", "src/paxos/", "src/gossip/", "src/store/"];
 
@@ -240,8 +241,8 @@ const NEVER_WAITS: &[&str] = &["tests/sim/", "src/paxos/", "src/gossip/", "src/s
 /// what folders re-export under their released paths.
 const OPEN_TO_ALL: &[&str] = &["advice", "files", "released"];
 
-/// Code that writes commands in quotes, for `advice::decode`: that of nodes and sidecars, which
-/// send their hints, and two files whose hints are constants.
+/// Code that may put quoted commands in its messages, for `advice::decode` to parse. This covers
+/// nodes and sidecars, which send hints to clients, and two files whose hints are constants.
 const QUOTES_COMMANDS: &[&str] = &[
     "api/",
     "cli/daemon/",
@@ -254,7 +255,8 @@ const QUOTES_COMMANDS: &[&str] = &[
     "controller/keys/nodes.rs",
 ];
 
-/// Code that names commands in help, in a view, or to describe a state or a key.
+/// Code that mentions commands in help, views or descriptions, and is exempt from the rule on
+/// hints.
 const WITHOUT_HINTS: &[&str] = &[
     "api/health.rs",
     "cli/daemon/mod.rs",
@@ -263,10 +265,10 @@ const WITHOUT_HINTS: &[&str] = &[
     "wire/words/help.rs",
 ];
 
-/// Source files in one folder: what a reader takes in at once.
+/// The most source files in one folder, so that it stays easy to survey.
 const FOLDER_FILES_MAX: usize = 25;
 
-/// Files that import each other, directly or not: none of them can be read without the others.
+/// The most files in an import cycle. Such files cannot be understood separately.
 const CYCLE_FILES_MAX: usize = 15;
 
 /// Lines of a file before its tests.
@@ -278,14 +280,15 @@ const FUNCTION_LINES_MAX: usize = 70;
 /// As in `.rustfmt.toml`.
 const LINE_CHARS_MAX: usize = 100;
 
-/// Names under which everything fits.
+/// File and folder names that are banned as too vague.
 const GRAB_BAGS: &[&str] =
     &["util", "utils", "common", "helper", "helpers", "manager", "managers", "misc", "shared"];
 
-/// Macros that mean "not yet".
+/// Macros that indicate unfinished work.
 const LEFT_BEHIND: &[&str] = &["todo", "unimplemented", "dbg"];
 
-/// Built from halves, so that this file does not break its own rule.
+/// Returns machine-specific path prefixes. They are assembled here so that this file passes the
+/// rule.
 fn machine_paths() -> Vec<String> {
     ["work", "root", "home", "Users", "tmp/t", "tmp/w"].map(|place| format!("/{place}/")).to_vec()
 }
@@ -329,7 +332,7 @@ fn demand_none(violations: &[Violation]) {
     assert!(lines.is_empty(), "{} places to tidy:\n{}", lines.len(), lines.join("\n"));
 }
 
-/// The lines at which `rule` finds fault with one file of this content.
+/// Runs `rule` on a single file and returns the line numbers of its violations.
 fn lines(rule: fn(&[Source]) -> Vec<Violation>, path: &str, text: &str) -> Vec<usize> {
     rule(&[Source::new(path, text)]).iter().map(|violation| violation.line).collect()
 }
@@ -566,7 +569,7 @@ mod arrow_rules {
 }
 
 mod limit_rules {
-    //! Sizes, names and places.
+    //! Rules on sizes, names and folder layout.
     use super::*;
 
     #[test]
@@ -725,7 +728,7 @@ mod script_rules {
 }
 
 mod text_rules {
-    //! Words, calls, places.
+    //! Rules on banned words, calls and paths.
     use super::*;
 
     #[test]

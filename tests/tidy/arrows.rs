@@ -6,7 +6,7 @@ use super::{
 };
 use std::collections::BTreeMap;
 
-/// A folder of `src/` imports only what its row of the table names.
+/// Checks that each folder of `src/` imports only the folders in its row of `TABLE`.
 pub fn imports(files: &[Source]) -> Vec<Violation> {
     let mut violations = Vec::new();
     for file in files.iter().filter(|file| file.path.starts_with("src/")) {
@@ -35,7 +35,7 @@ pub fn imports(files: &[Source]) -> Vec<Violation> {
     violations
 }
 
-/// The module below the crate's root to which a path leads, if it leads into this crate.
+/// Returns the top-level module that a path refers to, if the path is within this crate.
 fn own_module(mention: &Mention) -> Option<&str> {
     let mut path = mention.path.iter().map(String::as_str).peekable();
     match path.next()? {
@@ -46,7 +46,7 @@ fn own_module(mention: &Mention) -> Option<&str> {
                 path.next();
                 ups += 1;
             }
-            // A path that stays below the folder is no import.
+            // A path that stays within the folder does not count as an import.
             let at_root = mention.module.len() <= ups;
             if at_root { path.next() } else { None }
         }
@@ -54,7 +54,8 @@ fn own_module(mention: &Mention) -> Option<&str> {
     }
 }
 
-/// Pure folders name no clock, no randomness, no file, no socket, no thread and no hashed map.
+/// Checks that deterministic folders use no clocks, randomness, files, sockets, threads or hash
+/// maps.
 pub fn purity(files: &[Source]) -> Vec<Violation> {
     let dependencies = dependencies(files);
     let mut violations = Vec::new();
@@ -98,7 +99,7 @@ pub fn purity(files: &[Source]) -> Vec<Violation> {
     violations
 }
 
-/// Names of crates, as code spells them.
+/// Returns the dependencies in `Cargo.toml`, spelled as in Rust paths.
 fn dependencies(files: &[Source]) -> Vec<String> {
     let Some(manifest) = files.iter().find(|file| file.path == "Cargo.toml") else {
         return Vec::new();
@@ -122,7 +123,8 @@ fn dependencies(files: &[Source]) -> Vec<String> {
 /// The package of the fuzz targets, which has a lock file of its own.
 pub const FUZZ: &str = "fuzz/.package/Cargo.toml";
 
-/// No other build looks at that package, and it cannot be built with two versions of one crate.
+/// Checks that the fuzz package uses the same dependency versions as the main package. A mismatch
+/// breaks the fuzz build, which no other build would reveal.
 pub fn versions(files: &[Source]) -> Vec<Violation> {
     let manifest = |path: &str| files.iter().find(|file| file.path == path);
     let (Some(product), Some(fuzz)) = (manifest("Cargo.toml"), manifest(FUZZ)) else {
@@ -149,7 +151,7 @@ pub fn versions(files: &[Source]) -> Vec<Violation> {
     in_dependencies.filter_map(differs).collect()
 }
 
-/// Some crates have one folder that knows them.
+/// Checks that each crate in `CALLERS_OF` is used only by its folder.
 pub fn owners(files: &[Source]) -> Vec<Violation> {
     let mut violations = Vec::new();
     for file in files.iter().filter(|file| file.path.starts_with("src/")) {
@@ -169,7 +171,7 @@ pub fn owners(files: &[Source]) -> Vec<Violation> {
     violations
 }
 
-/// Code that the simulator runs names no async runtime, nor a crate that belongs to one.
+/// Checks that code run by the simulator uses no async runtime or related crate.
 pub fn waiting(files: &[Source]) -> Vec<Violation> {
     let mut violations = Vec::new();
     let is_watched = |file: &&Source| NEVER_WAITS.iter().any(|place| file.path.starts_with(place));
@@ -189,7 +191,7 @@ pub fn waiting(files: &[Source]) -> Vec<Violation> {
     violations
 }
 
-/// Every folder of `src/` has a row, is a module of the library, and every module has a folder.
+/// Checks that the folders of `src/`, the rows of `TABLE` and the modules of `src/lib.rs` match.
 pub fn map(files: &[Source]) -> Vec<Violation> {
     let mut violations = Vec::new();
     let Some(library) = files.iter().find(|file| file.path == "src/lib.rs") else {

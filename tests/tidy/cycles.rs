@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// For each file, the files that it imports.
 type Graph = Vec<BTreeSet<usize>>;
 
-/// No set of files that all import each other, directly or not, is larger than the limit.
+/// Checks that no import cycle has more than `CYCLE_FILES_MAX` files.
 pub fn cycles(files: &[Source]) -> Vec<Violation> {
     let is_module = |file: &&Source| {
         file.is_rust() && !file.module().is_empty() && !file.path.starts_with("src/released/")

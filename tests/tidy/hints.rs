@@ -1,12 +1,13 @@
-//! Commands stay out of plain text, where they would lack the flags of the command line.
+//! Checks that messages suggest commands through `src/advice`. A command in a plain string would
+//! lack the flags that the user passed.
 
 use super::source::Source;
 use super::{QUOTES_COMMANDS, Violation, WITHOUT_HINTS};
 
-/// Its tables have a row for each command.
+/// The command reference, whose tables have a row for each command.
 const REFERENCE: &str = include_str!("../../docs/reference/cli.md");
 
-/// Where a text names a program with one of its verbs.
+/// Returns the offsets of `paxos` and `paxos-ctl` commands in `text`.
 fn commands(text: &str) -> impl Iterator<Item = usize> {
     text.match_indices("paxos").map(|(at, _)| at).filter(|at| {
         let mut words = text[*at..].splitn(3, |c: char| !c.is_ascii_lowercase() && c != '-');
@@ -35,7 +36,8 @@ pub fn plain_commands(files: &[Source]) -> Vec<Violation> {
                 let is_first = matches!(before, "\"" | "b\"");
                 let is_request = is_first && text[at..].starts_with("paxos ");
                 let is_quoted = !is_first && before.ends_with(['"', '`']);
-                // These name the way to the cluster themselves, or are comments for a file.
+                // Exempt commands that already specify the cluster, and comments in generated
+                // files.
                 let is_whole = before.contains("ssh") || text.contains("INVENTORY");
                 let is_exempt = is_request || is_whole || before.contains("# ");
                 !(is_exempt || (is_quoted && is_among(QUOTES_COMMANDS)))

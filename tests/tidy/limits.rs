@@ -1,4 +1,4 @@
-//! Sizes, names and places.
+//! Rules on sizes, names and folder layout.
 
 use super::source::{Kind, Source};
 use super::{
@@ -6,7 +6,7 @@ use super::{
 };
 use std::collections::BTreeMap;
 
-/// Files keep to one subject: not too many lines before their tests.
+/// Limits the length of each file, excluding its tests.
 pub fn file_length(files: &[Source]) -> Vec<Violation> {
     let mut violations = Vec::new();
     for file in files.iter().filter(|file| file.is_rust() && file.path.starts_with("src/")) {
@@ -15,7 +15,7 @@ pub fn file_length(files: &[Source]) -> Vec<Violation> {
         });
         let whole = file.text.lines().count();
         let lines = match tests {
-            // Wholly for tests.
+            // The whole file is test code.
             _ if file.tokens.iter().all(|token| token.test) => 0,
             Some(i) => file.tokens[i].line - 1,
             None => whole,
@@ -31,7 +31,7 @@ pub fn file_length(files: &[Source]) -> Vec<Violation> {
     violations
 }
 
-/// A function fits on a screen.
+/// Limits the length of each function.
 pub fn function_length(files: &[Source]) -> Vec<Violation> {
     let mut violations = Vec::new();
     for file in files.iter().filter(|file| file.is_rust() && file.path.starts_with("src/")) {
@@ -55,7 +55,7 @@ pub fn function_length(files: &[Source]) -> Vec<Violation> {
     violations
 }
 
-/// Lines that rustfmt leaves alone (comments, strings) stay readable too.
+/// Limits line length, including the comments and strings that rustfmt does not wrap.
 pub fn line_length(files: &[Source]) -> Vec<Violation> {
     let mut violations = Vec::new();
     for file in files.iter().filter(|file| file.is_rust() || file.text.starts_with("#!")) {
@@ -71,7 +71,7 @@ pub fn line_length(files: &[Source]) -> Vec<Violation> {
     violations
 }
 
-/// No folder under `src/` holds more files than a reader takes in at once.
+/// Limits the number of files in each folder under `src/`.
 pub fn folder_size(files: &[Source]) -> Vec<Violation> {
     let mut folders: BTreeMap<&str, Vec<&Source>> = BTreeMap::new();
     for file in files.iter().filter(|file| file.is_rust() && file.path.starts_with("src/")) {
@@ -87,11 +87,11 @@ pub fn folder_size(files: &[Source]) -> Vec<Violation> {
     crowded.map(violation).collect()
 }
 
-/// Folders under `src/` are two levels deep at most, and nothing is named for being left over.
+/// Limits folders under `src/` to two levels, and bans vague names such as `utils`.
 pub fn places(files: &[Source]) -> Vec<Violation> {
     let mut violations = Vec::new();
     for file in files.iter().filter(|file| file.is_rust()) {
-        // The controller's first level is its layers.
+        // The controller gets an extra level for its layers.
         let deepest = if file.folder() == Some("controller") { 4 } else { 3 };
         if file.path.starts_with("src/") && file.path.matches('/').count() > deepest {
             let what = "its folder is nested too deeply; move the file up";
@@ -108,7 +108,7 @@ pub fn places(files: &[Source]) -> Vec<Violation> {
     violations
 }
 
-/// A reader who opens a file learns first what it is.
+/// Checks that every file starts with a module comment.
 pub fn heads(files: &[Source]) -> Vec<Violation> {
     let mut violations = Vec::new();
     for file in files.iter().filter(|file| file.is_rust()) {

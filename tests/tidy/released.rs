@@ -1,10 +1,12 @@
-//! Only `src/released/` and the compatibility tests use what lies in `src/released/`.
+//! Checks that the frozen compatibility API in `src/released/` is used only there and in the
+//! compatibility tests.
 //!
-//! Modules re-export their part of it under its released path. So a name that such a module
-//! neither declares nor imports itself is a released one.
+//! Modules re-export frozen items under their original paths. A name that such a module neither
+//! declares nor imports explicitly must therefore be a frozen item.
 //!
-//! Today's types have released methods, too. Most take a frozen type, which a caller must name.
-//! The others are recognised by the usual name of their receiver, because tokens have no types.
+//! Current types also have compatibility methods. Most take a frozen type, which the caller has to
+//! mention. The rest are recognised by the usual name of their receiver, because this check has no
+//! type information.
 
 use super::source::{Mention, Source};
 use super::{NAMES_RELEASED, RELEASED_CALLS, Violation};

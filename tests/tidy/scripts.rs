@@ -1,8 +1,9 @@
-//! Every file directly in `scripts/` answers `--help` with its usage, and does nothing else.
+//! Checks that every file directly in `scripts/` prints its usage for `--help` and does nothing
+//! else.
 //!
-//! A script that forgets this must do no harm here. So a copy of it runs in a temporary folder,
-//! where it finds no sources and no program beyond [`HARMLESS`]. A call of another program is
-//! written to a file, also if the script hides the error, and every new file counts as an effect.
+//! A script that ignores `--help` must do no harm, so a copy runs in a temporary folder, without
+//! the sources and with only the programs in [`HARMLESS`]. An attempt to run another program
+//! creates a marker file, even if the script hides the error. Any new file counts as a side effect.
 
 use super::Violation;
 use std::collections::BTreeMap;
@@ -32,7 +33,8 @@ def guard(event, _arguments):
 sys.addaudithook(guard)
 "#;
 
-/// The interpreter itself: `python3` may be a wrapper that needs the environment.
+/// Returns the real Python interpreter, because `python3` may be a wrapper that needs the
+/// environment.
 pub fn find_python() -> Option<PathBuf> {
     let asked = Command::new("python3").args(["-c", "import sys; print(sys.executable)"]).output();
     let answer = asked.ok().filter(|answer| answer.status.success())?;
@@ -88,12 +90,13 @@ impl Sandbox {
         Sandbox { root, tools }
     }
 
-    /// What is wrong with the script's answer to these words.
+    /// Runs the script with the arguments `words`, and describes any violation.
     fn fault(&self, interpreter: &Path, name: &str, words: &str) -> Option<String> {
         let (root, tools) = (self.root.path(), self.tools.path());
         let before = list(root);
         let mut command = Command::new(interpreter);
-        // Not from the project's root: a relative path is lost if the script changes folder first.
+        // Run from `scripts/`, to catch a script that uses its relative path after changing
+        // directory.
         command.current_dir(root.join("scripts")).arg(format!("./{name}")).args(words.split(' '));
         command.env_clear().envs([("HOME", root), ("TMPDIR", root)]);
         command.envs([("PATH", tools), ("PYTHONPATH", tools)]).env("PYTHONUTF8", "1");
@@ -101,7 +104,7 @@ impl Sandbox {
         let answer = run(&mut command);
         let mut changed = list(root);
         changed.retain(|path, time| before.get(path) != Some(time));
-        // The next script may call the same program.
+        // Remove new marker files, because the next script may call the same program.
         changed
             .keys()
             .filter(|path| !before.contains_key(*path))

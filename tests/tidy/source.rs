@@ -1,10 +1,9 @@
-//! Reads source files as far as the house rules need: tokens with their lines, paths, and which
-//! part is test code.
+//! Reads source files for the style rules: tokens with line numbers, paths, and which code is
+//! test-only.
 //!
-//! This is a tokenizer, not a parser: it knows comments, strings, lifetimes and brackets, and
-//! nothing of types or macros. What a macro builds from pieces escapes it, and so does a re-export
-//! under another name; both stand out in review. In return it needs no dependency and reads any
-//! edition.
+//! This is a tokenizer, not a parser. It handles comments, strings, lifetimes and brackets, but not
+//! types or macros. It misses paths that macros assemble and re-exports under another name, both of
+//! which are easy to spot in review. In return, it needs no dependency and works with any edition.
 
 use std::fs;
 use std::path::Path;
@@ -33,20 +32,20 @@ pub struct Token {
     pub test: bool,
 }
 
-/// A path such as `std::{fs, time::Instant}` gives two of these.
+/// One use of a path. `std::{fs, time::Instant}` yields two mentions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mention {
-    /// The segments, from the start as it was written.
+    /// The path segments as written.
     pub path: Vec<String>,
     pub line: usize,
     pub test: bool,
-    /// The module that contains it, from the crate's root.
+    /// The path of the enclosing module, from the crate root.
     pub module: Vec<String>,
 }
 
 impl Mention {
-    /// The path from the crate's root. One that starts with an imported name stays in its own
-    /// module: the `use` of that name is what counts.
+    /// Resolves the path from the crate root. A path that starts with an imported name is treated
+    /// as local, because its `use` statement is a separate mention.
     pub fn resolved(&self) -> Vec<String> {
         let mut path = self.module.clone();
         for part in &self.path {
@@ -64,7 +63,7 @@ impl Mention {
 /// One text file of the project.
 #[derive(Debug, Clone)]
 pub struct Source {
-    /// From the project's root, with forward slashes.
+    /// The path from the project root, with forward slashes.
     pub path: String,
     pub text: String,
     /// Empty unless this is Rust.
@@ -88,7 +87,7 @@ impl Source {
         self.path.strip_prefix("src/")?.split_once('/').map(|(folder, _)| folder)
     }
 
-    /// Where the file hangs in its crate: `src/paxos/ballot.rs` is `[paxos, ballot]`.
+    /// Returns the file's module path: `src/paxos/ballot.rs` is `[paxos, ballot]`.
     pub fn module(&self) -> Vec<String> {
         let Some(inner) = self.path.strip_prefix("src/").and_then(|p| p.strip_suffix(".rs")) else {
             return Vec::new();
@@ -99,7 +98,7 @@ impl Source {
         inner.split('/').filter(|part| *part != "mod").map(str::to_string).collect()
     }
 
-    /// Every path of two segments or more, and every `use` of one.
+    /// Returns every path with at least two segments, and every single name that is imported.
     pub fn mentions(&self) -> Vec<Mention> {
         let mut found = Vec::new();
         let mut module = self.module();
@@ -127,7 +126,7 @@ impl Source {
                     let starts = i == 0 || !self.is(i - 1, "::") || !self.follows_word(i - 1);
                     let long = self.is(i + 1, "::");
                     let imported = i > 0 && self.is(i - 1, "use");
-                    // `pub(in crate::a)` limits who may look, and imports nothing.
+                    // `pub(in crate::a)` sets visibility, and is not an import.
                     let scope = i > 2 && self.is(i - 1, "in") && self.is(i - 3, "pub");
                     if starts && (long || imported) && !scope && !self.in_group(i) {
                         self.flatten(i, Vec::new(), &module, &mut found);
@@ -139,7 +138,7 @@ impl Source {
         found
     }
 
-    /// Whether a word comes right before token `i`: `a::b` as against the `::b` of older editions.
+    /// Returns whether a word precedes token `i`, which distinguishes `a::b` from a leading `::b`.
     fn follows_word(&self, i: usize) -> bool {
         i > 0 && (self.tokens[i - 1].kind == Kind::Word || self.is(i - 1, ">"))
     }
@@ -160,7 +159,7 @@ impl Source {
         false
     }
 
-    /// Reads the path at token `i`; returns the index behind it.
+    /// Reads the path at token `i`, and returns the index of the next token.
     fn flatten(
         &self,
         mut i: usize,
@@ -175,7 +174,7 @@ impl Source {
                 i += 1;
                 while i < self.tokens.len() && !self.is(i, "}") {
                     let next = self.flatten(i, path.clone(), module, found);
-                    // Past the comma, or past whatever it is that a group cannot hold.
+                    // Skip the comma, or an unexpected token.
                     i = if next == i || self.is(next, ",") { next + 1 } else { next };
                 }
                 return i + 1;
@@ -282,7 +281,7 @@ impl Source {
         }
     }
 
-    /// Names of modules in files of their own that only tests compile.
+    /// Returns the names of test-only modules that are in separate files.
     fn test_modules(&self) -> Vec<String> {
         (0..self.tokens.len())
             .filter(|i| self.is(*i, "mod") && self.tokens[*i].test && self.is(*i + 2, ";"))
@@ -335,7 +334,7 @@ impl Reader {
         }
     }
 
-    /// Reads one token that starts with `c`; space and comments give none.
+    /// Reads one token that starts with `c`. Returns `None` for whitespace and comments.
     fn token(&mut self, c: char) -> Option<Kind> {
         match (c, self.peek(1)) {
             (c, _) if c.is_whitespace() => {
@@ -407,7 +406,7 @@ impl Reader {
         Kind::Literal
     }
 
-    /// A character, or a lifetime, which no rule looks at.
+    /// Reads a character literal, or skips a lifetime, which no rule needs.
     fn quote(&mut self) -> Option<Kind> {
         if self.peek(1) == Some('\\') {
             self.skip(3);
@@ -437,7 +436,7 @@ impl Reader {
         }
     }
 
-    /// A raw string; or a raw identifier, which reads on as its word.
+    /// Reads a raw string, or a raw identifier, which is treated as a word.
     fn raw(&mut self) -> Kind {
         let mut hashes = 0;
         while self.peek(hashes) == Some('#') {
@@ -465,7 +464,7 @@ fn is_word(c: char) -> bool {
     c.is_alphanumeric() || c == '_'
 }
 
-/// Folders that hold what is not ours or not committed.
+/// Folders with third-party or uncommitted files.
 const SKIPPED: [&str; 6] = [".git", "target", "keys", "corpus", "artifacts", "node_modules"];
 
 /// Larger files are data.
@@ -498,7 +497,7 @@ fn visit(folder: &Path, path: &str, files: &mut Vec<Source>) {
     for entry in entries.map(|entry| entry.expect("a folder that can be listed can be read")) {
         let name = entry.file_name().to_string_lossy().into_owned();
         let path = if path.is_empty() { name.clone() } else { format!("{path}/{name}") };
-        // Links point out of the tree or to what is visited anyway.
+        // Symbolic links are skipped, because their targets are outside the tree or visited anyway.
         let Ok(kind) = entry.file_type() else { continue };
         if SKIPPED.contains(&name.as_str()) {
             continue;

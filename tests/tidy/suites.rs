@@ -1,9 +1,9 @@
-//! Test programs: every file is compiled into one.
+//! Checks that every Rust file is compiled.
 
 use super::Violation;
 use super::source::Source;
 
-/// A file that no module names is never compiled, so its tests never run.
+/// Finds files without a `mod` declaration. They are never compiled, so their tests never run.
 pub fn strays(files: &[Source]) -> Vec<Violation> {
     let mut violations = Vec::new();
     let is_watched = |file: &&Source| {

@@ -1,9 +1,9 @@
-//! Words, calls and places that have no business in what is committed.
+//! Rules on the words, calls and paths that must not be committed.
 
 use super::source::{Kind, Source};
 use super::{LEFT_BEHIND, Violation, default_source, foreign_hosts, machine_paths};
 
-/// Nothing is left for later without a name.
+/// Finds markers of unfinished work.
 pub fn left_behind(files: &[Source]) -> Vec<Violation> {
     let mut violations = Vec::new();
     for file in files {
@@ -25,7 +25,7 @@ pub fn left_behind(files: &[Source]) -> Vec<Violation> {
     violations
 }
 
-/// Assertions about what we hold stay on in release.
+/// Bans debug assertions, so that invariants are also checked in release builds.
 pub fn assertions(files: &[Source]) -> Vec<Violation> {
     calls(files, |file, i| {
         let word = &file.tokens[i].text;
@@ -45,7 +45,7 @@ pub fn unwraps(files: &[Source]) -> Vec<Violation> {
     })
 }
 
-/// Standard output belongs to the answer that a program reads.
+/// Allows printing only in the command-line code, because scripts parse standard output.
 pub fn prints(files: &[Source]) -> Vec<Violation> {
     let may_print = |file: &Source| matches!(file.folder(), Some("cli" | "bin"));
     calls(files, |file, i| {
@@ -94,7 +94,7 @@ fn calls(files: &[Source], judge: impl Fn(&Source, usize) -> Option<String>) -> 
     violations
 }
 
-/// Text that is true on one machine only.
+/// Finds paths and registry hosts that are specific to one machine.
 pub fn machines(files: &[Source]) -> Vec<Violation> {
     let mut violations = Vec::new();
     for file in files {
@@ -103,7 +103,7 @@ pub fn machines(files: &[Source]) -> Vec<Violation> {
                 let what = format!("{path}… is a place on somebody's machine; make it relative");
                 violations.push(Violation::new(file, index + 1, what));
             }
-            // The lock file names its source in full; `sources` looks at it.
+            // Lock files contain the registry's URL, which `sources` checks.
             if file.path.ends_with("Cargo.lock") {
                 continue;
             }
@@ -143,7 +143,8 @@ fn has_word(line: &str, word: &str) -> bool {
     })
 }
 
-/// Whether an absolute path starts in `line` with `path`: `src/x` is none, `"/x` is one.
+/// Returns whether `path` starts an absolute path in `line`. `/x` does in `"/x`, but not in
+/// `src/x`.
 fn has_path(line: &str, path: &str) -> bool {
     let part_of_path = |c: char| c.is_alphanumeric() || "._-~*}$)/>".contains(c);
     line.match_indices(path)

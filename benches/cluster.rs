@@ -1,16 +1,17 @@
-//! How fast three real nodes on this machine are, and how long writes wait when a leader goes away.
+//! Measures the speed of three local nodes, and how long writes pause when the leader fails.
 //!
-//! `cargo bench --bench cluster`. Three processes as `paxos-ctl deploy` makes them; each client has
-//! one SSH connection and asks again as soon as it is answered; every write is on disk at a quorum
-//! before it is acknowledged. The clients share the machine's processors with the nodes.
+//! Run with `cargo bench --bench cluster`. The nodes are deployed by `paxos-ctl deploy`. Each
+//! client has one SSH connection and sends its next request as soon as it gets a response. Every
+//! write is on disk at a quorum before it is acknowledged. Clients and nodes share the machine's
+//! CPUs.
 //!
-//! | variable | default | |
+//! | variable | default | meaning |
 //! |---|---|---|
 //! | `PAXOS_BENCH_SECONDS` | 5 | how long each row of the table is measured |
-//! | `PAXOS_BENCH_CLIENTS` | `1,64,256` | how many clients |
+//! | `PAXOS_BENCH_CLIENTS` | `1,64,256` | the numbers of clients |
 //! | `PAXOS_BENCH_KILLS` | 20 | how often the leader is killed, and how often it hands over |
-//! | `PAXOS_BENCH_FREEZES` | 5 | how often it is stopped |
-//! | `TMPDIR` | `/tmp` | must lie on a disk for the figures to mean anything |
+//! | `PAXOS_BENCH_FREEZES` | 5 | how often the leader is frozen with SIGSTOP |
+//! | `TMPDIR` | `/tmp` | must be on a real disk for meaningful results |
 
 #[allow(dead_code, reason = "the tests use more of it")]
 #[path = "../tests/clusters/faults.rs"]
@@ -85,7 +86,8 @@ fn pauses(cluster: &Cluster) {
         (0..times).for_each(|_| pauses.add(fault(cluster, &work)));
         println!("{}", pauses.line(what));
     };
-    // Kills drive all writers to one node. If that froze, the pause would be their timeout.
+    // Freeze first. After kills, all writers use one node, and freezing it would measure their
+    // timeout.
     repeat("leader stopped (SIGSTOP)", freezes, faults::freeze_leader);
     repeat("leader killed (-9)", kills, faults::kill_leader);
     repeat("leadership transferred", kills, faults::transfer);

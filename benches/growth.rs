@@ -1,10 +1,11 @@
-//! How processor time and memory grow with tenants, quotas and hosts. Each row has a size and a
-//! tenth of it, so a ratio well above ten means that a cost grows faster than the work.
+//! Measures how CPU time and memory grow with the number of tenants, quotas and hosts. Each row
+//! compares two sizes that differ by a factor of ten, so a ratio well above ten means superlinear
+//! cost.
 //!
-//! `cargo bench --bench growth`, or `cargo bench --bench growth -- people tenants quotas sidecars
-//! founders` for some of the parts. `PAXOS_BENCH_PERCENT` scales all sizes.
+//! Run with `cargo bench --bench growth`. To select parts, append `--` and any of
+//! `people tenants quotas sidecars founders`. `PAXOS_BENCH_PERCENT` scales all sizes.
 //!
-//! Memory is the peak of the whole process. All hosts are this machine.
+//! Memory is the peak of the whole process. All hosts are on this machine.
 
 #[allow(dead_code, reason = "the tests use more of it")]
 #[path = "../tests/clusters/harness.rs"]
@@ -30,22 +31,23 @@ const PARTS: [(&str, u64, &str); 5] = [
     ("tenants", 10_000, "a node: tenants with a rate and 10 puts, then `users`"),
     ("quotas", 1_000, "a node: quotas with 100 puts, then `usage`"),
     ("sidecars", 1_000, "`plan`: hosts with a sidecar"),
-    // The settings of each founder list all others, so these are a hundred times the bytes.
+    // Each initial member's settings list all the others, so their total size grows quadratically.
     ("founders", 1_000, "`plan`: nodes that form a cluster"),
 ];
 
 const NODE: &str = "node1";
 
-/// Tenants that write at the same time, and connections: one has too few channels in its life.
+/// The number of concurrent tenants, and of connections. A single connection would reach its
+/// lifetime limit of channels.
 const CHANNELS: usize = 8;
 
-/// What a put may take.
+/// The timeout of a put.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// No write waits for it.
+/// A rate limit that is high enough never to delay a write.
 const RATE: &str = "{writes_per_second: 100000}";
 
-/// Of the nodes that are only planned.
+/// The first port for nodes that are planned but never started.
 const FIRST_PORT: u16 = 20_000;
 
 struct Cost {
@@ -119,12 +121,12 @@ fn public_key(number: u64) -> String {
     PublicKey::from(KeyData::Ed25519(Ed25519PublicKey(bytes))).to_openssh().expect("it has a text")
 }
 
-/// What `paxos-ctl` needs to plan the first deployment.
+/// Measures the cost of `paxos-ctl plan` for a first deployment.
 fn plan(inventory: &str) -> Cost {
     let cluster = Cluster::planned(Vec::new());
     std::fs::write(cluster.path("inventory.yaml"), inventory).expect("the directory is writable");
     let mut child = cluster.ctl_command(&["plan"]).stdout(Stdio::null()).spawn().expect("it runs");
-    // A process that has ended has no memory, and shows its time until it is waited for.
+    // Memory must be sampled while the process runs. Its CPU time is readable until it is reaped.
     let mut kibibytes = 0;
     while let Some(peak) = of_process(child.id(), "status", "VmHWM:") {
         kibibytes = peak;
@@ -135,8 +137,8 @@ fn plan(inventory: &str) -> Cost {
     Cost { time, kibibytes }
 }
 
-/// What a node needs from its start, until each tenant has written under its own prefix and the
-/// command `report` has listed them. Tenants open their channels as the users of a sidecar do.
+/// Measures a node's cost from startup until each tenant has written under its own prefix and the
+/// command `report` has listed them. Tenants open their channels as a sidecar's users do.
 async fn serve(variables: &str, tenants: u64, puts: u64, report: &str) -> Cost {
     let cluster = Cluster::planned(vec![NODE]);
     cluster.found_by(&one_node(variables));

@@ -1,14 +1,15 @@
-//! Instructions and allocations of three nodes together for each kind of request. Through etcd's
-//! API, those of the sidecar count too.
+//! Counts the instructions and allocations for each kind of request, summed over three nodes.
+//! Requests through the etcd API also include the sidecar.
 //!
-//! `cargo bench --bench instructions [WORD]` counts the rows that have this word, or all.
+//! `cargo bench --bench instructions [WORD]` runs the rows whose name contains `WORD`, or all rows.
 //!
-//! The nodes run under Valgrind's callgrind, and 64 clients with a connection each send values of
-//! 256 bytes. The ticks of the nodes' clocks are left out. Unlike a time, the count hardly depends
-//! on the machine's speed.
+//! The nodes run under Valgrind's callgrind, and 64 clients with one connection each send 256-byte
+//! values. Work done on timer ticks is excluded. Unlike timings, the counts hardly depend on the
+//! machine's speed.
 //!
-//! `PAXOS_TEST_CTL` names another build to measure: its `paxos`, for ticks are found by their
-//! symbols. `PAXOS_BENCH_PROFILES` names a folder that gets the profiles, for `callgrind_annotate`.
+//! To measure another build, set `PAXOS_TEST_CTL` to its `paxos` binary, which must have symbols so
+//! that ticks can be excluded. Set `PAXOS_BENCH_PROFILES` to a folder to keep the profiles for
+//! `callgrind_annotate`.
 
 #[path = "measure/batch.rs"]
 mod batch;
@@ -41,10 +42,10 @@ use tokio::time::{sleep, timeout};
 
 const CLIENTS: usize = 64;
 
-/// Requests of each client in one round; a tenth as many go before, uncounted.
+/// Requests per client in one round. A tenth as many are sent first as a warm-up.
 const REQUESTS: u64 = 50;
 
-/// The lowest count of so many rounds is taken: work that happens now and then only adds to one.
+/// The number of rounds. The lowest count is reported, which excludes occasional background work.
 const ROUNDS: usize = 3;
 
 /// Callgrind slows a node down about fifty times.
@@ -54,14 +55,15 @@ const START_LIMIT: Duration = Duration::from_secs(120);
 const START_PAUSE: Duration = Duration::from_millis(200);
 
 /// The whole run writes less than half a segment, so no node prepares the next one. Valgrind runs
-/// one thread at a time, and beside that work a request can miss its deadline.
+/// one thread at a time, so that work could make a request miss its deadline.
 const LOG_SEGMENT: &str = "64MiB";
 
-/// Shown of each process when the run fails. More would bury the failure itself.
+/// How many log lines of each process to show on failure. More would bury the failure itself.
 const LOG_LINES: usize = 30;
 
-/// Work that grows with time and not with the requests: ticks, and the reading back of the log.
-/// In full, for callgrind missed one of two patterns that began with the same wildcard.
+/// Functions to exclude, because their work depends on time and not on requests: ticks and log
+/// scrubbing. The names are complete, because callgrind missed one of two patterns that began with
+/// the same wildcard.
 const TICKS: [&str; 3] = [
     "paxos_ssh::node::runtime::event_loop::Runner<L,P,W>::tick",
     "paxos_ssh::node::runtime::event_loop::Runner<L,P,W>::publish",
@@ -128,7 +130,8 @@ impl Counted {
     }
 }
 
-/// Calls of the allocator in a profile. A function has its name once, and later only its number.
+/// Counts the allocator calls in a profile. Callgrind prints each function's name once, and then
+/// refers to it by number.
 fn allocations(profile: &str) -> u64 {
     const ALLOCATORS: [&str; 3] = ["mi_malloc_aligned", "mi_zalloc_aligned", "mi_realloc_aligned"];
     let (mut numbers, mut is_called, mut count) = (Vec::new(), false, 0);
@@ -145,7 +148,7 @@ fn allocations(profile: &str) -> u64 {
 }
 
 impl Drop for Counted {
-    /// Valgrind leaves its pipes behind when it is killed.
+    /// Stops the process with SIGTERM, because Valgrind leaves its pipes behind after SIGKILL.
     fn drop(&mut self) {
         let _ended_already = kill_process(Pid::from_child(&self.process.0), Signal::TERM);
         let status = poll_until("the process ends", || self.process.0.try_wait().ok().flatten());
@@ -158,7 +161,7 @@ impl Drop for Counted {
     }
 }
 
-/// Each client sends so many requests, one after the other.
+/// Sends `requests` sequential requests from each client.
 async fn send(clients: &mut [impl Client], kind: Kind, requests: u64) {
     let shares = (0..).zip(clients).map(|(place, client)| async move {
         for nth in 0..requests {
@@ -237,7 +240,8 @@ async fn count_rows(cluster: &Cluster, mut all: Vec<Counted>) {
         count(row, &mut all, clients, Kind::Put).await;
         all.pop();
     }
-    // Last, because a node keeps the cursors for a while, and matches each write against them.
+    // This row is last, because a node keeps watch cursors for a while and matches each write
+    // against them.
     if is_wanted("page of events") {
         count("page of events", &mut all, watchers::open(cluster, CLIENTS).await, Kind::Get).await;
     }
@@ -262,7 +266,8 @@ fn main() {
         let is_healthy = || cluster.status(node).filter(|status| status["health"] == "healthy");
         poll_within(START_LIMIT, "the node is healthy under callgrind", is_healthy);
     }
-    // A sidecar uses the first node, and its requests cost less if that leads.
+    // The sidecar connects to the first node, and its requests cost less if that node is the
+    // leader.
     cluster.ssh("node1", "paxos leader transfer node1 --timeout 60s").expect(0);
     runtime.block_on(Box::pin(count_rows(&cluster, nodes)));
     let log = fs::read_dir(cluster.directory("node1").join("log")).expect("it has a log");

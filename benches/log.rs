@@ -1,8 +1,7 @@
-//! How fast the log takes records, and how fast it is read back after a start.
+//! Measures how fast the log appends records, and how fast it is replayed at startup.
 //!
-//! `cargo bench --bench log -- [RECORDS]`, 300,000 by default, in the system's directory for
-//! temporary files, which must be on a real disk for the figures to mean anything (`TMPDIR` says
-//! where).
+//! Run with `cargo bench --bench log -- [RECORDS]` (300,000 by default). The log is written to
+//! `TMPDIR`, which must be on a real disk for meaningful results.
 
 use bytes::Bytes;
 use paxos_ssh::disk::log::{DiskLog, open};
@@ -23,9 +22,9 @@ use std::time::{Duration, Instant};
 const RECORDS_DEFAULT: u64 = 300_000;
 /// A put of 256 bytes with its key and envelope.
 const COMMAND_BYTES: usize = 320;
-/// Closed loops with this many records on their way at a time.
+/// The numbers of records in flight to measure.
 const WINDOWS: [u64; 3] = [1, 64, 1024];
-/// At one record a sync, fewer are enough.
+/// Caps the number of syncs, so that small windows write fewer records.
 const SYNCS_MAX: u64 = 3_000;
 
 fn main() {

@@ -1,14 +1,14 @@
-//! How puts depend on the size of values, the number of nodes and of keys, the length of links, and
-//! connections that do nothing. Real nodes and their clients on this machine.
+//! Measures how puts scale with value size, node count, key count, link latency and idle
+//! connections. Real nodes and their clients run on this machine.
 //!
-//! `cargo bench --bench scale`, or `cargo bench --bench scale -- values nodes keys links idle` for
-//! some of the parts.
+//! Run with `cargo bench --bench scale`. To select parts, append `--` and any of
+//! `values nodes keys links idle`.
 //!
-//! | variable | default | |
+//! | variable | default | meaning |
 //! |---|---|---|
 //! | `PAXOS_BENCH_SECONDS` | 5 | how long each row is measured |
-//! | `PAXOS_BENCH_KEYS` | 1000000 | the most keys; ten million take 13 GiB of memory |
-//! | `PAXOS_BENCH_IDLE` | 10000 | idle connections |
+//! | `PAXOS_BENCH_KEYS` | 1000000 | the largest key count; ten million take 13 GiB of memory |
+//! | `PAXOS_BENCH_IDLE` | 10000 | the number of idle connections |
 
 #[allow(dead_code, reason = "the tests use more of it")]
 #[path = "../tests/clusters/harness.rs"]
@@ -35,7 +35,7 @@ const KEYS: u64 = 100;
 /// Half of the round trip between two nodes that are far apart.
 const ONE_WAY: Duration = Duration::from_millis(25);
 
-/// Requests under way on one connection: what a node takes.
+/// The most requests in flight that a node allows per connection.
 const WINDOW_MAX: usize = 1024;
 
 #[tokio::main]
@@ -59,7 +59,8 @@ async fn clients(cluster: &Cluster, count: usize, to: To) -> Vec<NodeClient> {
     connect(cluster, count, to, Consistency::Linearizable).await
 }
 
-/// So many requests under way at the leader, over as few connections as it takes.
+/// Returns clients that keep `requests` in flight to the leader, over as few connections as
+/// possible.
 async fn window(cluster: &Cluster, requests: usize) -> Vec<NodeClient> {
     let open = clients(cluster, requests.div_ceil(WINDOW_MAX), To::Leader).await;
     open.iter().cycle().take(requests).cloned().collect()
@@ -120,7 +121,7 @@ async fn keys() {
     }
 }
 
-/// Three nodes, each with these variables beside its id.
+/// Creates three nodes, each with these additional inventory variables.
 fn found_with(variables: impl Fn() -> String) -> Cluster {
     let host = |(id, node)| format!("    {node}: {{paxos_id: {id}, {}}}\n", variables());
     let hosts: String = (1..).zip(NODES).map(host).collect();
@@ -129,7 +130,7 @@ fn found_with(variables: impl Fn() -> String) -> Cluster {
     cluster
 }
 
-/// The client is as far from the leader as the nodes are from each other.
+/// Measures high-latency links. The client has the same latency to the leader as the peers do.
 async fn links() {
     let cluster = found_with(|| {
         let (outer, inner) = (free_port(), free_port());
@@ -144,7 +145,7 @@ async fn links() {
 
 async fn idle() {
     let count = from_environment("PAXOS_BENCH_IDLE", 10_000);
-    // The nodes inherit it.
+    // Raise the open file limit, which the nodes inherit.
     let maximum = getrlimit(Resource::Nofile).maximum;
     setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).expect("it is allowed");
     let most = count + 1000;

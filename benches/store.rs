@@ -1,9 +1,9 @@
-//! How fast the store applies and answers, and what it takes in memory.
+//! Measures the store's write speed, read speed and memory use.
 //!
-//! `cargo bench --bench store -- [KEYS]`, a million by default. Keys of 24 bytes and values of 256
-//! are put in random order under one session that acknowledges as it goes; a view is taken every 64
-//! slots, as a node does. At the end a snapshot is written to the directory for temporary files,
-//! and loaded.
+//! Run with `cargo bench --bench store -- [KEYS]` (a million by default). One session puts 24-byte
+//! keys with 256-byte values in random order, and acknowledges results as it goes. As in a node, a
+//! read view is taken every 64 slots. Finally, a snapshot is written to the temporary directory and
+//! loaded.
 
 use bytes::Bytes;
 use paxos_ssh::disk::engine::MemoryEngine;
@@ -159,7 +159,7 @@ fn report(name: &str, what: &str, count: u64, spent: Duration) {
     println!("{name}: {what}: {:.2} µs each, {:.0}/s", each * 1e6, 1.0 / each);
 }
 
-/// What this thread has used.
+/// Returns the CPU time that this thread has used.
 fn processor_time() -> Duration {
     let schedule = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
     let spent = schedule.split(' ').next().and_then(|nanoseconds| nanoseconds.parse().ok());

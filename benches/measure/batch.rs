@@ -43,7 +43,7 @@ impl Client for BatchClient {
     }
 }
 
-/// Each of its requests renews its lease.
+/// A batch client whose every request renews its lease.
 pub struct Holder(BatchClient, String);
 
 impl Holder {

@@ -1,9 +1,9 @@
-//! Clients of etcd's API, over plain TCP or TLS.
+//! Minimal clients for etcd's API, over plain TCP or TLS.
 //!
-//! gRPC is HTTP/2 (RFC 9113, RFC 7541) with a message in DATA frames. These clients know as much of
-//! it as the benchmark needs, so that no library slows etcd down: a call is one write, and its
-//! answer usually one read. A call that is refused has an answer without a message; why is in
-//! etcd's log.
+//! gRPC sends messages in the DATA frames of HTTP/2 (RFC 9113, RFC 7541). These clients implement
+//! only what the benchmark needs, so that library overhead does not penalise etcd: a call takes one
+//! write and usually one read. A rejected call gets a response without a message, and the reason is
+//! in etcd's log.
 
 use crate::harness::{Cluster, run};
 use crate::measure::{VALUE, key};
@@ -72,26 +72,26 @@ const PING: u8 = 6;
 const GOAWAY: u8 = 7;
 const WINDOW_UPDATE: u8 = 8;
 
-/// The last frame of a call; of settings and pings, that it answers one.
+/// The `END_STREAM` flag. On SETTINGS and PING frames, the same bit means `ACK`.
 pub const END: u8 = 1;
 pub const END_HEADERS: u8 = 4;
 
-/// Bytes of answers after which etcd may send as many more; it stops at 65,535.
+/// A window update is sent after this many received bytes. Without one, etcd stops at 65,535.
 const WINDOW_GRANTED: u32 = 16 << 10;
 
-/// What stands before a message: that it is not compressed, and its length.
+/// The size of the gRPC message prefix: a compression flag and the length.
 pub const PREFIX_BYTES: usize = 5;
 
 /// One connection to a node.
 pub struct EtcdClient {
     pub stream: BufReader<Either<TcpStream, Box<TlsStream<TcpStream>>>>,
-    /// Of the next call.
+    /// The stream ID of the next call.
     pub id: u32,
-    /// What goes out with the next call.
+    /// Buffered frames, which are sent with the next call.
     pub out: BytesMut,
-    /// Bytes that came since the last grant.
+    /// Bytes received since the last window update.
     received: u32,
-    /// Bytes that etcd still takes; only pipelined calls can use them up.
+    /// The remaining send window. Only pipelined calls can exhaust it.
     pub window: usize,
     pub put: Bytes,
     range: Bytes,
@@ -105,8 +105,7 @@ pub fn put_frame(out: &mut BytesMut, kind: u8, flags: u8, stream: u32, body: &[u
     out.put_slice(body);
 }
 
-/// The headers of a call, which never change: numbers stand for names and pairs in HPACK's static
-/// table, everything else is written out.
+/// Encodes the constant headers of a call, using only HPACK's static table and literals.
 pub fn headers(method: &str) -> Vec<u8> {
     const POST: u8 = 0x83;
     const HTTP: u8 = 0x86;
@@ -167,7 +166,8 @@ impl EtcdClient {
         self.stream.flush().await
     }
 
-    /// The kind, flags, stream and body of the next frame. Settings and pings are answered.
+    /// Returns the next frame's type, flags, stream and body. Acknowledges SETTINGS and PING
+    /// frames.
     pub async fn next_frame(&mut self) -> io::Result<(u8, u8, u32, Vec<u8>)> {
         let mut header = [0; 9];
         self.stream.read_exact(&mut header).await?;
@@ -189,7 +189,7 @@ impl EtcdClient {
         Ok((frame, flags, u32::from_be_bytes(stream), body))
     }
 
-    /// Lets etcd send more on the connection, and on a stream that goes on.
+    /// Queues window updates for the connection and for `stream`, if they are due.
     pub fn grant_window(&mut self, stream: Option<u32>) {
         if self.received >= WINDOW_GRANTED {
             let granted = std::mem::take(&mut self.received).to_be_bytes();
@@ -199,7 +199,7 @@ impl EtcdClient {
         }
     }
 
-    /// Makes a call; answers its message.
+    /// Makes a call and returns the response message.
     pub async fn call(&mut self, headers: &[u8], message: &[u8]) -> io::Result<Vec<u8>> {
         put_frame(&mut self.out, HEADERS, END_HEADERS, self.id, headers);
         put_frame(&mut self.out, DATA, END, self.id, &with_prefix(message));

@@ -1,5 +1,5 @@
-//! One row of a table: clients that send their next request when the last is answered, and the
-//! processor time that the nodes need meanwhile.
+//! Measures one row of a benchmark table: the latency and throughput of closed-loop clients, and
+//! the CPU time of the nodes.
 
 use crate::harness::Cluster;
 use bytes::Bytes;
@@ -16,11 +16,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
-/// That of the programs.
+/// The same allocator as in the shipped binaries.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Bytes of each value.
+/// The value that puts write.
 pub const VALUE: &[u8] = &[b'v'; 256];
 
 /// Keys that are written and read.
@@ -29,17 +29,16 @@ pub const KEYS: u64 = 10_000;
 /// Clients that write every key once before anything is measured.
 pub const FILLING: usize = 64;
 
-/// Not counted at the beginning of each row, while connections and batches find their pace.
+/// The unmeasured time at the start of each row, while connections and batching settle.
 const WARM_UP: Duration = Duration::from_millis(500);
 
-/// What a request may take.
+/// The request timeout.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Connections that are opened at once; nodes bound the number of logins under way.
 const DIALS: usize = 8;
 
-/// In which /proc counts a process's time: the same on every Linux there is, whatever its timer
-/// does.
+/// The unit of CPU times in `/proc` (`USER_HZ`), which does not depend on the kernel's timer rate.
 const TICKS_PER_SECOND: u64 = 100;
 
 /// Which nodes the clients of a row are connected to.
@@ -56,7 +55,7 @@ pub struct Row {
     pub p50_ms: f64,
     pub p99_ms: f64,
     pub per_second: f64,
-    /// Processor time of all nodes for each answered request.
+    /// The CPU time of all nodes per completed request.
     pub cpu_micros: f64,
     pub failed: u64,
 }
@@ -69,7 +68,7 @@ pub fn key(number: u64) -> String {
 /// A client of our nodes: one connection to one of them, which its clones share.
 #[derive(Clone)]
 pub struct NodeClient {
-    /// What it puts.
+    /// The value that this client writes.
     pub value: Bytes,
     client: RpcClient,
     consistency: Consistency,
@@ -92,7 +91,7 @@ impl Client for NodeClient {
     }
 }
 
-/// Connects so many clients; node by node, so that each has as many as the others.
+/// Connects `clients` clients, spread evenly over the selected nodes.
 pub async fn connect(
     cluster: &Cluster,
     clients: usize,
@@ -131,7 +130,7 @@ pub async fn fill<C: Client>(clients: Vec<C>) {
     fill_keys(clients, 0, KEYS).await;
 }
 
-/// Writes the keys from `start` to below `end`.
+/// Writes the keys in `start..end`.
 pub async fn fill_keys<C: Client>(clients: Vec<C>, start: u64, end: u64) {
     let count = clients.len();
     let share = |(first, mut client): (u64, C)| async move {
@@ -142,7 +141,7 @@ pub async fn fill_keys<C: Client>(clients: Vec<C>, start: u64, end: u64) {
     (start..).zip(clients).map(share).collect::<JoinSet<()>>().join_all().await;
 }
 
-/// Has the clients send requests of one kind; `pids` are the processes of all nodes.
+/// Measures requests of one kind. `pids` are the processes whose CPU time is counted.
 pub async fn measure<C: Client>(
     clients: Vec<C>,
     kind: Kind,
@@ -152,7 +151,7 @@ pub async fn measure<C: Client>(
     measure_keys(clients, kind, KEYS, pids, length).await
 }
 
-/// The same, over so many keys.
+/// Like `measure`, with a custom number of keys.
 pub async fn measure_keys<C: Client>(
     clients: Vec<C>,
     kind: Kind,
@@ -182,11 +181,11 @@ pub async fn measure_keys<C: Client>(
     }
 }
 
-/// What these processes have used since they started.
+/// Returns the total CPU time that these processes have used.
 pub fn processor_time(pids: &[u32]) -> Duration {
     let of = |pid: &u32| {
         let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).expect("it runs");
-        // The name in brackets may hold blanks; what is behind it starts with the third field.
+        // The command name, in parentheses, may contain spaces. The third field follows it.
         let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields);
         let ticks = |at: usize| fields.split_whitespace().nth(at).and_then(|n| n.parse().ok());
         let (user, system): (Option<u64>, Option<u64>) = (ticks(11), ticks(12));
@@ -196,7 +195,7 @@ pub fn processor_time(pids: &[u32]) -> Duration {
     Duration::from_millis(ticks * 1000 / TICKS_PER_SECOND)
 }
 
-/// A number in a file of /proc, while the process runs.
+/// Reads the number after `name` in `/proc/PID/FILE`. Returns `None` once the process has exited.
 pub fn of_process(pid: u32, file: &str, name: &str) -> Option<u64> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/{file}")).ok()?;
     let line = text.lines().find_map(|line| line.strip_prefix(name))?;
@@ -212,7 +211,7 @@ pub fn from_environment(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
 }
 
-/// The median of the figures of several runs, with the lowest and the highest; empty without any.
+/// Formats the median, minimum and maximum of the figures, or an empty string if there are none.
 pub fn with_range(figures: impl Iterator<Item = f64>) -> String {
     let mut figures: Vec<f64> = figures.collect();
     figures.sort_by(f64::total_cmp);

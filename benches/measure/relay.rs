@@ -1,4 +1,4 @@
-//! A port on the loopback interface in front of a node, whose connections can be delayed and cut.
+//! A loopback TCP proxy in front of a node, which can delay and cut connections.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 
-/// Reads that may be under way in one direction: more than a window of SSH.
+/// The most chunks in flight per direction, enough for more than one SSH window.
 const UNDER_WAY_MAX: usize = 4096;
 
-/// Its threads end with the process.
+/// A running proxy. Its threads last until the process exits.
 #[derive(Default)]
 pub struct Relay {
     connections: Mutex<Vec<TcpStream>>,
@@ -57,7 +57,7 @@ impl Relay {
         }
     }
 
-    /// What went through so far.
+    /// Returns the number of bytes forwarded so far.
     pub fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
     }

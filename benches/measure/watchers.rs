@@ -1,4 +1,4 @@
-//! Watchers that go in step, so that each page has the same number of events on any machine.
+//! Watchers that run in lockstep, so that each page has the same number of events on any machine.
 
 use crate::harness::{Cluster, RUN_LIMIT};
 use crate::measure::VALUE;
@@ -11,17 +11,17 @@ use tokio::time::timeout;
 
 const PREFIX: &str = "watched/";
 
-/// They are written by one transaction, whose events share a page.
+/// The events per page. One transaction writes them all, so that they share a page.
 const PAGE_EVENTS: usize = 32;
 
-/// Each of its requests reads one page, which one of the watchers writes for all.
+/// A client that reads one page of events per request. One watcher writes the events for all.
 pub struct Watcher {
     client: Client,
     events: Watch,
     all: Arc<Barrier>,
 }
 
-/// So many watchers, with a connection each. All must make the same number of requests.
+/// Opens `count` watchers with one connection each. All must make the same number of requests.
 pub async fn open(cluster: &Cluster, count: usize) -> Vec<Watcher> {
     let (all, mut watchers) = (Arc::new(Barrier::new(count)), Vec::new());
     for _ in 0..count {

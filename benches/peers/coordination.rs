@@ -1,4 +1,4 @@
-//! Watches, locks and leases, here and in etcd. Each client has a connection of its own, and the
+//! Compares watches, locks and leases with etcd's. Each client has its own connection, and the
 //! clients are spread over the nodes.
 
 use super::etcd::calls::EtcdNode;
@@ -23,14 +23,14 @@ pub const LEASE_TTL: Duration = Duration::from_secs(10);
 /// One client of either system. Requests that fail end the benchmark.
 pub trait Coordinator: Send + Sized + 'static {
     type Events: Send;
-    /// Renews its leases for as long as its runtime runs.
+    /// A handle to leases that are renewed for as long as their runtime runs.
     type Leases: Send;
 
     fn put(&mut self, key: &str) -> impl Future<Output = ()> + Send;
     fn count(&mut self, prefix: &str) -> impl Future<Output = u64> + Send;
-    /// Returns once all watches stand.
+    /// Watches these prefixes, and returns once all watches are established.
     fn watch(self, prefixes: Vec<String>) -> impl Future<Output = Self::Events> + Send;
-    /// Waits for events, and answers how many came.
+    /// Waits for events and returns their number.
     fn next(events: &mut Self::Events) -> impl Future<Output = u64> + Send;
     fn lock(&mut self) -> impl Future<Output = ()> + Send;
     fn unlock(&mut self) -> impl Future<Output = ()> + Send;
@@ -148,7 +148,7 @@ async fn time_to_event<C: Coordinator>(node: &impl Fn(usize) -> C, length: Durat
     percentile(times, 50)
 }
 
-/// From when a holder begins to release the lock until the next one has it.
+/// Measures the time from when a holder starts to release the lock until the next client has it.
 async fn hand_over<C: Coordinator>(node: &impl Fn(usize) -> C, length: Duration) -> f64 {
     let (end, released) = (Instant::now() + length, Arc::new(Mutex::new(Instant::now())));
     let contend = |mut client: C| {
@@ -215,8 +215,8 @@ async fn idle_watches<C: Coordinator>(
     [memory, beside]
 }
 
-/// One figure for each of [`ROWS`]. Memory that a node has freed would hide that of the watches, so
-/// they come first.
+/// Returns one figure for each of [`ROWS`]. Idle watches are measured first, because reuse of freed
+/// memory would hide their cost.
 fn measure<C: Coordinator>(node: impl Fn(usize) -> C, pids: &[u32], length: Duration) -> [f64; 7] {
     let (node, runtime) = (&node, Runtime::new().expect("threads can be started"));
     let [memory, beside] = runtime.block_on(idle_watches(node, pids[0], length));
@@ -244,7 +244,7 @@ pub fn ours(cluster: &Cluster, length: Duration) -> [f64; 7] {
     measure(ours, &pids(cluster), length)
 }
 
-/// Of this project, and then of etcd. Each has the machine to itself.
+/// Measures this project and then etcd, with only one of them running at a time.
 pub fn run(cluster: &Cluster, program: &Path, length: Duration) -> [[f64; 7]; 2] {
     let ours = ours(cluster, length);
     cluster.nodes.iter().for_each(|node| cluster.kill(node));

@@ -1,5 +1,5 @@
-//! The rows of all tables beside an earlier release, with the same clients for both. Ratios to etcd
-//! and ZooKeeper differ between machines, so only this shows whether a row has fallen.
+//! Compares all benchmarks with an earlier release, using the same clients. Ratios to etcd and
+//! ZooKeeper vary between machines, so only this comparison reveals regressions.
 
 use crate::harness::{Cluster, paxos_ctl};
 use crate::measure::{FILLING, Row, To, connect, fill};
@@ -11,7 +11,7 @@ use tokio::runtime::Runtime;
 
 const COLUMN: &str = "earlier";
 
-/// Runs `step` for both programs, which take turns at being first.
+/// Runs `step` for both versions, alternating which goes first.
 fn in_turns<T, F>(run: u64, [this, earlier]: [T; 2], step: impl Fn(T) -> F) -> [F; 2] {
     if run.is_multiple_of(2) {
         return [step(this), step(earlier)];
@@ -39,7 +39,7 @@ fn keys(run: u64, programs: [&Path; 2], length: Duration) -> [[f64; LINES.len()]
     })
 }
 
-/// `earlier` is the `paxos-ctl` of 0.2.0 or later. That has no TLS, so its row is left out.
+/// `earlier` is the `paxos-ctl` of 0.2.0 or later. The TLS row is omitted, because 0.2.0 lacks TLS.
 pub fn run(earlier: &Path, runs: u64, length: Duration, is_wanted: impl Fn(&str) -> bool) {
     let programs = [paxos_ctl(), earlier];
     if is_wanted("coordination") {

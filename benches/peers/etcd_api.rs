@@ -1,5 +1,5 @@
-//! etcd's API at a sidecar in front of three nodes, beside etcd itself, through the same client.
-//! All clients use the one sidecar; etcd's are spread over its nodes.
+//! Compares the etcd API of a sidecar in front of three nodes with etcd itself, using the same
+//! client. Our clients all use one sidecar, while etcd's clients are spread over its nodes.
 
 use super::coordination::{Coordinator, events_per_second};
 use super::etcd::calls::EtcdNode;
@@ -18,10 +18,11 @@ use tokio::runtime::Runtime;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// For watchers, after the last write.
+/// How long watchers may take to catch up after the last write.
 const CATCH_UP_MAX: Duration = Duration::from_secs(60);
 
-/// A write that etcd has passed to its dead leader is lost, and would fail only after 7 s.
+/// The timeout of one attempt. A write that etcd forwards to a dead leader would fail only after 7
+/// s.
 const ATTEMPT_MAX: Duration = Duration::from_millis(200);
 
 /// The rows of the table.
@@ -110,7 +111,7 @@ fn throughput(
 fn pause_after_killing(leader: u32, port: u16) -> f64 {
     let leader = Pid::from_raw(leader.cast_signed()).expect("it runs");
     Runtime::new().expect("threads can be started").block_on(async {
-        // The load before has ebbed away by then.
+        // Let the previous load drain.
         tokio::time::sleep(Duration::from_secs(2)).await;
         let killed = Instant::now();
         kill_process(leader, Signal::KILL).expect("it is ours");
@@ -122,7 +123,7 @@ fn pause_after_killing(leader: u32, port: u16) -> f64 {
     })
 }
 
-/// The figures of this project. No node runs afterwards.
+/// Measures this project, and leaves all nodes stopped.
 pub fn ours(cluster: &Cluster, tls: Option<&Tls>, length: Duration) -> [f64; 6] {
     let with_tls = tls.map(|tls| start_sidecar(cluster, Some(tls)));
     let (sidecar, tls_ports) = (start_sidecar(cluster, None), with_tls.as_ref().map(Peer::ports));
@@ -138,7 +139,7 @@ pub fn ours(cluster: &Cluster, tls: Option<&Tls>, length: Duration) -> [f64; 6] 
     [puts, secured, gets, events, mixed, pause]
 }
 
-/// Of this project, and then of etcd. Each has the machine to itself.
+/// Measures this project and then etcd, with only one of them running at a time.
 pub fn run(cluster: &Cluster, program: &Path, length: Duration) -> [[f64; 6]; 2] {
     let (tls, tls_ports) = (&Tls::new(cluster), [(); 3].map(|()| free_port()));
     let ours = ours(cluster, Some(tls), length);

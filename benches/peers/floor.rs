@@ -1,10 +1,9 @@
-//! The floor: what SSH, the kernel and the disk alone cost on this machine.
+//! Measures the floor: the unavoidable cost of SSH, the kernel and the disk on this machine.
 //!
-//! Three processes run russh with the cipher of our nodes, and nothing of this project. A put takes
-//! the way that it must: to the leader, from there to both others, onto three disks, and it is
-//! answered when two have synced it. A get waits for a round trip to one other node. All requests
-//! that wait travel together. Nothing is decoded, checked, numbered or stored, and nothing may
-//! fail.
+//! Three processes run russh with our nodes' cipher, but none of this project's code. A put goes to
+//! the leader, then to both followers and onto three disks, and is acknowledged when two have
+//! synced it. A get waits for a round trip to one other node. Pending requests are batched. Nothing
+//! is decoded, validated, numbered or stored, and failures are not handled.
 
 use super::processes::{Member, Peer, member};
 use crate::harness::{Cluster, free_port};
@@ -24,21 +23,21 @@ use tokio::io::BufReader;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 
-/// The variable that makes this program a server: its own port, then those of all three, the
-/// leader's first.
+/// The environment variable that runs this binary as a server. It holds the server's own port,
+/// followed by all three ports with the leader's first.
 pub const PORTS: &str = "PAXOS_BENCH_FLOOR_PORTS";
 
-/// The last byte of values on their way to the leader, and on their way from it.
+/// A message's last byte is its type. `PUT` goes to the leader, and `ACCEPT` comes from it.
 const PUT: u8 = 1;
 const ACCEPT: u8 = 2;
 
-/// The last byte of the question that confirms gets.
+/// The message type of the round trip that confirms gets.
 const CONFIRM: u8 = 3;
 
-/// A get, and the answer to all else.
+/// The message used for get requests, and as the response to all other requests.
 const SHORT: &[u8] = &[0; 24];
 
-/// More than there are clients.
+/// The queue capacity, which exceeds the number of clients.
 const PUTS_MAX: usize = 1024;
 
 /// Starts the three servers.
@@ -49,7 +48,7 @@ pub fn start(cluster: &Cluster) -> Peer {
         command.env(PORTS, format!("{port} {first} {second} {third}"));
         member(command, &cluster.path(&format!("floor{port}.log")), port)
     };
-    // They greet, and hang up on a client of the first protocol.
+    // A server sends its banner and then disconnects an SSH 1 client, which serves as a probe.
     let members = ports.map(start).into();
     Peer { members, request: "SSH-1.0-probe\r\n", serves: "SSH-2.0", leads: "SSH-2.0" }
 }
@@ -88,22 +87,22 @@ fn ready(stream: TcpStream) -> BufReader<TcpStream> {
     BufReader::new(stream)
 }
 
-/// Values that wait for their answer.
+/// A request that is waiting for its response.
 struct Waiting {
     bytes: usize,
     answer: &'static [u8],
     connection: Handle,
     channel: ChannelId,
-    /// Stages that must still be done with them.
+    /// How many more stages must complete before the response is sent.
     missing: AtomicIsize,
 }
 
 type Queue = mpsc::Sender<Arc<Waiting>>;
 
 enum Stage {
-    /// The file does not grow, so no metadata is written.
+    /// Writes and syncs a file. The file does not grow, so no metadata is written.
     Disk(Arc<File>),
-    /// To this port, with this last byte.
+    /// Sends to the peer at this port, with this message type.
     Link(u16, u8, Option<Box<FloorClient>>),
 }
 
@@ -132,7 +131,7 @@ fn values(bytes: usize, last: u8) -> Vec<u8> {
     values
 }
 
-/// Passes everything that waits through the stage at once.
+/// Starts a task that runs queued requests through the stage in batches, and returns its queue.
 fn batches(mut stage: Stage) -> Queue {
     let (queue, mut waiting): (Queue, _) = mpsc::channel(PUTS_MAX);
     tokio::spawn(async move {
@@ -151,7 +150,7 @@ struct Guest {
     puts: Vec<Queue>,
     gets: Vec<Queue>,
     accepts: Vec<Queue>,
-    /// Of the request that comes in.
+    /// The bytes received so far of the current request.
     bytes: usize,
 }
 

@@ -1,22 +1,22 @@
-//! This project beside etcd and ZooKeeper: the same work, on the same machine, in alternating runs.
+//! Compares this project with etcd and ZooKeeper, in alternating runs on the same machine.
 //!
-//! `scripts/peers` fetches the others and starts this. Each system has three nodes with their usual
-//! settings, which sync every write to disk, and each client has one connection unless its row says
-//! otherwise. Values, keys, clients and the loop that sends requests are the same for all. All
-//! nodes run all the time; those that are not asked are idle. The first run of each is a warm-up,
-//! which the virtual machine of ZooKeeper needs to compile its code, and is not counted. The table
-//! has the medians of the others, with their ranges. A ratio is taken within each run.
+//! `scripts/peers` downloads the other systems and starts this benchmark. Each system has three
+//! nodes with default settings, which sync every write to disk. Each client has one connection
+//! unless its row states otherwise. All systems get the same values, keys, clients and request
+//! loop. All nodes keep running, and are idle while another system is measured. The first run is an
+//! uncounted warm-up for ZooKeeper's JIT compiler. The table shows the median and range of the
+//! remaining runs. Ratios are computed within each run.
 //!
-//! | variable | default | |
+//! | variable | default | meaning |
 //! |---|---|---|
 //! | `PAXOS_BENCH_SECONDS` | 5 | how long each row is measured in a run |
-//! | `PAXOS_BENCH_RUNS` | 5 | runs that count |
+//! | `PAXOS_BENCH_RUNS` | 5 | the number of counted runs |
 //! | `PAXOS_BENCH_PART` | | `keys`, `coordination` or `etcd`, for one of the three tables |
-//! | `PAXOS_BENCH_ETCD` | | the program `etcd` |
+//! | `PAXOS_BENCH_ETCD` | | the path of the `etcd` binary |
 //! | `PAXOS_BENCH_ZOOKEEPER` | | the class path of ZooKeeper |
 //! | `PAXOS_BENCH_EARLIER` | | an earlier `paxos-ctl`, to compare with instead of the others |
-//! | `PAXOS_BENCH_JSON` | | a file for all figures |
-//! | `TMPDIR` | `/tmp` | must lie on a disk for the figures to mean anything |
+//! | `PAXOS_BENCH_JSON` | | a file to which all figures are written |
+//! | `TMPDIR` | `/tmp` | must be on a real disk for meaningful results |
 
 mod coordination;
 mod earlier;
@@ -64,7 +64,7 @@ const SYSTEMS: [(&str, System); 4] = [
     ("floor", System::Floor),
 ];
 
-/// Requests of one kind, by so many tasks, over so many connections.
+/// A workload: (request kind, tasks, connections).
 type Work = (Kind, usize, usize);
 
 /// What is measured in each run.
@@ -78,7 +78,7 @@ const WORKS: [Work; 7] = [
     (Kind::Get, 256, 256),
 ];
 
-/// A figure of a row, and whether more of it is better.
+/// A function that extracts a metric from a result, and whether higher is better.
 type Figure = (fn(&Row) -> f64, bool);
 
 const RATE: Figure = (|row| row.per_second, true);
@@ -86,7 +86,7 @@ const P50: Figure = (|row| row.p50_ms, false);
 const P99: Figure = (|row| row.p99_ms, false);
 const CPU: Figure = (|row| row.cpu_micros, false);
 
-/// A line of the table: its text, and a figure of one work.
+/// A line of the table: its label, workload and metric.
 type Line = (&'static str, Work, Figure);
 
 const LINES: [Line; 10] = [
@@ -102,12 +102,12 @@ const LINES: [Line; 10] = [
     ("CPU of all nodes per get, 64 clients, µs", (Kind::Get, 64, 64), CPU),
 ];
 
-/// The rows of one work: for each system, those of all runs.
+/// The results of one workload, by system and then by run.
 type Runs = [Vec<Row>; SYSTEMS.len()];
 
 /// All systems, with their nodes.
 struct Bench {
-    // Ends before the directory goes that all of it lies in.
+    // The other systems are dropped before `cluster`, whose directory holds their data.
     etcd: Peer,
     zookeeper: Peer,
     floor: Peer,
@@ -131,7 +131,7 @@ fn main() {
     }
     let (program, class_path) =
         (PathBuf::from(variable("PAXOS_BENCH_ETCD")), variable("PAXOS_BENCH_ZOOKEEPER"));
-    // Each run of these has a new cluster, for it measures memory or kills a node.
+    // These parts need a new cluster for each run, because they measure memory or kill a node.
     if is_wanted("coordination") {
         let measure = |_| coordination::run(&Cluster::found(), &program, length);
         compare("etcd", runs, coordination::ROWS, measure);
@@ -209,7 +209,7 @@ impl Bench {
         measured
     }
 
-    /// Writes every key once, everywhere.
+    /// Writes every key once in each system.
     async fn fill(&self) {
         tokio::task::block_in_place(|| [&self.etcd, &self.zookeeper, &self.floor].map(Peer::wait));
         let (cluster, all) = (&self.cluster, To::All);
@@ -218,7 +218,8 @@ impl Bench {
         fill(open(&self.zookeeper, FILLING, ZookeeperClient::connect).await).await;
     }
 
-    /// None of the floor with shared connections: it has no ids by which to match answers.
+    /// Measures one workload. Returns `None` for the `floor` baseline with shared connections,
+    /// because it has no request IDs to match responses with.
     async fn row(&self, system: System, (kind, tasks, connections): Work) -> Option<Row> {
         let (is_shared, length) = (tasks > connections, self.length);
         Some(match system {
@@ -260,7 +261,7 @@ fn share<C: Clone>(connections: Vec<C>, tasks: usize) -> Vec<C> {
     connections.into_iter().cycle().take(tasks).collect()
 }
 
-/// Connects so many clients to all nodes in turn, or a single one to the leader.
+/// Spreads the clients over all nodes. A single client connects to the leader.
 async fn open<C: Client>(peer: &Peer, clients: usize, connect: impl AsyncFn(u16) -> C) -> Vec<C> {
     let leader = tokio::task::block_in_place(|| peer.leader());
     let ports = if clients == 1 { vec![leader] } else { peer.ports() };
@@ -271,7 +272,8 @@ async fn open<C: Client>(peer: &Peer, clients: usize, connect: impl AsyncFn(u16)
     open
 }
 
-/// What was measured, each system's median, and ours and the floor as ratios to the better peer.
+/// Formats a line: the label, each system's median, and the ratios of this project and the floor to
+/// the better of etcd and ZooKeeper.
 fn cells(line: &Line, measured: &[Runs; WORKS.len()]) -> [String; 7] {
     let (what, work, (figure, more_is_better)) = *line;
     let at = WORKS.iter().position(|known| *known == work).expect("it is measured");

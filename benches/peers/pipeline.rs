@@ -1,5 +1,5 @@
-//! One connection that many tasks share, for the clients of etcd and ZooKeeper. All puts that wait
-//! leave in one write.
+//! Lets many tasks share one connection to etcd or ZooKeeper. All pending puts are sent in one
+//! write.
 
 use paxos_ssh::internal::controller::loops::{Client, Kind};
 use paxos_ssh::wire::error::{Code, Failure};
@@ -7,7 +7,7 @@ use std::collections::{HashMap, VecDeque};
 use std::io;
 use tokio::sync::{mpsc, oneshot};
 
-/// More than there are tasks.
+/// The queue capacity, which exceeds the number of tasks.
 const PUTS_MAX: usize = 1024;
 
 /// A connection on which many puts can be under way.
@@ -18,13 +18,13 @@ pub trait Pipeline: Send + 'static {
     fn send_queued(&mut self) -> impl Future<Output = io::Result<()>> + Send;
     /// Waits for input. May be cancelled.
     fn readable(&mut self) -> impl Future<Output = io::Result<()>> + Send;
-    /// Reads one piece of input: perhaps the id of a put, and whether it succeeded.
+    /// Reads one frame. If it completes a put, returns the put's ID and whether it succeeded.
     fn answer(&mut self) -> impl Future<Output = io::Result<Option<(u32, bool)>>> + Send;
 }
 
 type Put = (u64, oneshot::Sender<bool>);
 
-/// Its clones share the connection, which ends with the last of them.
+/// A handle to a shared connection, which closes when the last clone is dropped.
 #[derive(Clone)]
 pub struct Shared(mpsc::Sender<Put>);
 

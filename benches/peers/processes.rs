@@ -1,4 +1,4 @@
-//! Processes of other systems, which end with the bench.
+//! Manages the processes of the compared systems, and kills them when the benchmark finishes.
 
 use crate::harness::{Guarded, pause, poll_until};
 use std::fs::{self, File};
@@ -8,18 +8,18 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// What all nodes of a system may take to start, on a machine that does other things as well.
+/// The timeout for all nodes of a system to start, generous for a busy machine.
 const START_LIMIT: Duration = Duration::from_secs(120);
 
-/// What a question about a node's state may take.
+/// The timeout of a status request.
 const ASK_LIMIT: Duration = Duration::from_secs(1);
 
 /// One node.
 pub struct Member {
     process: Guarded,
-    /// Where it listens for clients.
+    /// The client port.
     port: u16,
-    /// Where it tells its state.
+    /// The port for status requests.
     pub state_port: u16,
     log: PathBuf,
 }
@@ -27,11 +27,11 @@ pub struct Member {
 /// Three nodes of one system.
 pub struct Peer {
     pub members: Vec<Member>,
-    /// Asks a node for its state, in plain text.
+    /// The plain-text status request.
     pub request: &'static str,
-    /// What is in the answer of a node that serves clients.
+    /// A substring of the status of a node that is serving clients.
     pub serves: &'static str,
-    /// What is in the answer of the leader.
+    /// A substring of the leader's status.
     pub leads: &'static str,
 }
 

@@ -60,18 +60,18 @@ const CLOSE: i32 = -11;
 const DONE: i32 = 0;
 const NO_NODE: i32 = -101;
 
-/// A session without a request ends after so many milliseconds.
+/// The timeout of an idle session.
 const SESSION_MILLIS: i32 = 30_000;
 
-/// Of the reply to a request: its id, the transaction and the error.
+/// The size of a reply header: request ID, transaction ID and error code.
 const REPLY_HEADER_BYTES: usize = 16;
 
 /// One session.
 pub struct ZookeeperClient {
     stream: BufReader<TcpStream>,
-    /// Of the last request.
+    /// The ID of the last request.
     id: i32,
-    /// What is sent next.
+    /// The send buffer.
     out: BytesMut,
 }
 
@@ -142,7 +142,7 @@ impl ZookeeperClient {
     async fn create(&mut self, path: &str, value: &[u8]) -> io::Result<i32> {
         self.put_request(CREATE, path, |out| {
             put_bytes(out, value);
-            // One rule: anybody may do anything. No flags.
+            // One ACL entry that allows everything to everyone, and no flags.
             out.put_i32(1);
             out.put_i32(31);
             put_bytes(out, b"world");
@@ -156,7 +156,7 @@ impl ZookeeperClient {
     fn set_data(&mut self, path: &str) {
         self.put_request(SET_DATA, path, |out| {
             put_bytes(out, VALUE);
-            // Whatever its version is.
+            // Version -1 matches any version.
             out.put_i32(-1);
         });
     }
@@ -167,7 +167,7 @@ impl ZookeeperClient {
         match self.reply().await?.0 {
             NO_NODE => {
                 let (folder, _) = path.rsplit_once('/').expect("a path begins with one");
-                // Another client may have been first.
+                // Another client may have created the parent already.
                 let _is_there = self.create(folder, b"").await?;
                 self.create(path, VALUE).await
             }
@@ -227,7 +227,7 @@ impl Pipeline for ZookeeperClient {
 }
 
 impl Drop for ZookeeperClient {
-    /// Ends the session, which would otherwise end by a write while others are measured.
+    /// Closes the session. Otherwise its expiry would cause a write during a later measurement.
     fn drop(&mut self) {
         let mut out = BytesMut::new();
         put_packet(&mut out, |out| {

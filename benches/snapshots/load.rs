@@ -1,4 +1,4 @@
-//! Writers: as fast as the nodes go, or at a fixed rate.
+//! Generates writes, either at full speed or at a fixed rate.
 
 use crate::harness::{Cluster, PATIENCE};
 use bytes::Bytes;
@@ -13,19 +13,20 @@ use tokio::task::JoinSet;
 
 const VALUE: &[u8] = &[b'v'; 256];
 
-/// Of a key and its value.
+/// The size of one key and its value.
 pub const DATA_BYTES: u64 = 24 + VALUE.len() as u64;
 
-/// Requests under way on the connection: half of what a node takes.
+/// Requests in flight on the connection, which is half of a node's limit.
 const UNDER_WAY: usize = 512;
 
-/// At the fixed rate, so many writes lie between two looks at the nodes, which take processor time.
+/// At the fixed rate, the nodes are polled only once per this many writes, because polling uses
+/// CPU.
 const WRITES_PER_LOOK: usize = 10;
 
-/// No phase at a fixed rate takes longer: ten times the transfer of ten million keys.
+/// The timeout of a fixed-rate phase: ten times as long as transferring ten million keys takes.
 const PHASE_MAX: Duration = Duration::from_secs(1000);
 
-/// A prime: its multiples reach every key once, in no order.
+/// A prime, whose multiples visit every key once in a scattered order.
 const STRIDE: u64 = 2_654_435_761;
 
 pub fn key(number: u64) -> String {
@@ -49,7 +50,7 @@ impl Load {
         Load { runtime: runtime.expect("a runtime"), client, keys, rate, written: 0 }
     }
 
-    /// Answers how long the write with this number took.
+    /// Sends the write with this number and returns its latency.
     fn put(&self, number: u64) -> impl Future<Output = Duration> + use<> {
         let key = Bytes::from(key(number * STRIDE % self.keys));
         let (client, value) = (Arc::clone(&self.client), Bytes::from_static(VALUE));
@@ -61,7 +62,7 @@ impl Load {
         }
     }
 
-    /// Makes so many writes at full speed, unless it is done sooner.
+    /// Sends up to `writes` writes at full speed, stopping early if `is_done` returns true.
     pub fn flood(&mut self, writes: u64, is_done: impl Fn() -> bool) {
         self.written += self.runtime.block_on(async {
             let (mut under_way, mut count) = (JoinSet::new(), 0);
@@ -77,7 +78,8 @@ impl Load {
         });
     }
 
-    /// Writes at the fixed rate, whatever the answers take, and answers that.
+    /// Writes at the fixed rate until `is_done`, without waiting for responses. Returns the
+    /// latencies.
     pub fn pace(&mut self, mut is_done: impl FnMut() -> bool) -> Vec<Duration> {
         let deadline = Instant::now() + PHASE_MAX;
         let took = self.runtime.block_on(async {

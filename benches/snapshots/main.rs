@@ -31,19 +31,19 @@ use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// That of the programs.
+/// The same allocator as in the shipped binaries.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const LEADER: &str = "node1";
 
-/// It is restarted, and is reached through the relay.
+/// The node that is restarted. Its peers reach it through the relay.
 const FOLLOWER: &str = "node3";
 
 const CUTS: u64 = 10;
 
-/// After each snapshot and each transfer. The machine's own noise changes over minutes, so a phase
-/// is compared with the quiet time next to it.
+/// How long baseline latency is measured after each snapshot and transfer. Background noise changes
+/// over minutes, so each phase is compared with an adjacent baseline.
 const QUIET: Duration = Duration::from_secs(15);
 
 /// Many times what a node with ten million keys needs to start or to install a snapshot.
@@ -109,7 +109,7 @@ fn main() {
     }
 }
 
-/// Also answers the port at which the follower serves its health.
+/// Creates the cluster and the relay. Also returns the follower's HTTP port.
 fn found(keys: u64) -> (Cluster, Arc<Relay>, u16) {
     let cluster = Cluster::planned(NODES.to_vec());
     let [first, second, outer, inner, http] = [(); 5].map(|()| free_port());
@@ -134,15 +134,15 @@ fn found(keys: u64) -> (Cluster, Arc<Relay>, u16) {
     (cluster, relay, http)
 }
 
-/// Writes until a snapshot begins; answers what writes take from then until it is complete.
+/// Writes until a snapshot begins, and returns the write latencies during that snapshot.
 fn next_snapshot(cluster: &Cluster, load: &mut Load, keys: u64) -> Vec<Duration> {
     load.pace(|| !is_taking(cluster));
-    // Nodes leave out some snapshots after a transfer.
+    // Nodes skip some snapshots after a transfer.
     load.flood(5 * keys.max(1_000_000), || is_taking(cluster));
     load.pace(|| !is_taking(cluster))
 }
 
-/// Answers what writes take until no node writes or deletes a snapshot, and in the time after.
+/// Returns the write latencies while nodes still write or delete snapshots, and those afterwards.
 fn come_to_rest(cluster: &Cluster, load: &mut Load) -> [Vec<Duration>; 2] {
     // The log records a new snapshot before the old one is deleted.
     let (begun, moment) = (Instant::now(), Duration::from_millis(500));
@@ -157,7 +157,7 @@ fn print_latency(what: &str, mut took: Vec<Duration>, quiet: &mut [Duration]) {
     println!("p99 {what}: {busy:.2?} of {count} writes, {times:.2} times the quiet {quiet:.2?}");
 }
 
-/// From the start of the process to the first answer from its store, `ssh` included.
+/// Restarts the follower and measures the time to its first local read, including `ssh`.
 fn restart(cluster: &Cluster, http: u16) -> Duration {
     let get = format!("paxos get {}", key(0));
     cluster.ssh(FOLLOWER, &get).expect(0);
@@ -169,7 +169,7 @@ fn restart(cluster: &Cluster, http: u16) -> Duration {
     begun.elapsed()
 }
 
-/// Over HTTP: `ssh` in a loop would take one of the processors from what is measured.
+/// Polls a health probe over HTTP, because running `ssh` in a loop would take a CPU from the nodes.
 fn wait_for_probe(port: u16, probe: &str) {
     poll_within(PROBE_MAX, probe, || {
         let mut stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
@@ -181,7 +181,7 @@ fn wait_for_probe(port: u16, probe: &str) {
     });
 }
 
-/// Starts the node that is behind; answers what writes take during the transfer, and after it.
+/// Starts the lagging node. Returns the write latencies during and after the snapshot transfer.
 fn catch_up(
     cluster: &Cluster,
     load: &mut Load,
@@ -207,7 +207,7 @@ fn catch_up(
     });
     let installed = std::thread::scope(|scope| {
         let level = scope.spawn(|| {
-            // It is ready when it has its store, and lacks few entries or none.
+            // The node is ready once it has loaded its store and has nearly caught up.
             wait_for_probe(http, "readyz");
         });
         let took = load.pace(|| level.is_finished());

@@ -15,14 +15,14 @@ const BROKE: &str = "the connection to etcd holds";
 pub struct EtcdNode {
     port: u16,
     client: Option<EtcdClient>,
-    /// Its lease for locks, which outlasts the benchmark, and the key of the lock that it holds.
+    /// The ID of the lease used for locks, which outlasts the benchmark, and the held lock's key.
     lock: (u64, Vec<u8>),
 }
 
-/// A call whose messages go both ways.
+/// A bidirectional gRPC stream.
 pub struct Stream {
     client: EtcdClient,
-    /// What has come and is not read yet.
+    /// Received bytes that have not been parsed yet.
     buffer: Vec<u8>,
 }
 
@@ -32,7 +32,7 @@ fn take_number(bytes: &mut &[u8]) -> u64 {
     digits.iter().rev().fold(0, |number, digit| number << 7 | u64::from(digit & 0x7f))
 }
 
-/// The fields with this number: each as a number, or as bytes.
+/// Returns the protobuf fields with the number `wanted`, each as (integer or length, bytes).
 fn fields(mut message: &[u8], wanted: u64) -> Vec<(u64, &[u8])> {
     let mut found = Vec::new();
     while !message.is_empty() {
@@ -182,7 +182,7 @@ impl Coordinator for EtcdNode {
         let mut stream = Stream::open(self.port, "etcdserverpb.Lease/LeaseKeepAlive").await;
         let (queue, mut due) = tokio::sync::mpsc::channel::<(Instant, u64)>(keys.len());
         let (again, every) = (queue.clone(), LEASE_TTL / 3);
-        // Our client sends the renewals of an eighth of that time together, so this one does too.
+        // Like our own client, batch the renewals that are due within an eighth of the interval.
         static EPOCH: LazyLock<Instant> = LazyLock::new(Instant::now);
         let step = every / 8;
         let next_due = move || *EPOCH + step * (EPOCH.elapsed().div_duration_f64(step) as u32 + 8);

@@ -14,11 +14,11 @@ use std::path::Path;
 use std::process::Command;
 use tokio::io::AsyncBufReadExt;
 
-/// The largest store that etcd's manual recommends; the usual limit ends longer runs.
+/// The largest store that etcd's manual recommends. Long runs would exceed the default quota.
 const STORE_BYTES_MAX: &str = "8589934592";
 
-/// Starts three nodes with the usual settings, which sync every write. With `tls` each has a second
-/// port for clients; the nodes speak plain TCP with each other all the same.
+/// Starts three etcd nodes with default settings, which sync every write. With `tls`, each node
+/// gets a second client port, but peer traffic stays unencrypted.
 pub fn start(cluster: &Cluster, program: &Path, tls: Option<(&Tls, [u16; 3])>) -> Peer {
     let ports = [(); 3].map(|()| (free_port(), free_port()));
     let url = |port: u16| format!("http://127.0.0.1:{port}");
@@ -36,7 +36,7 @@ pub fn start(cluster: &Cluster, program: &Path, tls: Option<(&Tls, [u16; 3])>) -
         for (flag, value) in [
             ("--name", format!("n{number}")),
             ("--listen-client-urls", urls),
-            // As etcd advises for production; otherwise gRPC over TLS takes a slower way.
+            // etcd recommends a separate HTTP port. Without one, gRPC over TLS is slower.
             ("--listen-client-http-urls", url(pages)),
             ("--advertise-client-urls", url(clients)),
             ("--listen-peer-urls", url(peers)),

@@ -1,6 +1,8 @@
-//! The first line of a call-back, which a stranger can send, and the offer of a member.
+//! Fuzzes call-backs, in which a node that cannot be dialled opens the connection itself. The
+//! inputs are the unauthenticated first line, which carries a ticket, and a member's offer to call
+//! back.
 //!
-//! A ticket has exactly one line, and each line that is accepted has the length that is read.
+//! Each ticket has exactly one encoding, and every accepted line is `LINE_BYTES` long.
 
 use super::message::stable;
 use bytes::Bytes;
@@ -9,7 +11,7 @@ use paxos_ssh::wire::peer::call_back::{LINE_BYTES, Ticket, decode_offer, encode_
 /// Input: a line, or the bytes of an offer.
 ///
 /// # Panics
-/// When something does not hold.
+/// If a checked property is violated.
 pub fn check(data: &[u8]) {
     if let Some(ticket) = Ticket::from_line(data) {
         assert_eq!((ticket.line().as_bytes(), LINE_BYTES), (data, data.len()));

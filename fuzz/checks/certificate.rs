@@ -1,10 +1,9 @@
-//! Certificates, the trust bundle, and the lines that name people and their rights.
+//! Fuzzes certificates, the trust bundle, and the lists of users and their permissions.
 //!
-//! Nothing makes a check panic. No certificate is believed that says anything else than one that an
-//! CA signed, however little it differs; none that a stranger signed is believed at all; and those
-//! that are in order are believed at their endpoints, within their dates, from where they may be
-//! used. The keys are made of constants and sign without drawing anything, so one input is judged
-//! the same each time.
+//! Validation must never panic. It must reject a certificate that differs at all from what a CA
+//! signed, or that an unknown CA signed. It must accept a genuine certificate for its intended use,
+//! validity period and source addresses. Keys and signatures are deterministic, so an input always
+//! gives the same result.
 
 use super::input::Input;
 use paxos_ssh::paxos::ballot::{ClusterId, NodeId};
@@ -23,17 +22,17 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 const CLUSTER: &str = "fuzz";
 const NODE: &str = "node1";
 
-/// The second from which the certificates are valid, and the one from which they no longer are.
+/// The certificates are valid in `AFTER..BEFORE`, in Unix seconds.
 const AFTER: u64 = 1_700_000_000;
 const BEFORE: u64 = 1_800_000_000;
 
-/// From where the person with a list of addresses may come.
+/// The allowed source addresses of the address-restricted certificate.
 const SOURCES: &str = "10.0.0.0/8";
 
-/// More changes than this leave nothing of a certificate.
+/// The most edits per input. More would leave the certificate unrecognisable.
 const EDITS_MAX: usize = 8;
 
-/// Which certificate it is, in the order of [`World::certificates`].
+/// The kinds of certificate, in the order of [`World::certificates`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Peer,
@@ -45,7 +44,7 @@ enum Kind {
 
 const KINDS: [Kind; 5] = [Kind::Peer, Kind::Host, Kind::Person, Kind::Bound, Kind::Stranger];
 
-/// A cluster's trust and what its CAs signed.
+/// A cluster's trusted keys and the test certificates.
 struct World {
     trust: Trust,
     root: PublicKey,
@@ -123,23 +122,23 @@ fn world() -> &'static World {
     })
 }
 
-/// The cluster's bundle as its root signs it, for an input to begin with.
+/// Returns the signed trust bundle, for use as a seed.
 ///
 /// # Panics
-/// When it cannot be signed.
+/// If signing fails.
 pub fn signed_bundle() -> String {
     world().bundle.sign(&key(1)).expect("the bundle can be read back")
 }
 
-/// The certificates, for inputs to begin with.
+/// Returns the encoded certificates, for use as seeds.
 pub fn certificates() -> Vec<Vec<u8>> {
     world().certificates.iter().map(|(_, bytes)| bytes.clone()).collect()
 }
 
-/// Input: what it is, and its bytes.
+/// Input: one byte that selects the check, followed by its data.
 ///
 /// # Panics
-/// When something does not hold.
+/// If a checked property is violated.
 pub fn check(data: &[u8]) {
     let Some((which, rest)) = data.split_first() else { return };
     match which {
@@ -152,7 +151,7 @@ pub fn check(data: &[u8]) {
     }
 }
 
-/// Changes a good certificate a little.
+/// Applies a few edits to a valid certificate and validates the result.
 fn edited(input: &mut Input<'_>) {
     let certificates = &world().certificates;
     let pick = |input: &mut Input<'_>| &certificates[input.below(certificates.len())].1;
@@ -168,7 +167,7 @@ fn edited(input: &mut Input<'_>) {
             3 => _ = bytes.remove(at),
             4 => bytes.truncate(at),
             _ => {
-                // A part of another: its signature under this one's words, for example.
+                // Splice in part of another certificate, such as its signature.
                 let other = pick(input);
                 let count = input.below(other.len());
                 let from = at.min(other.len());
@@ -198,14 +197,14 @@ fn at(second: u64) -> SystemTime {
     UNIX_EPOCH + Duration::from_secs(second)
 }
 
-/// Within the dates, and from where everybody may come.
+/// Validates a certificate at a time and from an address that all test certificates allow.
 fn judge(certificate: &Certificate) {
     let source = IpAddr::V4(Ipv4Addr::new(10, 1, 2, 3));
     judge_at(certificate, source, at(AFTER + 1), |_, believed| believed);
 }
 
-/// Judges at both endpoints. A certificate that says what one of ours says is believed where that
-/// one is and `may` agrees; any other is not.
+/// Validates a certificate both as a client's and as a host's. It must be accepted only if it
+/// matches a genuine certificate for that use and `may` allows it.
 fn judge_at(
     certificate: &Certificate,
     source: IpAddr,
@@ -240,7 +239,7 @@ fn check_principal(kind: Option<Kind>, principal: Principal) {
     }
 }
 
-/// A good certificate at any time, from anywhere.
+/// Validates an unmodified certificate at an arbitrary time and source address.
 fn dated(input: &mut Input<'_>) {
     let (kind, bytes) = &world().certificates[input.below(KINDS.len())];
     let certificate = Certificate::from_bytes(bytes).expect("it was made here");
@@ -250,14 +249,14 @@ fn dated(input: &mut Input<'_>) {
         1 => AFTER + near,
         2 => BEFORE - near,
         3 => BEFORE + near,
-        // As late as a clock can be told without leaving its range.
+        // Times near the end of the clock's range.
         _ => near << 55,
     };
     let source = Ipv4Addr::from([input.byte(), input.byte(), input.byte(), input.byte()]);
     judge_at(&certificate, IpAddr::V4(source), at(second), |found, believed| {
         assert_eq!(found, *kind);
         let is_member = matches!(kind, Kind::Peer | Kind::Host);
-        // A member that runs out is warned about and let in.
+        // A member with an expired certificate is admitted with a warning.
         let in_time = AFTER <= second && (second < BEFORE || is_member);
         let from_there = *kind != Kind::Bound || source.octets()[0] == 10;
         believed && in_time && from_there
@@ -269,7 +268,7 @@ fn check_bundle(signed: &[u8]) {
     let World { root, bundle, .. } = world();
     if let Ok(found) = Bundle::verify(signed, root) {
         let mut wanted = bundle.clone();
-        // Comments of keys are no part of it.
+        // The bundle does not store key comments.
         for ca in &mut wanted.ca_keys {
             ca.key.set_comment("");
         }

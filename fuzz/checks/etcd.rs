@@ -1,12 +1,12 @@
-//! Bodies of requests to etcd's API, as gRPC and as JSON.
+//! Fuzzes request bodies of the etcd API, as gRPC and as JSON.
 //!
-//! No body makes the readers or the translation panic. A request that is accepted is the same after
-//! it was written in either format and read again.
+//! Parsing and translation must never panic. An accepted request must round-trip through both
+//! formats.
 
 /// Input: a body.
 ///
 /// # Panics
-/// When something does not hold.
+/// If a checked property is violated.
 pub fn check(data: &[u8]) {
     paxos_ssh::sidecar::translates(data);
 }

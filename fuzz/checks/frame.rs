@@ -1,7 +1,7 @@
-//! The stream of frames, its hello, and the pieces of the local socket.
+//! Fuzzes the frame decoder, the `Hello` message, and the framing of the local socket.
 //!
-//! However a stream is cut on its way, the same frames come out and the same refusal ends it. What
-//! comes out is what was put in: written again, the frames are the bytes that were read.
+//! However a stream is split into chunks, it must yield the same frames and the same final error.
+//! Encoding the frames again must reproduce the consumed bytes.
 
 use super::input::Input;
 use bytes::BytesMut;
@@ -10,16 +10,16 @@ use paxos_ssh::wire::frame::{
 };
 use paxos_ssh::wire::local::{self, parse_piece_header, piece_header};
 
-/// The most cuts of one pattern, which is repeated until the stream ends.
+/// The most chunk lengths in a split pattern. The pattern repeats until the stream ends.
 const CUTS_MAX: usize = 7;
 
-/// How a frame begins; see `src/wire/frame.rs`.
+/// The size of a frame's length prefix; see `src/wire/frame.rs`.
 const LENGTH_BYTES: usize = 4;
 
-/// Input: a number of cuts, their lengths, and the stream.
+/// Input: the number of chunk lengths, the lengths, and then the stream.
 ///
 /// # Panics
-/// When something does not hold.
+/// If a checked property is violated.
 pub fn check(data: &[u8]) {
     let mut input = Input::new(data);
     let count = usize::from(input.byte()) % (CUTS_MAX + 1);
@@ -43,7 +43,7 @@ pub fn check(data: &[u8]) {
     check_piece(stream);
 }
 
-/// All frames of a stream that arrives in pieces of these lengths, and what ended it.
+/// Decodes a stream in chunks of these lengths. Returns the frames and the final error, if any.
 fn read(stream: &[u8], cuts: &[usize]) -> (Vec<Frame>, Option<FrameError>) {
     let mut decoder = FrameDecoder::new();
     let mut frames = Vec::new();
@@ -51,7 +51,7 @@ fn read(stream: &[u8], cuts: &[usize]) -> (Vec<Frame>, Option<FrameError>) {
     let mut left = stream;
     let mut rounds = 0;
     while !left.is_empty() {
-        // A pattern of empty pieces would never end.
+        // A pattern of empty chunks would never finish.
         rounds += 1;
         let wanted = if rounds > 2 * stream.len() { None } else { cuts.next() };
         let taken = wanted.map_or(left.len(), |wanted| left.len().min(*wanted));
@@ -73,7 +73,7 @@ fn read(stream: &[u8], cuts: &[usize]) -> (Vec<Frame>, Option<FrameError>) {
     (frames, None)
 }
 
-/// What no frame was made of, without an error, is the beginning of one.
+/// Asserts that the leftover bytes are an incomplete frame.
 fn check_unfinished(left: &[u8]) {
     let Some(length) = left.first_chunk::<LENGTH_BYTES>() else { return };
     let wanted = LENGTH_BYTES + u32::from_be_bytes(*length) as usize;

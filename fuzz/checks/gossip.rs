@@ -1,7 +1,7 @@
-//! Messages of gossip, as other nodes send them, and what a node does with them.
+//! Fuzzes the decoding and handling of gossip messages.
 //!
-//! What decodes encodes to something that means the same, as for all messages. A node takes in any
-//! message of a member, and its answer is one that the member can read.
+//! A decoded message must round-trip. A node must handle any message from a member, and its reply
+//! must be decodable.
 
 use super::message::stable;
 use bytes::Bytes;
@@ -15,7 +15,7 @@ const MEMBER: NodeId = NodeId(2);
 /// Input: the bytes of one message.
 ///
 /// # Panics
-/// When something does not hold.
+/// If a checked property is violated.
 pub fn check(data: &[u8]) {
     let body = Bytes::copy_from_slice(data);
     stable(&body, decode_gossip, encode_gossip);
@@ -25,7 +25,7 @@ pub fn check(data: &[u8]) {
     node.linked(MEMBER, true);
     let (address, program) = ("h:1".to_owned(), "0.1".to_owned());
     node.report(Report { health: Health::Healthy, address, program, applied: None });
-    // Asked twice: an answer counts only after a question.
+    // Deliver the message twice, because a response is processed only after a request was sent.
     for _ in 0..2 {
         if let Some(reply) = node.step(MEMBER, message.clone()) {
             assert_eq!(decode_gossip(&encode_gossip(&reply)), Ok(reply), "its reply is unreadable");

@@ -1,8 +1,7 @@
-//! The words of `paxos …`, as they come from a stranger's command line or in a batch.
+//! Fuzzes the parser of untrusted `paxos` command lines and batch lines.
 //!
-//! No line makes the parser panic. A request that was understood, spelt out in words and joined
-//! into a line, is understood as the same again. What is refused is told in words that leave the
-//! reader's terminal alone.
+//! The parser must never panic. A parsed request must round-trip through its command-line form.
+//! Error messages must be free of terminal control characters.
 
 use paxos_ssh::internal::fuzzing::CommandLine;
 use paxos_ssh::wire::error::Failure;
@@ -13,7 +12,7 @@ use paxos_ssh::wire::words::{self, grammar};
 /// Input: a line.
 ///
 /// # Panics
-/// When something does not hold.
+/// If a checked property is violated.
 pub fn check(data: &[u8]) {
     match CommandLine::parse(data) {
         Ok(request) => check_request(&request),
@@ -28,7 +27,7 @@ pub fn check(data: &[u8]) {
     if let Err(failure) = parse_timeout(data) {
         check_failure(&failure, Format::Table);
     }
-    // As the standard input of a transaction.
+    // Also parse the input as the body of a transaction.
     if let Err(failure) =
         CommandLine::parse_arguments(&[b"txn".to_vec(), b"--".to_vec(), data.to_vec()])
     {

@@ -1,8 +1,8 @@
-//! Targets and headers of HTTP requests, as an application sends them to its sidecar.
+//! Fuzzes the targets and headers of HTTP requests to a sidecar.
 //!
-//! No text makes the readers panic. A key that was read, percent-encoded again, is read as the same
-//! key. A request that is accepted means the same when it arrives at a node.
-//! What is refused is told in words that leave the reader's terminal alone.
+//! Parsing must never panic. Keys must round-trip through percent-encoding, and an accepted request
+//! must keep its meaning when it is sent to a node. Error messages must be free of terminal control
+//! characters.
 
 use bytes::Bytes;
 use paxos_ssh::internal::fuzzing::{Headers, decode_request, http_requests, http_resource};
@@ -11,12 +11,12 @@ use paxos_ssh::sidecar::target::Resource;
 use paxos_ssh::sidecar::{header_refusals, refusals};
 use paxos_ssh::wire::error::Failure;
 
-/// Input: the target on a line, then `If-Match`, `If-None-Match` and `Idempotency-Key` on a line
-/// each; an empty or missing line is no header. All lines after the first are also taken as the
-/// body, which a transaction and an import read, and as headers with their names.
+/// Input: one line each for the target, `If-Match`, `If-None-Match` and `Idempotency-Key`. An empty
+/// or missing line omits the header. The lines after the first are also parsed as the body of a
+/// transaction or import, and as raw header lines.
 ///
 /// # Panics
-/// When something does not hold.
+/// If a checked property is violated.
 pub fn check(data: &[u8]) {
     let mut lines = data.split(|byte| *byte == b'\n');
     let Ok(target) = std::str::from_utf8(lines.next().unwrap_or_default()) else { return };

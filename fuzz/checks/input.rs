@@ -1,14 +1,13 @@
-//! Draws decisions from the bytes of an input, front to back.
+//! Turns fuzzer input into a sequence of decisions.
 //!
-//! Where the input ends, every answer is zero: a short input is a short story, and cutting one off
-//! leaves a sensible one. Nothing is ever skipped to align, so a fuzzer that changes one byte
-//! changes one decision.
+//! Reads past the end return zero, so a truncated input is still a valid, shorter scenario. No
+//! bytes are skipped for alignment, so changing one byte changes one decision.
 
 /// What is left of an input.
 pub struct Input<'a>(&'a [u8]);
 
 impl<'a> Input<'a> {
-    /// All of it.
+    /// Starts reading at the first byte.
     pub fn new(bytes: &'a [u8]) -> Input<'a> {
         Input(bytes)
     }
@@ -20,16 +19,16 @@ impl<'a> Input<'a> {
         *first
     }
 
-    /// The next two bytes as a number below `limit`.
+    /// Returns the next two bytes as a number below `limit`.
     ///
     /// # Panics
-    /// When there is no such number.
+    /// If `limit` is zero.
     pub fn below(&mut self, limit: usize) -> usize {
         let number = usize::from(u16::from_be_bytes([self.byte(), self.byte()]));
         number % limit
     }
 
-    /// As many bytes as the next one says, fewer at the end.
+    /// Reads a length byte and then that many bytes, or fewer if the input ends.
     pub fn short_bytes(&mut self) -> &'a [u8] {
         let count = usize::from(self.byte());
         let (head, rest) = self.0.split_at(count.min(self.0.len()));

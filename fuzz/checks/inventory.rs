@@ -1,8 +1,8 @@
-//! Inventories, with the files beside them.
+//! Fuzzes inventories and their variable files.
 //!
-//! No text makes the reader panic. What it refuses it explains, line by line. What it takes is a
-//! cluster: its parts fit each other, a genesis and settings can be made of it, and the nodes' own
-//! readers take these for what was meant.
+//! The parser must never panic, and each error must point to a line. An accepted inventory must
+//! describe a consistent cluster. The genesis (initial membership) and settings generated from it
+//! must parse correctly on the nodes.
 
 use super::scratch;
 use paxos_ssh::config::Settings;
@@ -16,18 +16,16 @@ use paxos_ssh::wire::log::genesis::decode_genesis;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-/// A line that begins so begins the text of another file, which it names: `group_vars/all` or
-/// `host_vars/node1`.
+/// The prefix of a line that starts another file. A name such as `group_vars/all` follows.
 const FILE_MARK: &str = "#file ";
 
-/// A cluster of more nodes is judged by its first ones.
+/// How many nodes have their generated files checked.
 const NODES_JUDGED_MAX: usize = 3;
 
-/// Input, in any encoding: the inventory's text, then those of other files, each behind a line
-/// `#file NAME`.
+/// Input, in any encoding: the inventory, and then other files, each after a line `#file NAME`.
 ///
 /// # Panics
-/// When something does not hold.
+/// If a checked property is violated.
 pub fn check(data: &[u8]) {
     let sources = sources(&decode_lossy(data));
     let read = || Topology::from_sources(&sources, Path::new("/state"));
@@ -43,7 +41,7 @@ pub fn check(data: &[u8]) {
 
 fn sources(text: &str) -> Sources {
     let mut sources = Sources { file: "inventory.yaml".into(), ..Sources::default() };
-    // Name and text, the inventory's own first.
+    // Pairs of name and text, starting with the inventory itself.
     let mut files = vec![(String::new(), String::new())];
     for line in text.split_inclusive('\n') {
         match line.strip_prefix(FILE_MARK) {
@@ -70,7 +68,7 @@ fn check_problems(sources: &Sources, error: &InventoryError) {
     let lines = |of: &Path| {
         let texts = beside.clone().filter(|(_, file, _)| file == of).map(|(_, _, text)| text);
         let own = (sources.file == of).then_some(&sources.text);
-        // YAML breaks lines at either.
+        // YAML treats both LF and CR as line breaks.
         texts.chain(own).map(|text| text.split(['\n', '\r']).count() as u64).max()
     };
     for problem in &error.problems {
@@ -85,7 +83,7 @@ fn all_differ<T: Ord>(parts: impl Iterator<Item = T>) -> bool {
     parts.into_iter().all(|part| seen.insert(part))
 }
 
-/// The data directory, for a host on which the home directory is that of this process.
+/// Returns the node's data directory, with `~` expanded to this process's home.
 fn on_its_host(node: &NodeSpec) -> PathBuf {
     home_path::resolved(&node.data_dir.to_string_lossy())
 }
@@ -106,7 +104,7 @@ fn check_parts(inventory: &Topology) {
     assert!(quorums.phase1() + quorums.phase2() > acceptors, "quorums may miss each other");
 }
 
-/// What a deployment writes of it.
+/// Checks the files that a deployment would generate from the inventory.
 fn check_products(inventory: &Topology) {
     let mut last = 0;
     let state = ClusterState::founded(inventory, ClusterId(7), || {

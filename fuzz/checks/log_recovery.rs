@@ -1,16 +1,16 @@
-//! The log's recovery, over a disk that the input tells a story of.
+//! Fuzzes log recovery. The input describes one of two kinds of scenario.
 //!
-//! In one kind of story a log is written by the program, as the core would have it written; then
-//! its last write is torn, bytes are flipped, files are cut, lost or swapped. Recovery must refuse,
-//! and then leave everything as it is, or give back a first part of what was written, which ends
-//! where a write ended: after a tear everything but the torn write, after flipped bits everything
-//! or no more missing than the last write, if that was hit. It never gives back what was not
-//! written. Now and then the log is truncated; then old segments may be missing or damaged, if they
-//! say nothing else than the rest of the log and its snapshots.
+//! In the first kind, the real writer produces a valid log. Then the last write is torn, bits are
+//! flipped, or files are truncated, deleted or swapped. Recovery must either fail without changing
+//! any file, or return a prefix of the records that ends at a write boundary. After a torn write,
+//! only that write may be missing. After flipped bits, only the last write may be missing, and only
+//! if it was hit. Recovery must never return a record that was not written. Some scenarios truncate
+//! the log, after which old segments may be missing or damaged if the remaining log and its
+//! snapshots cover them.
 //!
-//! In the other kind the files are made by hand, with good checksums over records that contradict
-//! each other or are none, and over lengths that do not agree. Where the files are as they should
-//! be, recovery says of the records exactly what the core's replay says.
+//! In the second kind, segments are built directly, with valid checksums over contradictory or
+//! invalid records and inconsistent lengths. If the files are well formed, recovery must give
+//! exactly the same result as replaying the records in the consensus core.
 
 use super::input::Input;
 use super::memory_files::MemoryFiles;
@@ -32,25 +32,25 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Longer stories repeat themselves.
+/// The most steps in a scenario. Longer scenarios add nothing new.
 const TURNS_MAX: usize = 48;
 const DAMAGES_MAX: usize = 6;
 const SEGMENTS_MAX: u64 = 3;
 const BLOCKS_MAX: usize = 4;
 const RECORDS_MAX: usize = 6;
 
-/// What disks write whole.
+/// The unit that disks write atomically.
 const SECTOR_BYTES: usize = 512;
 
-/// A value may be this many times as long as the input spells it out; one must fit in a segment.
+/// How many times input bytes may be repeated to form a value, which must fit in a segment.
 const REPEATED_MAX: usize = 12;
 
 type OpenEndpoint = (DiskLog, Writer, Recovered<Bytes>);
 
-/// Input: the kind of story, and the story.
+/// Input: one byte for the kind of scenario, followed by the scenario.
 ///
 /// # Panics
-/// When something does not hold.
+/// If a checked property is violated.
 pub fn check(data: &[u8]) {
     let mut input = Input::new(data);
     match input.byte() % 4 {
@@ -69,7 +69,7 @@ fn open(files: &MemoryFiles) -> Result<OpenEndpoint, LogError> {
     open_stepped(Path::new("log"), owner, SETTINGS, Arc::new(files.clone()), metrics, beat)
 }
 
-/// Lets the writer work until there is nothing to do; says after how many records each write ended.
+/// Runs the writer until it is idle. Returns the total record count after each write.
 fn settle(writer: &mut Writer) -> Vec<u64> {
     let mut ends = Vec::new();
     loop {
@@ -118,16 +118,16 @@ fn entry(input: &mut Input<'_>) -> Arc<Entry<Bytes>> {
     Arc::new(Entry { stamp, payload })
 }
 
-/// What was written, as a dumb model keeps it.
+/// A simple model of what was written.
 struct Story {
     records: Vec<Record<Bytes>>,
     state: Recovered<Bytes>,
-    /// After how many records each write ended.
+    /// The total record count after each write.
     ends: Vec<u64>,
 }
 
 impl Story {
-    /// The next record that follows from those before it.
+    /// Generates a record that is consistent with the earlier records.
     fn next_record(&self, input: &mut Input<'_>) -> Record<Bytes> {
         let state = &self.state;
         if state.genesis.is_none() {
@@ -167,8 +167,8 @@ impl Story {
         self.records.push(record);
     }
 
-    /// The chosen values of the first `count` records: what was learned, else the last vote, of
-    /// those that came before the slot was chosen.
+    /// Returns the values chosen within the first `count` records. For each slot, this is the
+    /// learned value or else the last vote, as of the moment when the slot was chosen.
     fn chosen_values(&self, count: usize) -> Vec<Arc<Entry<Bytes>>> {
         let (mut votes, mut learned, mut chosen) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
         for record in &self.records[..count] {
@@ -197,7 +197,7 @@ impl Story {
     }
 }
 
-/// Writes a log, a few records to each write; now and then the process starts anew.
+/// Writes a log with a few records per write, and occasionally reopens it.
 fn write_story(input: &mut Input<'_>, files: &MemoryFiles, allows_sparse: bool) -> Story {
     let mut story = Story { records: Vec::new(), state: Recovered::default(), ends: Vec::new() };
     let (mut log, mut writer, _) = open(files).expect("a fresh directory opens");
@@ -227,16 +227,16 @@ fn write_story(input: &mut Input<'_>, files: &MemoryFiles, allows_sparse: bool) 
     story
 }
 
-/// What happened to a disk, by what may follow from it.
+/// The kinds of damage that were applied, which determine the allowed results.
 #[derive(Default)]
 struct Damage {
-    /// The last write did not arrive whole.
+    /// The last write is incomplete.
     torn: bool,
-    /// Bytes of the last write are others.
+    /// Bytes of the last write were changed.
     last_hit: bool,
-    /// Bytes anywhere are others.
+    /// Bytes were changed somewhere in the log.
     flipped: bool,
-    /// Files are shorter, gone, or have each other's names.
+    /// Files were truncated, deleted or swapped.
     moved: bool,
 }
 
@@ -295,7 +295,7 @@ fn hurt(input: &mut Input<'_>, files: &MemoryFiles, damage: &mut Damage) {
                     *byte ^= bits;
                 }
             });
-            // By offset alone, whatever the file: it allows more, never less.
+            // This compares offsets and ignores the file, which only makes the check more lenient.
             let range = write.map(|write| write.offset..write.offset + write.after.len());
             damage.last_hit |= range.is_some_and(|range| range.contains(&at));
             damage.flipped |= bits != 0;
@@ -361,12 +361,12 @@ fn check_recovered(opened: OpenEndpoint, files: &MemoryFiles, story: &Story, dam
     assert!(recovered == replayed(&kept), "what was written after a recovery did not come back");
 }
 
-/// Without what only a log with a cut beginning says.
+/// Clears the fields that only a truncated log sets.
 fn uncut(recovered: &Recovered<Bytes>) -> Recovered<Bytes> {
     Recovered { is_cut: false, missing: None, ..recovered.clone() }
 }
 
-/// The chosen values can be read from the slot `first` on.
+/// Asserts that the chosen values are readable from the slot `first` onwards.
 fn check_reads(log: &mut DiskLog, first: Slot, values: &[Arc<Entry<Bytes>>]) {
     let values = &values[first.0 as usize - 1..];
     assert!(log.read(first.previous(), first, 0).is_err(), "slot {first} is not the first");
@@ -383,7 +383,7 @@ fn check_reads(log: &mut DiskLog, first: Slot, values: &[Arc<Entry<Bytes>>]) {
     }
 }
 
-/// Any record, whether or not it follows from others; or bytes that are none.
+/// Generates an arbitrary record, which may be inconsistent or undecodable.
 fn any_record(input: &mut Input<'_>) -> Bytes {
     let kind = input.byte();
     if kind % 8 == 7 {
@@ -411,7 +411,7 @@ fn any_record(input: &mut Input<'_>) -> Bytes {
 
 fn any_lies(input: &mut Input<'_>) -> Lies {
     let which = input.byte();
-    // Most blocks are honest, or hardly any would be read to its end.
+    // Most blocks get correct headers, or few segments would be read to the end.
     if which < 0xc0 {
         return Lies::default();
     }
@@ -429,7 +429,7 @@ fn any_lies(input: &mut Input<'_>) -> Lies {
     lies
 }
 
-/// What recovery must say of records in files that are as they should be.
+/// The expected result of recovery when the files are well formed.
 #[derive(Debug, PartialEq)]
 enum Verdict {
     Opens,
@@ -455,7 +455,7 @@ fn made_by_hand(input: &mut Input<'_>) {
     let begun = input.byte() % 8 != 7;
     for number in 1..=segments {
         let length = SETTINGS.segment_bytes as usize;
-        // Lengths that no segment has.
+        // Sometimes use an invalid segment length.
         let odd = usize::from(input.byte());
         let length = if odd >= 0xf0 { length + odd - 0xef } else { length };
         honest &= odd < 0xf0;
@@ -479,7 +479,7 @@ fn made_by_hand(input: &mut Input<'_>) {
         }
         let end = segment.end();
         let mut bytes = segment.into_bytes();
-        // The beginning of a write that did not arrive, or something worse.
+        // Append garbage, which may look like the start of a torn write.
         let tail = input.short_bytes();
         if tail.len() > BLOCK_HEADER_BYTES {
             for (byte, bits) in bytes[end..].iter_mut().zip(tail) {

@@ -1,7 +1,7 @@
-//! Files in memory for the log: what was written is there, and no clock, disk or directory is
-//! touched. Remembers the last write, so that a check can tear it.
+//! In-memory file storage for the log, which uses no clock or disk. It remembers the last write, so
+//! that a check can simulate a torn write.
 //!
-//! Nothing here fails by itself; a damaged disk is made by changing what the files hold.
+//! No I/O errors are injected. Checks simulate damage by editing the file contents.
 
 use paxos_ssh::disk::files::{Handle, Storage};
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// See the module's documentation. Clones are handles of the same files.
+/// A set of in-memory files. Clones share the same files.
 #[derive(Clone, Default)]
 pub struct MemoryFiles(Arc<Mutex<State>>);
 
@@ -22,15 +22,15 @@ struct State {
     seeds: u64,
 }
 
-/// A write, and what it covered.
+/// A write, with the bytes that it overwrote.
 #[derive(Clone)]
 pub struct Write {
     file: usize,
-    /// Where in the file.
+    /// The offset in the file.
     pub offset: usize,
-    /// What was there.
+    /// The previous bytes.
     pub before: Vec<u8>,
-    /// What was written.
+    /// The written bytes.
     pub after: Vec<u8>,
 }
 
@@ -49,13 +49,13 @@ impl MemoryFiles {
         self.state().names.keys().cloned().collect()
     }
 
-    /// Everything that is there.
+    /// Returns a copy of all files, by name.
     pub fn contents(&self) -> BTreeMap<OsString, Vec<u8>> {
         let state = self.state();
         state.names.iter().map(|(name, i)| (name.clone(), state.contents[*i].clone())).collect()
     }
 
-    /// Puts a file there, in the place of one that has the name.
+    /// Creates or replaces a file.
     pub fn put(&self, name: &OsStr, bytes: Vec<u8>) {
         let mut state = self.state();
         let index = state.contents.len();
@@ -71,7 +71,7 @@ impl MemoryFiles {
         }
     }
 
-    /// Takes a file away.
+    /// Deletes a file.
     pub fn remove(&self, name: &OsStr) {
         self.state().names.remove(name);
     }
@@ -81,7 +81,7 @@ impl MemoryFiles {
         self.state().last.clone()
     }
 
-    /// Leaves of a write what `arrived` says of each of its bytes, by offset in the file.
+    /// Tears a write by reverting each byte for whose file offset `arrived` returns false.
     pub fn tear(&self, write: &Write, arrived: impl Fn(usize) -> bool) {
         let mut state = self.state();
         for (i, (before, after)) in write.before.iter().zip(&write.after).enumerate() {
@@ -132,7 +132,7 @@ impl Storage for MemoryFiles {
     fn seed(&self) -> u64 {
         let mut state = self.state();
         state.seeds += 1;
-        // Any odd constant: no two segments share a seed, and the same story gives the same ones.
+        // Multiplying by an odd constant gives each segment a distinct, reproducible seed.
         state.seeds.wrapping_mul(0x9e37_79b9_7f4a_7c15)
     }
 }

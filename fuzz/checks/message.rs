@@ -1,7 +1,7 @@
-//! Everything that others send as MessagePack, and the records of the log.
+//! Fuzzes the decoders of MessagePack messages and log records.
 //!
-//! What decodes encodes to something that means the same, and of that no part and nothing longer
-//! decodes: there is one reading of all bytes, or none.
+//! A decoded value must round-trip. Its encoding must fail to decode if it is truncated or has
+//! trailing bytes.
 
 use bytes::Bytes;
 use paxos_ssh::internal::fuzzing::{Renewal, decode_request, encode_command, encode_response};
@@ -17,10 +17,10 @@ use paxos_ssh::wire::log::snapshot_head::{decode_head, encode_head};
 use paxos_ssh::wire::peer::message::{decode_message, encode_message};
 use std::fmt::Debug;
 
-/// Input: which decoder, and its bytes.
+/// Input: one byte that selects the decoder, followed by the message.
 ///
 /// # Panics
-/// When something does not hold.
+/// If a checked property is violated.
 pub fn check(data: &[u8]) {
     decodes(data);
 }
@@ -62,7 +62,7 @@ fn peer_message(body: &Bytes) -> bool {
     }
     let encode = |message: &PeerMessage| encode_peer(message, newest);
     match message {
-        // A refusal is read with any error code, and written with a general one.
+        // A refusal decodes with any error code, but is encoded with a generic code.
         PeerMessage::Members(_) => stable_once_encoded(body, decode_peer, encode),
         _ => stable(body, decode_peer, encode),
     }
@@ -86,8 +86,8 @@ fn written(write: impl FnOnce(&mut Vec<u8>)) -> Bytes {
     Bytes::from(out)
 }
 
-/// What decodes means the same once it is encoded again, and no part of that decodes. Returns
-/// whether `body` decodes.
+/// Asserts that a decoded value round-trips, and that truncated or extended encodings are rejected.
+/// Returns whether `body` decodes.
 pub fn stable<T: PartialEq + Debug, E: Debug>(
     body: &Bytes,
     decode: fn(&Bytes) -> Result<T, E>,
@@ -98,7 +98,8 @@ pub fn stable<T: PartialEq + Debug, E: Debug>(
     let again = decode(&encoded).expect("what was encoded here decodes");
     assert_eq!(again, meant, "it means something else once encoded again");
     assert_eq!(encode(&again), encoded, "one value has two encodings");
-    // One cut for each input, at a place that the input chooses by its length, else in the middle.
+    // Truncate at an offset derived from the input's length, in the middle, and before the last
+    // byte.
     for cut in [body.len() % encoded.len(), encoded.len() / 2, encoded.len() - 1] {
         assert!(decode(&encoded.slice(..cut)).is_err(), "cut at {cut}, it still decodes");
     }

@@ -1,8 +1,8 @@
-//! What the fuzzer checks, as functions of bytes: one file each, and no fuzzer in them.
+//! The checks of the fuzz targets, as plain functions of bytes that do not depend on a fuzzer.
 //!
-//! `fuzz_targets/` feeds them from libFuzzer; `tests/library/fuzz_inputs` feeds them the committed
-//! inputs, on stable and without cargo-fuzz. Each panics when something does not hold, and must do
-//! the same with the same bytes, or nobody could repeat what was found.
+//! `fuzz_targets/` calls them from libFuzzer. `tests/library/fuzz_inputs` calls them with the
+//! committed inputs, on stable Rust and without cargo-fuzz. A check panics if a property is
+//! violated, and must be deterministic so that failures can be reproduced.
 
 pub mod call_back;
 pub mod certificate;

@@ -1,21 +1,22 @@
-//! Segments of the log, written by hand: the layout of `src/disk/log/segment.rs` a second time.
+//! Builds log segments directly, as a second implementation of the format in
+//! `src/disk/log/segment.rs`.
 //!
-//! Checksums hide the reader's later steps from a fuzzer. Here they are computed for whatever the
-//! input says, so records that no node would write, and lengths that do not agree, arrive where
-//! they are judged. It also means that the layout cannot change unnoticed.
+//! A fuzzer cannot get past checksums on its own. This builder computes valid checksums for any
+//! content, so that impossible records and inconsistent lengths reach the reader's later checks. It
+//! also detects accidental format changes.
 
 use bytes::Bytes;
 use paxos_ssh::disk::LogOwner;
 use paxos_ssh::disk::log::LogSettings;
 
-/// The first page.
+/// The size of a segment header.
 pub const HEADER_BYTES: usize = 4096;
-/// What a block begins with.
+/// The size of a block header.
 pub const BLOCK_HEADER_BYTES: usize = 32;
 const ALIGNMENT: usize = 32;
 const TRAILER_BYTES: usize = 8;
 
-/// The smallest segments there are, so that stories cross them.
+/// The smallest allowed segments, so that scenarios span several.
 pub const SETTINGS: LogSettings = LogSettings { segment_bytes: 8 * 1024 };
 
 /// A segment that is being written.
@@ -25,7 +26,7 @@ pub struct RawSegment {
     at: usize,
 }
 
-/// What a block's header says instead of the truth.
+/// False values to write into a block header. `None` keeps the correct value.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Lies {
     /// The block's length.
@@ -34,12 +35,12 @@ pub struct Lies {
     pub frames_bytes: Option<u32>,
     /// The number of records.
     pub records: Option<u32>,
-    /// The position of the first.
+    /// The log position of the first record.
     pub first: Option<u64>,
 }
 
 impl Lies {
-    /// Whether there is none.
+    /// Returns whether no field is falsified.
     pub fn is_honest(&self) -> bool {
         let Lies { block_bytes, frames_bytes, records, first } = self;
         block_bytes.is_none() && frames_bytes.is_none() && records.is_none() && first.is_none()
@@ -47,7 +48,7 @@ impl Lies {
 }
 
 impl RawSegment {
-    /// One with its header and nothing else.
+    /// Creates a segment that has only its header.
     pub fn new(owner: &LogOwner, number: u64, first: u64, seed: u64, length: usize) -> RawSegment {
         let mut bytes = Vec::with_capacity(length);
         bytes.extend(b"PAXOSLOG");
@@ -67,7 +68,7 @@ impl RawSegment {
         RawSegment { bytes, seed, at: HEADER_BYTES }
     }
 
-    /// Writes a block of these records, if there is room for it; says whether there was.
+    /// Appends a block with these records. Returns false if it does not fit.
     pub fn block(&mut self, records: &[Bytes], first: u64, lies: Lies) -> bool {
         let mut frames = Vec::new();
         for record in records {
@@ -107,13 +108,13 @@ impl RawSegment {
         self.at
     }
 
-    /// The file.
+    /// Returns the contents of the segment file.
     pub fn into_bytes(self) -> Vec<u8> {
         self.bytes
     }
 }
 
-/// What stands at an aligned offset where nothing was written.
+/// Returns the fill pattern for unwritten space at an aligned offset.
 fn pattern(seed: u64, offset: usize) -> [u8; 8] {
     let mut word = seed.wrapping_add((offset as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15));
     word = (word ^ (word >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -1,10 +1,10 @@
-//! Files for parsers that take a path and not a text: in a directory of this thread's own, in
-//! memory where the system has such a place, and gone with the thread.
+//! Temporary files for parsers that take a path. Each thread has its own directory, which is in
+//! memory if possible and is removed when the thread exits.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Where files are memory, on the systems that have it.
+/// An in-memory file system, on systems that have it.
 const IN_MEMORY: &str = "/dev/shm";
 
 struct Scratch(PathBuf);
@@ -25,12 +25,12 @@ impl Scratch {
 
 impl Drop for Scratch {
     fn drop(&mut self) {
-        // What stays behind after a crash is a few kilobytes, and has the process in its name.
+        // A crash leaves only a few kilobytes behind, in a directory named after the PID.
         let _ = std::fs::remove_dir_all(&self.0);
     }
 }
 
-/// Hands `use_it` the scratch directory with `text` in its file `name`.
+/// Writes `text` to the file `name`, and calls `use_it` with the file's directory.
 pub fn with_file<T>(name: &str, text: &[u8], use_it: impl FnOnce(&Path) -> T) -> T {
     thread_local! {
         static SCRATCH: Scratch = Scratch::new();

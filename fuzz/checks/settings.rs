@@ -1,8 +1,8 @@
-//! The files that programs read when they start: a node's settings, its genesis, the controller's
-//! state, and a client's ssh_config.
+//! Fuzzes the files that are read at startup: a node's settings and genesis (initial membership),
+//! the state of `paxos-ctl`, and a client's `ssh_config`.
 //!
-//! No text makes a reader panic. What was read and can be written is read as the same again; what
-//! is refused is told with the file's name.
+//! Parsing must never panic. Formats that can be written must round-trip, and errors must include
+//! the file name.
 
 use super::scratch;
 use paxos_ssh::client::ssh_config::SshConfig;
@@ -11,13 +11,13 @@ use paxos_ssh::internal::controller::{ClusterState, STATE};
 use paxos_ssh::wire::log::genesis::{decode_genesis, encode_genesis};
 use std::time::Duration;
 
-/// The cluster whose state is asked for.
+/// The cluster name that the state file is loaded for.
 const CLUSTER: &str = "c";
 
-/// Input: which file it is (`s`, `g`, `c` or `h`), and its text.
+/// Input: a letter (`s` settings, `g` genesis, `c` state, `h` SSH config), followed by the text.
 ///
 /// # Panics
-/// When something does not hold.
+/// If a checked property is violated.
 pub fn check(data: &[u8]) {
     let Some((which, text)) = data.split_first() else { return };
     match which {

@@ -1,7 +1,7 @@
-//! Snapshots' files whose blocks hold anything, while their checksums and totals are right: the
-//! layout of `src/disk/snapshots/file.rs` a second time.
+//! Fuzzes snapshot loading with arbitrary blocks under valid checksums and totals. To build such
+//! files, this module reimplements the format of `src/disk/snapshots/file.rs`.
 //!
-//! What is loaded can be written and loaded again, and is the same.
+//! A snapshot that loads must be unchanged after it is written and loaded again.
 
 use super::memory_files::MemoryFiles;
 use paxos_ssh::disk::snapshots::thread::open_stepped;
@@ -14,9 +14,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Whose snapshots are loaded.
+/// The ID of the cluster that loads the snapshot.
 pub const CLUSTER: ClusterId = ClusterId(1);
-/// Which of them.
+/// The slot of the snapshot.
 pub const SLOT: Slot = Slot(7);
 
 const START: &[u8] = b"PAXOSNAP\x01\0\0\0\0\0\0\0";
@@ -31,7 +31,7 @@ pub fn name() -> OsString {
 /// Input: blocks, each as its kind, the length of its body in two bytes, and its body.
 ///
 /// # Panics
-/// When something does not hold.
+/// If a checked property is violated.
 pub fn check(data: &[u8]) {
     let files = MemoryFiles::default();
     files.put(&name(), file(data));
@@ -86,7 +86,7 @@ fn put_block(kind: u8, body: &[u8], file: &mut Vec<u8>) {
     file.extend(content);
 }
 
-/// The input from which a snapshot's file is made.
+/// Converts a snapshot file into the fuzzer input that produces it.
 pub fn input_of(file: &[u8]) -> Vec<u8> {
     let mut input = Vec::new();
     let mut left = &file[START.len()..];

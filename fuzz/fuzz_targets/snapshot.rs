@@ -1,4 +1,4 @@
-//! Feeds `checks::snapshot` from libFuzzer; what is checked stands there.
+//! The libFuzzer entry point for `checks::snapshot`, which documents the checked properties.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| checks::snapshot::check(data));

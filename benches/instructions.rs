@@ -51,7 +51,7 @@ const ROUNDS: usize = 3;
 /// Callgrind slows a node down about fifty times.
 const START_LIMIT: Duration = Duration::from_secs(120);
 
-/// The pause between attempts, which leaves processor time to the starting sidecar.
+/// The pause between attempts, which leaves CPU time to the starting sidecar.
 const START_PAUSE: Duration = Duration::from_millis(200);
 
 /// The whole run writes less than half a segment, so no node prepares the next one. Valgrind runs

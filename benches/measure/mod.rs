@@ -35,7 +35,7 @@ const WARM_UP: Duration = Duration::from_millis(500);
 /// The request timeout.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Connections that are opened at once; nodes bound the number of logins under way.
+/// Connections that are opened at once; nodes bound the number of concurrent logins.
 const DIALS: usize = 8;
 
 /// The unit of CPU times in `/proc` (`USER_HZ`), which does not depend on the kernel's timer rate.

@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, oneshot};
 /// The queue capacity, which exceeds the number of tasks.
 const PUTS_MAX: usize = 1024;
 
-/// A connection on which many puts can be under way.
+/// A connection on which many puts can be in flight.
 pub trait Pipeline: Send + 'static {
     /// Queues a put of an existing key, and returns its id. None while flow control forbids it.
     fn begin_put(&mut self, number: u64) -> Option<u32>;

@@ -84,7 +84,7 @@ impl Drop for Share {
     }
 }
 
-/// For a test that keeps all processors busy: no other runs meanwhile.
+/// For a test that keeps all CPUs busy: no other runs meanwhile.
 fn alone() -> Share {
     Share::take(PLACES)
 }

@@ -93,7 +93,7 @@ fn testbed(words: &[&str]) -> String {
 }
 
 /// Runs [`alone`](crate::alone), from [`wall_clock`](crate::wall_clock). Its eight sshd, seven
-/// nodes and six clients keep two processors busy, and each login has a deadline of 5 s.
+/// nodes and six clients keep two CPUs busy, and each login has a deadline of 5 s.
 pub fn a_cluster_lives_on_hosts_over_their_own_sshd() {
     if let Some(why) = missing() {
         skip(&why);

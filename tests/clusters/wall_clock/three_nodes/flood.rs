@@ -39,7 +39,7 @@ pub struct Told {
     pub other: Vec<String>,
 }
 
-/// A flood that goes on until it is stopped.
+/// A flood that continues until it is stopped.
 pub struct Flood {
     runtime: Runtime,
     stop: Arc<AtomicBool>,

@@ -337,7 +337,7 @@ pub static DEFINITIONS: &[Definition] = &[
             |s| &mut s.probe_slow_after,
             bounds(millis(100), seconds(5), "a probe is timed in 10 ms ticks, and fails after 5 s"),
         ),
-        otherwise: Otherwise::Is("1500ms"),
+        otherwise: Otherwise::Is("1s 500ms"),
         reloads: true,
         meaning: "The time after which a health probe counts as slow; raise it if the sites are \
                   so far apart that normal requests take this long.",

@@ -550,7 +550,7 @@ async fn a_malformed_frame_closes_only_its_link() {
         ("broken hello", vec![0, 0, 0, 3, 1, 1, 0], "hello does not decode"),
         ("another id", hello(2, (1, 1), ""), "claims to be n2"),
         ("another cluster", hello(1, (1, 1), "feed"), "belongs to the cluster feed"),
-        ("another protocol", hello(1, (7, 9), ""), "protocol versions 7 to 9"),
+        ("another protocol", hello(1, (97, 99), ""), "protocol versions 97 to 99"),
         ("noise", b"\x00\x00\x01GET / HTTP/1.1\r\n".to_vec(), "format version"),
     ];
     for (n, (name, bytes, reason)) in cases.into_iter().enumerate() {

@@ -415,7 +415,7 @@ fn peers_that_say_nothing_are_not_called_reachable(cluster: &Cluster) {
     for node in others {
         assert!(text("why").contains(node) && text("next").contains(node), "{later}");
     }
-    assert!(text("next").contains("they cannot be reached"), "{later}");
+    assert!(text("next").contains("are connected but not responding"), "{later}");
     let members = later["members"].as_array().expect("a list");
     for member in members {
         let told = member["applied_slot"].is_number();

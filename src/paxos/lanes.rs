@@ -43,6 +43,10 @@ const SLOW_ELECTIONS: u32 = 4;
 /// If fewer bytes than this are delayed, the cause is latency or packet loss, and not the load.
 const SLOW_BYTES_MIN: usize = 8 << 10;
 
+/// Bytes count as moving for this many ticks (four seconds) after a receipt. Unlike the timeout for
+/// a stalled lane, it does not grow with the round trips, because it decides about readiness.
+const MOVING_TICKS: u32 = 400;
+
 /// How many times as fast another node must be to outpace the leader. The margin is large because
 /// both rates are rough estimates.
 pub(crate) const FASTER_TIMES: u64 = 4;
@@ -249,7 +253,10 @@ impl<V: Value> Replica<V> {
     /// Returns whether this node is the leader, its oldest batch waits only for bytes that are
     /// still moving to a quorum, and no peer is known to be a better leader.
     pub(crate) fn has_moving_batches(&self) -> bool {
-        self.lanes.slow_batch.is_some() && self.slow_rate() > Some(0) && !self.is_in_the_way()
+        self.lanes.slow_batch.is_some()
+            && !self.lacks_quorum(|id| self.lanes.waited(id) < MOVING_TICKS)
+            && self.slow_rate() > Some(0)
+            && !self.is_in_the_way()
     }
 
     pub(crate) fn set_reported(&mut self, reported: Reported) {

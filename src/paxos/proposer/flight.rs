@@ -20,8 +20,13 @@ use crate::paxos::timing::IdleWaits;
 /// earlier batch to finish.
 const LONG_LINE_BATCHES_MAX: usize = 32;
 
+/// The batches that are reserved for urgent commands. While a large value crosses a slow link, each
+/// node may send several lease renewals and health probes. If they used up the reserve, the next
+/// renewal would have to wait for the following large value too.
+const URGENT_BATCHES_MAX: usize = 16;
+
 /// The maximum number of batches in flight, including those reserved for urgent commands.
-pub(super) const PLACES_MAX: usize = LONG_LINE_BATCHES_MAX + BATCHES_IN_FLIGHT_MAX;
+pub(super) const PLACES_MAX: usize = LONG_LINE_BATCHES_MAX + URGENT_BATCHES_MAX;
 
 /// The limit on bytes in flight until a large batch has been timed.
 pub(super) const FIRST_BYTES_MAX: usize = BATCH_BYTES_MAX;
@@ -61,7 +66,7 @@ impl<V> Leading<V> {
         if taken < places && has_room {
             return Some(Capacity::Any);
         }
-        let is_free = self.batches.len() - taken < BATCHES_IN_FLIGHT_MAX;
+        let is_free = self.batches.len() - taken < URGENT_BATCHES_MAX;
         (is_free && !planted!(RenewalWaitsForPlace)).then_some(Capacity::Urgent)
     }
 }

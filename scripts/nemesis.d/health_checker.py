@@ -30,7 +30,7 @@ POSSIBLY_SLOW, CLEARLY_SLOW = 1.0, 2.0
 HEAD_START = REQUEST_INTERVAL + SLOW_PROBE
 # A write at a follower takes two round trips, and a relay doubles that.
 ROUND_TRIPS_PER_REQUEST = 4
-# A report of CPU shortage is believed if the machine was at least this busy.
+# A report of CPU shortage is not a false alarm if CPU utilization was at least this high.
 BUSY_SHARE = 0.8
 
 

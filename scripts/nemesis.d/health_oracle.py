@@ -1,6 +1,6 @@
 """Computes from a plan which quorums work, where service is due, and the true margin.
 
-Nobody can tell in advance whether a lossy link or a slow disk is good enough. The oracle therefore
+The plan does not show whether a lossy link or a slow disk is good enough. The oracle therefore
 counts such a part as failed when it requires service, and as working when it requires an alarm.
 """
 

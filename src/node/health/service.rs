@@ -16,7 +16,7 @@ use std::time::Duration;
 const SLOW_AFTER_DEFAULT: Duration = Duration::from_millis(1_500);
 
 /// How long a node that neither votes nor may lead keeps probing after its health was requested.
-/// There may be hundreds of such nodes, and they must not load the leader while nobody is looking.
+/// There may be hundreds of such nodes, so continuous probes could overload the leader.
 const INTEREST_LASTS: Duration = Duration::from_secs(60);
 
 pub(crate) struct Service {

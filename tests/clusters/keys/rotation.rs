@@ -158,9 +158,7 @@ fn a_node_that_is_down_loads_the_new_ca_when_it_starts() {
     let _share = beside_others();
     let cluster = Cluster::found();
     cluster.kill("node3");
-    let refused = rotate(&cluster, "peer", &[]).expect(69).said();
-    assert!(refused.contains("--force node3"), "{refused}");
-    let told = rotate(&cluster, "peer", &["--force", "node3"]).expect(0).json();
+    let told = rotate(&cluster, "peer", &[]).expect(0).json();
     assert_eq!(told["nodes"][2]["reached"], "at_its_start", "{told}");
     cluster.ssh("node1", "paxos put k v").expect(0);
     cluster.deploy().expect(0);

@@ -1,4 +1,4 @@
-//! Checks that the cluster can spare a node before a command restarts, disconnects or demotes it.
+//! Checks that the cluster can spare a node before a command restarts, replaces or demotes it.
 
 use super::{CATCH_UP_LIMIT, NodeManager};
 use crate::controller::desired::NodeSpec;
@@ -32,8 +32,6 @@ pub(crate) enum Disruption {
     Restart,
     /// The node, whose log is lost, is stopped and started with an empty log.
     Replace,
-    /// The node closes and reopens its connections, because a key or a CA is replaced.
-    Reconnect,
     /// The node keeps only these roles.
     Demote(RoleSet),
 }
@@ -117,18 +115,14 @@ fn refusal(found: &ClusterFaults, node: &str, disruption: Disruption) -> Failure
     let faults = || found.faults.iter().filter(|fault| fault.node != node);
     let why = Vec::from_iter(faults().map(MemberFault::to_string)).join("; ");
     let remedies = Vec::from_iter(faults().map(MemberFault::remedy).collect::<BTreeSet<_>>());
-    let (outcome, flag) = match disruption {
-        Disruption::Restart => ("was not restarted", "--force".to_owned()),
-        Disruption::Replace => ("was not replaced", "--force".to_owned()),
-        Disruption::Demote(_) => ("keeps its roles", "--force".to_owned()),
-        Disruption::Reconnect => {
-            let faulty = Vec::from_iter(found.faulty_nodes()).join(",");
-            ("was not disconnected", format!("--force {faulty}"))
-        }
+    let outcome = match disruption {
+        Disruption::Restart => "was not restarted",
+        Disruption::Replace => "was not replaced",
+        Disruption::Demote(_) => "keeps its roles",
     };
     let message = format!("{node} {outcome}, because the cluster cannot spare it: {why}");
     let hint = format!(
-        "{}; then repeat the command. To accept an outage instead, add {flag}",
+        "{}; then repeat the command. To accept an outage instead, add --force",
         remedies.join("; ")
     );
     Failure::new(Code::NoQuorum, message, hint)

@@ -22,10 +22,9 @@ use super::delivery::{Delivered, Reached, not_all};
 use super::sidecars;
 use crate::controller::apply::nodes::NodeManager;
 use crate::controller::apply::nodes::exclusive::Exclusive;
-use crate::controller::apply::nodes::guard::{Disruption, sort_for_rolling};
+use crate::controller::apply::nodes::guard::sort_for_rolling;
 use crate::controller::facts::cluster::Say;
 use crate::controller::facts::observe::client::{ASK_LIMIT, leader};
-use crate::controller::facts::observe::faults::ClusterFaults;
 use crate::controller::keys::ClusterKeys;
 use crate::controller::keys::ca_stages::Phase;
 use crate::controller::keys::issuer::Issuer;
@@ -255,7 +254,7 @@ impl KeyManager<'_> {
                     CaAction::Return(_) => issuer.go_back(role)?,
                     CaAction::Prove => self.prove(issuer.keys(), &delivered)?,
                     CaAction::Retire(_) => issuer.drop_ca(role)?,
-                    CaAction::Drop(_) => self.drop_at(issuer.keys(), &step.nodes, phase)?,
+                    CaAction::Drop(_) => self.drop_at(issuer.keys(), &step.nodes)?,
                     CaAction::Settle(_) => issuer.settle(role)?,
                 }
             }
@@ -296,7 +295,7 @@ impl KeyManager<'_> {
     /// Returns the nodes that have yet to drop the CA, faulty nodes first and the leader last.
     fn in_turn(&self, keys: &ClusterKeys, phase: Phase) -> Result<Vec<String>, Failure> {
         let mut nodes = self.nodes_not_left_out();
-        let manager = self.node_manager(keys)?;
+        let manager = NodeManager { cluster: self.cluster, client: self.strict_client(keys)? };
         let answers = manager.client.ask(&nodes, ASK_LIMIT);
         let leader = leader(&answers);
         if leader.is_none() && phase == Phase::DroppingNew {
@@ -315,32 +314,10 @@ impl KeyManager<'_> {
         Ok(nodes.into_iter().map(|node| node.name.clone()).collect())
     }
 
-    fn node_manager(&self, keys: &ClusterKeys) -> Result<NodeManager<'_>, Failure> {
-        Ok(NodeManager { cluster: self.cluster, client: self.strict_client(keys)? })
-    }
-
-    /// Fails if the cluster would stop serving while `node` reconnects, unless `--force` was given.
-    /// Passes if no node knows a leader or can be queried, because new keys may be the repair.
-    pub(super) fn must_spare(
-        &self,
-        keys: &ClusterKeys,
-        node: &str,
-    ) -> Result<Option<ClusterFaults>, Failure> {
-        match self.node_manager(keys) {
-            Ok(manager) if self.left_out.is_empty() && manager.find_leader().is_ok() => {
-                manager.must_spare(node, Disruption::Reconnect)
-            }
-            _ => Ok(None),
-        }
-    }
-
     /// Delivers the bundle that removes a CA to each named node, and waits for the node to
-    /// reconnect.
-    fn drop_at(&self, keys: &ClusterKeys, names: &[String], phase: Phase) -> Result<(), Failure> {
+    /// reconnect. The node keeps running and redials at once, so the cluster needs no spare node.
+    fn drop_at(&self, keys: &ClusterKeys, names: &[String]) -> Result<(), Failure> {
         for node in self.cluster.named_nodes(names)? {
-            // Undoing a rotation is a repair, and is never refused.
-            let is_undone = phase == Phase::DroppingNew;
-            let before = if is_undone { None } else { self.must_spare(keys, &node.name)? };
             // A node that does not confirm the bundle may have lost its connections. Abort, so that
             // no second node is affected.
             let reached = self.deliver_to(keys, node, None, false).map_err(|error| {
@@ -350,9 +327,7 @@ impl KeyManager<'_> {
                 // Once the node confirms the bundle, it has closed the connections that used the
                 // dropped CA. Only later messages prove that it has reconnected.
                 let (since, nodes) = (Instant::now(), self.nodes_not_left_out());
-                let manager = self.node_manager(keys)?;
-                self.wait_connected(&manager.client, node, &nodes, since)?;
-                manager.recheck_links(&node.name, before.as_ref())?;
+                self.wait_connected(&self.strict_client(keys)?, node, &nodes, since)?;
             }
         }
         Ok(())

@@ -68,7 +68,6 @@ impl KeyManager<'_> {
         let _exclusive = Exclusive::of_all(self.cluster, "keys rotate")?;
         self.must_be_newest(issuer.keys())?;
         if issuer.keys().replaced(name)?.is_none() {
-            self.must_spare(issuer.keys(), name)?;
             say(&format!("{name}: record the old key"))?;
             let path = issuer.keys().node_path(name, REPLACED);
             let key = parse_public(&path, &self.installed_key(node)?)?;

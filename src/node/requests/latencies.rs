@@ -22,6 +22,7 @@ pub(crate) struct Arrived {
     pub(crate) writes: u64,
     pub(crate) reads: u64,
     pub(crate) write_times: MeanLatency,
+    pub(crate) expensive_write_times: MeanLatency,
     pub(crate) read_times: MeanLatency,
 }
 
@@ -35,6 +36,10 @@ pub(crate) struct MeanLatency {
 impl MeanLatency {
     pub(crate) fn add(&mut self, took: Duration) {
         (self.count, self.total) = (self.count.saturating_add(1), self.total.saturating_add(took));
+    }
+
+    pub(crate) fn count(&self) -> u64 {
+        self.count.into()
     }
 
     pub(crate) fn mean(&self) -> Option<Duration> {

@@ -316,17 +316,19 @@ impl Requests {
     }
 
     /// Removes a write that has completed or timed out, and adapts the window to its latency.
-    /// Expensive writes are not measured, because their latency is not typical. The caller must
-    /// reply.
+    /// The latency of an expensive write is not typical, and is used only for leader placement. The
+    /// caller must reply.
     pub(super) fn end_write(&mut self, token: u64, now: Duration) -> Option<WaitingWrite> {
         let waiting = self.writes.get(&token)?;
-        if let Some(entered) =
-            waiting.entered.filter(|_| waiting.handed_out > 0 && waiting.demand.work <= LARGE_WORK)
-        {
+        if let Some(entered) = waiting.entered.filter(|_| waiting.handed_out > 0) {
             let took = now.saturating_sub(entered);
-            self.arrived.write_times.add(took);
-            self.window.measure(waiting.demand.cost, took, waiting.timeout());
-            self.latencies.write = self.latencies.write.max(Some(took));
+            if waiting.demand.work > LARGE_WORK {
+                self.arrived.expensive_write_times.add(took);
+            } else {
+                self.arrived.write_times.add(took);
+                self.window.measure(waiting.demand.cost, took, waiting.timeout());
+                self.latencies.write = self.latencies.write.max(Some(took));
+            }
         }
         self.take_write(token)
     }

@@ -1,8 +1,8 @@
 //! Compares the measured latency of requests before and after a change of leader.
 //!
-//! Each node compares its own requests, with reads and writes kept apart, so that a change in the
-//! mix of requests does not look like a change in latency. The latency of a minute is the median
-//! over its seconds, which ignores the pause of the transfer and short bursts of load.
+//! Each node compares its own requests. It keeps reads, plain writes and expensive writes apart, so
+//! that a change in the mix of requests does not look like a change in latency. The latency of a
+//! minute is the median over its seconds, which ignores the pause of the transfer and short bursts.
 
 use crate::node::requests::latencies::Arrived;
 use crate::paxos::ballot::NodeId;
@@ -26,7 +26,7 @@ struct Sample {
     mean: Option<Duration>,
 }
 
-/// The history of either reads or writes.
+/// The history of one kind of request.
 #[derive(Default)]
 struct Series {
     /// The samples under the current leader, newest first.
@@ -50,15 +50,20 @@ impl Series {
 #[derive(Default)]
 pub(super) struct Experience {
     leader: Option<NodeId>,
-    writes_and_reads: [Series; 2],
+    by_kind: [Series; 3],
 }
 
 impl Experience {
     /// Records the requests since the previous survey.
     pub(super) fn add(&mut self, leader: NodeId, arrived: &Arrived, now: Duration) {
         let is_new_leader = self.leader.replace(leader) != Some(leader);
-        let kinds = [(arrived.writes, &arrived.write_times), (arrived.reads, &arrived.read_times)];
-        for (series, (requests, times)) in self.writes_and_reads.iter_mut().zip(kinds) {
+        let expensive = &arrived.expensive_write_times;
+        let kinds = [
+            (arrived.writes.saturating_sub(expensive.count()), &arrived.write_times),
+            (expensive.count(), expensive),
+            (arrived.reads, &arrived.read_times),
+        ];
+        for (series, (requests, times)) in self.by_kind.iter_mut().zip(kinds) {
             if is_new_leader {
                 *series = Series { before: series.summary(now), samples: VecDeque::new() };
             } else {
@@ -70,7 +75,7 @@ impl Experience {
 
     /// Returns `None` unless this node had requests of the same kind under both leaders.
     pub(super) fn comparison(&self, now: Duration) -> Option<Comparison> {
-        combined(self.writes_and_reads.iter().filter_map(|series| {
+        combined(self.by_kind.iter().filter_map(|series| {
             let ((requests, before), (_, after)) = (series.before?, series.summary(now)?);
             Some(Comparison { requests, before, after })
         }))
@@ -107,5 +112,25 @@ mod tests {
         }
         let found = experience.comparison(Duration::from_secs(120)).unwrap();
         assert_eq!([found.before, found.after], [Duration::from_millis(20); 2]);
+    }
+
+    #[test]
+    fn expensive_writes_are_compared_only_with_each_other() {
+        for (first_expensive, expected) in [(0, Some([200, 400])), (60, None)] {
+            let mut experience = Experience::default();
+            for second in 0..120 {
+                let (leader, millis) = if second < 60 { (1, 200) } else { (2, 400) };
+                let mut arrived = Arrived { writes: 1, ..Arrived::default() };
+                let times = if second < first_expensive {
+                    &mut arrived.write_times
+                } else {
+                    &mut arrived.expensive_write_times
+                };
+                times.add(Duration::from_millis(millis));
+                experience.add(NodeId(leader), &arrived, Duration::from_secs(second));
+            }
+            let found = experience.comparison(Duration::from_secs(120));
+            assert_eq!(found.map(|it| [it.before.as_millis(), it.after.as_millis()]), expected);
+        }
     }
 }

@@ -19,6 +19,10 @@ pub(super) struct Load {
 /// an idle cluster also gets a well-placed leader.
 const IDLE_LOAD: Load = Load { writes: 1.0, reads: 0.0 };
 
+pub(super) fn is_idle(loads: &BTreeMap<NodeId, Load>) -> bool {
+    loads.values().all(|load| *load == Load::default())
+}
+
 /// Which round-trip times an estimate uses.
 #[derive(Clone, Copy)]
 pub(super) enum RoundTrips {
@@ -70,7 +74,7 @@ pub(super) fn mean_latency(
 ) -> Option<Duration> {
     let between = |one: NodeId, other: NodeId| round_trips.between(one, other, sites);
     let to_leader = |id: NodeId| between(id, leader);
-    let is_idle = loads.values().all(|load| *load == Load::default());
+    let is_idle = is_idle(loads);
     let mut acceptors: Vec<Duration> = configuration.acceptors().filter_map(to_leader).collect();
     acceptors.sort_unstable();
     let quorums = configuration.quorums();

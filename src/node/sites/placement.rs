@@ -5,7 +5,7 @@
 //! has become clearly worse, leadership moves back.
 
 use super::experience::{COMPARED_PERIOD, combined};
-use super::latency::{RoundTrips, mean_latency, relayed_nodes};
+use super::latency::{RoundTrips, is_idle, mean_latency, relayed_nodes};
 use super::reasons::Reasons;
 use super::survey::{SURVEY_EVERY, Survey, proposers};
 use crate::config::leader::LeaderSettings;
@@ -101,6 +101,7 @@ impl Placement {
             let reason = match (is_preferred(from), is_preferred(to), before) {
                 (false, true, _) => Reason::Zone { from },
                 _ if is_avoided => continue,
+                _ if is_idle(&loads) && slows_last_clients(from, to, survey, governing) => continue,
                 (here, there, Some(before)) if here == there && is_worth_a_move(before, after) => {
                     // Start a new minute, so that a lossy link cannot win in one lucky second.
                     if now >= since + GAIN_LASTS && !tails_agree(from, to, survey, governing, now) {
@@ -135,6 +136,19 @@ fn best_due(
         now >= *since + GAIN_LASTS + if *cost == best { Duration::ZERO } else { GAIN_LASTS / 4 }
     });
     due.into_iter().min_by_key(|it| it.0).map(|(_, _, to, reason)| (to, reason))
+}
+
+/// Returns whether a move would slow down the most recent clients. The gain of an idle cluster is
+/// only assumed, and these clients are likely to return.
+fn slows_last_clients(
+    from: NodeId,
+    to: NodeId,
+    survey: &Survey,
+    configuration: &Configuration,
+) -> bool {
+    let requests = (&survey.last_clients, RoundTrips::Quickest);
+    let latency = |id| mean_latency(id, requests, &survey.sites, configuration);
+    latency(from).zip(latency(to)).is_some_and(|(before, after)| after >= before + GAIN_MIN)
 }
 
 /// Returns whether the gain also holds by the 95th percentile of the round-trip times, for the
@@ -205,4 +219,40 @@ fn is_sound(id: NodeId, survey: &Survey, evidence: &Evidence<'_, impl World, imp
         && network.outlook.condition(id, now).is_none_or(is_faultless)
         && evidence.slow_sync(id).is_none()
         && all.all(|it| !it.stalled_lanes.contains(&id))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::paxos::ballot::{ProposerId, VoterGeneration};
+    use crate::paxos::configuration::{ConfigurationNumber, Member, Roles};
+    use crate::paxos::quorum::QuorumSystem;
+    use crate::wire::peer::sites::Distances;
+
+    #[test]
+    fn an_idle_leader_does_not_move_away_from_its_last_client() {
+        let member = |id: u64| {
+            let (proposer, acceptor) = (ProposerId::new(id).ok(), Some(VoterGeneration(id)));
+            let roles = Roles { proposer, acceptor, learner: true };
+            (NodeId(id), Member { name: format!("n{id}"), address: format!("h{id}:1"), roles })
+        };
+        let (members, quorums) =
+            ((1..=5).map(member).collect(), QuorumSystem::majority(5).unwrap());
+        let configuration = Configuration::new(ConfigurationNumber(1), members, quorums).unwrap();
+        // Node 1 leads, and is far from the others.
+        let distance = |a: u64, b: u64| Duration::from_millis(if a.min(b) == 1 { 150 } else { 20 });
+        for client in [None, Some(1), Some(2), Some(3)] {
+            let mut survey = Survey::default();
+            for second in 0..200 {
+                for id in 1..=5 {
+                    let round_trips = (1..=5).map(|to| (NodeId(to), distance(id, to))).collect();
+                    let writes = u64::from(second < 10 && client == Some(id));
+                    let distances = Distances { round_trips, writes, ..Distances::default() };
+                    survey.add(NodeId(id), distances, false, Duration::from_secs(second));
+                }
+            }
+            let stays = slows_last_clients(NodeId(1), NodeId(2), &survey, &configuration);
+            assert_eq!(stays, client == Some(1), "{client:?}");
+        }
+    }
 }

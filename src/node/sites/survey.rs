@@ -63,6 +63,9 @@ pub(crate) struct Survey {
     pub(super) sites: BTreeMap<NodeId, Site>,
     /// When each node last forwarded a request.
     requesters: BTreeMap<NodeId, Duration>,
+    /// The requests of each node that had clients in the period before the latest request. They are
+    /// kept, and these nodes are surveyed, for as long as the cluster is idle under this leader.
+    pub(super) last_clients: BTreeMap<NodeId, Load>,
     tails: Tails,
     experience: Experience,
     looked: Duration,
@@ -150,12 +153,14 @@ impl Survey {
             network.send(&[relay], PeerMessage::Sites(SiteMessage::Relayed(me, own)));
         }
         let Some(replica) = node.replica().filter(|it| it.is_leading() && is_understood) else {
+            self.last_clients.clear();
             return;
         };
         let governing = replica.governing();
         let asked: BTreeSet<NodeId> = proposers(governing)
             .chain(governing.acceptors())
             .chain(self.requesters.keys().copied())
+            .chain(self.last_clients.keys().copied().filter(|id| node.is_member(*id)))
             .collect();
         let asked: Vec<NodeId> = asked.into_iter().filter(|id| *id != me).collect();
         let distance = |id: NodeId| network.outlook.distance(id, now);
@@ -268,11 +273,21 @@ impl Survey {
         }
     }
 
-    fn add(&mut self, of: NodeId, distances: Distances, is_relayed: bool, now: Duration) {
+    pub(super) fn add(
+        &mut self,
+        of: NodeId,
+        distances: Distances,
+        is_relayed: bool,
+        now: Duration,
+    ) {
         let site = self.sites.entry(of).or_default();
         let load = Load { writes: distances.writes as f64, reads: distances.reads as f64 };
         site.loads.truncate(LOADS_MAX - 1);
         site.loads.push_front((now, load));
         (site.latest, site.answered, site.is_relayed) = (distances, now, is_relayed);
+        if load != Load::default() {
+            self.last_clients = self.loads(Duration::ZERO..REQUESTER_COUNTS, now);
+            self.last_clients.retain(|_, load| *load != Load::default());
+        }
     }
 }

@@ -282,6 +282,7 @@ impl ClusterVerb {
             | ClusterVerb::Rollback { force, .. }
             | ClusterVerb::Resume { force, .. }
             | ClusterVerb::Restart { force, .. } => force.force,
+            ClusterVerb::K8s(K8sVerb::Reconcile { force, .. }) => *force,
             _ => false,
         }
     }
@@ -408,4 +409,19 @@ pub(super) fn completions(shell: clap_complete::Shell) -> Reply {
     let text = String::from_utf8_lossy(&text).into_owned();
     let json = json!({"ok": true, "completions": text});
     Reply { exit: exit::DONE, text, json }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Arguments, Verb};
+    use clap::Parser;
+
+    #[test]
+    fn commands_that_may_advise_force_accept_it() {
+        for command in ["deploy", "upgrade", "rollback", "resume", "restart", "k8s reconcile"] {
+            let line = format!("paxos-ctl {command} my.yaml --force");
+            let verb = Arguments::try_parse_from(line.split(' ')).unwrap().verb;
+            assert!(matches!(verb, Verb::OfCluster(verb) if verb.is_forced()), "{command}");
+        }
+    }
 }

@@ -64,6 +64,9 @@ pub(crate) enum K8sVerb {
         /// Removes the members that the inventory does not name
         #[arg(long, conflicts_with = "replace")]
         prune: bool,
+        /// Continues even if the cluster cannot spare a node, which may cause an outage
+        #[arg(long)]
+        force: bool,
     },
 }
 

@@ -9,6 +9,7 @@ use super::blocker::Blocker;
 use super::step::{Action, Step};
 use crate::controller::desired::{NodeSpec, Topology};
 use crate::controller::facts::found::{Facts, MemberOptions, NodeFacts};
+use crate::controller::facts::observe::faults::rolling_order;
 use crate::controller::facts::observe::membership::{MemberRoles, Membership};
 use crate::paxos::members::change::RoleSet;
 use crate::paxos::quorum::QuorumSystem;
@@ -54,7 +55,7 @@ pub(crate) fn check_options(topology: &Topology, facts: &Facts) -> Result<(), Fa
 
 /// Checks that the remaining acceptors form a quorum, which is needed to admit a replacement voter.
 /// Otherwise the node would get an empty log but no vote, and would no longer be recognized as
-/// lost.
+/// lost. A node that still runs without its log votes until its turn, so the rehearsal checks it.
 fn must_have_quorum_to_replace(facts: &Facts) -> Result<(), Failure> {
     let Some(now) = facts.members().filter(|_| !facts.options.replace.is_empty()) else {
         return Ok(());
@@ -226,13 +227,15 @@ pub(super) fn notes_on_members(topology: &Topology, facts: &Facts, usable: &[&st
     substitutes.chain(left_out.filter_map(|member| note(&member.name))).collect()
 }
 
-/// Returns the address change steps: followers, then the leader, then outbound-only nodes. The
-/// leader may be unable to confirm an outbound-only node's address, and then needs all other
-/// addresses to be correct.
+/// Returns the address change steps in the order of a rolling restart, except that outbound-only
+/// nodes come last. The leader may be unable to confirm an outbound-only node's address, and then
+/// needs all other addresses to be correct.
 fn moves(nodes: &[&NodeSpec], facts: &Facts, now: &Membership) -> Vec<Step> {
     let moves = |node: &&&NodeSpec| is_moving(node, facts, now);
     let mut moving: Vec<&NodeSpec> = nodes.iter().filter(moves).copied().collect();
-    moving.sort_by_key(|node| (node.dials_out(), facts.leader.as_ref() == Some(&node.name)));
+    moving.sort_by_key(|node| {
+        (node.dials_out(), rolling_order(&node.name, &facts.faulty, facts.leader.as_deref()))
+    });
     moving.iter().map(|node| Step::of(Action::Move(node.address()), &node.name)).collect()
 }
 
@@ -504,6 +507,8 @@ mod tests {
         });
         let expected = ["n2: move to 127.0.0.1:2", "n1: move to 127.0.0.1:1"];
         assert_eq!(steps(&three_nodes(), &moved), expected, "the leader comes last");
+        let moved = Facts { faulty: ["n1".to_owned()].into(), ..moved };
+        assert_eq!(steps(&three_nodes(), &moved), [expected[1], expected[0]], "faulty nodes first");
         let demoted = facts(&|told| {
             told.members[1].roles.truncate(1);
             (told.phase1, told.phase2) = (2, 2);

@@ -23,7 +23,8 @@ pub(crate) fn rehearse(topology: &Topology, facts: &Facts, force: bool, plan: &m
     };
     let last_removed = facts.state.iter().filter(|state| Membership::from(*state) == members);
     let last_removed = last_removed.flat_map(|state| state.last_removed.clone()).collect();
-    let mut stage = Stage { down: down(facts, plan), members, last_removed };
+    let mut stage =
+        Stage { down: down(facts, plan), members, leader: facts.leader.clone(), last_removed };
     let mut checked = plan.steps.iter().filter(|step| !force || step.action != Action::Restart);
     let refusal = unresolved(topology, facts, plan)
         .or_else(|| checked.try_for_each(|step| stage.take(topology, step)).err());
@@ -70,6 +71,8 @@ fn unresolved(topology: &Topology, facts: &Facts, plan: &Plan) -> Option<Failure
 /// The simulated cluster state between two steps.
 struct Stage {
     members: Membership,
+    /// The current leader, until a step restarts it.
+    leader: Option<String>,
     down: BTreeSet<String>,
     last_removed: Vec<String>,
 }
@@ -83,6 +86,8 @@ impl Stage {
                 // An acceptor that lost its log counts as down until the `Replace` step.
                 if !self.members.votes(&name) {
                     self.down.remove(&name);
+                } else if !self.down.contains(&name) {
+                    self.stop_to_replace(&name, step)?;
                 }
                 return Ok(());
             }
@@ -123,8 +128,36 @@ impl Stage {
         Availability { impairments: down.collect(), ..self.members.availability() }
     }
 
-    fn spare(&self, name: &str, step: &Step) -> Result<(), Failure> {
-        if self.availability().can_spare(name) {
+    /// Stops an acceptor that is running without its log. It never votes again unless a quorum of
+    /// the other acceptors readmits it, so `--force` does not override this check.
+    fn stop_to_replace(&mut self, name: &str, step: &Step) -> Result<(), Failure> {
+        let acceptors = self.members.having("acceptor");
+        let others = acceptors.iter().filter(|it| **it != name && !self.down.contains(**it));
+        let needed = self.availability().election_quorum();
+        if others.count() >= needed {
+            self.down.insert(name.to_owned());
+            return Ok(());
+        }
+        let why = format!("once {name} stops, no quorum is left to admit it as a new voter");
+        let mut failure = self.refusal(step, &why);
+        if acceptors.len() == 1 {
+            failure.hint = ctl_hint!("keep {name} running, and save its data: {}", "backup FILE");
+        } else if acceptors.len() == needed {
+            let roles = self.members.member(name).map(MemberRoles::role_set).unwrap_or_default();
+            let kept_roles = RoleSet { acceptor: false, ..roles };
+            failure.hint = paxos_hint!(
+                "keep {name} running, run `{}`, and repeat this command",
+                "members demote {name} --to {kept_roles}"
+            );
+        }
+        Err(failure)
+    }
+
+    fn spare(&mut self, name: &str, step: &Step) -> Result<(), Failure> {
+        // A leader that stays needs only a phase 2 quorum.
+        let cluster = Availability { leader: self.leader.as_deref(), ..self.availability() };
+        if cluster.can_spare(name) {
+            self.leader.take_if(|leader| leader.as_str() == name);
             return Ok(());
         }
         let mut failure = self.refusal(step, &format!("the cluster cannot serve without {name}"));
@@ -177,7 +210,7 @@ mod tests {
         let mut members = Membership { phase1: 2, phase2: 2, ..Membership::from(&topology) };
         members.members.pop();
         let down = down.iter().map(|name| (*name).to_owned()).collect();
-        let mut stage = Stage { members, down, last_removed: Vec::new() };
+        let mut stage = Stage { members, leader: None, down, last_removed: Vec::new() };
         let mut steps = steps.iter().map(|(action, node)| Step::of(action.clone(), node));
         steps.try_for_each(|step| stage.take(&topology, &step)).err().map(|it| it.message)
     }
@@ -199,5 +232,33 @@ mod tests {
         assert_eq!(refusal(&["n3"], &lost), None);
         let address = Action::Move("é:1".to_owned());
         assert!(refusal(&[], &[(address, "n1")]).unwrap().contains("is no address"));
+    }
+
+    /// Takes one step in a cluster that n1 leads, and whose last `down` nodes are down.
+    fn take(topology: &Topology, down: usize, action: Action, node: &str) -> Result<(), Failure> {
+        let down = topology.nodes.iter().rev().take(down).map(|it| it.name.clone()).collect();
+        let (members, leader) = (Membership::from(topology), Some("n1".to_owned()));
+        let mut stage = Stage { members, leader, down, last_removed: Vec::new() };
+        stage.take(topology, &Step::of(action, node))
+    }
+
+    #[test]
+    fn restarting_a_follower_needs_only_a_phase_2_quorum() {
+        let topology = some_nodes(5, ", paxos_quorum_phase1: 4, paxos_quorum_phase2: 2");
+        for down in 0..=3 {
+            assert_eq!(take(&topology, down, Action::Restart, "n2").is_ok(), down < 3);
+            assert_eq!(take(&topology, down, Action::Restart, "n1").is_ok(), down == 0);
+        }
+    }
+
+    #[test]
+    fn a_running_acceptor_is_replaced_only_if_the_others_are_a_quorum() {
+        for topology in (1..=5).map(|nodes| some_nodes(nodes, "")) {
+            let nodes = topology.nodes.len();
+            for down in 0..nodes {
+                let taken = take(&topology, down, Action::StartNew, "n1");
+                assert_eq!(taken.is_ok(), nodes - down - 1 > nodes / 2, "{down} of {nodes} down");
+            }
+        }
     }
 }

@@ -115,6 +115,9 @@ pub(super) fn idle_voter(
 /// Returns an error unless enough acceptors of `next` are available to elect a leader. An acceptor
 /// counts if it responds and its voter generation matches `next`. The generation identifies the
 /// acceptor's log, so it no longer matches if that log was lost.
+///
+/// Unlike the margin, this check ignores lag and faulty disks or links. It cannot be overridden, so
+/// it must not refuse the membership changes that repair such faults.
 fn no_quorum(
     next: &Configuration,
     answers: &impl Fn(NodeId) -> bool,

@@ -112,6 +112,7 @@ fn example(word: &str) -> &str {
     match word {
         "{verb}" | "{form}" => "--help #",
         "{role}" | "ROLE" => "host",
+        "{kept_roles}" => "learner",
         "ENDPOINT" => "http://etcd:2379",
         "REVISION" => "1",
         _ if word.starts_with('{') => "1",

@@ -120,9 +120,10 @@ impl Deployer<'_> {
             // A later step starts this node with an empty log, so there is nothing to restart.
             return self.manager()?.change(change).map(|_restart| ());
         }
+        let mut before = None;
         if found.restarts_to_move() && !self.moved.contains(&node.name) {
             let manager = self.manager()?;
-            manager.must_spare(&node.name, Disruption::Restart)?;
+            before = manager.must_spare(&node.name, Disruption::Restart)?;
             manager.hand_over(node);
             // Request the change before the restart, because older versions dial only the address
             // in the log. Newer versions reject it if the quorum needs this node, and accept the
@@ -134,6 +135,7 @@ impl Deployer<'_> {
         manager.wait_for_answers(&[node])?;
         manager.change(change)?;
         manager.wait(&[node])?;
-        manager.wait_caught_up(node)
+        manager.wait_caught_up(node)?;
+        manager.recheck_links(&node.name, before.as_ref())
     }
 }

@@ -345,6 +345,12 @@ impl<V: Value> Replica<V> {
         (self.has_given_way() || is_cut_off) && !planted!(StuckNodeLeadsAgain)
     }
 
+    /// Like [`Replica::stalled_for`], but considers only the bulk lane.
+    pub(crate) fn bulk_stalled_for(&self, peer: NodeId) -> Option<u32> {
+        let waited = self.lanes.peers.get(&peer)?.bulk.waited;
+        (waited >= self.stalled_after()).then_some(waited)
+    }
+
     /// Returns the ticks for which a lane to `peer` has made no progress, if that lane is stalled.
     pub(crate) fn stalled_for(&self, peer: NodeId) -> Option<u32> {
         Some(self.lanes.waited(peer)).filter(|waited| *waited >= self.stalled_after())

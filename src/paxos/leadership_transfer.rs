@@ -99,6 +99,11 @@ pub(super) struct Transfer {
     to: NodeId,
     left: u32,
     pub(super) asked: bool,
+    /// Ticks since the successor was last told to campaign. Counted only with `repeat_after`.
+    since_asked: u32,
+    /// The ticks after which the successor is told again. A transfer over slow links holds commands
+    /// for seconds, while the successor abandons its pre-vote after one request timeout.
+    repeat_after: Option<u32>,
     /// Whether the transfer was started because of the leader's lanes.
     is_for_lanes: bool,
     /// The heartbeat round that checks whether an election could succeed, or 0 to skip the check.
@@ -157,9 +162,11 @@ impl<V: Value> Replica<V> {
             self.relief.tries += 1;
             self.relief.counts_for = RELIEF_COUNTS;
             let is_outpaced = self.is_outpaced_by(successor);
+            let idle_election = self.idle_waits().election;
             let leading = self.proposer.as_mut().and_then(Proposer::leading_mut);
             if let Some(transfer) = leading.and_then(|leading| leading.transfer.as_mut()) {
                 transfer.is_for_lanes = is_in_the_way;
+                transfer.repeat_after = is_in_the_way.then_some(idle_election);
                 if is_outpaced {
                     (transfer.round, transfer.left) =
                         (0, transfer.left.max(OUTPACED_TRANSFER_TICKS));
@@ -252,6 +259,12 @@ impl<V: Value> Replica<V> {
         self.proposer.as_ref().is_some_and(|proposer| proposer.leading().is_some())
     }
 
+    /// Returns whether this node is transferring leadership. For tests.
+    #[doc(hidden)]
+    pub fn is_transferring(&self) -> bool {
+        self.proposer.as_ref().is_some_and(Proposer::is_transferring)
+    }
+
     /// Returns the members that acknowledged this node as leader within the election timeout,
     /// including this node.
     pub fn followed_by(&self) -> Vec<NodeId> {
@@ -273,7 +286,15 @@ impl<V: Value> Proposer<V> {
             return false;
         }
         let (left, round) = (timing.election, leading.round + 1);
-        leading.transfer = Some(Transfer { to, left, asked: false, is_for_lanes: false, round });
+        leading.transfer = Some(Transfer {
+            to,
+            left,
+            asked: false,
+            since_asked: 0,
+            repeat_after: None,
+            is_for_lanes: false,
+            round,
+        });
         true
     }
 
@@ -305,8 +326,9 @@ impl<V: Value> Proposer<V> {
         let governing = configurations.governing(chosen.next());
         let answering = governing.acceptors().filter(answered).count();
         let electable = answering >= governing.quorums().campaign();
-        if (idle || is_held_up) && electable && !transfer.asked {
-            transfer.asked = true;
+        let is_overdue = transfer.repeat_after.is_some_and(|after| transfer.since_asked >= after);
+        if (idle || is_held_up) && electable && (!transfer.asked || is_overdue) {
+            (transfer.asked, transfer.since_asked) = (true, 0);
             out.say(transfer.to, Statement::TransferLeadership { ballot: leading.ballot });
         }
     }
@@ -316,6 +338,7 @@ impl<V: Value> Proposer<V> {
     pub(super) fn tick_transfer(&mut self) {
         let Phase::Leading(leading) = &mut self.phase else { return };
         if let Some(transfer) = &mut leading.transfer {
+            transfer.since_asked += u32::from(transfer.repeat_after.is_some());
             transfer.left = transfer.left.saturating_sub(1);
             if transfer.left == 0 {
                 leading.transfer = None;

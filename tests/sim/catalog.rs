@@ -44,6 +44,7 @@ pub const SCENARIOS: &[Scenario] = named![
     elections::slow_disk::requests_for_a_session_do_not_fill_a_slow_log,
     elections::storms::elections_do_not_storm,
     health::judge::a_leader_behind_a_full_router_queue_gives_way,
+    health::judge::a_slow_leader_repeats_its_transfer_and_is_reported,
     health::judge::each_fault_is_survived_and_reported,
     health::loads::a_large_write_on_thin_lines_is_forwarded_once,
     health::loads::a_renewal_takes_a_few_syncs_under_overload,

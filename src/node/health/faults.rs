@@ -32,8 +32,7 @@ const SLOW_DISK_TIMES: u64 = 5;
 /// This many disconnects in a row are a fault. A key rotation or an address change causes fewer.
 const BREAKS_MIN: u8 = 4;
 
-const LARGE_PACKETS_LOST: &str =
-    "while small messages pass: large packets are lost, or that connection is blocked";
+const LARGE_PACKETS_LOST: &str = "large packets are lost, or that connection is blocked";
 
 /// What is wrong with a member, and what to do.
 pub(crate) struct Fault {
@@ -71,7 +70,7 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
                 add(self.failing_disk(id, name));
                 add(self.expired_certificate(id, name));
             }
-            add(self.lagging(id, name));
+            add(self.lagging(id, name).or_else(|| self.stepped_down(id, name)));
             add(self.relayed(id, name));
             add(self.slow_disk(id, name));
             add(self.short_of_processor(id, name));
@@ -194,12 +193,29 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         Some((format!("{name} is lagging by more than {seen}{cause}"), next))
     }
 
+    /// Reports a leader that has just stepped down because of its links. Probes and lag are
+    /// measured anew under its successor, so they take several more seconds to show the fault.
+    fn stepped_down(&self, id: NodeId, name: &str) -> Option<(String, String)> {
+        let rate = self.condition(id).filter(|it| it.has_given_way)?.receiving_rate;
+        let rate = rate.map(|rate| format!(", and now receives {} KB/s", rate / 1_000));
+        let why = format!(
+            "{name} stepped down as leader because its links were slow or stalled{}",
+            rate.unwrap_or_default()
+        );
+        Some((why, format!("test the links of {name}: `paxos-ctl check`")))
+    }
+
     fn stalled_lane_to(&self, peer: NodeId) -> Option<(String, String)> {
-        let seconds = stalled_for(peer, self.node, self.network)?.as_secs();
+        let stalled = stalled_for(peer, self.node, self.network)?;
+        let (lane, stalled, evidence) = match self.node.replica()?.bulk_stalled_for(peer) {
+            Some(ticks) => ("bulk", TICK * ticks, "while small messages pass"),
+            None => ("consensus", stalled, "although it is connected"),
+        };
+        let seconds = stalled.as_secs();
         let (from, to) = (self.node.name(self.node.id()), self.node.name(peer));
         let why = format!(
-            "the bulk lane from {from} to {to} has delivered nothing for {seconds} s, \
-             {LARGE_PACKETS_LOST}"
+            "the {lane} lane from {from} to {to} has delivered nothing for {seconds} s, \
+             {evidence}: {LARGE_PACKETS_LOST}"
         );
         Some((why, format!("check the MTU and the firewalls between {from} and {to}")))
     }
@@ -215,14 +231,14 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         ))
     }
 
-    /// Reports the stalled bulk lanes from a peer to other nodes. The leader shows all of them. A
+    /// Reports the stalled lanes from a peer to other nodes. The leader shows all of them. A
     /// follower shows only the lane to itself, because one faulty host would otherwise fill every
     /// node's status with stalled lanes.
     fn stalled_lanes_from(&self, from: &str, stalled: &[NodeId]) -> Option<(String, String)> {
         let shown = stalled.iter().filter(|to| self.leads() || **to == self.node.id());
         let to = shown.map(|to| self.node.name(*to)).reduce(|all, to| format!("{all} and {to}"))?;
         let why =
-            format!("the bulk lane from {from} to {to} delivers nothing, {LARGE_PACKETS_LOST}");
+            format!("a connection from {from} to {to} delivers nothing: {LARGE_PACKETS_LOST}");
         Some((why, format!("check the MTU and the firewalls between {from} and {to}")))
     }
 }

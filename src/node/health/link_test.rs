@@ -1,5 +1,5 @@
-//! A bandwidth test that a proposer runs when its own probes are slow, or when the leader reports
-//! slow links. It measures the bandwidth, both ways, to a quorum that excludes the leader.
+//! A bandwidth test that a proposer runs when its probes or writes are slow, or when the leader
+//! reports slow links. It measures the bandwidth, both ways, to a quorum that excludes the leader.
 //!
 //! Followers normally send each other no data, so only a test can show whether a follower would be
 //! a faster leader. The test sends padding in rounds, and doubles the amount until a round takes
@@ -93,7 +93,9 @@ impl LinkTest {
         }
         let is_leader_slow =
             network.outlook.condition(leader, now).is_some_and(|it| it.line_rate.is_some());
-        let is_asked = is_leader_slow || service.is_slow(now);
+        // A late write is the earliest sign: the probe that it triggers takes as long again to be
+        // slow, and the leader's report and this node's result both have to cross the slow link.
+        let is_asked = is_leader_slow || service.is_slow(now) || service.has_late_write;
         // A slow leader always needs a current result, unless the test burdens this node's links.
         let every = if is_leader_slow && !self.was_long { RESULT_COUNTS } else { TEST_EVERY };
         let may_lead = replica.governing().member(node.id())?.roles.proposer.is_some();

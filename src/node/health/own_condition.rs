@@ -80,7 +80,8 @@ impl OwnCondition {
             held_up_percent: self.vitals.shortage(),
             lag_seconds: lags_by.map(|age| age.as_secs()),
             is_log_behind: lags_by.is_some() && lag.is_log_behind(status.chosen, now),
-            receiving_rate: lags_by.map(|_| self.vitals.receiving_rate()),
+            receiving_rate: (lags_by.is_some() || replica.has_given_way())
+                .then(|| self.vitals.receiving_rate()),
             stalled_lanes: stalled_peers(node, network).take(STALLED_LANES_MAX).collect(),
             unreachable_peers: unreachable_peers(node, network).take(STALLED_LANES_MAX).collect(),
             is_log_damaged: self.is_log_damaged,

@@ -27,6 +27,8 @@ pub(crate) struct Service {
     /// The ballot of the last known leader.
     ballot: Option<Ballot>,
     awaits_leader: bool,
+    /// Whether a client's write or renewal has been pending for `slow_after`.
+    pub(super) has_late_write: bool,
     interest_until: Duration,
     /// Since when this node has sent its requests through a relay.
     relayed_since: Option<Duration>,
@@ -37,7 +39,16 @@ impl Service {
         let (reads, writes, ballot, awaits_leader, interest_until, relayed_since) =
             Default::default();
         let slow_after = SLOW_AFTER_DEFAULT;
-        Service { slow_after, reads, writes, ballot, awaits_leader, interest_until, relayed_since }
+        Service {
+            slow_after,
+            reads,
+            writes,
+            ballot,
+            awaits_leader,
+            has_late_write: false,
+            interest_until,
+            relayed_since,
+        }
     }
 
     /// Records that this node's status or readiness was requested.
@@ -79,6 +90,7 @@ impl Service {
             self.reads.start(tests_relay, node, requests, upstream);
         }
         let waited = renewal_waited.max(requests.oldest_write_waited(now));
+        self.has_late_write = waited >= self.slow_after;
         self.writes.tick(&clients, waited, self.slow_after, node);
     }
 

@@ -43,7 +43,8 @@ pub struct Condition {
     pub(crate) lag_seconds: Option<u64>,
     /// Whether a lagging node is behind in receiving the log, and not only in applying it.
     pub(crate) is_log_behind: bool,
-    /// The rate at which a lagging node receives data, in bytes per second.
+    /// The rate at which the node receives data, in bytes per second. Set only if it is lagging,
+    /// or has just stepped down as leader.
     pub(crate) receiving_rate: Option<u64>,
     /// The peers to which the node's large messages do not get through.
     pub(crate) stalled_lanes: Vec<NodeId>,

@@ -243,3 +243,33 @@ pub fn a_leader_behind_a_full_router_queue_gives_way(runner: &Runner) {
         judged(seed, Fault::ThinLine, (world, leader), true);
     });
 }
+
+/// The followers' messages are lost when the leader first tells one of them to take over, so
+/// that attempt fails. The leader must ask again, and its successor must report why it left.
+pub fn a_slow_leader_repeats_its_transfer_and_is_reported(runner: &Runner) {
+    runner.for_each_seed(5, |seed, tape| {
+        let (mut world, leader) = cluster(seed, false, tape);
+        let [first, second] = [0, 1].map(|step| NodeId((leader.0 + step) % 3 + 1));
+        world.write_at(leader, put("small", "v")).expect("nothing is wrong yet");
+        Fault::ThinLine.begin(&mut world, leader, FAULT_LASTS);
+        world.send_write(leader, put("large", vec![7; 1_000_000]), None, FAULT_LASTS);
+        let bound = world.now() + SERVED_WITHIN;
+        let is_transferring = world.run(bound, |world| {
+            let driver = world.nodes[&leader].driver.as_ref().expect("it runs");
+            driver.replica().expect("it is a member").is_transferring()
+        });
+        assert!(is_transferring, "[liveness] the leader stays: {:?}", world.statuses());
+        let links = [(first, second), (second, first), (first, leader), (second, leader)];
+        links.into_iter().for_each(|link| world.network.cut(link));
+        world.rest(Duration::from_millis(700));
+        assert_eq!(world.newest_leader(), Some(leader), "the first attempt must fail");
+        links.into_iter().for_each(|link| world.network.mend(link));
+        let bound = world.now() + Duration::from_secs(2);
+        let report = format!("node{} stepped down as leader", leader.0);
+        while !world.status_at(first).expect("it runs").why.contains(&report) {
+            assert!(world.now() < bound, "[liveness] no step-down: {:?}", world.statuses());
+            world.rest(Duration::from_millis(100));
+        }
+        assert_ne!(world.newest_leader(), Some(leader));
+    });
+}

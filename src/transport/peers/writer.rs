@@ -61,8 +61,12 @@ const FIRST_BYTES: usize = 1024;
 const PROBE_EVERY: Duration = Duration::from_secs(5);
 
 /// On the consensus lane, a receipt is requested at this interval while values are being sent,
-/// which is assumed from [`FIRST_BYTES`] on. It equals the default interval between heartbeats.
-const BUSY_RECEIPT_EVERY: Duration = Duration::from_millis(50);
+/// which is assumed from [`FIRST_BYTES`] on. It is about one election timeout.
+const BUSY_RECEIPT_EVERY: Duration = Duration::from_millis(250);
+
+/// The interval while several receipts are outstanding, so that the progress of a queue is visible
+/// even on a very slow link. It equals the default interval between heartbeats.
+const QUEUED_RECEIPT_EVERY: Duration = Duration::from_millis(50);
 
 /// The interval between receipts while the consensus lane carries little more than heartbeats.
 const QUIET_RECEIPT_EVERY: Duration = Duration::from_secs(2);
@@ -177,6 +181,7 @@ impl<'a> Writer<'a> {
     fn is_receipt_due(&self) -> bool {
         let interval = match self.bytes {
             RECEIPT_AFTER_BYTES.. => return true,
+            FIRST_BYTES.. if self.awaited.len() > 1 => QUEUED_RECEIPT_EVERY,
             FIRST_BYTES.. => BUSY_RECEIPT_EVERY,
             _ if self.awaited.is_empty() => QUIET_RECEIPT_EVERY,
             _ => return false,

@@ -15,7 +15,8 @@ const RECEIPT_AFTER_BYTES: u64 = PACKET_BYTES as u64;
 const FIRST_BYTES: u64 = 1_024;
 const PROBE_BYTES: u64 = 4_096;
 const PROBE_EVERY_MICROS: u64 = 5_000_000;
-const BUSY_RECEIPT_MICROS: u64 = 50_000;
+const BUSY_RECEIPT_MICROS: u64 = 250_000;
+const QUEUED_RECEIPT_MICROS: u64 = 50_000;
 const QUIET_RECEIPT_MICROS: u64 = 2_000_000;
 const OVERDUE_SLACK_MICROS: u64 = 40_000;
 
@@ -112,6 +113,7 @@ impl Sender {
     fn needs_receipt(&self, lane: Lane, now: u64) -> bool {
         let interval = match self.bytes_since_request {
             RECEIPT_AFTER_BYTES.. => return true,
+            FIRST_BYTES.. if self.awaited_receipts.len() > 1 => QUEUED_RECEIPT_MICROS,
             FIRST_BYTES.. => BUSY_RECEIPT_MICROS,
             _ if self.awaited_receipts.is_empty() => QUIET_RECEIPT_MICROS,
             _ => return false,

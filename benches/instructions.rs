@@ -2,6 +2,7 @@
 //! Requests through the etcd API also include the sidecar.
 //!
 //! `cargo bench --bench instructions [WORD]` runs the rows whose name contains `WORD`, or all rows.
+//! With `-- --exact`, `WORD` is the whole name of a row.
 //!
 //! The nodes run under Valgrind's callgrind, and 64 clients with one connection each send 256-byte
 //! values. Work done on timer ticks is excluded. Unlike timings, the counts hardly depend on the
@@ -174,7 +175,9 @@ async fn send(clients: &mut [impl Client], kind: Kind, requests: u64) {
 }
 
 fn is_wanted(row: &str) -> bool {
-    std::env::args().skip(1).all(|word| word.starts_with('-') || row.contains(&word))
+    let is_exact = std::env::args().any(|word| word == "--exact");
+    let mut words = std::env::args().skip(1).filter(|word| !word.starts_with('-'));
+    words.all(|word| if is_exact { row == word } else { row.contains(&word) })
 }
 
 async fn count(row: &str, all: &mut [Counted], mut clients: Vec<impl Client>, kind: Kind) {

@@ -284,6 +284,7 @@ struct ObservedFile {
     progress: Arc<LogProgress>,
 }
 
+#[deny(clippy::missing_trait_methods, reason = "a wrapper must forward every method")]
 impl Handle for ObservedFile {
     fn identity(&self) -> Option<(u64, u64)> {
         self.file.identity()
@@ -309,6 +310,10 @@ impl Handle for ObservedFile {
 
     fn sync(&self) -> io::Result<()> {
         self.file.sync()
+    }
+
+    fn drop_cache(&self) {
+        self.file.drop_cache();
     }
 }
 

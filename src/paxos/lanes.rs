@@ -217,6 +217,11 @@ impl<V: Value> Replica<V> {
         self.lanes.peers.iter().filter(is_busy).map(|(peer, _)| *peer)
     }
 
+    /// Returns whether small messages to `peer` have waited for longer than the distance explains.
+    pub(crate) fn has_queue_to(&self, peer: NodeId) -> bool {
+        self.lanes.peers.get(&peer).is_some_and(|it| it.consensus.busy > 0)
+    }
+
     /// Returns whether this node is the leader and is saturating a link. A lane that is only
     /// waiting for a probe to be acknowledged does not count.
     pub(crate) fn leads_with_busy_lane(&self) -> bool {

@@ -69,7 +69,7 @@ impl WriteProbe {
         }
         let route = replica.passes_on_to().map(|next| (next, replica.status().ballot));
         let is_in_transit = self.batch.is_some() && route == self.route;
-        let interval = if is_in_transit { LOST_AFTER } else { NOOP_EVERY };
+        let interval = if is_in_transit { node.resend_after(LOST_AFTER) } else { NOOP_EVERY };
         if self.fast_needed > 0 && now >= self.proposed + interval {
             self.series.start(now);
             (self.proposed, self.route) = (now, route);

@@ -121,6 +121,7 @@ impl Renewals {
         else {
             return;
         };
+        let retry = node.resend_after(retry);
         let is_new_leader = self.leadership.replace(leadership) != Some(leadership);
         while !self.unsent.is_empty() && self.has_room_for_batch(node.now()) {
             let waiting = self.unsent.drain(..self.unsent.len().min(BATCH_LEASES_MAX)).collect();

@@ -301,7 +301,7 @@ impl Handout {
         let patience = Some(retry).filter(|_| !is_held || planted!(ForwardedTwiceAtOnce));
         let copies = replica.configurations().participants().len();
         let writes = self.requests.lost_writes(patience, copies as u32, now);
-        self.hand_out_these(writes, now.saturating_sub(retry), node);
+        self.hand_out_these(writes, now.saturating_sub(node.resend_after(retry)), node);
     }
 
     /// Handles a reconnect. If requests are sent through `peer`, resubmits them, because they may

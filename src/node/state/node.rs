@@ -18,6 +18,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// The interval at which small requests are resent over a connection whose queue never empties. The
+/// leader may have dropped the first copy, so they must be resent eventually.
+const QUEUED_RESEND_AFTER: Duration = Duration::from_secs(10);
+
 /// A callback that wakes the driver's event loop from any thread.
 pub(crate) type Wake = Arc<dyn Fn() + Send + Sync>;
 
@@ -227,6 +231,13 @@ impl<W: World> Node<W> {
         if !open.any(|open| open.keeps_store(self.id)) {
             self.applied.drop_store();
         }
+    }
+
+    /// Returns how long to wait before a small request is sent to the leader again. That is
+    /// `usual`, unless the first copy may still be queued on the connection.
+    pub(crate) fn resend_after(&self, usual: Duration) -> Duration {
+        let is_queued = self.replica().and_then(|it| Some(it.has_queue_to(it.passes_on_to()?)));
+        if is_queued == Some(true) { usual.max(QUEUED_RESEND_AFTER) } else { usual }
     }
 
     /// Submits a command for consensus. The command may be lost before it reaches a leader.

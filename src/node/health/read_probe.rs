@@ -56,9 +56,7 @@ impl ReadProbe {
         let now = node.now();
         let repeats = self.series.has_slow_result() || self.series.in_flight(now).is_some();
         let interval = if is_urgent || repeats { REPEAT_AFTER } else { PROBE_EVERY };
-        // A slow probe could cause a failover to another store, which would abort the listing.
-        let must_wait = upstream.is_only_listing() && !repeats;
-        if self.attempt.is_some() || now < self.attempted + interval || must_wait {
+        if self.attempt.is_some() || now < self.attempted + interval {
             return;
         }
         self.series.start(now);

@@ -209,9 +209,12 @@ impl Upstream {
         self.lookups.len()
     }
 
-    /// Returns whether a listing is open at the upstream while no request is pending.
-    pub(crate) fn is_only_listing(&self) -> bool {
-        !self.begun.is_empty() && self.lookups.is_empty()
+    /// Returns whether only a recent health probe is pending while a listing is open. A failover
+    /// would abort the listing, so a short silence must not cause one.
+    fn protects_listing(&self, now: Duration) -> bool {
+        let is_recent = |it: &Waiting| it.asked.is_none_or(|asked| now < asked + STUCK_AFTER);
+        !self.begun.is_empty()
+            && self.lookups.values().all(|it| it.is_health_probe() && is_recent(it))
     }
 
     pub(crate) fn depth(&self) -> Depth {
@@ -332,7 +335,9 @@ impl Upstream {
             self.unanswered.rests(now);
             return;
         }
-        self.choose(node, network);
+        if awaits_outcomes || !self.protects_listing(now) {
+            self.choose(node, network);
+        }
         let Some(upstream) = self.id else { return };
         for (token, waiting) in self.lookups.rows_mut() {
             if waiting.is_due(now) {
@@ -608,5 +613,19 @@ mod tests {
         assert!(!is_stuck_with(Request::ListLeases, true));
         assert!(is_stuck_with(Request::ListLeases, false));
         assert!(is_stuck_with(Request::RenewLease(LeaseId(1)), true));
+    }
+
+    #[test]
+    fn an_open_listing_delays_a_failover_only_briefly_and_only_for_a_probe() {
+        for (key, is_probe) in [(PROBE_KEY, true), (&b"key"[..], false)] {
+            let (mut upstream, start) = (Upstream::new(0), Duration::ZERO);
+            upstream.begun.insert(1, Begun { read: start, kept: start });
+            let query = Query::Get { key: bytes::Bytes::from_static(key) };
+            let wanted = Wanted::Page { query, linearizable: true, reply: Box::new(drop) };
+            upstream.wait_for(2, wanted, 0, LIST_IDLE_MAX);
+            upstream.lookups.get_mut(&2).unwrap().asked = Some(start);
+            assert_eq!(upstream.protects_listing(STUCK_AFTER / 2), is_probe);
+            assert!(!upstream.protects_listing(STUCK_AFTER));
+        }
     }
 }

@@ -89,8 +89,8 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
             (why, "check the leader's links, or find the busiest client with `paxos users`")
         } else {
             self.condition(leader).filter(|it| it.has_queued_writes)?;
-            let why = format!("the load is high: writes are queued at the leader {name}");
-            (why, "find the busiest client with `paxos users`")
+            let why = format!("writes are queued at the leader {name}, probably because of load");
+            (why, "find the busiest client with `paxos users`, or test the leader's links")
         };
         Some((why, next.to_owned()))
     }

@@ -23,8 +23,8 @@ pub(crate) fn rehearse(topology: &Topology, facts: &Facts, force: bool, plan: &m
     };
     let last_removed = facts.state.iter().filter(|state| Membership::from(*state) == members);
     let last_removed = last_removed.flat_map(|state| state.last_removed.clone()).collect();
-    let mut stage =
-        Stage { down: down(facts, plan), members, leader: facts.leader.clone(), last_removed };
+    let (leader, voteless) = (facts.leader.clone(), facts.voteless.iter().cloned().collect());
+    let mut stage = Stage { down: down(facts, plan), voteless, members, leader, last_removed };
     let mut checked = plan.steps.iter().filter(|step| !force || step.action != Action::Restart);
     let refusal = unresolved(topology, facts, plan)
         .or_else(|| checked.try_for_each(|step| stage.take(topology, step)).err());
@@ -74,6 +74,8 @@ struct Stage {
     /// The current leader, until a step restarts it.
     leader: Option<String>,
     down: BTreeSet<String>,
+    /// The acceptors that run but cannot vote.
+    voteless: BTreeSet<String>,
     last_removed: Vec<String>,
 }
 
@@ -100,7 +102,10 @@ impl Stage {
                 let change = MemberChange::Address { name, address: address.clone() };
                 change.check().map_err(|error| invalid(&error))?;
             }
-            Action::Replace => _ = self.down.remove(&name),
+            Action::Replace => {
+                self.down.remove(&name);
+                self.voteless.remove(&name);
+            }
             Action::SetRoles(roles) => self.members.set_roles(&name, *roles),
             Action::RemoveMember => self.members.set_roles(&name, RoleSet::default()),
             Action::SetQuorums(phase1, phase2) => {
@@ -132,7 +137,8 @@ impl Stage {
     /// the other acceptors readmits it, so `--force` does not override this check.
     fn stop_to_replace(&mut self, name: &str, step: &Step) -> Result<(), Failure> {
         let acceptors = self.members.having("acceptor");
-        let others = acceptors.iter().filter(|it| **it != name && !self.down.contains(**it));
+        let can_vote = |it: &str| !self.down.contains(it) && !self.voteless.contains(it);
+        let others = acceptors.iter().filter(|it| **it != name && can_vote(it));
         let needed = self.availability().election_quorum();
         if others.count() >= needed {
             self.down.insert(name.to_owned());
@@ -210,7 +216,13 @@ mod tests {
         let mut members = Membership { phase1: 2, phase2: 2, ..Membership::from(&topology) };
         members.members.pop();
         let down = down.iter().map(|name| (*name).to_owned()).collect();
-        let mut stage = Stage { members, leader: None, down, last_removed: Vec::new() };
+        let mut stage = Stage {
+            members,
+            leader: None,
+            down,
+            voteless: BTreeSet::new(),
+            last_removed: Vec::new(),
+        };
         let mut steps = steps.iter().map(|(action, node)| Step::of(action.clone(), node));
         steps.try_for_each(|step| stage.take(&topology, &step)).err().map(|it| it.message)
     }
@@ -238,7 +250,8 @@ mod tests {
     fn take(topology: &Topology, down: usize, action: Action, node: &str) -> Result<(), Failure> {
         let down = topology.nodes.iter().rev().take(down).map(|it| it.name.clone()).collect();
         let (members, leader) = (Membership::from(topology), Some("n1".to_owned()));
-        let mut stage = Stage { members, leader, down, last_removed: Vec::new() };
+        let mut stage =
+            Stage { members, leader, down, voteless: BTreeSet::new(), last_removed: Vec::new() };
         stage.take(topology, &Step::of(action, node))
     }
 
@@ -260,5 +273,18 @@ mod tests {
                 assert_eq!(taken.is_ok(), nodes - down - 1 > nodes / 2, "{down} of {nodes} down");
             }
         }
+    }
+
+    #[test]
+    fn an_acceptor_without_a_vote_cannot_readmit_another() {
+        let topology = some_nodes(3, "");
+        let (members, voteless) = (Membership::from(&topology), ["n3".to_owned()].into());
+        let (leader, down, last_removed) = Default::default();
+        let mut stage = Stage { members, leader, down, voteless, last_removed };
+        let mut take = |action, node| stage.take(&topology, &Step::of(action, node));
+        assert!(take(Action::StartNew, "n2").is_err());
+        take(Action::StartNew, "n3").unwrap();
+        take(Action::Replace, "n3").unwrap();
+        take(Action::StartNew, "n2").unwrap();
     }
 }

@@ -147,6 +147,7 @@ pub const TESTS: &[Named<fn()>] = named![
     checks::linearizable::tests::many_unknown_writes_do_not_make_the_search_long,
     world::network::tests::the_named_partitions_leave_a_node_that_reaches_a_quorum,
     world::tcp::tests::a_lost_packet_blocks_later_packets_until_the_path_recovers,
+    health::generated::borderline_outages_are_reported,
     health::generated::tests::every_dimension_is_drawn,
     health::generated::tests::one_seed_is_one_plan_and_one_history,
     health::generated::tests::damage_and_load_stay_within_their_limits,

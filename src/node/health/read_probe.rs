@@ -1,6 +1,7 @@
 //! Times a small linearizable read, which takes the same path as the reads of this node's clients.
 
-use super::series::{FAILS_AFTER, Series};
+use super::series::{CLIENT_RESULT_COUNTS, FAILS_AFTER, LONG_TIMEOUT, Series};
+use crate::node::requests::latencies::Latencies;
 use crate::node::requests::upstream::Upstream;
 use crate::node::requests::waiting::{PROBE_KEY, Requests};
 use crate::node::state::events::{Lookup, Read, Reply};
@@ -33,14 +34,39 @@ pub(super) struct ReadProbe {
     attempted: Duration,
     /// When a linearizable read last completed at this node, whether a client's read or a probe.
     pub(super) served: Duration,
+    served_client: Duration,
+    /// When a client's read last timed out without any other client's read completing meanwhile.
+    client_timeout: Option<Duration>,
 }
 
 impl ReadProbe {
+    /// Records how the clients' reads have ended since the last tick.
+    pub(super) fn observe(&mut self, clients: &Latencies, now: Duration) {
+        if clients.has_served_read {
+            self.served = now;
+        }
+        if clients.has_served_client_read {
+            (self.served_client, self.client_timeout) = (now, None);
+        }
+        if clients.read_timeout.min(now.saturating_sub(self.served_client)) >= LONG_TIMEOUT {
+            self.client_timeout = Some(now);
+        }
+        self.client_timeout.take_if(|when| now >= *when + CLIENT_RESULT_COUNTS);
+    }
+
+    /// Returns the time of the last read, if it was too late for a client. The clients' own reads
+    /// count too, because probes can stay just below the timeout that those reads exceed.
+    pub(super) fn late_result(&self) -> Option<Duration> {
+        self.series.failed_result().or(self.client_timeout.map(|_| FAILS_AFTER))
+    }
+
     /// Records the result of the current attempt, if it has ended.
     pub(super) fn collect(&mut self, now: Duration, bound: Duration) {
         let ended = self.attempt.take_if(|attempt| attempt.get().is_some());
         if ended.is_some_and(|attempt| attempt.get() == Some(&true)) {
-            self.series.finish(now, bound);
+            if self.series.finish(now, bound) {
+                self.client_timeout = None;
+            }
             self.served = now;
         }
     }

@@ -107,11 +107,10 @@ impl Readiness {
             newest,
             status.leader.is_some() || service.is_served_by_relay(now),
         );
-        // A probe that completes after the clients' timeout does not end an outage.
         let was_failing = matches!(self.verdict, Some(Unready::ReadsFail(_)));
         let outage = service
             .outage(now)
-            .or(service.late_read().filter(|_| was_failing))
+            .or(service.late_read(was_failing, now))
             .filter(|_| service.awaits_leader() || !waits_for_load(node, network));
         let reads_fail = outage.map(|length| Unready::ReadsFail(length.as_secs()));
         self.verdict = obstacle(node, network).or_else(|| self.judge(now)).or(reads_fail);

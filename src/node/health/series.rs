@@ -5,6 +5,14 @@ use std::time::Duration;
 /// A probe has failed once it has been in flight for the default timeout of a request.
 pub(crate) const FAILS_AFTER: Duration = Duration::from_secs(5);
 
+/// A request that times out after this long shows that the service has failed. It is the default
+/// timeout, less the time that the request may have spent on its way to this node.
+pub(super) const LONG_TIMEOUT: Duration = Duration::from_millis(4_500);
+
+/// How long the result of a client's request counts. A client that keeps retrying with the default
+/// timeout provides its next result within this time.
+pub(super) const CLIENT_RESULT_COUNTS: Duration = Duration::from_secs(7);
+
 /// The number of results that are kept. A series recovers when all of them are fast.
 pub(super) const RESULTS: usize = 3;
 

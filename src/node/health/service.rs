@@ -73,8 +73,9 @@ impl Service {
         }
         self.relayed_since = replica.relay().map(|_| self.relayed_since.unwrap_or(now));
         let clients = std::mem::take(&mut requests.latencies);
-        if clients.has_served_read {
-            self.reads.served = now;
+        self.reads.observe(&clients, now);
+        if !requests.writes.is_empty() {
+            self.writes.write_is_pending(now);
         }
         if clients.has_read_timeout {
             self.requested(now);
@@ -121,9 +122,11 @@ impl Service {
         self.reads.outage(now)
     }
 
-    /// Returns the time of the last completed read probe, if a client would have timed out.
-    pub(super) fn late_read(&self) -> Option<Duration> {
-        self.reads.series.failed_result()
+    /// Returns the time of the last read, if it was too late for a client. Such a read does not end
+    /// an outage (`was_failing`), and it begins one if the next probe is slow as well.
+    pub(super) fn late_read(&self, was_failing: bool, now: Duration) -> Option<Duration> {
+        let is_slow_again = self.reads.series.waited(now) >= self.slow_after;
+        self.reads.late_result().filter(|_| was_failing || is_slow_again)
     }
 
     /// Returns whether the read probe is still waiting for the leader to confirm its read index.

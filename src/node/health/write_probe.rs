@@ -6,7 +6,7 @@
 //! Renewals require cluster version 4, and a node without a role does not see its no-op being
 //! applied. In those two cases, the clients' own writes are timed instead.
 
-use super::series::{FAILS_AFTER, RESULTS, Series};
+use super::series::{CLIENT_RESULT_COUNTS, FAILS_AFTER, LONG_TIMEOUT, RESULTS, Series};
 use crate::node::requests::latencies::Latencies;
 use crate::node::state::node::Node;
 use crate::node::state::world::World;
@@ -20,14 +20,6 @@ const NOOP_EVERY: Duration = Duration::from_secs(1);
 
 /// A no-op is sent again after this long, so that one lost message does not fail the probe.
 const LOST_AFTER: Duration = Duration::from_secs(4);
-
-/// A write that times out after this long shows that the service has failed. It is the default
-/// timeout, less the time that the request may have spent on its way to this node.
-const LONG_TIMEOUT: Duration = Duration::from_millis(4_500);
-
-/// How long the result of a client's write counts. A client that keeps retrying with the default
-/// timeout provides its next result within this time.
-const CLIENT_WRITE_COUNTS: Duration = Duration::from_secs(7);
 
 #[derive(Default)]
 pub(super) struct WriteProbe {
@@ -43,6 +35,9 @@ pub(super) struct WriteProbe {
     timed_client: Option<Duration>,
     /// When a write last exceeded a long timeout, and how long it had waited.
     timeout: Option<(Duration, Duration)>,
+    /// Without no-ops: set if no write has succeeded since such a timeout, and holds the last time
+    /// at which a write was pending. Like a no-op in flight, it survives a change of leader.
+    unserved: Option<Duration>,
 }
 
 impl WriteProbe {
@@ -59,7 +54,9 @@ impl WriteProbe {
         if let Some(took) = clients.write_timeout.filter(|took| *took >= LONG_TIMEOUT) {
             self.timeout = Some((now, took));
         }
-        self.timeout.take_if(|(when, _)| now >= *when + CLIENT_WRITE_COUNTS);
+        self.timeout.take_if(|(when, _)| now >= *when + CLIENT_RESULT_COUNTS);
+        self.unserved
+            .take_if(|when| clients.write.is_some() || now >= *when + CLIENT_RESULT_COUNTS);
         if replica.is_client() || !node.applied.has_marks() {
             return self.time_clients(clients, bound, now);
         }
@@ -78,10 +75,19 @@ impl WriteProbe {
         }
     }
 
+    /// Records that a client's write is pending, even if no leader has received it.
+    pub(super) fn write_is_pending(&mut self, now: Duration) {
+        self.unserved = self.unserved.map(|_| now);
+    }
+
     fn time_clients(&mut self, clients: &Latencies, bound: Duration, now: Duration) {
-        let is_stale = self.timed_client.is_some_and(|when| now >= when + CLIENT_WRITE_COUNTS);
+        let is_stale = self.timed_client.is_some_and(|when| now >= when + CLIENT_RESULT_COUNTS);
         if is_stale || self.batch.is_some() {
-            *self = WriteProbe { timeout: self.timeout, ..WriteProbe::default() };
+            let WriteProbe { timeout, unserved, .. } = *self;
+            *self = WriteProbe { timeout, unserved, ..WriteProbe::default() };
+        }
+        if clients.write_timeout >= Some(LONG_TIMEOUT) {
+            self.unserved = Some(now);
         }
         if let Some(took) = clients.write {
             self.series.record(took, bound);
@@ -105,6 +111,7 @@ impl WriteProbe {
     /// Returns the longest recent time, if writes make this node degraded. A no-op overtakes the
     /// leader's queue, so fast no-ops do not outweigh clients' writes that time out.
     pub(super) fn degraded_time(&self, now: Duration, bound: Duration) -> Option<Duration> {
-        self.series.degraded_time(now, bound).max(self.timeout.map(|(_, took)| took))
+        let timeout = self.timeout.map(|(_, took)| took).or(self.unserved.map(|_| FAILS_AFTER));
+        self.series.degraded_time(now, bound).max(timeout)
     }
 }

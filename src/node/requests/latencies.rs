@@ -12,7 +12,12 @@ pub(crate) struct Latencies {
     /// The longest timeout that a write exceeded. It is reduced if the write spent less than half
     /// of it in the window. A lease renewal counts as zero.
     pub(crate) write_timeout: Option<Duration>,
+    /// Whether a linearizable read has completed, which may have been a probe.
     pub(crate) has_served_read: bool,
+    /// Whether a client's linearizable read has completed at this node's store.
+    pub(crate) has_served_client_read: bool,
+    /// The longest time that such a read waited before it timed out.
+    pub(crate) read_timeout: Duration,
     pub(crate) has_read_timeout: bool,
 }
 

@@ -484,6 +484,7 @@ impl Requests {
         for (_, group) in self.read_groups.extract_if(.., |_, group| ready(group)) {
             if !group.is_probe {
                 self.reads -= group.reads.len();
+                self.latencies.has_served_client_read = true;
                 self.arrived.read_times.add(now.saturating_sub(group.first_tried.unwrap_or(now)));
             }
             self.latencies.has_served_read = true;
@@ -518,6 +519,10 @@ impl Requests {
         let (mut late, mut probes) = (Vec::new(), Vec::new());
         late.extend(self.new_reads.extract_if(.., is_late));
         for group in self.read_groups.values_mut() {
+            if !group.is_probe && group.reads.iter_mut().any(is_late) {
+                let waited = now.saturating_sub(group.first_tried.unwrap_or(now));
+                self.latencies.read_timeout = self.latencies.read_timeout.max(waited);
+            }
             let list = if group.is_probe { &mut probes } else { &mut late };
             list.extend(group.reads.extract_if(.., is_late));
         }

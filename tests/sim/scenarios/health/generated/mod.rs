@@ -32,6 +32,18 @@ pub fn generated_faults(runner: &Runner) {
     }
 }
 
+/// Replays plans in which it is hard to report the truth.
+pub fn borderline_outages_are_reported() {
+    let plans = [
+        (30_195, "the clients' reads take just over the timeout"),
+        (30_302, "a probe completes late, while values are still moving"),
+        (30_515, "each leader fails at once, at a cluster version without no-ops"),
+    ];
+    for (seed, why) in plans {
+        assert!(run_seed(seed, false).violations.is_empty(), "{why}");
+    }
+}
+
 fn run_seed(seed: u64, is_replay: bool) -> Findings {
     let mut plan = Plan::draw(seed);
     let (history, findings) = match catch_unwind(AssertUnwindSafe(|| run::run(seed, &mut plan))) {

@@ -5,8 +5,9 @@
 //! With `-- --exact`, `WORD` is the whole name of a row.
 //!
 //! The nodes run under Valgrind's callgrind, and 64 clients with one connection each send 256-byte
-//! values. Work done on timer ticks is excluded. Unlike timings, the counts hardly depend on the
-//! machine's speed.
+//! values. Work done on timer ticks is excluded. Other periodic work, such as sending heartbeats,
+//! is measured on the idle cluster and subtracted, because a slower machine does more of it per
+//! request. Unlike timings, the counts therefore hardly depend on the machine's speed.
 //!
 //! To measure another build, set `PAXOS_TEST_CTL` to its `paxos` binary, which must have symbols so
 //! that ticks can be excluded. Set `PAXOS_BENCH_PROFILES` to a folder to keep the profiles for
@@ -37,7 +38,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
 use tokio::time::{sleep, timeout};
 
@@ -48,6 +49,9 @@ const REQUESTS: u64 = 50;
 
 /// The number of rounds. The lowest count is reported, which excludes occasional background work.
 const ROUNDS: usize = 3;
+
+/// How long the idle processes are measured for each row. It covers two health probes.
+const IDLE_TIME: Duration = Duration::from_secs(4);
 
 /// Callgrind slows a node down about fifty times.
 const START_LIMIT: Duration = Duration::from_secs(120);
@@ -71,6 +75,21 @@ const TICKS: [&str; 3] = [
     "paxos_ssh::disk::log::reader::Reader::scrub",
 ];
 
+/// The work of one process during a measurement.
+struct Work {
+    /// The instructions and the allocations.
+    counts: [u64; 2],
+    millis: u64,
+}
+
+impl Work {
+    /// Returns the counts, less what the process would have done in that time without requests.
+    fn above(&self, idle: &Work) -> [u64; 2] {
+        let periodic = |nth: usize| idle.counts[nth] * self.millis / idle.millis;
+        [0, 1].map(|nth| self.counts[nth].saturating_sub(periodic(nth)))
+    }
+}
+
 /// A node or a sidecar under callgrind.
 struct Counted {
     name: &'static str,
@@ -78,6 +97,7 @@ struct Counted {
     log: PathBuf,
     profile: PathBuf,
     dumps: u32,
+    zeroed: Instant,
 }
 
 impl Counted {
@@ -105,7 +125,7 @@ impl Counted {
         add(command.arg(link));
         command.stdin(Stdio::null()).stderr(fs::File::create(&log).expect("the directory is ours"));
         let process = Guarded(command.spawn().expect("valgrind is installed"));
-        Counted { name, process, log, profile, dumps: 0 }
+        Counted { name, process, log, profile, dumps: 0, zeroed: Instant::now() }
     }
 
     fn tell(&self, word: &str) {
@@ -113,12 +133,18 @@ impl Counted {
         run(Command::new("vgdb").args([&pid, word]), b"").expect(0);
     }
 
-    /// The instructions and the allocations since `zero`.
-    fn count(&mut self, row: &str) -> [u64; 2] {
+    fn zero(&mut self) {
+        self.tell("zero");
+        self.zeroed = Instant::now();
+    }
+
+    /// Returns the work since `zero`.
+    fn count(&mut self, row: &str) -> Work {
+        let millis = self.zeroed.elapsed().as_millis() as u64;
         self.tell("dump");
         self.dumps += 1;
         let path = format!("{}.{}", self.profile.display(), self.dumps);
-        let count = poll_until("callgrind has written its profile", || {
+        let counts = poll_until("callgrind has written its profile", || {
             let text = fs::read_to_string(&path).ok()?;
             let total = text.lines().find_map(|line| line.strip_prefix("totals: ")?.parse().ok());
             Some([total?, allocations(&text)])
@@ -127,7 +153,7 @@ impl Counted {
             let name = format!("{}.{}", row.replace(' ', "-"), self.name);
             fs::copy(&path, Path::new(&folder).join(name)).expect("the folder exists");
         }
-        count
+        Work { counts, millis }
     }
 }
 
@@ -182,15 +208,25 @@ fn is_wanted(row: &str) -> bool {
 
 async fn count(row: &str, all: &mut [Counted], mut clients: Vec<impl Client>, kind: Kind) {
     send(&mut clients, kind, REQUESTS / 10).await;
-    let mut lowest = [u64::MAX; 2];
+    all.iter_mut().for_each(Counted::zero);
+    sleep(IDLE_TIME).await;
+    let idle: Vec<Work> = all.iter_mut().map(|process| process.count("idle")).collect();
+    let mut rounds = Vec::new();
     for _ in 0..ROUNDS {
-        all.iter().for_each(|process| process.tell("zero"));
+        all.iter_mut().for_each(Counted::zero);
         send(&mut clients, kind, REQUESTS).await;
-        let counts = all.iter_mut().map(|process| process.count(row));
-        lowest = lowest.min(counts.fold([0; 2], |[a, b], [c, d]| [a + c, b + d]));
+        rounds.push(Vec::from_iter(all.iter_mut().map(|process| process.count(row))));
     }
-    let [instructions, allocations] = lowest.map(|all| all / (CLIENTS as u64 * REQUESTS));
-    println!("{row}: {instructions} instructions, {allocations} allocations");
+    let total = |round: &[Work]| round.iter().map(|work| work.counts[0]).sum::<u64>();
+    let lowest = rounds.iter().min_by_key(|round| total(round)).expect("there are rounds");
+    let counts = lowest.iter().zip(&idle).map(|(work, idle)| work.above(idle));
+    let sums = counts.fold([0; 2], |[a, b], [c, d]| [a + c, b + d]);
+    let [instructions, allocations, total] =
+        [sums[0], sums[1], total(lowest)].map(|all| all / (CLIENTS as u64 * REQUESTS));
+    println!(
+        "{row}: {instructions} instructions, {allocations} allocations \
+         ({total} instructions with periodic work)"
+    );
 }
 
 /// Waits until a put succeeds; an open port is not enough. The first TLS handshake seeds AWS-LC's

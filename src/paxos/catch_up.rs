@@ -315,6 +315,13 @@ impl<V: Value> Replica<V> {
             self.catch_up.truncated = Some((from, truncation_point));
         }
         self.learner.on_fetched(first, &entries, self.configurations.window());
+        if more && first > self.learner.first_missing() && self.relay() == Some(from) {
+            // The relay pushed these entries after a gap, so they are no response to a fetch. All
+            // chunks use the bulk lane, so even a small one has overtaken the missing entries.
+            let (after, batches) = &mut self.catch_up.overtaken;
+            *batches += usize::from(first > *after);
+            return Ok(());
+        }
         // A late response from a previous peer is used, but triggers no new request. That would
         // send the same entries again over a link that is already saturated.
         let CatchUp { asked, since, ended, .. } = self.catch_up;

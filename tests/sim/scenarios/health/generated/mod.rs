@@ -44,6 +44,13 @@ pub fn borderline_outages_are_reported() {
     }
 }
 
+/// Replays plans in which a node misses an entry just before it begins to use a relay.
+pub fn a_relayed_node_fetches_what_it_missed() {
+    for seed in [30_810, 30_881] {
+        assert!(run_seed(seed, false).violations.is_empty());
+    }
+}
+
 fn run_seed(seed: u64, is_replay: bool) -> Findings {
     let mut plan = Plan::draw(seed);
     let (history, findings) = match catch_unwind(AssertUnwindSafe(|| run::run(seed, &mut plan))) {

@@ -415,13 +415,18 @@ fn list(cluster: &Cluster) -> Result<Reply, Failure> {
     Ok(Reply { exit: exit::DONE, text, json })
 }
 
-/// Interprets the argument of `keys revoke` as a serial number, a file path or a name, in that
-/// order.
-fn target(what: &str) -> Target {
+/// Interprets the argument of `keys revoke` as a serial number, a key ID, a file path or a name, in
+/// that order.
+fn target(what: &str, cluster: &str) -> Target {
     if let Ok(serial) = what.parse() {
         return Target::Serial(serial);
     }
-    if what.contains('/') || what.ends_with(".pub") || Path::new(what).is_file() {
+    let is_key_id = what.split_once('/').is_some_and(|(owner, serial)| {
+        owner.ends_with(&format!("@{cluster}")) && serial.parse::<u64>().is_ok()
+    });
+    if is_key_id && !Path::new(what).is_file() {
+        Target::KeyId(what.to_owned())
+    } else if what.contains('/') || what.ends_with(".pub") || Path::new(what).is_file() {
         Target::File(PathBuf::from(what))
     } else {
         Target::Name(what.to_owned())
@@ -443,7 +448,7 @@ impl KeysCommand<'_> {
         reason: &str,
         take_over: bool,
     ) -> Result<Reply, Failure> {
-        let target = target(what);
+        let target = target(what, &self.cluster.topology.cluster);
         let operation = KeyOperation::Revoke { target: what.to_owned(), reason: reason.to_owned() };
         let (revoked, delivered) =
             self.run(&operation, |keys, say| keys.revoke(&target, reason, take_over, say))?;
@@ -476,6 +481,8 @@ mod tests {
     #[test]
     fn the_target_of_a_revocation_is_recognised_by_its_form() {
         let file = |path: &str| Target::File(PathBuf::from(path));
+        let target = |what| target(what, "c");
+        assert_eq!(target("alice@c/17"), Target::KeyId("alice@c/17".to_owned()));
         assert_eq!(target("17"), Target::Serial(17));
         assert_eq!(target("alice"), Target::Name("alice".to_owned()));
         assert_eq!(target("./alice"), file("./alice"));

@@ -47,6 +47,8 @@ pub(crate) struct Issued {
 pub(crate) enum Target {
     /// The certificate with this serial.
     Serial(u64),
+    /// The certificate with this key ID, whichever copy of the keys directory issued it.
+    KeyId(String),
     /// Every certificate of a person, or the key of a node.
     Name(String),
     /// A file with a certificate or a public key. Revoking a key invalidates all its certificates.
@@ -144,6 +146,7 @@ impl ClusterKeys {
                     issued.ok_or_else(|| KeysError::NotIssued(format!("serial {serial}")))?;
                 Ok(vec![Revocation::Serial(issued.role, *serial)])
             }
+            Target::KeyId(key_id) => Ok(vec![Revocation::KeyId(key_id.clone())]),
             Target::Name(name) => self.revocations_of(name, now),
             Target::File(path) => Ok(vec![self.revocation_of_file(path)?]),
         }

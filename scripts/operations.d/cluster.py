@@ -1,0 +1,212 @@
+"""Writes the inventories and the users' files of one sequence, and runs paxos-ctl.
+
+All paths are relative to the sequence's folder. Ports are fixed, because each sequence has its own
+network namespace.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import json
+import os
+import re
+import select
+import subprocess
+import time
+from pathlib import Path
+from typing import Any, Callable
+
+from connections import PASSWORD
+from sequence import COMPANY_CAS, FIRST_NODE, PRINCIPALS, Inventory
+
+NAME = "ops"
+COMMAND_SECONDS_MAX = 180
+PAGE_BYTES = 4096
+# An installation as root writes to these directories.
+SYSTEM_DIRECTORIES = ("/etc", "/opt", "/usr/local", "/var")
+# These settings save CPU and memory, and keep the leader in place on a busy machine.
+SETTINGS = {"election_timeout": {"min": "1s"}, "log_segment": "8MiB",
+            "ssh": {"refusal_delay": "0s"}}
+
+
+def run(*words: str) -> str:
+    return subprocess.run(words, check=True, stdout=subprocess.PIPE, text=True,
+                          timeout=COMMAND_SECONDS_MAX).stdout
+
+
+def node_port(node: str) -> int:
+    return 7100 + int(node[1:])
+
+
+def etcd_port(sidecar: str) -> int:
+    return 2378 + int(sidecar[1:])
+
+
+def sidecar_directory(host: str) -> Path:
+    return Path(f"state/paxos/{NAME}/sidecar@{host}").absolute()
+
+
+def key_file(name: str) -> Path:
+    """Returns the path of a private key, which is generated when it is first needed."""
+    path = Path("users", name).absolute()
+    if not path.exists():
+        run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", "", "-f", str(path))
+    return path
+
+
+def public_key(name: str) -> str:
+    return Path(f"{key_file(name)}.pub").read_text().strip()
+
+
+def bundle_epoch(keys: Path) -> int:
+    return int(re.findall(r"^epoch (\d+)", (keys / "bundle").read_text(), re.M)[0])
+
+
+def start_sshd() -> None:
+    """Makes the namespace a host for an installation as root, without changing the machine."""
+    here = Path.cwd()
+    for directory in SYSTEM_DIRECTORIES:
+        layer = here / "system" / Path(directory).name
+        for part in ("upper", "work"):
+            (layer / part).mkdir(parents=True)
+        run("mount", "--no-mtab", "-t", "overlay", "overlay", directory, "-o",
+            f"lowerdir={directory},upperdir={layer}/upper,workdir={layer}/work")
+    Path("/run/sshd").mkdir()
+    Path("sshd_known_hosts").write_text(f"* {public_key('sshd')}\n")
+    Path("sshd_config").write_text(
+        f"ListenAddress 127.0.0.1\nHostKey {key_file('sshd')}\nStrictModes no\nPidFile none\n"
+        f"AuthorizedKeysFile {key_file('root')}.pub\nAuthenticationMethods publickey\n"
+        f"PermitUserRC no\nSetEnv HOME={here}\n")
+    Path("login_config").write_text(
+        f"IdentityFile {key_file('root')}\nIdentitiesOnly yes\nKexAlgorithms curve25519-sha256\n"
+        f"Ciphers aes128-gcm@openssh.com\nConnectionAttempts 10\n"
+        f"UserKnownHostsFile {here}/sshd_known_hosts\nGlobalKnownHostsFile none\n")
+    run("/usr/sbin/sshd", "-f", f"{here}/sshd_config", "-E", f"{here}/sshd.log")
+
+
+class Cluster:
+    def __init__(self, uses_sshd: bool) -> None:
+        self.uses_sshd = uses_sshd
+        self.node_directory = Path(f"/var/lib/paxos/{NAME}" if uses_sshd
+                                   else f"state/paxos/{NAME}/{FIRST_NODE}").absolute()
+        self.node_socket = self.node_directory / "paxos.sock"
+        self.known_hosts: set[str] = set()
+        for folder in ("users", "inventory", "keys"):
+            Path(folder).mkdir(mode=0o700)
+        Path("password").touch(mode=0o600)
+        Path("password").write_text(PASSWORD)
+        if uses_sshd:
+            start_sshd()
+
+    def members(self) -> list[str]:
+        if not self.node_socket.exists():
+            return []
+        output = run("paxos", "--socket", str(self.node_socket), "members", "--json")
+        return [member["name"] for member in json.loads(output)["members"]]
+
+    def write_inventory(self, operator: str, inventory: Inventory) -> Path:
+        nodes: dict[str, dict[str, Any]] = {
+            node: {"paxos_id": int(node[1:]), "paxos_port": node_port(node)}
+            for node in inventory.section("member")}
+        if self.uses_sshd:
+            nodes[FIRST_NODE].update(
+                ansible_connection="ssh", ansible_host="127.0.0.1", ansible_user="root",
+                ansible_ssh_common_args=f"-F {Path('login_config').absolute()}",
+                paxos_accounts={who.replace("account ", "").replace("group ", "%"): value
+                                for who, value in inventory.section("account").items()})
+        sidecars: dict[str, dict[str, Any]] = {}
+        for host, permissions in inventory.section("sidecar").items():
+            sidecars[host] = {"paxos_sidecar_rights": permissions,
+                              "paxos_sidecar_etcd_port": etcd_port(host),
+                              "paxos_sidecar_settings": inventory.section("setting", host)}
+            for name, value in inventory.section("user", host).items():
+                sidecars[host].setdefault("paxos_sidecar_users", {})[name] = {
+                    "rights": value, "password_file": str(Path("password").absolute())}
+        shared = {
+            "paxos_cluster": NAME, "ansible_connection": "local", "paxos_address": "127.0.0.1",
+            "paxos_http": "off", "paxos_settings": SETTINGS,
+            "paxos_people": {name: {"rights": value, "key": public_key(name)}
+                             for name, value in inventory.section("person").items()},
+            "paxos_user_cas": {ca: {"key": public_key(f"{ca}-ca"),
+                                    "principals": inventory.section("ca", ca)}
+                               for ca in COMPANY_CAS if inventory.section("ca", ca)}}
+        path = Path(f"inventory/{operator}.yaml")
+        path.write_text(json.dumps({"all": {"vars": shared, "hosts": nodes},
+                                    "paxos_sidecars": {"hosts": sidecars}}, indent=1))
+        return path
+
+    def employee_certificate(self, company: str) -> str:
+        path = Path(f"{key_file(company)}-cert.pub")
+        if not path.exists():
+            run("ssh-keygen", "-q", "-s", str(key_file(f"{company}-ca")), "-I", "employee",
+                "-n", ",".join(PRINCIPALS), "-V", "-5m:+1d", f"{key_file(company)}.pub")
+        return path.read_text()
+
+    def ssh_config(self, login: str, node: str, key: str, certificate: str | None) -> str:
+        path = Path("users", login).absolute()
+        lines = [f"Host {node}", "HostName 127.0.0.1", f"Port {node_port(node)}",
+                 f"HostKeyAlias {node}.{NAME}.paxos", "StrictHostKeyChecking yes",
+                 f"UserKnownHostsFile {path.parent}/known_hosts", "GlobalKnownHostsFile none",
+                 "KexAlgorithms curve25519-sha256", "BatchMode yes", "IdentitiesOnly yes",
+                 f"IdentityFile {key_file(key)}"]
+        if certificate:
+            Path(f"{path}-cert.pub").write_text(certificate)
+            lines.append(f"CertificateFile {path}-cert.pub")
+        path.write_text("\n  ".join(lines) + "\n")
+        return str(path)
+
+    def distribute_known_hosts(self) -> None:
+        """Gives the users every host CA that any copy of the keys directory has listed."""
+        lines = {line for path in Path("keys").glob("*/known_hosts")
+                 for line in path.read_text().splitlines() if line.startswith("@cert-authority")}
+        if not lines <= self.known_hosts:
+            self.known_hosts |= lines
+            Path("known_hosts").write_text("\n".join(sorted(self.known_hosts)) + "\n")
+            Path("known_hosts").replace("users/known_hosts")
+
+
+class Controller:
+    """A running paxos-ctl whose standard input is a terminal.
+
+    Its output goes into a pipe that holds a single write. The process therefore cannot run far
+    ahead of the reader, and a signal arrives near the chosen step even on a busy machine.
+    """
+
+    def __init__(self, words: list[str]) -> None:
+        self.pipe, writer = os.pipe2(os.O_DIRECT | os.O_CLOEXEC)
+        fcntl.fcntl(writer, fcntl.F_SETPIPE_SZ, PAGE_BYTES)
+        self.keyboard, terminal = os.openpty()
+        self.process = subprocess.Popen(["paxos-ctl", *words], stdin=terminal, stdout=writer,
+                                        stderr=writer)
+        os.close(writer)
+        os.close(terminal)
+        self.output = ""
+
+    def read_until(self, condition: Callable[[], bool]) -> bool:
+        """Returns False if the output ends before the condition holds."""
+        deadline = time.monotonic() + COMMAND_SECONDS_MAX
+        while not condition():
+            if not select.select([self.pipe], [], [], max(0, deadline - time.monotonic()))[0]:
+                raise TimeoutError(f"paxos-ctl hangs after printing: {self.output}")
+            data = os.read(self.pipe, 1 << 16)
+            if not data:
+                return False
+            self.output += data.decode(errors="replace")
+        return True
+
+    def is_prompting(self) -> bool:
+        return self.output.endswith("[y/N] ")
+
+    def confirm(self) -> None:
+        self.output += "yes\n"
+        os.write(self.keyboard, b"yes\n")
+
+    def steps_begun(self) -> int:
+        return len(re.findall(r"^- ", self.output, re.M))
+
+    def wait(self) -> int:
+        self.read_until(lambda: False)
+        status = self.process.wait(COMMAND_SECONDS_MAX)
+        os.close(self.pipe)
+        os.close(self.keyboard)
+        return status

@@ -1,0 +1,206 @@
+"""Checks access control under random sequences of operations.
+
+Two operators edit the inventory, deploy, and issue, renew, rotate and revoke keys. Their commands
+are killed, resumed, confirmed late, and run with separate copies of the keys directory. After each
+successful command, every user must be able to do exactly what the confirmed plans and their
+unrevoked certificates allow, within 5 s, on old and new connections.
+
+Each sequence has its own process, mount and network namespaces. The script needs root, Python 3.10,
+OpenSSH's client and server, iproute2 and overlayfs. It exits with 0 if all sequences pass, with 1
+if one fails, and with 69 if it cannot run on this machine.
+"""
+
+from __future__ import annotations
+
+import argparse
+import compileall
+import json
+import os
+import shlex
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+import unittest
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from sequence import draw
+
+PARTS = Path(__file__).resolve().parent
+ROOT = PARTS.parent.parent
+PASSED, FAILED, CANNOT_RUN = 0, 1, 69
+SEQUENCE_SECONDS_MAX = 900
+POLL_SECONDS = 0.2
+MEMORY_BYTES_PER_JOB = 1 << 30
+PROGRAMS = ("paxos", "paxos-ctl")
+PACKAGES = {"ip": "iproute2", "ssh": "openssh-client", "/usr/sbin/sshd": "openssh-server",
+            "unshare": "util-linux", "setpriv": "util-linux", "mount": "mount", "useradd": "passwd"}
+# The shell stays the first process of the namespaces, and reaps orphans.
+ISOLATED = ["setpriv", "--pdeathsig", "KILL", "unshare", "--pid", "--mount", "--net", "--fork",
+            "--kill-child", "--mount-proc", "sh", "-c",
+            'mount --no-mtab -t tmpfs -o mode=755 run /run && ip link set lo up && "$@"; exit $?',
+            "operations"]
+OVERLAY_TRIAL = ("cd /run && mkdir upper work && mount --no-mtab -t overlay overlay /etc"
+                 " -o lowerdir=/etc,upperdir=upper,workdir=work")
+
+
+@dataclass
+class Result:
+    violations: list[str]
+    counts: dict[str, int] = field(default_factory=dict)
+    cpu_seconds: float = 0
+
+
+def positive(text: str) -> int:
+    if int(text) < 1:
+        raise argparse.ArgumentTypeError("must be at least 1")
+    return int(text)
+
+
+def parse() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog="scripts/operations", description=__doc__,
+                                     formatter_class=argparse.RawDescriptionHelpFormatter)
+    add = parser.add_argument
+    add("--programs", type=Path, default=ROOT / "target/release", metavar="DIR",
+        help="the directory with paxos and paxos-ctl (default: target/release)")
+    add("--seed", type=int, default=1, metavar="N", help="the first seed (default: 1)")
+    add("--runs", type=positive, default=1, metavar="N",
+        help="the number of consecutive seeds (default: 1)")
+    add("--jobs", type=positive, default=1, metavar="N",
+        help="how many sequences run at once; about three keep one core busy (default: 1)")
+    add("--keep", action="store_true", help="keep the transcript, logs and keys of each sequence")
+    add("--plans", action="store_true", help="print the sequences without running them")
+    add("--self-test", action="store_true", help="test the generator and the model")
+    return parser.parse_args()
+
+
+def blocker(programs: Path) -> str | None:
+    """Returns the reason why this machine cannot run the test, if there is one."""
+    if os.geteuid() != 0 or sys.version_info < (3, 10):
+        return "the test needs root and Python 3.10"
+    for tool, package in PACKAGES.items():
+        if not shutil.which(tool):
+            return f"{tool} is missing; install {package}"
+    for program in PROGRAMS:
+        if not (programs / program).is_file():
+            return f"{programs / program} is missing; build it, or use --programs"
+    trial = subprocess.run([*ISOLATED, "sh", "-c", OVERLAY_TRIAL], capture_output=True, text=True)
+    return f"namespaces or overlayfs do not work: {trial.stderr}" if trial.returncode else None
+
+
+def make_workspace(jobs: int) -> Path:
+    """Prefers memory to the disk. TMPDIR is ignored, because paths of sockets must be short."""
+    memory = os.statvfs("/dev/shm")
+    fits = memory.f_bavail * memory.f_frsize >= jobs * MEMORY_BYTES_PER_JOB
+    parent = "/dev/shm" if fits and not memory.f_flag & os.ST_NOEXEC else "/tmp"
+    workspace = Path(tempfile.mkdtemp(prefix="operations.", dir=parent))
+    # The test's Unix account has to run `paxos` from here.
+    workspace.chmod(0o711)
+    return workspace
+
+
+def fill(workspace: Path, programs: Path) -> None:
+    """Copies the programs and scripts, so that a build or an edit cannot change a running test."""
+    (workspace / "bin").mkdir()
+    for program in PROGRAMS:
+        shutil.copy(programs / program, workspace / "bin")
+    shutil.copytree(PARTS, workspace / "lib")
+    shutil.copy(ROOT / "examples/paxos.py", workspace / "lib")
+    compileall.compile_dir(workspace / "lib", quiet=1)
+
+
+def run_sequence(workspace: Path, seed: int, keep: bool, stop: threading.Event) -> Result:
+    folder = workspace / str(seed)
+    folder.mkdir()
+    environment = {"PATH": f"{workspace}/bin:{os.environ['PATH']}", "HOME": str(folder),
+                   "TMPDIR": str(folder), "XDG_STATE_HOME": f"{folder}/state", "NO_COLOR": "1"}
+    with open(folder / "transcript", "wb") as transcript:
+        process = subprocess.Popen(
+            [*ISOLATED, sys.executable, "-u", f"{workspace}/lib/run.py", str(seed)], cwd=folder,
+            env=environment, stdin=subprocess.DEVNULL, stdout=transcript, stderr=transcript,
+            start_new_session=True)
+    deadline = time.monotonic() + SEQUENCE_SECONDS_MAX
+    while process.poll() is None:
+        if stop.wait(POLL_SECONDS) or time.monotonic() > deadline:
+            process.kill()
+            process.wait()
+    try:
+        result = Result(**json.loads((folder / "result.json").read_text()))
+    except FileNotFoundError:
+        result = Result([f"broken run: {(folder / 'transcript').read_text()[-1000:]}"])
+    # The installed binaries would fill the memory.
+    for path in list(folder.rglob("paxos")):
+        if path.is_file():
+            path.unlink()
+    if not keep:
+        shutil.rmtree(folder, ignore_errors=True)
+    return result
+
+
+def summarize(results: dict[int, Result]) -> int:
+    counts: Counter[str] = Counter()
+    for result in results.values():
+        counts.update(result.counts)
+    groups: dict[str, list[str]] = {}
+    for label, count in sorted(counts.items()):
+        group, name = label.split(": ")
+        groups.setdefault(group, []).append(f"{name} {count}")
+    for group, items in groups.items():
+        print(f"{group}: {', '.join(items)}")
+    failed = [seed for seed, result in results.items() if result.violations]
+    print(f"{len(results) - len(failed)} of {len(results)} sequences passed, in "
+          f"{sum(result.cpu_seconds for result in results.values()):.0f} CPU seconds"
+          + (f"; failed seeds: {' '.join(map(str, failed))}" if failed else ""))
+    return FAILED if failed else PASSED
+
+
+def run_all(options: argparse.Namespace, seeds: range) -> int:
+    workspace = make_workspace(options.jobs)
+    threads, stop, results = ThreadPoolExecutor(options.jobs), threading.Event(), {}
+    try:
+        fill(workspace, options.programs)
+        if options.keep:
+            print(f"transcripts and logs will stay in {workspace}", flush=True)
+        pending = threads.map(lambda seed: run_sequence(workspace, seed, options.keep, stop), seeds)
+        for seed, result in zip(seeds, pending):
+            results[seed] = result
+            print(f"seed {seed} {'failed' if result.violations else 'passed'} "
+                  f"({result.cpu_seconds:.1f} CPU seconds)", *result.violations, sep="\n  ")
+            if result.violations:
+                print(f"  replay it with: scripts/operations --seed {seed} --keep "
+                      f"--programs {shlex.quote(str(options.programs))}")
+            sys.stdout.flush()
+    finally:
+        stop.set()
+        threads.shutdown(cancel_futures=True)
+        shutil.rmtree(workspace / "bin" if options.keep else workspace, ignore_errors=True)
+    return summarize(results)
+
+
+def main() -> int:
+    options = parse()
+    if options.self_test:
+        sys.path.insert(1, str(ROOT / "examples"))
+        tests = unittest.main("self_test", argv=["operations"], exit=False)
+        return PASSED if tests.result.wasSuccessful() else FAILED
+    seeds = range(options.seed, options.seed + options.runs)
+    if options.plans:
+        signal.signal(signal.SIGPIPE, signal.SIG_DFL)
+        for seed in seeds:
+            print(f"seed {seed}: {draw(seed)}")
+        return PASSED
+    os.environ["PATH"] += ":/usr/sbin:/sbin"
+    os.umask(0o022)
+    reason = blocker(options.programs)
+    if reason:
+        print(f"operations: cannot run here: {reason}", file=sys.stderr)
+        return CANNOT_RUN
+    for ending in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        signal.signal(ending, lambda number, _frame: sys.exit(128 + number))
+    return run_all(options, seeds)

@@ -1,0 +1,112 @@
+"""Tests the generator, the model and the comparison, without starting a cluster."""
+
+from __future__ import annotations
+
+import unittest
+
+from commands import OPERATIONS
+from connections import Connection, Marker
+from model import (ABSENT, EVERYTHING, MAYBE, NO, NOTHING, YES, Actions, Bounds, Certificate, Model,
+                   Plan, actions)
+from sequence import EDIT_WEIGHTS, INTERRUPTIBLE, PROMPTING, draw
+from users import Channel, User
+
+OUTPUT = """\
+to do for cluster ops:
+  n1, n2: set who may do what
+    ~ person app (SHA256:abc): write -> read:a/
+  sidecar s1: restart, and wait until it reaches a node
+    - user web: read
+    + clients at 127.0.0.1:2379 with the token: the sidecar's rights
+- n1, n2: set who may do what
+try next:
+  ssh n3 paxos status
+"""
+APP = ("n1", "person app")
+MARKER = Marker("marker", 1)
+
+
+class GeneratorTest(unittest.TestCase):
+    def test_a_seed_determines_its_sequence(self) -> None:
+        self.assertEqual(draw(1), draw(1))
+        self.assertNotEqual(draw(1), draw(2))
+
+    def test_every_command_edit_and_disturbance_is_drawn(self) -> None:
+        steps = [step for seed in range(200) for step in draw(seed).steps]
+        self.assertEqual({it.command.verb for it in steps}, {*OPERATIONS, "copy"})
+        self.assertEqual({it.command.verb for it in steps if it.signal}, set(INTERRUPTIBLE))
+        self.assertEqual({it.command.verb for it in steps if it.confirms_late}, set(PROMPTING))
+        self.assertEqual({key[0] for it in steps for key in it.command.inventory.values},
+                         set(EDIT_WEIGHTS))
+
+
+class ModelTest(unittest.TestCase):
+    def setUp(self) -> None:
+        self.plan, self.model = Plan.parse(OUTPUT), Model()
+        self.model.apply(self.plan.before)
+
+    def test_permissions_combine_and_writing_includes_reading(self) -> None:
+        self.assertEqual(actions("write:a/,read:b/"), EVERYTHING - {("write", "b/")})
+        self.assertEqual(actions(ABSENT), NOTHING)
+
+    def test_a_plan_is_parsed_by_host(self) -> None:
+        self.assertEqual((self.plan.steps, self.plan.hosts), (2, {"n1", "n2", "s1"}))
+        self.assertEqual(self.plan.after, {
+            APP: "read:a/", ("n2", "person app"): "read:a/", ("s1", "user web"): ABSENT,
+            ("s1", "clients with the token"): "the sidecar's rights"})
+
+    def test_an_interrupted_plan_allows_both_values_until_it_is_finished(self) -> None:
+        self.model.apply_partly(self.plan)
+        self.assertEqual(self.model.granted(*APP), Bounds(actions("read:a/"), EVERYTHING))
+        self.model.apply(self.plan.after)
+        self.assertEqual(self.model.granted(*APP).may, actions("read:a/"))
+
+    def test_a_plan_must_show_every_change(self) -> None:
+        self.assertEqual(self.model.omissions(self.plan, self.plan.after), [])
+        self.assertEqual(self.model.omissions(Plan(), {APP: "read"}), [APP])
+
+    def test_a_plan_is_outdated_once_one_of_its_entries_changes(self) -> None:
+        self.assertEqual(self.model.outdated(self.plan), [])
+        self.model.apply({APP: ABSENT})
+        self.assertEqual(self.model.outdated(self.plan), [APP])
+
+    def test_a_later_doubt_does_not_undo_a_revocation(self) -> None:
+        certificate = Certificate("alice", "write", "key", "")
+        self.assertEqual(self.model.certified(certificate, 0), YES)
+        self.model.unrevoked_keys["key"] = NO
+        certificate.trusted = MAYBE
+        self.assertEqual(self.model.certified(certificate, 0), NO)
+
+
+class FakeConnection(Connection):
+    """Keeps the permissions that it had when it was opened."""
+
+    def __init__(self, allowed: Actions) -> None:
+        super().__init__()
+        self.allowed, self.is_open = allowed, True
+        self.resources.callback(setattr, self, "is_open", False)
+
+    def probe(self, marker: Marker, expected: Actions) -> Actions:
+        if not self.is_open:
+            raise EOFError
+        return self.allowed
+
+
+class ComparisonTest(unittest.TestCase):
+    def setUp(self) -> None:
+        self.actual, self.predicted = EVERYTHING, YES
+        self.channel = Channel("batch", lambda: FakeConnection(self.actual), always_connects=True)
+        self.user = User("n1", lambda: self.predicted, [self.channel])
+        self.assertEqual(self.user.mismatches(MARKER, True), "")
+
+    def test_an_old_connection_must_lose_its_access_or_be_closed(self) -> None:
+        self.actual, self.predicted = NOTHING, NO
+        self.assertIn("without permission (old batch)", self.user.mismatches(MARKER, False))
+        assert self.channel.held
+        self.channel.held.close()
+        self.assertEqual(self.user.mismatches(MARKER, True), "")
+
+    def test_a_lockout_is_reported_unless_the_host_may_be_down(self) -> None:
+        self.actual = NOTHING
+        self.assertIn("despite permission (new batch)", self.user.mismatches(MARKER, True))
+        self.assertEqual(self.user.mismatches(MARKER, False), "")

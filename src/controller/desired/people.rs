@@ -183,23 +183,38 @@ fn scalar(node: &Node) -> Option<String> {
 /// Returns whether `variable` has the same value on both hosts, or is unset on both.
 pub(super) fn agree(one: &Host, other: &Host, variable: &str) -> bool {
     match [one, other].map(|host| host.variables.get(variable)) {
-        [Some(one), Some(other)] => Arc::ptr_eq(one, other) || words(one) == words(other),
+        [Some(one), Some(other)] => {
+            Arc::ptr_eq(one, other) || canonical(&one.value) == canonical(&other.value)
+        }
         [one, other] => one.is_none() && other.is_none(),
     }
 }
 
-/// Serialises a value without its line numbers, so that values can be compared.
-fn words(setting: &Setting) -> String {
-    fn of(value: &Value) -> String {
-        match value {
-            Value::Null => String::new(),
-            Value::Scalar(scalar) => format!("{:?}", scalar.text),
-            Value::List(items) => items.iter().map(|item| of(&item.value)).collect(),
-            Value::Map(entries) => entries
-                .iter()
-                .map(|entry| format!("{:?}:{},", entry.key, of(&entry.node.value)))
-                .collect(),
+/// Serialises a value for comparison, ignoring line numbers and the order of mapping entries.
+fn canonical(value: &Value) -> String {
+    match value {
+        Value::Null => String::new(),
+        Value::Scalar(scalar) => format!("{:?}", scalar.text),
+        Value::List(items) => items.iter().map(|item| canonical(&item.value)).collect(),
+        Value::Map(entries) => {
+            let text =
+                |entry: &Entry| format!("{:?}:({})", entry.key, canonical(&entry.node.value));
+            let mut entries: Vec<String> = entries.iter().map(text).collect();
+            entries.sort();
+            entries.concat()
         }
     }
-    of(&setting.value)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mappings_are_equal_in_any_order() {
+        let of = |text: &str| canonical(&crate::files::yaml::parse(text).unwrap().value);
+        let people = of("{a: {rights: read, key: k}, b: {rights: admin, key: l}}");
+        assert_eq!(people, of("{b: {key: l, rights: admin}, a: {key: k, rights: read}}"));
+        assert_ne!(people, of("{b: {rights: read, key: k}, a: {rights: admin, key: l}}"));
+    }
 }

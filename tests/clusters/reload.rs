@@ -92,6 +92,7 @@ fn a_deployment_restarts_no_node_for_what_it_can_reload() {
     change("  hosts:\n", "    paxos_settings: {local_connections_max: 9}\n  hosts:\n");
     let plan = cluster.ctl(&["plan"]).expect(2).out();
     assert!(plan.contains("node1: reload settings") && !plan.contains("restart"), "{plan}");
+    assert!(plan.contains("settings\n    + setting local_connections_max: 9\n"), "{plan}");
     cluster.deploy().expect(0);
     assert_eq!(pids(), before);
     for node in &cluster.nodes {

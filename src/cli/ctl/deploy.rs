@@ -62,7 +62,7 @@ pub(super) fn after_repair(
 ) -> Result<(Plan, Facts, bool), Failure> {
     let (plan, facts) = make()?;
     let Some(step) = plan.repair(&facts) else { return Ok((plan, facts, false)) };
-    let repair = Plan { steps: vec![step], notes: vec![REPAIR.into()], blockers: Vec::new() };
+    let repair = Plan { steps: vec![step], notes: vec![REPAIR.into()], ..Plan::default() };
     show(cluster, &repair, given, "")?;
     let work = |say: Say<'_>| apply(cluster, "repair", &repair, &facts, None, say);
     match journaled(cluster, "repair", &[], &mut speaker(given.format), work) {

@@ -30,7 +30,8 @@ pub(super) fn plan_text(plan: &Plan, cluster: &str) -> String {
         text.push_str(&format!("note: {note}\n"));
     }
     if !plan.is_empty() {
-        text.push_str(&steps_text(&Vec::from_iter(plan.steps.iter().map(with_changes)), cluster));
+        let steps = Vec::from_iter(plan.steps.iter().map(|step| with_changes(plan, step)));
+        text.push_str(&steps_text(&steps, cluster));
     } else if plan.blockers.is_empty() {
         text.push_str(&format!("cluster {cluster} is as it should be; nothing to do\n"));
     }
@@ -55,6 +56,7 @@ pub(super) fn plan_json(plan: &Plan, cluster: &str) -> Value {
         "changes": steps.len(),
         "steps": steps,
         "access": plan.steps.iter().flat_map(changes_json).collect::<Vec<_>>(),
+        "settings": settings_json(plan),
         "obstacles": plan.blockers.iter().map(blocker).collect::<Vec<_>>(),
         "notes": plan.notes,
     })
@@ -110,11 +112,28 @@ pub(super) fn plan_reply(plan: &Plan, cluster: &str) -> Reply {
     Reply { exit: plan_exit(plan), text: plan_text(plan, cluster), json: plan_json(plan, cluster) }
 }
 
-/// Formats a step, followed by one line for each permission change that it makes.
-fn with_changes(step: &Step) -> String {
-    step.changes()
-        .iter()
-        .fold(step.to_string(), |text, it| format!("{text}\n    {}", change_text(it)))
+/// Formats a step, followed by one line for each permission and each setting that it changes.
+fn with_changes(plan: &Plan, step: &Step) -> String {
+    let settings = plan.settings_changed_by(step).iter();
+    let settings = settings.map(|it| Change { who: format!("setting {}", it.who), ..it.clone() });
+    let changes = step.changes().iter().cloned().chain(settings);
+    changes.fold(step.to_string(), |text, it| format!("{text}\n    {}", change_text(&it)))
+}
+
+fn settings_json(plan: &Plan) -> Vec<Value> {
+    let mut settings = Vec::new();
+    for step in &plan.steps {
+        settings.extend(plan.settings_changed_by(step).iter().map(|change| {
+            json!({
+                "hosts": step.nodes,
+                "sidecar": step.of_sidecar().is_some(),
+                "setting": change.who,
+                "before": change.before,
+                "after": change.after,
+            })
+        }));
+    }
+    settings
 }
 
 /// Formats a permission change. The text is escaped, because the names may come from files on a

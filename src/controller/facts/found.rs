@@ -37,6 +37,8 @@ pub(crate) struct NodeFacts {
     /// The desired contents of the settings file, limited to the settings that the node's version
     /// supports.
     pub settings_text: String,
+    /// The contents of the installed settings file, unless Kubernetes manages that file.
+    pub installed_settings: Option<String>,
     /// Whether the settings have changed, and the node can reload all the changes without a
     /// restart.
     pub settings_reload: bool,

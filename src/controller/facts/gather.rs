@@ -117,6 +117,7 @@ pub(crate) fn of_nodes(cluster: &Cluster, options: MemberOptions) -> Result<Fact
                 of_node.settings_wait = wait;
                 let there = found.files.last().and_then(Option::as_deref);
                 of_node.occupant = SettingsOwner::other_than(&node.name, there);
+                of_node.installed_settings = there.map(|it| String::from_utf8_lossy(it).into());
                 of_node.settings = compare(found.files.last(), &settings);
                 if of_node.restarts_to_move() {
                     let paths = NodePaths::of(node);
@@ -156,6 +157,7 @@ fn leave_to_kubernetes(node: &NodeSpec, of_node: &mut NodeFacts) {
     if node.layout == Layout::Image {
         (of_node.executable, of_node.settings) = (FileState::Same, FileState::Same);
         (of_node.settings_outdated, of_node.settings_wait) = (false, false);
+        of_node.installed_settings = None;
     }
 }
 

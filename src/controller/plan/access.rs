@@ -24,7 +24,8 @@ pub(crate) struct Access {
     pub changes: Vec<Change>,
 }
 
-/// The permissions of a person, account, principal or sidecar before and after a step.
+/// The permissions of a person, account, principal or sidecar before and after a step. For a
+/// changed setting, `who` is the name of the setting.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Change {
     pub who: String,

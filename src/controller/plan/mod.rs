@@ -6,6 +6,7 @@
 //! permissions, `member_plan` plans membership changes, and `sidecars` plans sidecars. `drift`
 //! finds differences that a deployment cannot fix. `scale` chooses the voters, and `first_raise`
 //! chooses a new cluster's version. `rehearsal` finds steps that the running cluster would refuse.
+//! `settings` lists the settings that the steps change.
 
 pub(crate) mod access;
 pub(crate) mod blocker;
@@ -15,6 +16,7 @@ pub(crate) mod member_plan;
 pub(crate) mod planner;
 pub(crate) mod rehearsal;
 pub(crate) mod scale;
+mod settings;
 pub(crate) mod sidecars;
 pub(crate) mod step;
 

@@ -7,6 +7,7 @@ use super::drift::{drift, other_quorums};
 use super::first_raise::first_raise;
 use super::member_plan::{is_moving, member_blockers, member_steps, notes_on_members};
 use super::scale::scaled;
+use super::settings::changed_settings;
 use super::sidecars::add_sidecars;
 use super::step::{Action, Plan, Step};
 use crate::controller::desired::{Desired, NodeSpec, Topology};
@@ -30,6 +31,7 @@ pub(crate) fn plan(desired: &Desired, facts: &Facts) -> Plan {
     if plan.stopper().is_none() {
         add_sidecars(&desired.sidecars, facts, &mut plan);
     }
+    plan.settings = changed_settings(&plan.steps, facts);
     plan
 }
 

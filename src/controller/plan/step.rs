@@ -10,7 +10,7 @@ use crate::controller::host::sidecar::call::Setup;
 use crate::paxos::members::change::RoleSet;
 use crate::transport::pki::bundle::CaRole;
 use crate::transport::pki::rights::Rights;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::PathBuf;
 
@@ -23,9 +23,16 @@ pub(crate) struct Plan {
     pub blockers: Vec<Blocker>,
     /// Remarks for the operator.
     pub notes: Vec<String>,
+    /// The settings that each step changes, by the description of the step.
+    pub settings: BTreeMap<String, Vec<Change>>,
 }
 
 impl Plan {
+    /// Returns the settings, quotas and rate limits that `step` changes.
+    pub fn settings_changed_by(&self, step: &Step) -> &[Change] {
+        self.settings.get(&step.to_string()).map_or(&[], Vec::as_slice)
+    }
+
     /// Returns whether the plan has no steps.
     pub fn is_empty(&self) -> bool {
         self.steps.is_empty()

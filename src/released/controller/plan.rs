@@ -22,7 +22,7 @@ pub use crate::controller::facts::gather;
 
 /// Plans the steps that bring the cluster from the state in `facts` to the state in `inventory`.
 pub fn plan(inventory: &Inventory, facts: &Facts) -> Plan {
-    let step::Plan { steps, blockers, notes } =
+    let step::Plan { steps, blockers, notes, .. } =
         planner::plan_nodes(&inventory.topology(), &facts.clone().today());
     let steps = steps
         .into_iter()

@@ -108,6 +108,7 @@ fn look(paths: &SidecarPaths, setup: Option<&Setup>) -> io::Result<SidecarState>
     }
     (found.settings, found.users) = (read(paths::SETTINGS)?, read(copies::USERS)?);
     found.group_record = read(paths::GROUP_RECORD)?.and_then(|it| serde_json::from_str(&it).ok());
+    found.sources = Some(recorded.clone());
     let Some(setup) = setup else { return Ok(found) };
     // These files are written only while the sidecar is stopped, so they show the configuration
     // that a running sidecar uses.

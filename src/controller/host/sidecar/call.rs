@@ -110,6 +110,10 @@ pub(crate) struct SidecarState {
     pub(crate) settings: Option<String>,
     pub(crate) users: Option<String>,
     pub(crate) copies: Vec<CopyState>,
+    /// The source paths of the installed copies, as in [`Setup::copies`]. Older agents do not
+    /// report them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) sources: Option<BTreeMap<String, PathBuf>>,
     /// The recorded group. Versions up to 0.4.0 do not write or report it, so use
     /// [`SidecarState::group`] instead of this field.
     pub(crate) group_record: Option<GroupRecord>,

@@ -190,6 +190,8 @@ fn sources(port: &EtcdPort) -> (BTreeMap<String, PathBuf>, Option<String>) {
 pub(crate) struct SidecarFacts {
     pub sidecar: Sidecar,
     pub record: PathBuf,
+    /// The sidecar's newest certificate in the keys directory.
+    pub newest_certificate: Option<Certificate>,
     pub found: Result<SidecarState, Failure>,
     /// The path and description of the binary that the sidecar should run.
     pub program: (PathBuf, Result<Program, Failure>),
@@ -240,6 +242,7 @@ pub(crate) fn inspect(
             keys.as_ref().filter(|_| leaves).map(|it| it.may_revoke(&name, SystemTime::now()));
         Ok(SidecarFacts {
             record: sidecar.record_path(cluster),
+            newest_certificate: certificate.clone(),
             program: (file, program),
             rights: grant.map(|grant| grant.rights),
             is_certified: issued.zip(key).is_some_and(|((keys, one), key)| {

@@ -4,6 +4,7 @@ use crate::beside_others;
 use crate::coordination::shell;
 use crate::harness::{ALL_ROLES, Cluster, Quorums, run};
 use crate::random::Random;
+use crate::terminal::AtTerminal;
 use std::collections::BTreeMap;
 use std::fs;
 
@@ -96,6 +97,34 @@ fn a_removal_is_delivered_although_another_entry_is_at_fault() {
     let list = installed(&cluster, "user_cas");
     assert!(list.starts_with("co dev read ") && list.lines().count() == 1, "{list}");
     assert!(said.contains("\n    - principal sre of CA co (SHA256:"), "{said}");
+}
+
+#[test]
+fn a_late_confirmation_does_not_undo_the_deployment_of_a_colleague() {
+    let _share = beside_others();
+    let (cluster, port) = (founded(), crate::harness::free_port());
+    let [old, new] = ["old-password", "new-password"].map(|name| cluster.path(name));
+    fs::write(&old, "old").unwrap();
+    fs::write(&new, "new").unwrap();
+    cluster.edit_inventory(|nodes| {
+        format!(
+            "{nodes}paxos_sidecars:\n  hosts:\n    app: {{paxos_sidecar_rights: write, \
+             paxos_sidecar_etcd_port: {port}, paxos_sidecar_settings: {{timeout: 5s}}, \
+             paxos_sidecar_users: {{leaked: {{rights: write, password_file: {old:?}}}}}}}\n"
+        )
+    });
+    cluster.deploy().expect(0);
+    for (from, to) in [("leaked:", "web:"), ("old-password", "new-password")] {
+        cluster.edit_inventory(|text| text.replace("{timeout: 5s}", "{timeout: 9s}"));
+        let mut late = AtTerminal::start(cluster.ctl_command(&["deploy"]));
+        late.until_shown("~ setting timeout: 5s -> 9s");
+        cluster.edit_inventory(|it| it.replace("{timeout: 9s}", "{timeout: 5s}").replace(from, to));
+        cluster.deploy().expect(0);
+        late.press(b"yes\n");
+        let (exit, _, errors) = late.end();
+        assert_eq!(exit, Some(75), "{from}: {errors}");
+        cluster.ctl(&["plan"]).expect(0);
+    }
 }
 
 /// Returns the permissions installed on the host, keyed as in a plan, such as `person NAME`.

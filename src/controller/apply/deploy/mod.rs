@@ -5,6 +5,7 @@
 //! recorded as delivered before its node starts, and files are written atomically. Every wait has a
 //! deadline.
 //!
+//! * `preconditions` refuses a plan that another operator's changes have made outdated.
 //! * `member_steps` changes the membership, using `member_requests`. `moving` changes addresses.
 //! * `upgrade` changes the binary, `replaced` saves the old binary, and `raise` raises the cluster
 //!   version.
@@ -20,6 +21,7 @@ mod member_requests;
 pub(crate) mod member_steps;
 pub(crate) mod moving;
 pub(crate) mod operation;
+mod preconditions;
 pub(crate) mod raise;
 pub(crate) mod reconcile;
 pub(crate) mod replaced;
@@ -36,7 +38,6 @@ use crate::controller::desired::NodeSpec;
 use crate::controller::facts::access::look_up;
 use crate::controller::facts::cluster::{Cluster, Say};
 use crate::controller::facts::found::{Facts, NodeFacts};
-use crate::controller::facts::gather::of_nodes;
 use crate::controller::facts::placement::homes::note_directories;
 use crate::controller::facts::placement::host_notes::note_hosts;
 use crate::controller::facts::state::ClusterState;
@@ -150,12 +151,12 @@ pub(crate) fn together(failures: Vec<Failure>) -> Option<Failure> {
 impl<'a> Deployer<'a> {
     fn carry_out(
         &mut self,
-        steps: &[Step],
+        all_steps: &[Step],
         mut exclusive: Option<&Exclusive>,
         say: Say<'_>,
     ) -> Result<PathBuf, Failure> {
         let (steps, of_sidecars) =
-            steps.split_at(steps.partition_point(|it| it.of_sidecar().is_none()));
+            all_steps.split_at(all_steps.partition_point(|it| it.of_sidecar().is_none()));
         let mut unprepared = Some(steps);
         for step in steps {
             let failed: Vec<&String> = self.failed.keys().collect();
@@ -164,7 +165,7 @@ impl<'a> Deployer<'a> {
             if let Some(exclusive) = exclusive.take_if(|_| !is_early) {
                 // A host can only be locked once it has the binary, so lock the new hosts now.
                 exclusive.extend()?;
-                self.must_be_as_planned()?;
+                self.check_plan(all_steps)?;
             }
             say(&step.to_string())?;
             if let Some(steps) = unprepared.take_if(|_| step.action.needs_links()) {
@@ -176,6 +177,10 @@ impl<'a> Deployer<'a> {
                 self.failed.insert(node, failure);
                 say(&given_up)?;
             }
+        }
+        if exclusive.is_some() && !of_sidecars.is_empty() {
+            // The plan has no step for a node that would have triggered the check.
+            self.check_plan(all_steps)?;
         }
         if let Some(steps) = unprepared {
             self.name_members(steps);
@@ -190,21 +195,6 @@ impl<'a> Deployer<'a> {
         self.record_sidecars()?;
         self.deploy_sidecars(of_sidecars, say)?;
         Ok(ssh_config)
-    }
-
-    /// Checks that the hosts have not changed since the plan was made, except for their binaries.
-    fn must_be_as_planned(&self) -> Result<(), Failure> {
-        let now = of_nodes(self.cluster, self.facts.options.clone())?;
-        // Ignore changes that nodes make themselves, such as starting or consuming a genesis file.
-        let changed = self.facts.nodes.iter().find(|&(name, was)| {
-            let same = |is: &NodeFacts| {
-                // In this case we replaced the settings ourselves, before sending the binary.
-                (has_settings_too_new(was) || was.settings == is.settings)
-                    && (was.keys, &was.lists) == (is.keys, &is.lists)
-            };
-            !now.nodes.get(name).is_some_and(|is| was.out_of_reach.is_some() || same(is))
-        });
-        changed.map_or(Ok(()), |_| Err(changed_since()))
     }
 
     /// Executes a step and returns the per-node failures that do not affect other nodes. Any other
@@ -356,6 +346,7 @@ impl<'a> Deployer<'a> {
     }
 
     fn install(&self, node: &NodeSpec, settings: Option<&str>) -> Result<(), Failure> {
+        self.check_lists(node)?;
         let mut files = self.issuer.keys().credentials(&node.name)?;
         // Write the list of people even though it is unchanged, because `paxos-ctl` 0.3.0 treats a
         // missing list as incorrect.
@@ -367,6 +358,7 @@ impl<'a> Deployer<'a> {
 
     /// Installs a node's access lists (people, accounts and user CAs). No other step changes them.
     fn grant(&mut self, node: &NodeSpec, access: &Access) -> Result<(), Failure> {
+        self.check_lists(node)?;
         let mut lists = access.lists.clone();
         if access.has_names {
             let named = Vec::from_iter(lists.accounts().map(|(who, _)| who));

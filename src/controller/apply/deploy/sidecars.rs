@@ -28,6 +28,7 @@ impl Deployer<'_> {
     #[expect(clippy::disallowed_methods, reason = "no sidecar knows which clients will come back")]
     pub(super) fn deploy_sidecars(&mut self, steps: &[Step], say: Say<'_>) -> Result<(), Failure> {
         let (mut failed_restart, mut pause) = (None, Duration::ZERO);
+        let all_steps = steps;
         // Urgent steps run even if a node or another sidecar has failed.
         let is_urgent =
             |step: &Step| matches!(step.of_sidecar(), Some((_, Remove | Revoke | SetUsers(_))));
@@ -54,7 +55,8 @@ impl Deployer<'_> {
             }
             for (step, (_, action)) in steps.iter().zip(steps.iter().filter_map(Step::of_sidecar)) {
                 say(&step.to_string())?;
-                match self.take_for(&mut sidecar, action, say) {
+                let checked = self.check_sidecar_step(&sidecar, action, all_steps);
+                match checked.and_then(|()| self.take_for(&mut sidecar, action, say)) {
                     Ok(()) => continue,
                     Err(failure) if failure.code == Code::Interrupted => return Err(failure),
                     Err(failure) => self.faults.push(failure),

@@ -24,7 +24,7 @@ const RELOAD_LIMIT: Duration = Duration::from_secs(10);
 const POLL_EVERY: Duration = Duration::from_millis(50);
 
 impl KeyManager<'_> {
-    pub(super) fn look_at(&self, node: &NodeSpec) -> Result<HostState, HostError> {
+    pub(crate) fn look_at(&self, node: &NodeSpec) -> Result<HostState, HostError> {
         let files: Vec<String> = names::delivered().map(in_keys).collect();
         self.cluster.host.find(&NodePaths::of(node), &Wanted { executable: None, files: &files })
     }

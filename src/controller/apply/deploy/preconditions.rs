@@ -1,0 +1,225 @@
+//! Refuses a plan if the entries that it was computed from have changed.
+//!
+//! No lock is held while an operator reads a plan. A step writes whole files, so it would silently
+//! undo what a colleague has changed in the meantime, such as the removal of a user. The entries
+//! are therefore read again and compared with the facts of the plan:
+//!
+//! * All entries are compared once the hosts are locked, before anything but a binary is installed.
+//! * A step that overwrites permissions compares them again, because a controller that was
+//!   suspended may have lost its locks.
+//!
+//! The entries are read from the hosts, so the checks also detect changes that were made with
+//! another copy of the keys directory.
+
+use super::{Deployer, changed_since, has_settings_too_new};
+use crate::controller::apply::rotation::commands::KeyManager;
+use crate::controller::desired::NodeSpec;
+use crate::controller::facts::access::Lists;
+use crate::controller::facts::found::{Facts, NodeFacts};
+use crate::controller::facts::gather::of_nodes;
+use crate::controller::facts::sidecar_files::{SidecarFacts, is_revoked};
+use crate::controller::facts::sidecars::Sidecar;
+use crate::controller::host::sidecar::call::{SidecarState, Task};
+use crate::controller::host::sidecar::paths::CERTIFICATE;
+use crate::controller::host::wait::in_parallel;
+use crate::controller::plan::step::{Action, SidecarAction, Step};
+use crate::wire::error::{Code, Failure};
+use std::collections::BTreeSet;
+
+impl Deployer<'_> {
+    /// Checks the nodes, the membership, and every sidecar that `steps` act on.
+    pub(super) fn check_plan(&self, steps: &[Step]) -> Result<(), Failure> {
+        let now = of_nodes(self.cluster, self.facts.options.clone())?;
+        for (name, planned) in &self.facts.nodes {
+            compare_node(name, planned, now.nodes.get(name).ok_or_else(changed_since)?)?;
+        }
+        compare_members(self.facts, &now, steps)?;
+        self.check_sidecars(steps)
+    }
+
+    fn check_sidecars(&self, steps: &[Step]) -> Result<(), Failure> {
+        let (cluster, keys) = (self.cluster, self.issuer.keys());
+        let names: BTreeSet<&str> =
+            steps.iter().filter_map(Step::of_sidecar).map(|(sidecar, _)| sidecar.name()).collect();
+        let mut sidecars: Vec<&SidecarFacts> = self.facts.sidecars.iter().flatten().collect();
+        sidecars.retain(|one| names.contains(one.sidecar.name()));
+        let results = in_parallel(&sidecars, |one| -> Result<(), Failure> {
+            let host = format!("sidecar {}", one.sidecar.name());
+            let newest = one.sidecar.certificate(keys)?;
+            let revoked = newest.as_ref().is_some_and(|it| is_revoked(keys, it));
+            unchanged(&host, "certificate", &one.newest_certificate, &newest)?;
+            unchanged(&host, "certificate", &one.is_revoked, &revoked)?;
+            let Ok(planned) = &one.found else { return Ok(()) };
+            // An unreachable sidecar must not block the other hosts. Its own steps check it again.
+            let Ok(now) = one.sidecar.ask(cluster, Some(keys), Task::Look(None)) else {
+                return Ok(());
+            };
+            compare_certificate(&host, planned, &now)?;
+            compare_setup(&host, planned, &now)
+        });
+        results.into_iter().collect()
+    }
+
+    /// Checks a node's access lists, just before a step overwrites them.
+    pub(super) fn check_lists(&self, node: &NodeSpec) -> Result<(), Failure> {
+        let now = Lists::of(&KeyManager::of(self.cluster).look_at(node)?);
+        compare_lists(&node.name, &self.facts.nodes[&node.name].lists, &now)
+    }
+
+    /// Checks the entries of a sidecar that `action`, which is one of `steps`, will overwrite.
+    pub(super) fn check_sidecar_step(
+        &self,
+        sidecar: &Sidecar,
+        action: &SidecarAction,
+        steps: &[Step],
+    ) -> Result<(), Failure> {
+        let name = sidecar.name();
+        let facts = self.facts.sidecars.iter().flatten().find(|one| one.sidecar.name() == name);
+        let Some(SidecarFacts { found: Ok(planned), .. }) = facts else { return Ok(()) };
+        let host = format!("sidecar {name}");
+        let look = || sidecar.ask(self.cluster, Some(self.issuer.keys()), Task::Look(None));
+        match action {
+            SidecarAction::Certify(_) | SidecarAction::Install { .. } if !planned.lacks_program => {
+                compare_certificate(&host, planned, &look()?)
+            }
+            // If the plan could not read the sidecar's setup, it has shown every user as new.
+            SidecarAction::SetUsers(_) | SidecarAction::Start { .. }
+                if planned.settings.is_some() =>
+            {
+                let (mut expected, now) = (planned.clone(), look()?);
+                // An earlier step of this run may have written the users.
+                let written = SidecarAction::SetUsers(now.users.clone().unwrap_or_default());
+                let mut actions = steps.iter().filter_map(Step::of_sidecar);
+                if actions.any(|(of, action)| of.name() == name && *action == written) {
+                    expected.users.clone_from(&now.users);
+                }
+                compare_setup(&host, &expected, &now)
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Fails with a retryable error if an entry of `host` is no longer as the plan saw it.
+fn unchanged<T: PartialEq>(host: &str, entry: &str, planned: &T, now: &T) -> Result<(), Failure> {
+    if planned == now {
+        return Ok(());
+    }
+    let message = format!("the {entry} of {host} changed since the plan was made");
+    let hint = ctl_hint!(
+        "another operator may have deployed; update your inventory and keys directory, review {}, \
+         and repeat the command",
+        "plan"
+    );
+    Err(Failure::new(Code::Busy, message, hint))
+}
+
+/// Ignores the binary, and the changes that a node makes itself, such as consuming a genesis file.
+fn compare_node(name: &str, planned: &NodeFacts, now: &NodeFacts) -> Result<(), Failure> {
+    if planned.out_of_reach.is_some() {
+        return Ok(());
+    }
+    if let Some((why, hint)) = &now.out_of_reach {
+        let message = format!("{name} became unreachable since the plan was made: {why}");
+        // A host on which nothing is installed has no entries. Its own steps report the failure.
+        let is_empty = planned.installed_settings.is_none() && !planned.log;
+        return if is_empty {
+            Ok(())
+        } else {
+            Err(Failure::new(Code::Busy, message, hint.clone()))
+        };
+    }
+    compare_lists(name, &planned.lists, &now.lists)?;
+    let keys = |node: &NodeFacts| (node.keys, node.revoked, node.newer_bundle);
+    unchanged(name, "keys or trust bundle", &keys(planned), &keys(now))?;
+    // In this case, this run has already replaced the settings, before it sent the binary.
+    if has_settings_too_new(planned) {
+        return Ok(());
+    }
+    unchanged(name, "settings", &planned.installed_settings, &now.installed_settings)
+}
+
+fn compare_lists(name: &str, planned: &Lists, now: &Lists) -> Result<(), Failure> {
+    let Lists { people, accounts, user_cas } = planned;
+    unchanged(name, "people", people, &now.people)?;
+    unchanged(name, "accounts", accounts, &now.accounts)?;
+    unchanged(name, "user CAs", user_cas, &now.user_cas)
+}
+
+/// Compares the members that the nodes report. Without a leader, a report may be outdated and is
+/// not compared.
+///
+/// The last request of a killed run may take effect after the next plan was made, so a change that
+/// one of `steps` would make anyway is accepted.
+fn compare_members(planned: &Facts, now: &Facts, steps: &[Step]) -> Result<(), Failure> {
+    let reported = |facts: &Facts| facts.told.clone().filter(|_| facts.leader.is_some());
+    let Some((planned, now)) = reported(planned).zip(reported(now)) else { return Ok(()) };
+    for name in planned.members.iter().chain(&now.members).map(|member| &member.name) {
+        let member = now.member(name);
+        let is_intended = |step: &Step| match &step.action {
+            Action::AddMember | Action::RemoveMember => true,
+            Action::Replace | Action::SetRoles(_) => member.is_some(),
+            Action::Move(address) => member.is_some_and(|member| member.address == *address),
+            _ => false,
+        };
+        if !steps.iter().any(|step| step.nodes.contains(name) && is_intended(step)) {
+            unchanged(name, "membership", &planned.member(name), &member)?;
+        }
+    }
+    Ok(())
+}
+
+fn compare_certificate(
+    host: &str,
+    planned: &SidecarState,
+    now: &SidecarState,
+) -> Result<(), Failure> {
+    unchanged(host, "certificate", &planned.files.get(CERTIFICATE), &now.files.get(CERTIFICATE))
+}
+
+fn compare_setup(host: &str, planned: &SidecarState, now: &SidecarState) -> Result<(), Failure> {
+    unchanged(host, "users", &planned.users, &now.users)?;
+    unchanged(host, "Unix group", &planned.group(), &now.group())?;
+    unchanged(host, "settings", &planned.settings, &now.settings)?;
+    match (&planned.sources, &now.sources) {
+        (Some(planned), Some(now)) => unchanged(host, "TLS or password files", planned, now),
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::controller::facts::observe::membership::Membership;
+    use crate::controller::plan::planner::tests::{running, settled, three_nodes};
+
+    #[test]
+    fn a_change_to_any_entry_of_a_node_refuses_the_plan() {
+        let edits: [fn(&mut NodeFacts); 5] = [
+            |node| node.lists.people.push('x'),
+            |node| node.lists.accounts.push('x'),
+            |node| node.lists.user_cas.push('x'),
+            |node| node.installed_settings = Some("x".to_owned()),
+            |node| node.revoked = true,
+        ];
+        for edit in edits {
+            let mut now = running(2);
+            assert!(compare_node("n1", &running(1), &now).is_ok());
+            edit(&mut now);
+            assert_eq!(compare_node("n1", &running(1), &now).unwrap_err().code, Code::Busy);
+        }
+    }
+
+    #[test]
+    fn a_removed_member_refuses_every_plan_that_does_not_remove_it() {
+        let planned = settled(|facts| facts.told = Some(Membership::from(&three_nodes())));
+        let mut now = planned.clone();
+        now.told.as_mut().unwrap().members.pop();
+        for action in [Action::RemoveMember, Action::Replace, Action::Restart] {
+            for node in ["n2", "n3"] {
+                let result = compare_members(&planned, &now, &[Step::of(action.clone(), node)]);
+                assert_eq!(result.is_ok(), action == Action::RemoveMember && node == "n3");
+            }
+        }
+    }
+}

@@ -724,6 +724,10 @@ fn an_interrupted_deployment_and_rotation_come_to_the_same_end() {
     let rotate = ["keys", "rotate", "--authority", "host"];
     let (exit, said) = ended(interrupted_at(&cluster, &keys, &rotate, 3, Signal::INT));
     assert_eq!(exit, Some(130), "{said}");
+    let plan = ctl_now(&cluster, &keys, &["plan"]).expect(2).out();
+    assert!(plan.contains("the rotation of the host CA is unfinished"), "{plan}");
+    // A refused command does not hide the rotation from `resume`.
+    ctl_now(&cluster, &keys, &["keys", "revoke", "nobody"]).expect(3);
     ctl_now(&cluster, &keys, &["resume", "--yes"]).expect(0);
     is_settled(&cluster, &keys, env!("CARGO_PKG_VERSION"));
     assert_ne!(ca(), before);

@@ -184,7 +184,8 @@ pub(super) fn carry_out(
     let mut say = speaker(given.format);
     let verb = operation.verb();
     let apply = |say: Say<'_>| apply(cluster, verb, plan, facts, given.revision, say);
-    let ssh_config = if plan.is_empty() {
+    // An empty plan is journaled only to record that an earlier deployment has no work left.
+    let ssh_config = if plan.is_empty() && !plan.unfinished.has_deployment {
         with_progress(cluster, &mut say, None, "deploy again".to_owned(), |_step| {}, apply)?
     } else {
         journaled(cluster, verb, &operation.words(), &mut say, apply)?

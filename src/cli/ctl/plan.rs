@@ -4,6 +4,7 @@ use super::reply::Reply;
 use crate::cli::exit;
 use crate::controller::apply::deploy::operation::DeployOptions;
 use crate::controller::apply::deploy::replaced::{change_of_program, changes_any};
+use crate::controller::apply::deploy::resume::unfinished_work;
 use crate::controller::desired::Desired;
 use crate::controller::facts::cluster::Cluster;
 use crate::controller::facts::found::Facts;
@@ -32,6 +33,8 @@ pub(super) fn plan_text(plan: &Plan, cluster: &str) -> String {
     if !plan.is_empty() {
         let steps = Vec::from_iter(plan.steps.iter().map(|step| with_changes(plan, step)));
         text.push_str(&steps_text(&steps, cluster));
+    } else if plan.blockers.is_empty() && !plan.unfinished.notes.is_empty() {
+        text.push_str(&format!("cluster {cluster} needs no deployment, but has unfinished work\n"));
     } else if plan.blockers.is_empty() {
         text.push_str(&format!("cluster {cluster} is as it should be; nothing to do\n"));
     }
@@ -63,8 +66,9 @@ pub(super) fn plan_json(plan: &Plan, cluster: &str) -> Value {
 }
 
 fn plan_exit(plan: &Plan) -> u8 {
+    let is_settled = plan.is_empty() && !plan.unfinished.has_key_operation;
     // A mistake in the inventory takes precedence over a failure that may be temporary.
-    match (plan.blockers.iter().map(|it| it.failure_code().exit()).max(), plan.is_empty()) {
+    match (plan.blockers.iter().map(|it| it.failure_code().exit()).max(), is_settled) {
         (Some(exit), _) => exit,
         (None, false) => CHANGES_PENDING,
         (None, true) => exit::DONE,
@@ -87,8 +91,14 @@ pub(super) fn make_plan(
     rehearse(&cluster.topology, &facts, cluster.force, &mut plan);
     note_program(cluster, &facts, &mut plan);
     plan.notes.extend(plan.repair(&facts).map(|_| REPAIR.to_owned()));
-
+    note_unfinished(cluster, &mut plan);
     Ok((plan, facts))
+}
+
+/// Adds the work that earlier runs have left unfinished to the plan's notes.
+pub(super) fn note_unfinished(cluster: &Cluster, plan: &mut Plan) {
+    plan.unfinished = unfinished_work(cluster);
+    plan.notes.extend_from_slice(&plan.unfinished.notes);
 }
 
 /// Adds a note to the plan if it replaces the binary on any node.

@@ -7,21 +7,27 @@ use super::life::restart;
 use super::recover;
 use super::reply::Reply;
 use super::scale::scale_to;
-use crate::cli::{exit, keys};
+use crate::cli::{exit, keys, output};
 use crate::controller::apply::deploy::operation::Operation;
-use crate::controller::apply::deploy::resume::{Remaining, remaining};
+use crate::controller::apply::deploy::resume::{Remaining, describe, remaining, run_to_resume};
 use crate::controller::apply::nodes::wait_until_serving;
 use crate::controller::facts::cluster::Cluster;
 use crate::wire::error::Failure;
+use crate::wire::words::request::Format;
 use serde_json::json;
 
-/// Continues the named run, or the last one.
+/// Continues the named run, or the unfinished one.
 pub(super) fn resume(
     cluster: &mut Cluster,
     given: Invocation<'_>,
     runs: &[String],
 ) -> Result<Reply, Failure> {
-    let operation = match remaining(cluster, runs)? {
+    let run = run_to_resume(cluster, runs)?;
+    let remaining = remaining(cluster, &run)?;
+    if given.format == Format::Table {
+        output::stderr(format!("resuming {}\n", describe(&run)).as_bytes());
+    }
+    let operation = match remaining {
         Remaining::Nodes(operation) => operation,
         Remaining::Keys(operation) => {
             return keys::rotate::resume(cluster, operation, given.format);

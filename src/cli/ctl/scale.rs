@@ -44,6 +44,7 @@ pub(super) fn scale_to(
         Ok((plan(given.desired, &facts), facts))
     })?;
     super::plan::note_program(cluster, &facts, &mut plan);
+    super::plan::note_unfinished(cluster, &mut plan);
     let plan = &plan;
     show(cluster, plan, given, &heading(voters))?;
     // Save the number, so that later deployments use it too.

@@ -33,6 +33,9 @@ const ID_CHARS: usize = "20261128T221530.123456Z".len();
 /// The outcome of a successful run.
 const DONE: &str = "done";
 
+/// The outcome of a run that exited with an error.
+const FAILED: &str = "failed";
+
 /// A line of a journal.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "event")]
@@ -186,6 +189,11 @@ impl Run {
     pub fn is_done(&self) -> bool {
         self.outcome == DONE
     }
+
+    /// Returns whether the run exited with an error, as opposed to being interrupted or killed.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.outcome == FAILED
+    }
 }
 
 /// Reads the records of one run. Skips lines that cannot be parsed, such as a truncated last line.
@@ -229,7 +237,7 @@ fn summary(id: String, lines: &[Record]) -> Run {
                 run.seconds = Some(*seconds);
                 run.outcome = match (error, interrupted) {
                     (_, true) => "interrupted",
-                    (Some(_), false) => "failed",
+                    (Some(_), false) => FAILED,
                     (None, false) => DONE,
                 };
                 run.detail.clone_from(error);

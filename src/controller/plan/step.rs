@@ -25,6 +25,19 @@ pub(crate) struct Plan {
     pub notes: Vec<String>,
     /// The settings that each step changes, by the description of the step.
     pub settings: BTreeMap<String, Vec<Change>>,
+    pub unfinished: Unfinished,
+}
+
+/// Work that earlier runs began and did not complete.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(crate) struct Unfinished {
+    /// Describes the work that a deployment does not complete, and how to continue it.
+    pub notes: Vec<String>,
+    /// Whether a key operation stopped before its goal. A rotation that was paused with `--until`
+    /// has reached its goal.
+    pub has_key_operation: bool,
+    /// Whether a deployment stopped before its end.
+    pub has_deployment: bool,
 }
 
 impl Plan {

@@ -13,7 +13,7 @@
 //! * `sidecars` deploys the sidecars, and `reconcile` supports the Helm chart's Job.
 //! * [`destroy`] deletes the cluster, after the safety checks in `destroy_check`.
 //! * `operation` encodes a run for the journal, and `resume` finds the remaining work of an
-//!   interrupted run.
+//!   interrupted run. `superseded` decides whether a later run has taken over that work.
 
 pub mod destroy;
 pub(crate) mod destroy_check;
@@ -29,6 +29,7 @@ pub mod restore;
 pub(crate) mod resume;
 pub(crate) mod revisions;
 pub(crate) mod sidecars;
+mod superseded;
 pub(crate) mod upgrade;
 
 use super::nodes::NodeManager;

@@ -6,6 +6,7 @@
 
 use super::operation::{DeployOptions, Operation, REPEAT};
 use super::restore::is_begun;
+use super::superseded::{Leftovers, unfinished_runs};
 use super::upgrade::previous;
 use crate::advice::Command;
 use crate::controller::apply::nodes::restart_step;
@@ -13,7 +14,9 @@ use crate::controller::apply::rotation::operation::{KeyOperation, PREFIX, RENEW,
 use crate::controller::facts::cluster::Cluster;
 use crate::controller::facts::journal;
 use crate::controller::facts::journal::Run;
+use crate::controller::plan::step::Unfinished;
 use crate::wire::error::{Code, Failure};
+use crate::wire::show::escape::one_line;
 use std::path::Path;
 
 /// What is left of an unfinished run.
@@ -25,17 +28,15 @@ pub(crate) enum Remaining {
     Keys(KeyOperation),
 }
 
-/// Returns the remaining work of the named run, or of the last run if `names` is empty. Fails if
-/// the run is complete or cannot be resumed.
-pub(crate) fn remaining(cluster: &Cluster, names: &[String]) -> Result<Remaining, Failure> {
-    let run = unfinished(cluster, names)?;
+/// Returns the remaining work of `run`. Fails if the run cannot be resumed.
+pub(crate) fn remaining(cluster: &Cluster, run: &Run) -> Result<Remaining, Failure> {
     if run.verb.starts_with(PREFIX) {
-        return KeyOperation::completing(&run, epoch(cluster)?).map(Remaining::Keys);
+        return KeyOperation::completing(run, epoch(cluster)?).map(Remaining::Keys);
     }
     // If the state file already records the target binary or backup, a plain deployment finishes
     // the job.
     let deployment = Operation::Deploy(DeployOptions::resumed(&[]));
-    Ok(Remaining::Nodes(match Operation::of(&run)? {
+    Ok(Remaining::Nodes(match Operation::of(run)? {
         Operation::Upgrade { program, .. } | Operation::Rollback { program, .. }
             if is_chosen(cluster, &program) =>
         {
@@ -50,7 +51,7 @@ pub(crate) fn remaining(cluster: &Cluster, names: &[String]) -> Result<Remaining
             }
             Operation::Rollback { program, binary }
         }
-        Operation::Restart(_) => Operation::Restart(left_to_restart(cluster, &run)?),
+        Operation::Restart(_) => Operation::Restart(left_to_restart(cluster, run)?),
         Operation::Restore { .. } if is_begun(cluster)? => deployment,
         operation => operation,
     }))
@@ -91,19 +92,95 @@ fn last(runs: impl IntoIterator<Item = Run>) -> Option<Run> {
     })
 }
 
-/// Returns the named run, or the last run if `names` is empty. Fails if the run is complete.
-fn unfinished(cluster: &Cluster, names: &[String]) -> Result<Run, Failure> {
+fn leftovers(cluster: &Cluster) -> Result<Leftovers, Failure> {
+    let mut left = Leftovers::default();
+    if let Some(keys) = cluster.open_keys()? {
+        left.rotations.extend(keys.rotating()?.map(|(role, _)| format!("the {role} CA")));
+        for node in cluster.node_names() {
+            left.rotations.extend(keys.replaced(&node)?.map(|_| format!("the key of {node}")));
+        }
+    }
+    let members = cluster.state()?.into_iter().flat_map(|state| state.known().members);
+    left.unlisted_members = members.map(|member| member.name).collect();
+    left.unlisted_members.retain(|name| cluster.topology.node(name).is_none());
+    Ok(left)
+}
+
+/// Returns those of `runs` that began and still have work left.
+fn with_work_left(cluster: &Cluster, runs: &[Run], left: &Leftovers) -> Vec<Run> {
+    let mut runs = unfinished_runs(runs, left);
+    runs.retain(|run| match Operation::of(run) {
+        Ok(Operation::Restart(_)) => !left_to_restart(cluster, run).is_ok_and(|it| it.is_empty()),
+        _ => true,
+    });
+    runs
+}
+
+/// Identifies a run in a message.
+pub(crate) fn describe(run: &Run) -> String {
+    one_line(&format!("run {} ({} by {}, {})", run.id, run.verb, run.by, run.outcome))
+}
+
+/// Returns whether `run` carried out a plan, so that a new plan shows its remaining work.
+fn is_planned(run: &Run) -> bool {
+    use Operation::{Deploy, Restore, Rollback, Scale, Upgrade};
+    let operation = Operation::of(run);
+    matches!(
+        operation,
+        Ok(Deploy(_) | Upgrade { .. } | Rollback { .. } | Restore { .. } | Scale(_))
+    )
+}
+
+/// Returns the unfinished work that a plan must report, because its own steps do not cover it.
+pub(crate) fn unfinished_work(cluster: &Cluster) -> Unfinished {
+    // A problem with these records must not prevent a deployment.
+    let runs = journal::runs(&cluster.keys_dir).unwrap_or_default();
+    let left = leftovers(cluster).unwrap_or_default();
+    let mut unfinished = Unfinished::default();
+    for what in &left.rotations {
+        let note = ctl_hint!("the rotation of {what} is unfinished; finish it: {}", "keys resume");
+        unfinished.notes.push(note);
+    }
+    for run in with_work_left(cluster, &runs, &left) {
+        if is_planned(&run) {
+            unfinished.has_deployment = true;
+            continue;
+        }
+        let next = how_to_go_on(&run.verb, &run.id, &cluster.file);
+        unfinished.notes.push(format!("{} is unfinished; {next}", describe(&run)));
+        // If only a delivery has failed, the steps of the plan show which hosts still need it.
+        unfinished.has_key_operation |=
+            run.verb.starts_with(PREFIX) && !(run.has_failed() && left.rotations.is_empty());
+    }
+    unfinished
+}
+
+/// Chooses the run for a `resume` without arguments: the one run that has work left, or else the
+/// last run if it failed. Fails if several runs have work left.
+fn default_run(cluster: &Cluster, runs: Vec<Run>) -> Result<Option<Run>, Failure> {
+    let mut unfinished = with_work_left(cluster, &runs, &leftovers(cluster)?);
+    if let [_, .., oldest] = &unfinished[..] {
+        let all: Vec<String> = unfinished.iter().rev().map(describe).collect();
+        let message = format!("several runs are unfinished: {}", all.join(", "));
+        let next = how_to_go_on(&oldest.verb, &oldest.id, &cluster.file);
+        return Err(Failure::usage(message, format!("specify a run; for the oldest, {next}")));
+    }
+    Ok(unfinished.pop().or_else(|| last(runs).filter(|run| !run.is_done())))
+}
+
+/// Returns the named run, or the default run if `names` is empty. Fails if the run is complete.
+pub(crate) fn run_to_resume(cluster: &Cluster, names: &[String]) -> Result<Run, Failure> {
     let missing = |message: String| {
         Failure::new(Code::NotFound, message, ctl_hint!("{} lists the runs that are kept", "audit"))
     };
     let runs = journal::runs(&cluster.keys_dir);
-    let mut runs = runs.map_err(|error| unreadable("the journals", &error))?.into_iter();
+    let runs = runs.map_err(|error| unreadable("the journals", &error))?;
     let run = match names {
-        // Older unfinished runs are ignored: a later run may have completed their work.
-        [] => last(runs).filter(|run| !run.is_done()).ok_or_else(|| {
+        [] => default_run(cluster, runs)?.ok_or_else(|| {
             missing("the last run is complete; there is nothing to resume".to_owned())
         })?,
         [name] => runs
+            .into_iter()
             .find(|run| run.id == *name)
             .ok_or_else(|| missing(format!("there is no run {name}")))?,
         [_, extra, ..] => {

@@ -19,6 +19,7 @@ pub(crate) const RENEW: &str = "keys renew";
 
 const ROTATE: &str = "keys rotate";
 const ROLL_BACK: &str = "keys rollback";
+const RESUME: &str = "keys resume";
 const REVOKE: &str = "keys revoke";
 
 /// The first journal argument of a node key rotation.
@@ -51,7 +52,7 @@ impl KeyOperation {
         match self {
             Self::RotateCa(..) | Self::RotateNode(_) | Self::RenewAll(_) => ROTATE,
             Self::RollBack => ROLL_BACK,
-            Self::Resume(_) => "keys resume",
+            Self::Resume(_) => RESUME,
             Self::Revoke { .. } => REVOKE,
             Self::Renew(_) => RENEW,
         }
@@ -65,7 +66,8 @@ impl KeyOperation {
             Self::RotateNode(node) => vec![NODE_WORD.into(), epoch()?, node.clone()],
             Self::RenewAll(role) => vec![ALL_WORD.into(), String::new(), role.name().into()],
             Self::RollBack => vec![epoch()?],
-            Self::Resume(_) => Vec::new(),
+            Self::Resume(Goal::Done) => Vec::new(),
+            Self::Resume(goal) => vec![goal.name().into()],
             Self::Revoke { target, reason } => vec![target.clone(), reason.clone()],
             Self::Renew(words) => words.clone(),
         })
@@ -75,7 +77,9 @@ impl KeyOperation {
     /// bundle's epoch.
     pub(crate) fn completing(run: &Run, epoch: u64) -> Result<Self, Failure> {
         let word = |at: usize| run.words.get(at).map(String::as_str).unwrap_or_default();
-        let began = |at: usize| word(at).parse().is_ok_and(|before: u64| epoch > before);
+        // If the run took no step, it was another command that raised the epoch.
+        let began =
+            |at: usize| run.steps > 0 && word(at).parse().is_ok_and(|before: u64| epoch > before);
         let resume = Self::Resume(Goal::Done);
         Ok(match (run.verb.as_str(), word(0)) {
             (ROTATE, ALL_WORD) => CaRole::from_name(word(2)).map_or(resume, Self::RenewAll),
@@ -95,6 +99,7 @@ impl KeyOperation {
             // A revocation that was recorded already is delivered again.
             (REVOKE, target) => Self::Revoke { target: target.into(), reason: word(1).into() },
             (RENEW, _) => Self::Renew(run.words.clone()),
+            (RESUME, goal) => Goal::named(goal).map_or(resume, Self::Resume),
             _ => resume,
         })
     }
@@ -134,9 +139,12 @@ mod tests {
             (ROTATE, ca, RotateCa(peer, Goal::Learned), Resume(Goal::Learned)),
             (ROTATE, &["--node", "4", "n1"], RotateNode("n1".to_owned()), done.clone()),
             (ROTATE, &["--all", "", "peer"], RenewAll(peer), RenewAll(peer)),
+            (RESUME, &["learned"], Resume(Goal::Learned), Resume(Goal::Learned)),
             (ROLL_BACK, &["4"], RollBack, done.clone()),
         ] {
-            let run = Run::in_test(verb, words);
+            let refused = Run::in_test(verb, words);
+            assert_eq!(KeyOperation::completing(&refused, 5).unwrap(), unchanged);
+            let run = Run { steps: 1, ..refused };
             assert_eq!(KeyOperation::completing(&run, 4).unwrap(), unchanged);
             assert_eq!(KeyOperation::completing(&run, 5).unwrap(), changed);
         }

@@ -1,0 +1,150 @@
+//! Decides from the journals which runs still have work left.
+//!
+//! A run that began and did not complete stays unfinished until a later run takes over its work. A
+//! run that was refused, or that did unrelated work, never hides it.
+
+use super::operation::{DeployOptions, Operation};
+use crate::controller::apply::rotation::operation::{KeyOperation, PREFIX};
+use crate::controller::facts::journal::Run;
+
+/// Evidence of unfinished work in the keys directory, apart from the journals.
+#[derive(Default)]
+pub(super) struct Leftovers {
+    /// Descriptions of the CAs and node keys that are being rotated.
+    pub(super) rotations: Vec<String>,
+    /// The members that are not in the inventory.
+    pub(super) unlisted_members: Vec<String>,
+}
+
+/// What a run set out to do.
+#[derive(PartialEq)]
+enum Work {
+    /// Making the hosts match the inventory. Upgrades, rollbacks and restores do that too.
+    Deployment(DeployOptions),
+    Nodes(Operation),
+    Keys(KeyOperation),
+}
+
+impl Work {
+    /// Returns `None` if the run cannot be resumed, or was refused before it changed anything.
+    fn of(run: &Run) -> Option<Work> {
+        let work = if run.verb.starts_with(PREFIX) {
+            // With epoch 0, this returns the operation as it was first requested.
+            Work::Keys(KeyOperation::completing(run, 0).ok()?)
+        } else {
+            match Operation::of(run).ok()? {
+                Operation::Deploy(options) => Work::Deployment(options),
+                Operation::Upgrade { .. }
+                | Operation::Rollback { .. }
+                | Operation::Restore { .. } => Work::Deployment(DeployOptions::resumed(&[])),
+                operation => Work::Nodes(operation),
+            }
+        };
+        let steps_before_refusal = match work {
+            // The next renewal repeats whatever this one missed.
+            Work::Keys(KeyOperation::Renew(_)) => return None,
+            // These commands can still be refused during their first step.
+            Work::Nodes(Operation::Restart(_) | Operation::Raise(_))
+            | Work::Keys(KeyOperation::Revoke { .. }) => 1,
+            _ => 0,
+        };
+        (!run.has_failed() || run.steps > steps_before_refusal).then_some(work)
+    }
+}
+
+/// Returns the runs that began, did not complete, and were not superseded. `runs` and the result
+/// are sorted newest first.
+pub(super) fn unfinished_runs(runs: &[Run], left: &Leftovers) -> Vec<Run> {
+    let begun: Vec<_> = runs.iter().filter_map(|run| Some((run, Work::of(run)?))).collect();
+    let unfinished = begun.iter().enumerate().filter(|(at, earlier)| {
+        !earlier.0.is_done() && !begun[..*at].iter().any(|later| supersedes(later, earlier, left))
+    });
+    unfinished.map(|(_, (run, _))| (*run).clone()).collect()
+}
+
+/// Returns whether the later run has done the remaining work of the earlier run, or will do that
+/// work when it is resumed.
+fn supersedes(
+    (later, later_work): &(&Run, Work),
+    (earlier, earlier_work): &(&Run, Work),
+    left: &Leftovers,
+) -> bool {
+    use KeyOperation::{Resume, Revoke, RollBack, RotateCa, RotateNode};
+    let deploys_all = matches!(later_work, Work::Deployment(options) if options.limit.is_none());
+    // The first step of a key operation changes the keys directory, and the others deliver that.
+    let is_delivered = earlier.steps > 1
+        && later.is_done()
+        && (deploys_all || matches!(later_work, Work::Keys(Resume(_) | Revoke { .. })));
+    match (earlier_work, later_work) {
+        _ if earlier_work == later_work => true,
+        (Work::Deployment(options), Work::Deployment(later_options)) => {
+            let is_left = |name: &String| {
+                left.unlisted_members.contains(name) && !later_options.members.remove.contains(name)
+            };
+            (deploys_all || options.limit == later_options.limit)
+                && !options.members.remove.iter().any(is_left)
+        }
+        (Work::Deployment(_) | Work::Nodes(_), Work::Nodes(Operation::Recover { .. }))
+        | (
+            Work::Keys(RotateCa(..) | RollBack | Resume(_)),
+            Work::Keys(RotateCa(..) | RollBack | Resume(_)),
+        )
+        | (Work::Keys(RotateNode(_)), Work::Keys(Resume(_))) => true,
+        (Work::Deployment(_), _) => false,
+        // An operator who has gone on to change the cluster has abandoned, for example, a restart.
+        (Work::Nodes(_), _) => {
+            later.verb == earlier.verb || (deploys_all && later.is_done() && later.steps > 0)
+        }
+        (Work::Keys(Revoke { target, .. }), Work::Keys(Revoke { target: again, .. })) => {
+            target == again || is_delivered
+        }
+        (Work::Keys(Revoke { .. }), _) => is_delivered,
+        (Work::Keys(_), _) => is_delivered && left.rotations.is_empty(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Commands that never complete each other's work.
+    const COMMANDS: [(&str, &[&str]); 7] = [
+        ("deploy", &["--limit n1"]),
+        ("restart", &["n1"]),
+        ("scale", &["3"]),
+        ("keys rotate", &["peer", "4", "done"]),
+        ("keys rotate", &["--node", "4", "n1"]),
+        ("keys revoke", &["alice", ""]),
+        ("keys revoke", &["bob", ""]),
+    ];
+
+    fn run((verb, words): (&str, &[&str]), outcome: &'static str, steps: usize) -> Run {
+        Run { outcome, steps, ..Run::in_test(verb, words) }
+    }
+
+    #[test]
+    fn a_refused_or_unrelated_run_never_hides_a_killed_run() {
+        let left = Leftovers::default();
+        for first in COMMANDS {
+            let killed = run(first, "cut short", 1);
+            for second in COMMANDS.into_iter().chain([("keys renew", &[][..])]) {
+                let after = |later: Run| unfinished_runs(&[later, killed.clone()], &left);
+                assert_eq!(after(run(second, "failed", 0)), std::slice::from_ref(&killed));
+                for outcome in ["done", "failed", "interrupted"] {
+                    let is_left = after(run(second, outcome, 3)).contains(&killed);
+                    assert_eq!(is_left, first != second, "{first:?}, then {second:?} {outcome}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_deployment_completes_neither_a_rotation_nor_the_removal_of_a_member() {
+        let left = Leftovers { rotations: vec!["CA".into()], unlisted_members: vec!["n4".into()] };
+        for command in [COMMANDS[3], ("deploy", &["--remove n4"][..])] {
+            let runs = [run(("deploy", &[]), "done", 3), run(command, "interrupted", 3)];
+            assert_eq!(unfinished_runs(&runs, &left).len(), 1);
+            assert!(unfinished_runs(&runs, &Leftovers::default()).is_empty());
+        }
+    }
+}

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Tuple
 
-NEWEST_CLUSTER_VERSION = 6
+NEWEST_CLUSTER_VERSION = 7
 ROUND_TRIP_MAX = 0.4
 LOAD_BYTES_MAX = 50_000_000
 WRITE_INTERVAL_MIN = 0.25

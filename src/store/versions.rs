@@ -44,5 +44,8 @@ pub(crate) const IMPORT_SOURCES_VERSION: u16 = 6;
 /// A single command can grant a lease and use it to join a lock's queue.
 pub(crate) const CONTEND_VERSION: u16 = 6;
 
+/// Every node can read a trust bundle that revokes a name.
+pub(crate) const REVOKED_NAMES_VERSION: u16 = 7;
+
 /// The highest cluster version that this release supports.
-pub(crate) const NEWEST: u16 = 6;
+pub(crate) const NEWEST: u16 = 7;

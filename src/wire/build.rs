@@ -5,8 +5,8 @@
 //! marker* lists the optional settings that the binary accepts. Both are found by searching the
 //! file's bytes. This means reading the whole file, but avoids parsing any executable format.
 
-pub(crate) use crate::store::versions::COORDINATION_VERSION;
 pub use crate::store::versions::SNAPSHOTS_VERSION;
+pub(crate) use crate::store::versions::{COORDINATION_VERSION, REVOKED_NAMES_VERSION};
 use memchr::memmem;
 use std::hint::black_box;
 use std::sync::LazyLock;
@@ -14,7 +14,7 @@ use std::sync::LazyLock;
 /// The build marker. It cannot be extended, because released controllers reject extra fields. A
 /// test checks that its cluster versions match [`CLUSTER_VERSIONS`].
 static MARK: &str =
-    concat!("paxos-build/1 version=", env!("CARGO_PKG_VERSION"), " cluster-versions=1-6;");
+    concat!("paxos-build/1 version=", env!("CARGO_PKG_VERSION"), " cluster-versions=1-7;");
 
 /// The capability marker, with the name of each [`Capability`]. Readers ignore unknown names.
 static CAPABILITIES: &str = "paxos-supports/1 live-settings store-limit autopilot history \

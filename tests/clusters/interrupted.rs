@@ -24,8 +24,8 @@ const STEPS_MAX: usize = 40;
 
 /// The version string embedded in this build, and its replacement in the simulated next version.
 const MARKS: [&str; 2] = [
-    concat!("version=", env!("CARGO_PKG_VERSION"), " cluster-versions=1-6;"),
-    "version=0.9.9 cluster-versions=1-7;",
+    concat!("version=", env!("CARGO_PKG_VERSION"), " cluster-versions=1-7;"),
+    "version=0.9.9 cluster-versions=1-8;",
 ];
 
 fn write_inventory(cluster: &Cluster) {
@@ -85,12 +85,12 @@ fn the_next_deployment_raises_the_version_if_the_first_was_killed() {
         child.0.kill().expect("it is our child");
         child.0.wait().expect("it is our child");
         let state = || fs::read_to_string(keys.join("state.yaml")).unwrap();
-        assert!(state().contains("raise_to: 6"), "turn {turn}: {}", state());
+        assert!(state().contains("raise_to: 7"), "turn {turn}: {}", state());
         ctl_now(&cluster, &keys, &[next, "--yes"]).expect(0);
         log_in_with(&cluster, &keys);
         for node in NODES {
             let status = cluster.status(node).expect("it answers");
-            assert_eq!(status["cluster_version"], 6, "{next}");
+            assert_eq!(status["cluster_version"], 7, "{next}");
         }
         assert!(!state().contains("raise_to"), "older programs refuse what they do not know");
         is_settled(&cluster, &keys, env!("CARGO_PKG_VERSION"));
@@ -468,7 +468,7 @@ fn with_all_nodes_down_rollback_reads_the_version_from_the_disks() {
 
     // Raise the cluster version directly, so that the controller has no record of it.
     cluster.ctl(&upgrade).expect(0);
-    cluster.ssh("node1", "paxos version raise 7").expect(0);
+    cluster.ssh("node1", "paxos version raise 8").expect(0);
     NODES.iter().for_each(|node| cluster.kill(node));
     assert!(roll_back(78).contains("rollback is no longer possible"));
 }
@@ -495,7 +495,7 @@ fn rollback_is_possible_until_the_version_is_raised() {
     ctl_now(&cluster, &keys, &raise).expect(0);
     for node in NODES {
         poll_until("the version is raised", || {
-            cluster.status(node).filter(|status| status["cluster_version"] == 7)
+            cluster.status(node).filter(|status| status["cluster_version"] == 8)
         });
     }
     let closed = ctl_now(&cluster, &keys, &["rollback", "--yes"]).expect(78);
@@ -506,7 +506,7 @@ fn rollback_is_possible_until_the_version_is_raised() {
     let mut old = Command::new(env!("CARGO_BIN_EXE_paxos"));
     old.arg("node").arg("--config").arg(cluster.directory("node3").join("config.yaml"));
     let refused = run(&mut old, b"").expect(78);
-    assert!(refused.said().contains("the cluster is at version 7"), "{}", refused.said());
+    assert!(refused.said().contains("the cluster is at version 8"), "{}", refused.said());
     ctl_now(&cluster, &keys, &["deploy", "--yes"]).expect(0);
     is_settled(&cluster, &keys, "0.9.9");
 }

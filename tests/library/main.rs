@@ -8,6 +8,7 @@ mod cluster_version_3;
 mod cluster_version_4;
 mod cluster_version_5;
 mod cluster_version_6;
+mod cluster_version_7;
 mod consensus;
 mod disk_fixture;
 mod docs;

@@ -17,6 +17,7 @@
 //! is rejected instead of being partly understood.
 
 use super::ca_key::Signing;
+use super::revoked_names::RevokedName;
 use crate::advice::Advise;
 use crate::paxos::ballot::ClusterId;
 use russh::keys::PublicKey;
@@ -123,7 +124,8 @@ pub struct Ca {
 pub enum Revocation {
     /// The certificate with this serial number, issued by any CA that has this role.
     Serial(CaRole, u64),
-    /// Certificates with this key id.
+    /// Certificates with this key id. A text of the form `NAME before-epoch EPOCH` instead revokes
+    /// all certificates that were issued for that name before the bundle of that epoch.
     KeyId(String),
     /// A key, by its SHA-256 fingerprint (`SHA256:…`), alone or in any certificate.
     Fingerprint(String),
@@ -134,6 +136,9 @@ impl fmt::Display for Revocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Revocation::Serial(role, serial) => write!(f, "serial {role} {serial}"),
+            Revocation::KeyId(text) if RevokedName::parse(text).is_some() => {
+                write!(f, "name {text}")
+            }
             Revocation::KeyId(id) => write!(f, "key-id {id}"),
             Revocation::Fingerprint(print) => write!(f, "key {print}"),
         }
@@ -252,7 +257,8 @@ impl Bundle {
     }
 
     /// Returns the revocation that matches a certificate by role and serial number, or by key ID.
-    /// Check the certificate's keys separately with [`Bundle::revokes_key`].
+    /// Revoked names are not considered. Check the certificate's keys separately with
+    /// [`Bundle::revokes_key`].
     pub fn revokes_issue(&self, role: CaRole, serial: u64, key_id: &str) -> Option<&Revocation> {
         self.revocations.iter().find(|revocation| match revocation {
             Revocation::Serial(of, revoked) => *of == role && *revoked == serial,
@@ -488,6 +494,9 @@ fn parse_ca(text: &str) -> Result<Ca, String> {
 }
 
 fn parse_revocation(text: &str) -> Result<Revocation, String> {
+    if let Some(revoked) = text.strip_prefix("name ").and_then(RevokedName::parse) {
+        return Ok(revoked.to_revocation());
+    }
     match text.split(' ').collect::<Vec<_>>()[..] {
         ["serial", role, serial] => {
             let role = CaRole::from_name(role).ok_or(format!("{role:?} is no CA"))?;

@@ -12,6 +12,7 @@ use super::bundle::{CaRole, fingerprint};
 use super::ca_key::Signing;
 use super::checks::{FORCE_COMMAND, SOURCE_ADDRESS};
 use super::identity::{self, TrustError, is_person_name};
+use super::revoked_names::EPOCH_EXTENSION;
 use super::rights::Rights;
 use super::source::AddressList;
 use crate::advice::Advise;
@@ -79,6 +80,14 @@ impl PersonGrant {
             source_addresses: option(SOURCE_ADDRESS),
             force_command: option(FORCE_COMMAND),
         })
+    }
+
+    /// Returns whether this grant is certain to allow everything that `other` allows. Lists of
+    /// source addresses are compared as text.
+    pub(crate) fn covers(&self, other: &PersonGrant) -> bool {
+        self.rights.covers(&other.rights)
+            && (self.source_addresses.is_none() || self.source_addresses == other.source_addresses)
+            && (self.force_command.is_none() || self.force_command == other.force_command)
     }
 }
 
@@ -196,6 +205,7 @@ pub fn host_certificate(
         key_id: format!("{principal}/{serial}"),
         principals: vec![principal],
         options: Vec::new(),
+        revocation_epoch: None,
     };
     certificate.sign(ca, subject, serial, validity)
 }
@@ -218,6 +228,7 @@ pub fn peer_certificate(
         key_id: format!("{principal}/{serial}"),
         principals: vec![principal],
         options: Vec::new(),
+        revocation_epoch: None,
     };
     certificate.sign(ca, subject, serial, validity)
 }
@@ -227,6 +238,20 @@ pub fn peer_certificate(
 /// # Errors
 /// Fails if the name or the source addresses are invalid, or if the CA cannot sign.
 pub fn person_certificate(
+    ca: &impl Signing,
+    subject: &PublicKey,
+    grant: &PersonGrant,
+    cluster: &str,
+    serial: u64,
+    validity: Validity,
+) -> Result<Certificate, IssueError> {
+    person_certificate_after(None, ca, subject, grant, cluster, serial, validity)
+}
+
+/// Like [`person_certificate`], for a name that may have been revoked. The revocations of the name
+/// up to `revocation_epoch` do not apply to the new certificate.
+pub(crate) fn person_certificate_after(
+    revocation_epoch: Option<u64>,
     ca: &impl Signing,
     subject: &PublicKey,
     grant: &PersonGrant,
@@ -250,7 +275,8 @@ pub fn person_certificate(
         options.push((FORCE_COMMAND, command.clone()));
     }
     let key_id = format!("{name}@{cluster}/{serial}");
-    let certificate = Unsigned { kind: CertType::User, key_id, principals, options };
+    let certificate =
+        Unsigned { kind: CertType::User, key_id, principals, options, revocation_epoch };
     certificate.sign(ca, subject, serial, validity)
 }
 
@@ -259,6 +285,7 @@ struct Unsigned {
     key_id: String,
     principals: Vec<String>,
     options: Vec<(&'static str, String)>,
+    revocation_epoch: Option<u64>,
 }
 
 impl Unsigned {
@@ -292,6 +319,9 @@ impl Unsigned {
         }
         for (option, value) in self.options {
             builder.critical_option(option, value).map_err(failed)?;
+        }
+        if let Some(epoch) = self.revocation_epoch {
+            builder.extension(EPOCH_EXTENSION, epoch.to_string()).map_err(failed)?;
         }
         let unsigned = |error| match ca.refusal() {
             Some(reason) => IssueError::Refused { what: what.clone(), reason },

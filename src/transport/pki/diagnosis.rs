@@ -160,7 +160,7 @@ fn signed_by<'a>(trust: &'a Trust, certificate: &Certificate) -> Option<&'a Ca> 
     ca_keys.find(|known| known.key.key_data() == certificate.signature_key())
 }
 
-/// Returns the revocation that matches the certificate's serial number, key ID, key or CA key.
+/// Returns the revocation that matches the certificate's serial, key ID, name, key or CA key.
 fn revoked_by(trust: &Trust, certificate: &Certificate) -> Option<String> {
     let bundle = trust.bundle();
     let role = match (signed_by(trust, certificate), certificate.cert_type()) {
@@ -170,7 +170,7 @@ fn revoked_by(trust: &Trust, certificate: &Certificate) -> Option<String> {
     };
     let prints = [certificate.public_key(), certificate.signature_key()]
         .map(|key| key.fingerprint(HashAlg::Sha256).to_string());
-    let issue = bundle.revokes_issue(role, certificate.serial(), certificate.key_id());
+    let issue = bundle.revokes_certificate(role, certificate);
     let issue = issue.filter(|_| trust.user_ca_of(certificate).is_none());
     let line = issue.or_else(|| prints.iter().find_map(|print| bundle.revokes_key(print)));
     line.map(ToString::to_string)

@@ -491,7 +491,7 @@ impl Trust {
         check_signature(certificate, ca_keys, role.name(), self.cluster())?;
         check_type(certificate, wanted)?;
         let key_id = certificate.key_id();
-        if self.bundle.revokes_issue(role, certificate.serial(), key_id).is_some() {
+        if self.bundle.revokes_certificate(role, certificate).is_some() {
             return Err(Refusal::Revoked(format!("certificate {key_id:?}")));
         }
         self.check_key_revocation(certificate.public_key())?;

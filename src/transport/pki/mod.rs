@@ -6,7 +6,8 @@
 //!   `no_follow` safely accesses a directory that another account can write to.
 //! * Verification: `identity` accepts or rejects a login, using `checks`, `rights`, `source` and
 //!   `refusal`. `logins` adds Unix accounts and external CAs. `delegation` lets a sidecar act for
-//!   its users. `diagnosis` explains why a key would be accepted or rejected.
+//!   its users. `diagnosis` explains why a key would be accepted or rejected. `revoked_names`
+//!   decides which certificates the revocation of a name covers.
 //! * Rotation: `keyring` reloads the files, and `last_valid` skips certificates that are not yet
 //!   valid. `succession` verifies the bundles in the replicated log, and `live` verifies open
 //!   connections again after a change.
@@ -26,6 +27,7 @@ pub(crate) mod logins;
 pub mod no_follow;
 pub mod node_key;
 pub(crate) mod refusal;
+pub(crate) mod revoked_names;
 pub mod rights;
 pub mod source;
 pub mod succession;

@@ -57,7 +57,7 @@ fn locks_work_at_each_cluster_version_that_has_leases() {
     let inventory = inventory(&[("node1", ALL_ROLES)], &[free_port()], Quorums::Majority);
     cluster.found_by(&inventory.replacen("  vars:", program, 1));
     assert_eq!(cluster.status("node1").unwrap()["cluster_version"], 1);
-    for version in 2..=6 {
+    for version in 2..=7 {
         cluster.ctl(&["upgrade", "--raise", "--yes"]).expect(0);
         let locked = sh(&cluster, "paxos lock m --ttl 1h --wait 0s -- true");
         let said = locked.expect(if version < 4 { 3 } else { 0 }).said();

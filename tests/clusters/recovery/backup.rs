@@ -63,7 +63,7 @@ fn a_cluster_goes_on_elsewhere_from_its_backup() {
     let saved = old.ssh("node2", "paxos snapshot save").expect(0).stdout;
     let copy = outside.path().join("copy");
     fs::write(&copy, &saved).unwrap();
-    assert_eq!(info(&old, &copy).expect(0).json()["cluster_version"], 6);
+    assert_eq!(info(&old, &copy).expect(0).json()["cluster_version"], 7);
 
     // `restore` rejects an existing cluster and a damaged file.
     old.ctl(&["restore", path, "--yes"]).expect(78);

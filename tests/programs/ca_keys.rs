@@ -167,7 +167,7 @@ fn the_other_cas_may_live_in_an_agent() {
     let issue = ["issue", "alice", "--role", "read"];
     let said = scene.ctl(&issue, &[], 78);
     assert!(said.contains("the operator key") && said.contains("ssh-add"), "{said}");
-    assert!(!scene.path("serial").exists(), "no serial was spent");
+    assert!(!scene.path("issued").exists(), "no certificate was issued");
     scene.ctl(&issue, &with, 0);
     let keys = ClusterKeys::open_existing(&scene.keys, "c").unwrap();
     let signer = keys.bundle().ca_keys(CaRole::Operator).next().unwrap().clone();
@@ -237,7 +237,7 @@ fn a_ca_may_have_a_passphrase() {
     let asked = scene.asked();
     assert_eq!(asked.len(), 3, "{asked:?}");
     assert!(asked[0].contains("operator-authority") && asked[1].contains("not it"), "{asked:?}");
-    assert!(!scene.path("serial").exists(), "no serial was spent");
+    assert!(!scene.path("issued").exists(), "no certificate was issued");
     let ctl = forced(&scene.askpass(PASSPHRASE));
     ctl(&scene, &issue, 0);
     ctl(&scene, &["issue", "bob", "--role", "read"], 0);
@@ -343,7 +343,7 @@ fn a_passphrase_is_typed_on_a_terminal_that_does_not_show_it() {
     let issue = ["issue", "alice", "--role", "read"];
     let (code, screen, said) = typed(&issue, &[line.as_bytes()]);
     assert_eq!(code, Some(0), "{screen}{said}");
-    assert!(screen.contains("issued alice@c/1") && !screen.contains(PASSPHRASE), "{screen:?}");
+    assert!(screen.contains("issued alice@c/") && !screen.contains(PASSPHRASE), "{screen:?}");
     // Ctrl-C exits the command and restores the terminal's echo.
     let (code, screen, said) = typed(&issue, &[b"half\x03"]);
     assert_eq!(code, Some(130), "{screen}{said}");

@@ -16,16 +16,19 @@ use crate::cli::ctl::audit::journaled;
 use crate::cli::ctl::progress::speaker;
 use crate::cli::ctl::reply::Reply;
 use crate::cli::ctl::words::{Whole, Words};
+use crate::cli::output::warn;
 use crate::controller::apply::rotation::commands::KeyManager;
 use crate::controller::apply::rotation::delivery::Delivered;
 use crate::controller::apply::rotation::operation::KeyOperation;
+use crate::controller::apply::rotation::revoke::other_copies_warning;
 use crate::controller::apply::rotation::rotate::Goal;
 use crate::controller::desired::Desired;
 use crate::controller::facts::cluster::{Cluster, Say};
-use crate::controller::keys::issued::{Issued, Target};
+use crate::controller::keys::issued::{Issued, State, Target};
 use crate::controller::keys::{ConfigFiles, OPERATOR};
 use crate::transport::pki::bundle::Revocation;
 use crate::transport::pki::certify::PersonGrant;
+use crate::transport::pki::revoked_names::RevokedName;
 use crate::transport::pki::rights::Rights;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::report::table;
@@ -40,6 +43,9 @@ use std::time::SystemTime;
 
 /// How long a certificate is valid by default: a working day.
 const VALID_DEFAULT: &str = "12h";
+
+const NO_HOST_REACHED: &str = "no host could be reached to check that this copy of the keys \
+    directory is up to date; if it is not, the nodes may refuse the new certificate";
 
 #[derive(Subcommand)]
 pub(super) enum KeysVerb {
@@ -57,8 +63,9 @@ pub(super) enum KeysVerb {
     },
     /// Revokes a certificate or a key on every node, and closes its connections
     Revoke {
-        /// A person's or a node's name, the serial of a certificate, or the file of a key or of a
-        /// certificate
+        /// A person's or a node's name, the serial or key ID of a certificate, or the file of a key
+        /// or of a certificate. Write person:NAME for a name that only another copy of the keys
+        /// directory knows
         #[arg(value_name = "NAME|SERIAL|KEYFILE")]
         what: String,
         #[command(flatten)]
@@ -315,13 +322,14 @@ fn issue(cluster: &Cluster, wanted: &Issue) -> Result<Reply, Failure> {
     let rights = Rights::from_words(role.split(',').map(str::trim)).map_err(|error| {
         Failure::usage(error.to_string(), "such as --role admin or read,write:app1/")
     })?;
-    crate::cli::output::warn(&rights.warnings());
+    warn(&rights.warnings());
     let lifetime = crate::files::quantity::long_duration(valid).ok_or_else(|| {
         let message = format!("{valid:?} is no span of time");
         Failure::usage(message, "write --valid 8h or --valid 30d")
     })?;
     let line = public_key.as_deref().map(given_key::read).transpose()?;
     let issuer = KeyManager::of(cluster).issuer()?;
+    let compared = KeyManager::of(cluster).must_be_newest(issuer.keys())?;
     let grant = PersonGrant {
         name: name.clone(),
         rights,
@@ -333,7 +341,13 @@ fn issue(cluster: &Cluster, wanted: &Issue) -> Result<Reply, Failure> {
     let private = public_key.as_deref().and_then(private_half);
     let ssh_config =
         issuer.write_ssh_config_of(name, private.as_deref(), &cluster.ssh_targets())?;
+    let wider = issuer.keys().wider_certificates(&grant, SystemTime::now())?;
     let issued = issuer.issue(&grant, lifetime, line.as_deref(), SystemTime::now())?;
+    let mut warnings: Vec<String> = wider.iter().map(wider_certificate_warning).collect();
+    if !compared.reached_any_host {
+        warnings.push(NO_HOST_REACHED.to_owned());
+    }
+    warn(&warnings);
     let until = time(issued.valid_before);
     let mut text = format!(
         "issued {} until {until}\ncertificate {}\n",
@@ -357,8 +371,20 @@ fn issue(cluster: &Cluster, wanted: &Issue) -> Result<Reply, Failure> {
         "key": issued.key,
         "ssh_config": ssh_config,
         "valid_before": until,
+        "warnings": warnings,
     });
     Ok(Reply { exit: exit::DONE, text, json })
+}
+
+/// Warns that an older certificate still allows more than the one that was just issued.
+fn wider_certificate_warning(older: &Issued) -> String {
+    let (key_id, until) = (&older.key_id, time(older.valid_before));
+    let rights = older.rights.as_ref().map_or_else(|| "unknown".to_owned(), Rights::to_string);
+    ctl_hint!(
+        "the older certificate {key_id} (permissions: {rights}) still works until {until}, without \
+         the limits of the new one; to revoke only that certificate, run: {}",
+        "keys revoke {key_id}"
+    )
 }
 
 /// Returns the private key next to a `.pub` file, if the key exists and its path can be written in
@@ -380,19 +406,27 @@ fn list(cluster: &Cluster) -> Result<Reply, Failure> {
     let keys = cluster.existing_keys()?;
     let now = SystemTime::now();
     let issued = keys.issued()?;
-    let state = |one: &Issued| match &one.revoked_by {
-        Some(_) => "revoked",
-        None if one.valid_before <= now => "ran out",
-        None if one.valid_after > now => "not valid yet",
-        None => "valid",
+    let state = |one: &Issued| match one.state(now) {
+        State::Valid => "valid",
+        State::NotValidYet => "not valid yet",
+        State::Expired => "ran out",
+        State::Revoked => "revoked",
+        State::CaDropped => "CA dropped",
+        State::CaUnknown => "CA unknown",
     };
     let rows = issued.iter().map(|one| {
         let (id, role) = (one.key_id.clone(), one.role.name().to_owned());
         let reason = one.reason.clone().unwrap_or_default();
         let state = state(one).to_owned();
-        [one.serial.to_string(), id, role, time(one.valid_before), state, reason]
+        let rights = match (&one.rights, &one.person) {
+            (Some(rights), _) => rights.to_string(),
+            (None, Some(_)) => "unknown".to_owned(),
+            (None, None) => "-".to_owned(),
+        };
+        [one.serial.to_string(), id, role, time(one.valid_before), state, rights, reason]
     });
-    let text = table(["SERIAL", "KEY ID", "CA", "VALID UNTIL", "STATE", "REASON"], rows);
+    let header = ["SERIAL", "KEY ID", "CA", "VALID UNTIL", "STATE", "PERMISSIONS", "REASON"];
+    let text = table(header, rows);
     let entry = |one: &Issued| {
         json!({
             "serial": one.serial.to_string(),
@@ -401,7 +435,8 @@ fn list(cluster: &Cluster) -> Result<Reply, Failure> {
             "person": one.person,
             "key": one.key,
             "valid_before": time(one.valid_before),
-            "state": state(one).replace(' ', "_"),
+            "state": state(one).replace(' ', "_").to_lowercase(),
+            "rights": one.rights.as_ref().map(Rights::to_string),
             "revoked": one.revoked_by.is_some(),
             "revoked_by": one.revoked_by,
             "reason": one.reason,
@@ -422,12 +457,17 @@ fn target(what: &str, cluster: &str) -> Target {
         return Target::Serial(serial);
     }
     let is_key_id = what.split_once('/').is_some_and(|(owner, serial)| {
-        owner.ends_with(&format!("@{cluster}")) && serial.parse::<u64>().is_ok()
+        let is_ours = owner.ends_with(&format!("@{cluster}"))
+            || owner.ends_with(&format!(".{cluster}.paxos"))
+            || owner.starts_with(&format!("node:{cluster}:"));
+        is_ours && serial.parse::<u64>().is_ok()
     });
     if is_key_id && !Path::new(what).is_file() {
         Target::KeyId(what.to_owned())
     } else if what.contains('/') || what.ends_with(".pub") || Path::new(what).is_file() {
         Target::File(PathBuf::from(what))
+    } else if let Some(name) = what.strip_prefix("person:") {
+        Target::Person(name.to_owned())
     } else {
         Target::Name(what.to_owned())
     }
@@ -435,9 +475,13 @@ fn target(what: &str, cluster: &str) -> Target {
 
 /// Formats a revocation for display.
 fn revocation_text(revocation: &Revocation) -> String {
+    if let Some(RevokedName { name, .. }) = RevokedName::of(revocation) {
+        return format!("every certificate issued for {name} so far");
+    }
     match revocation {
         Revocation::Serial(ca, serial) => format!("certificate {serial} of the {ca} CA"),
-        Revocation::KeyId(_) | Revocation::Fingerprint(_) => revocation.to_string(),
+        Revocation::KeyId(key_id) => format!("certificate {key_id}"),
+        Revocation::Fingerprint(_) => revocation.to_string(),
     }
 }
 
@@ -456,7 +500,24 @@ impl KeysCommand<'_> {
         let word = if revoked.changed { "revoked" } else { "was revoked already:" };
         let lines: Vec<String> = revoked.revocations.iter().map(revocation_text).collect();
         let text = format!("{word} {}; trust bundle {epoch}\n", lines.join(", "));
-        let json = json!({"changed": revoked.changed, "revoked": revoked.lines(), "epoch": epoch});
+        let mut warnings = Vec::new();
+        if revoked.misses_other_copies {
+            warnings.push(other_copies_warning());
+        }
+        if let Target::KeyId(key_id) = &target
+            && self.cluster.existing_keys()?.issued()?.iter().all(|one| one.key_id != *key_id)
+        {
+            warnings.push(format!(
+                "this copy of the keys directory has no record of {key_id}; check its spelling"
+            ));
+        }
+        warn(&warnings);
+        let json = json!({
+            "changed": revoked.changed,
+            "revoked": revoked.lines(),
+            "epoch": epoch,
+            "warnings": warnings,
+        });
         Ok(delivered_reply(text, json, &delivered))
     }
 }
@@ -483,6 +544,7 @@ mod tests {
         let file = |path: &str| Target::File(PathBuf::from(path));
         let target = |what| target(what, "c");
         assert_eq!(target("alice@c/17"), Target::KeyId("alice@c/17".to_owned()));
+        assert_eq!(target("person:alice"), Target::Person("alice".to_owned()));
         assert_eq!(target("17"), Target::Serial(17));
         assert_eq!(target("alice"), Target::Name("alice".to_owned()));
         assert_eq!(target("./alice"), file("./alice"));

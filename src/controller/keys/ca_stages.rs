@@ -379,7 +379,7 @@ mod tests {
         };
         assert_eq!(said(&after), said(&before));
         assert_ne!(after.signature_key(), before.signature_key());
-        assert!(after.serial() > before.serial());
+        assert_ne!(after.serial(), before.serial());
 
         let later = now + Duration::from_secs(600);
         assert_eq!(issuer.renew_people(later).unwrap(), ["alice"], "nobody comes back to life");

@@ -6,15 +6,18 @@
 //! or revocation is distributed.
 
 use super::files::{append, read_key, read_optional};
-use super::issuer::{ISSUED, Issuer};
+use super::issuer::{ISSUED, Issuer, RANDOM_SERIALS};
 use super::nodes::NODE_KEY;
 use super::{ClusterKeys, DAY, KeysError};
 use crate::transport::pki::bundle::{CaRole, Revocation};
-use crate::transport::pki::certify::{self, PublicKey};
+use crate::transport::pki::certify::{self, Certificate, PersonGrant, PublicKey};
 use crate::transport::pki::diagnosis::Presented;
 use crate::transport::pki::identity;
 use crate::transport::pki::logins::is_company_user;
+use crate::transport::pki::revoked_names::RevokedName;
+use crate::transport::pki::rights::Rights;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -40,6 +43,45 @@ pub(crate) struct Issued {
     pub(crate) revoked_by: Option<String>,
     /// The reason for the revocation, if one was given.
     pub(crate) reason: Option<String>,
+    /// The permissions. `None` for a node's certificate, and if no copy of the certificate is left.
+    pub(crate) rights: Option<Rights>,
+    /// Whether the bundle still lists the CA that signed it, or `None` if that is unknown.
+    is_ca_trusted: Option<bool>,
+}
+
+/// Whether nodes accept a certificate.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum State {
+    Valid,
+    NotValidYet,
+    Expired,
+    Revoked,
+    /// The CA that signed the certificate was removed from the bundle.
+    CaDropped,
+    /// A CA was rotated, and there is no record of which CA signed the certificate.
+    CaUnknown,
+}
+
+impl Issued {
+    pub(crate) fn state(&self, now: SystemTime) -> State {
+        match self.is_ca_trusted {
+            _ if self.revoked_by.is_some() => State::Revoked,
+            _ if self.valid_before <= now => State::Expired,
+            Some(false) => State::CaDropped,
+            _ if self.valid_after > now => State::NotValidYet,
+            None => State::CaUnknown,
+            Some(true) => State::Valid,
+        }
+    }
+}
+
+/// Which certificates the revocation of a person's name covers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Coverage {
+    /// The certificates that this copy of the keys directory has recorded.
+    Recorded,
+    /// All certificates issued so far, by any copy. This requires cluster version 7.
+    AllCopies,
 }
 
 /// The subject of a revocation.
@@ -51,6 +93,8 @@ pub(crate) enum Target {
     KeyId(String),
     /// Every certificate of a person, or the key of a node.
     Name(String),
+    /// Every certificate of a person, who need not be known to this copy of the keys directory.
+    Person(String),
     /// A file with a certificate or a public key. Revoking a key invalidates all its certificates.
     File(PathBuf),
 }
@@ -64,6 +108,9 @@ pub(crate) struct Revoked {
     pub(crate) changed: bool,
     /// The bundle's epoch.
     pub(crate) epoch: u64,
+    /// Whether the target is a person whose certificates from other copies of the keys directory
+    /// stay valid.
+    pub(crate) misses_other_copies: bool,
 }
 
 impl Revoked {
@@ -89,15 +136,59 @@ impl ClusterKeys {
         let text = read_optional(&self.directory.join(ISSUED))?.unwrap_or_default();
         let notes = self.notes()?;
         let mut all: Vec<Issued> = text.lines().filter_map(|line| self.issued_line(line)).collect();
+        let certificates = self.certificates()?;
+        // Each bundle after the first was signed either for a revocation or for a CA rotation.
+        let revoking: BTreeSet<u64> = notes.iter().map(|note| note.epoch).collect();
+        let was_never_rotated = (2..=self.bundle.epoch).all(|epoch| revoking.contains(&epoch));
         for issued in &mut all {
-            let issue = self.bundle.revokes_issue(issued.role, issued.serial, &issued.key_id);
-            let line = issue.or_else(|| self.bundle.revokes_key(&issued.key));
+            let line = if let Some(certificate) = certificates.get(&issued.key_id) {
+                let (mut trusted, ca) =
+                    (self.bundle.ca_keys(issued.role), certificate.signature_key());
+                issued.is_ca_trusted = Some(trusted.any(|key| key.key_data() == ca));
+                issued.rights = self.grant_of(certificate).map(|grant| grant.rights);
+                self.revocation(issued.role, certificate)
+            } else {
+                issued.is_ca_trusted = was_never_rotated.then_some(true);
+                (self.bundle.revokes_issue(issued.role, issued.serial, &issued.key_id))
+                    .or_else(|| self.bundle.revokes_name(issued.person.as_deref()?, None))
+                    .or_else(|| self.bundle.revokes_key(&issued.key))
+            };
             issued.revoked_by = line.map(Revocation::to_string);
             let note =
                 notes.iter().rev().find(|note| Some(&note.what) == issued.revoked_by.as_ref());
             issued.reason = note.map(|note| note.reason.clone()).filter(|text| !text.is_empty());
         }
         Ok(all)
+    }
+
+    fn grant_of(&self, certificate: &Certificate) -> Option<PersonGrant> {
+        PersonGrant::of(certificate, &self.bundle.cluster)
+    }
+
+    fn issued_to(&self, name: &str) -> Result<Vec<Issued>, KeysError> {
+        let mut theirs = self.issued()?;
+        theirs.retain(|issued| issued.person.as_deref() == Some(name));
+        Ok(theirs)
+    }
+
+    /// Returns the usable certificates of the same person that allow something that `grant` does
+    /// not. If there are any, the result also has those whose permissions were not recorded.
+    pub(crate) fn wider_certificates(
+        &self,
+        grant: &PersonGrant,
+        now: SystemTime,
+    ) -> Result<Vec<Issued>, KeysError> {
+        let certificates = self.certificates()?;
+        let mut wider = self.issued_to(&grant.name)?;
+        wider.retain(|issued| {
+            let older = certificates.get(&issued.key_id).and_then(|one| self.grant_of(one));
+            matches!(issued.state(now), State::Valid | State::NotValidYet | State::CaUnknown)
+                && older.is_none_or(|older| !grant.covers(&older))
+        });
+        if wider.iter().all(|issued| issued.rights.is_none()) {
+            wider.clear();
+        }
+        Ok(wider)
     }
 
     fn notes(&self) -> Result<Vec<Note>, KeysError> {
@@ -127,28 +218,76 @@ impl ClusterKeys {
             valid_before: UNIX_EPOCH.checked_add(Duration::from_secs(before))?,
             revoked_by: None,
             reason: None,
+            rights: None,
+            is_ca_trusted: None,
         })
     }
 
-    /// Returns whether revoking `target` would change the trust bundle.
+    /// Returns whether revoking `target` with [`Coverage::Recorded`] would change the trust bundle.
     pub(crate) fn may_revoke(&self, target: &Target, now: SystemTime) -> Result<bool, KeysError> {
-        let wanted = self.revocations(target, now)?;
+        let wanted = self.revocations(target, Coverage::Recorded, now)?;
         Ok(wanted.iter().any(|line| !self.bundle.revocations.contains(line)))
     }
 
+    /// Returns the person's name if `target` stands for all certificates of a person.
+    pub(crate) fn person_in<'a>(&self, target: &'a Target) -> Result<Option<&'a str>, KeysError> {
+        match target {
+            Target::Person(name) if identity::is_person_name(name) => Ok(Some(name)),
+            Target::Name(name) if !self.issued_to(name)?.is_empty() => {
+                if self.node_key(name)?.is_some() {
+                    return Err(KeysError::Ambiguous(name.clone()));
+                }
+                Ok(Some(name))
+            }
+            _ => Ok(None),
+        }
+    }
+
+    fn node_key(&self, name: &str) -> Result<Option<PublicKey>, KeysError> {
+        // Validate the name first, to prevent path traversal.
+        if identity::is_person_name(name) {
+            read_key(&self.node_path(name, NODE_KEY))
+        } else {
+            Ok(None)
+        }
+    }
+
     /// Returns the trust bundle entries needed to revoke `target`.
-    fn revocations(&self, target: &Target, now: SystemTime) -> Result<Vec<Revocation>, KeysError> {
+    fn revocations(
+        &self,
+        target: &Target,
+        coverage: Coverage,
+        now: SystemTime,
+    ) -> Result<Vec<Revocation>, KeysError> {
+        if let Some(name) = self.person_in(target)? {
+            return self.revocations_of_person(name, coverage, now);
+        }
         match target {
             Target::Serial(serial) => {
                 let all = self.issued()?;
                 let issued = all.iter().find(|issued| issued.serial == *serial);
                 let issued =
                     issued.ok_or_else(|| KeysError::NotIssued(format!("serial {serial}")))?;
-                Ok(vec![Revocation::Serial(issued.role, *serial)])
+                Ok(vec![self.revocation_of_one(issued.role, *serial, &issued.key_id)])
             }
             Target::KeyId(key_id) => Ok(vec![Revocation::KeyId(key_id.clone())]),
-            Target::Name(name) => self.revocations_of(name, now),
+            Target::Name(name) => self.revocations_of_node(name),
+            Target::Person(name) => Err(certify::IssueError::Name(name.clone()).into()),
             Target::File(path) => Ok(vec![self.revocation_of_file(path)?]),
+        }
+    }
+
+    /// Returns the entry that revokes a single certificate, preferring one that the bundle has.
+    fn revocation_of_one(&self, role: CaRole, serial: u64, key_id: &str) -> Revocation {
+        // Another copy of the keys directory may have given a serial from the counter to somebody
+        // else. The key ID also names the owner, unless the certificate was signed by hand.
+        let is_from_counter = serial < RANDOM_SERIALS.start
+            && key_id.ends_with(&format!("/{serial}"))
+            && !key_id.contains(char::is_whitespace);
+        match self.bundle.revokes_issue(role, serial, key_id) {
+            Some(existing) => existing.clone(),
+            None if is_from_counter => Revocation::KeyId(key_id.to_owned()),
+            None => Revocation::Serial(role, serial),
         }
     }
 
@@ -164,7 +303,7 @@ impl ClusterKeys {
         let key = match Presented::parse(&text).map_err(malformed)? {
             Presented::Key(key) => key,
             Presented::Certificate(it) => match role_of(&it.signature_key().clone().into()) {
-                Some(role) => return Ok(Revocation::Serial(role, it.serial())),
+                Some(role) => return Ok(self.revocation_of_one(role, it.serial(), it.key_id())),
                 // The bundle cannot list serials from an external CA, so revoke the key instead.
                 None if is_company_user(&it) => it.public_key().clone().into(),
                 None => return Err(KeysError::NotIssued(format!("certificate {:?}", it.key_id()))),
@@ -176,34 +315,37 @@ impl ClusterKeys {
         }
     }
 
-    fn revocations_of(&self, name: &str, now: SystemTime) -> Result<Vec<Revocation>, KeysError> {
-        let mut theirs = self.issued()?;
-        theirs.retain(|issued| issued.person.as_deref() == Some(name));
-        // Validate the name first, to prevent path traversal.
-        let node = if identity::is_person_name(name) {
-            read_key(&self.node_path(name, NODE_KEY))?
-        } else {
-            None
-        };
-        match (node, theirs.is_empty()) {
-            (Some(_), false) => Err(KeysError::Ambiguous(name.to_owned())),
-            (None, true) => Err(KeysError::NotIssued(name.to_owned())),
-            // Revoking a node's key covers all its certificates. During a key rotation the node has
-            // two keys. Earlier keys are already revoked.
-            (Some(key), true) => {
-                let keys = [Some(key), self.replaced(name)?];
-                let line = |key| Revocation::Fingerprint(certify::print(&key));
-                Ok(keys.into_iter().flatten().map(line).collect())
-            }
-            (None, false) => {
-                theirs.retain(|issued| issued.valid_before + RAN_OUT_LONG_AGO > now);
-                if theirs.is_empty() {
-                    return Err(KeysError::RanOut(name.to_owned()));
-                }
-                let line = |issued: &Issued| Revocation::Serial(issued.role, issued.serial);
-                Ok(theirs.iter().map(line).collect())
-            }
+    /// Revoking a node's key covers all its certificates. During a key rotation the node has two
+    /// keys. Earlier keys are already revoked.
+    fn revocations_of_node(&self, name: &str) -> Result<Vec<Revocation>, KeysError> {
+        let key = self.node_key(name)?.ok_or_else(|| KeysError::NotIssued(name.to_owned()))?;
+        let keys = [Some(key), self.replaced(name)?];
+        let line = |key| Revocation::Fingerprint(certify::print(&key));
+        Ok(keys.into_iter().flatten().map(line).collect())
+    }
+
+    fn revocations_of_person(
+        &self,
+        name: &str,
+        coverage: Coverage,
+        now: SystemTime,
+    ) -> Result<Vec<Revocation>, KeysError> {
+        let theirs = self.issued_to(name)?;
+        let mut lines: Vec<Revocation> = (theirs.iter())
+            .filter(|issued| issued.valid_before + RAN_OUT_LONG_AGO > now)
+            .map(|issued| self.revocation_of_one(issued.role, issued.serial, &issued.key_id))
+            .collect();
+        if coverage == Coverage::AllCopies {
+            // An earlier revocation of the name is not enough, because another copy may have issued
+            // a certificate since then.
+            let epoch = self.bundle.epoch.saturating_add(1);
+            lines.push(RevokedName { name, epoch }.to_revocation());
+        } else if theirs.is_empty() {
+            return Err(KeysError::NotIssued(name.to_owned()));
+        } else if lines.is_empty() {
+            return Err(KeysError::RanOut(name.to_owned()));
         }
+        Ok(lines)
     }
 
     /// Returns whether a public key, given in OpenSSH format, is revoked.
@@ -222,7 +364,20 @@ impl Issuer {
         reason: &str,
         now: SystemTime,
     ) -> Result<Revoked, KeysError> {
-        let wanted = self.keys.revocations(target, now)?;
+        self.revoke_covering(target, Coverage::Recorded, reason, now)
+    }
+
+    /// Like [`Issuer::revoke`], with the given coverage if the target is a person.
+    pub(crate) fn revoke_covering(
+        &mut self,
+        target: &Target,
+        coverage: Coverage,
+        reason: &str,
+        now: SystemTime,
+    ) -> Result<Revoked, KeysError> {
+        let wanted = self.keys.revocations(target, coverage, now)?;
+        let misses_other_copies =
+            coverage == Coverage::Recorded && self.keys.person_in(target)?.is_some();
         let known = &self.keys.bundle.revocations;
         let new: Vec<_> = wanted.iter().filter(|line| !known.contains(line)).cloned().collect();
         let changed = !new.is_empty();
@@ -236,7 +391,8 @@ impl Issuer {
             }
             self.adopt(&signed)?;
         }
-        Ok(Revoked { revocations: wanted, changed, epoch: self.keys.bundle.epoch })
+        let epoch = self.keys.bundle.epoch;
+        Ok(Revoked { revocations: wanted, changed, epoch, misses_other_copies })
     }
 
     fn note_revoked(
@@ -260,8 +416,6 @@ mod tests {
     use super::*;
     use crate::controller::keys::tests::{issue, key_line, new_keys};
     use crate::paxos::ballot::NodeId;
-    use crate::transport::pki::certify::PersonGrant;
-    use crate::transport::pki::rights::Rights;
 
     const HOUR: Duration = Duration::from_secs(3600);
 
@@ -299,8 +453,13 @@ mod tests {
             (by_serial.lines(), by_serial.epoch),
             (vec![format!("serial operator {bob}")], 3)
         );
-        let host = issuer.revoke(&Target::Serial(1), "", now).unwrap();
-        assert_eq!(host.lines(), ["serial host 1"], "the role is known by the serial");
+        let serial = issued[0].serial;
+        let host = issuer.revoke(&Target::Serial(serial), "", now).unwrap();
+        assert_eq!(
+            host.lines(),
+            [format!("serial host {serial}")],
+            "the role is known by the serial"
+        );
     }
 
     #[test]
@@ -308,7 +467,7 @@ mod tests {
         let (folder, mut issuer, now) = new_keys();
         issuer.ensure_node("n1", NodeId(1), &key_line(), now).unwrap();
         issue(&issuer, "old", HOUR, now - 3 * DAY);
-        issue(&issuer, "n1", HOUR, now);
+        let serial = issue(&issuer, "n1", HOUR, now);
         let name = |name: &str| Target::Name(name.to_owned());
         let mut refused = |target| issuer.revoke(&target, "", now).unwrap_err();
         assert!(matches!(refused(name("mallory")), KeysError::NotIssued(_)));
@@ -320,7 +479,7 @@ mod tests {
         assert!(matches!(refused(Target::File(file)), KeysError::Malformed { .. }));
         assert_eq!(issuer.keys().bundle().epoch, 1);
         std::fs::remove_file(folder.path().join("root")).unwrap();
-        let error = issuer.revoke(&Target::Serial(1), "", now).unwrap_err();
+        let error = issuer.revoke(&Target::Serial(serial), "", now).unwrap_err();
         assert!(matches!(error, KeysError::NoSigner { .. }), "{error}");
         assert_eq!(issuer.keys().bundle().epoch, 1);
     }
@@ -372,13 +531,63 @@ mod tests {
     }
 
     #[test]
+    fn a_serial_from_the_counter_is_revoked_only_for_its_owner() {
+        for target in [Target::Serial(5), Target::Name("dave".to_owned())] {
+            let (folder, mut issuer, now) = new_keys();
+            append(&folder.path().join(ISSUED), "5 dave@c/5 SHA256:x 0 99999999999\n").unwrap();
+            assert_eq!(issuer.keys().issued().unwrap()[0].state(now), State::Valid);
+            assert_eq!(issuer.revoke(&target, "", now).unwrap().lines(), ["key-id dave@c/5"]);
+            assert!(RANDOM_SERIALS.contains(&issue(&issuer, "carol", HOUR, now)));
+        }
+    }
+
+    /// Tries every sequence of four steps, each of which issues a certificate or revokes the name.
+    #[test]
+    fn revoking_a_name_covers_exactly_the_earlier_certificates() {
+        let target = Target::Person("alice".to_owned());
+        for sequence in 0..16_u32 {
+            let (folder, mut issuer, now) = new_keys();
+            let (mut certificates, mut revoked) = (Vec::new(), 0);
+            for step in 0..4_u32 {
+                if sequence & (1 << step) == 0 {
+                    // The clock runs backwards, and no record is left, as if another copy signed.
+                    issue(&issuer, "alice", DAY, now - HOUR * step);
+                    std::fs::remove_file(folder.path().join(ISSUED)).unwrap();
+                    certificates.push(issuer.keys().person("alice").unwrap().1);
+                } else {
+                    issuer.revoke_covering(&target, Coverage::AllCopies, "", now).unwrap();
+                    revoked = certificates.len();
+                }
+                for (index, certificate) in certificates.iter().enumerate() {
+                    let line = issuer.keys().revocation(CaRole::Operator, certificate);
+                    assert_eq!(line.is_some(), index < revoked, "{sequence:04b}, step {step}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_certificate_is_not_valid_after_its_ca_was_dropped() {
+        let (folder, mut issuer, now) = new_keys();
+        append(&folder.path().join(ISSUED), "5 dave@c/5 SHA256:x 0 99999999999\n").unwrap();
+        issue(&issuer, "alice", HOUR, now);
+        issuer.begin_rotation(CaRole::Operator).unwrap();
+        issuer.switch(CaRole::Operator).unwrap();
+        issuer.recertify_people(now).unwrap();
+        issuer.drop_ca(CaRole::Operator).unwrap();
+        let issued = issuer.keys().issued().unwrap();
+        let states: Vec<State> = issued.iter().map(|one| one.state(now)).collect();
+        assert_eq!(states, [State::CaUnknown, State::CaDropped, State::Valid]);
+    }
+
+    #[test]
     fn a_truncated_line_does_not_damage_the_next() {
         let (folder, issuer, now) = new_keys();
-        issue(&issuer, "alice", HOUR, now);
+        let alice = issue(&issuer, "alice", HOUR, now);
         append(&folder.path().join(ISSUED), "2 bob@c/2 SHA2").unwrap();
         let carol = issue(&issuer, "carol", HOUR, now);
         let issued = issuer.keys().issued().unwrap();
         let serials: Vec<u64> = issued.iter().map(|issued| issued.serial).collect();
-        assert_eq!(serials, [1, carol]);
+        assert_eq!(serials, [alice, carol]);
     }
 }

@@ -1,8 +1,8 @@
 //! Creates a cluster's CA keys and trust bundles in `keys/CLUSTER/`.
 //!
-//! Each step is idempotent and crash-safe. Files are written atomically, a serial is reserved
-//! before use, and a certificate is recorded before it is distributed. The bundle is written after
-//! the CAs that it lists. An [`Issuer`] locks the directory against other controllers.
+//! Each step is idempotent and crash-safe. Files are written atomically, and a certificate is
+//! recorded before it is distributed. The bundle is written after the CAs that it lists. An
+//! [`Issuer`] locks the directory against other controllers.
 
 use super::files::{
     append, exists, is_vacant, make_directory, read_optional, read_public, write_text,
@@ -10,7 +10,7 @@ use super::files::{
 use super::lock::take_lock;
 use super::openssh::CONFIG;
 use super::signers::{AskPassphrase, Signers};
-use super::{ClusterKeys, KNOWN_HOSTS, KeysError, OPERATOR, SERIAL, SshTarget, ignored};
+use super::{ClusterKeys, KNOWN_HOSTS, KeysError, OPERATOR, SshTarget, ignored};
 use crate::files::file_lock::FileLock;
 use crate::paxos::ballot::ClusterId;
 use crate::transport::pki::bundle::{Bundle, Ca, CaRole, CaStage};
@@ -19,6 +19,8 @@ use crate::transport::pki::certify::{
     self, Algorithm, Certificate, IssueError, PrivateKey, PublicKey,
 };
 use crate::transport::pki::identity;
+use rand::RngExt;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 /// File name of the private root key. The public key is in [`identity::ROOT`].
@@ -26,6 +28,16 @@ const ROOT: &str = "root";
 
 pub(crate) const ISSUED: &str = "issued";
 pub(crate) const LOCK: &str = "lock";
+
+/// The range of new serials. Older releases count up from 1 and stay below it. The upper bound
+/// keeps a serial exact in programs that read it as a floating-point number.
+pub(super) const RANDOM_SERIALS: Range<u64> = (1 << 32)..(1 << 53);
+
+/// Returns a serial for a new certificate. It is random, because copies of the keys directory
+/// cannot share a counter.
+pub(super) fn new_serial() -> u64 {
+    rand::rng().random_range(RANDOM_SERIALS)
+}
 
 /// Write access to a cluster's keys directory. Holds the directory lock until dropped.
 #[derive(Debug)]
@@ -110,24 +122,15 @@ impl Issuer {
         self.signers.find(role, self.keys.signing_key(role)?)
     }
 
-    /// Reserves the next serial. The counter is saved first, so a crash may skip a serial but never
-    /// reuses it.
-    pub(super) fn spend_serial(&self) -> Result<u64, KeysError> {
-        let path = self.keys.directory.join(SERIAL);
-        let serial = match read_optional(&path)? {
-            None => 1,
-            Some(text) => text.trim().parse::<u64>().map_err(|error| {
-                KeysError::malformed(&path, format!("the next serial is no number: {error}"))
-            })?,
-        };
-        let next = serial.checked_add(1);
-        let next = next.ok_or_else(|| KeysError::malformed(&path, "there is no serial left"))?;
-        certify::write_file(&path, format!("{next}\n").as_bytes(), 0o600)?;
-        Ok(serial)
+    /// Writes a new certificate to `path`. The certificate is recorded first, so that it can always
+    /// be found and revoked.
+    pub(super) fn save_certificate(&self, path: &Path, new: &Certificate) -> Result<(), KeysError> {
+        self.archive(new, path)?;
+        self.note_issued(new)?;
+        write_text(path, &certify::certificate_line(new))
     }
 
-    /// Records a certificate before it is distributed, so that it can be found and revoked later.
-    pub(super) fn note_issued(&self, certificate: &Certificate) -> Result<(), KeysError> {
+    fn note_issued(&self, certificate: &Certificate) -> Result<(), KeysError> {
         let path = self.keys.directory.join(ISSUED);
         let key = PublicKey::from(certificate.public_key().clone());
         let torn =

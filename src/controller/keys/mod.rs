@@ -12,8 +12,8 @@
 //!   certificate and OpenSSH configuration.
 //! * `nodes/NAME/`: a node's `node_key.pub`, `host-cert.pub` and `peer-cert.pub`.
 //! * `sidecars/NAME.yaml`: where a host's sidecar was installed.
-//! * `serial`, `issued`, `revoked`: the next serial, and the records of certificates and
-//!   revocations.
+//! * `issued`, `certificates`, `revoked`: the records of certificates and revocations.
+//! * `serial`: the counter from which older releases take their serials.
 //! * `lock`: the lock file, with the holder's pid.
 //! * `.gitignore`: keeps the directory out of git.
 //!
@@ -26,11 +26,12 @@
 //! [`issuer`] creates the keys and signs bundles. `nodes` and [`people`] sign certificates, and
 //! [`signers`] loads the private keys for signing. [`issued`] lists and revokes certificates, and
 //! [`ca_stages`] implements the stages of a CA rotation. `openssh` writes the OpenSSH client files,
-//! and `newer` detects that the directory is outdated. `files`, `lock`, `ignored` and `error` are
-//! helpers.
+//! and `newer` detects that the directory is outdated. `archive` keeps replaced certificates.
+//! `files`, `lock`, `ignored` and `error` are helpers.
 //!
 //! [`rotation`](crate::controller::apply::rotation) changes the keys of a running cluster.
 
+pub(crate) mod archive;
 pub mod ca_stages;
 mod error;
 pub(super) mod files;
@@ -228,7 +229,7 @@ impl ClusterKeys {
         certificate: &Certificate,
     ) -> Option<&Revocation> {
         let key = PublicKey::from(certificate.public_key().clone());
-        let issue = self.bundle.revokes_issue(role, certificate.serial(), certificate.key_id());
+        let issue = self.bundle.revokes_certificate(role, certificate);
         issue.or_else(|| self.bundle.revokes_key(&certify::print(&key)))
     }
 }
@@ -261,7 +262,8 @@ pub(super) fn owner(directory: &Path) -> Result<Option<String>, KeysError> {
 
 /// Returns whether the directory has been used for signing, in which case it must contain a bundle.
 fn was_used(directory: &Path) -> Result<bool, KeysError> {
-    Ok(exists(&directory.join(SERIAL))? || exists(&directory.join(KNOWN_HOSTS))?)
+    let has = |name| exists(&directory.join(name));
+    Ok(has(SERIAL)? || has(issuer::ISSUED)? || has(KNOWN_HOSTS)?)
 }
 
 fn incomplete(directory: &Path, missing: &'static str) -> KeysError {

@@ -3,7 +3,7 @@
 use super::files::{
     list, make_directory, parse_public, read_certificate, read_optional, write_text,
 };
-use super::issuer::Issuer;
+use super::issuer::{Issuer, new_serial};
 use super::{ClusterKeys, DAY, KeyFile, KeysError, has_begun, is_valid_for, time_with_left};
 use crate::paxos::ballot::NodeId;
 use crate::transport::pki::bundle::CaRole;
@@ -192,7 +192,7 @@ impl Issuer {
             if only.is_some_and(|only| only != role) {
                 continue;
             }
-            let (signer, serial) = (self.ca(role)?, self.spend_serial()?);
+            let (signer, serial) = (self.ca(role)?, new_serial());
             let certificate = match role {
                 CaRole::Host => {
                     certify::host_certificate(&signer, &subject, name, cluster, serial, valid)?
@@ -203,9 +203,7 @@ impl Issuer {
         }
         write_text(&key_path, &certify::public_line(&subject))?;
         for (file, certificate) in signed {
-            self.note_issued(&certificate)?;
-            let text = certify::certificate_line(&certificate);
-            write_text(&self.keys.node_path(name, file), &text)?;
+            self.save_certificate(&self.keys.node_path(name, file), &certificate)?;
         }
         Ok(())
     }

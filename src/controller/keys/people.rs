@@ -1,7 +1,7 @@
 //! The directory `people/`: the keys and certificates of people and applications.
 
 use super::files::{exists, list, parse_public, read_certificate, write_text};
-use super::issuer::{Issuer, ensure_private};
+use super::issuer::{Issuer, ensure_private, new_serial};
 use super::{ClusterKeys, DAY, KeysError, OPERATOR, has_left, is_valid_for, time_with_left};
 use crate::transport::pki::bundle::CaRole;
 use crate::transport::pki::certify::{
@@ -27,7 +27,7 @@ const RENEW_LEFT_PART: u32 = 3;
 const LIFETIME_MAX: Duration = DAY.saturating_mul(366);
 
 /// File name suffix of certificates.
-const CERTIFICATE: &str = "-cert.pub";
+pub(super) const CERTIFICATE: &str = "-cert.pub";
 
 /// A certificate that was issued to a person or application.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -179,13 +179,13 @@ impl Issuer {
         validity: Validity,
     ) -> Result<Certificate, KeysError> {
         let (name, cluster) = (&grant.name, &self.keys.bundle.cluster);
-        let (signer, serial) = (self.ca(CaRole::Operator)?, self.spend_serial()?);
-        let signed =
-            certify::person_certificate(&signer, subject, grant, cluster, serial, validity)?;
-        self.note_issued(&signed)?;
+        let (signer, serial) = (self.ca(CaRole::Operator)?, new_serial());
+        let epoch = self.keys.bundle.revocation_epoch(name);
+        let signed = certify::person_certificate_after(
+            epoch, &signer, subject, grant, cluster, serial, validity,
+        )?;
         write_text(&self.keys.person_path(name, ".pub"), &certify::public_line(subject))?;
-        let path = self.keys.person_path(name, CERTIFICATE);
-        write_text(&path, &certify::certificate_line(&signed))?;
+        self.save_certificate(&self.keys.person_path(name, CERTIFICATE), &signed)?;
         Ok(signed)
     }
 

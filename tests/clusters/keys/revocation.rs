@@ -1,7 +1,7 @@
 //! Revokes and renews keys with `paxos-ctl` on a running cluster, and checks the effect with the
 //! standard `ssh` client. Neither operation may restart a node.
 
-use crate::harness::{CLUSTER, Cluster, Guarded, NODES, poll_until, run};
+use crate::harness::{CLUSTER, Cluster, Guarded, NODES, paxos_ctl, poll_until, run};
 use crate::{beside_others, time_limits};
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::transport::pki::certify::{
@@ -12,7 +12,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{ChildStdin, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -124,6 +124,40 @@ pub fn revoking_an_operator_affects_every_node_and_no_other_client() {
     let text = cluster.keys(&["diagnose", &file]).expect(0).out();
     assert!(text.contains("accepted    as bob, with write"), "{text}");
     assert_eq!(cluster.ctl(&["plan"]).exit(), 0, "nothing is left to do");
+}
+
+#[test]
+fn revocations_are_exact_with_two_copies_of_the_keys_directory() {
+    let _share = beside_others();
+    let cluster = Cluster::found();
+    let (keys, copy) = (cluster.path("keys"), cluster.path("keys-copy"));
+    run(Command::new("cp").arg("-a").arg(&keys).arg(&copy), b"").expect(0);
+    let issue = |directory: &Path, name: &str, role: &str| {
+        let mut command = Command::new(paxos_ctl());
+        command.env("XDG_STATE_HOME", cluster.path("state"));
+        command.args(["keys", "issue", name, "--role", role, "-o", "json", "-i"]);
+        run(command.arg(cluster.path("inventory.yaml")).arg("--keys-dir").arg(directory), b"")
+    };
+    let logs_in = |directory: &Path, name: &str| {
+        let config = directory.join(format!("people/{name}.ssh_config"));
+        run(cluster.ssh_with(&config).args(["node1", "paxos", "version"]), b"").exit() == 0
+    };
+    issue(&keys, "alice", "write").expect(0);
+    issue(&copy, "carol", "write").expect(0);
+    issue(&copy, "alice", "write").expect(0);
+    cluster.keys(&["revoke", "alice"]).expect(0);
+    assert!(!logs_in(&copy, "alice") && logs_in(&copy, "carol"));
+    issue(&copy, "dave", "write").expect(78);
+    assert!(cluster.keys(&["revoke", "carol"]).expect(3).said().contains("revoke person:carol"));
+    cluster.keys(&["revoke", "person:carol"]).expect(0);
+    assert!(!logs_in(&copy, "carol"));
+
+    let wider = issue(&keys, "alice", "write").expect(0).json();
+    let key_id = wider["key_id"].as_str().expect("a string");
+    let warned = issue(&keys, "alice", "read").expect(0).said();
+    assert!(warned.contains(&format!("keys revoke {key_id} ")), "{warned}");
+    cluster.keys(&["revoke", key_id]).expect(0);
+    assert!(logs_in(&keys, "alice"));
 }
 
 #[test]

@@ -3,8 +3,8 @@
 
 use crate::beside_others;
 use crate::harness::{Cluster, NODES, Ran, paxos_ctl, poll_until, run};
-use paxos_ssh::transport::pki::bundle::{Bundle, CaRole, Revocation};
-use paxos_ssh::transport::pki::certify::load_private_key;
+use paxos_ssh::transport::pki::bundle::{Bundle, Revocation};
+use paxos_ssh::transport::pki::certify::{self, load_private_key};
 use serde_json::Value;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -371,19 +371,19 @@ fn rotate_needs_to_be_told_which_key() {
     cluster.ctl(&["plan"]).expect(0);
 }
 
-/// Makes every node reject the next `count` peer certificates to be issued.
-fn refuse_ahead(cluster: &Cluster, count: u64) {
+/// Signs a bundle that makes nodes reject all certificates of the CA whose key is in `file`, or
+/// accept them again if `file` is `None`. `paxos-ctl` keeps signing with that CA.
+fn set_refused_ca(cluster: &Cluster, file: Option<&str>) {
     let keys = cluster.path("keys");
     let root = load_private_key(&keys.join("root")).expect("it is there");
     let text = |name: &str| fs::read_to_string(keys.join(name)).expect("it is there");
     let bundle = Bundle::verify(&text("bundle"), root.public_key());
     let mut bundle = bundle.expect("it is the cluster's");
-    let next: u64 = text("serial").trim().parse().expect("a number");
-    let refused = (next..next + count).map(|at| Revocation::Serial(CaRole::Peer, at));
-    bundle.revocations.extend(refused);
+    let ca = file.map(|file| load_private_key(&keys.join(file)).expect("it is there"));
+    let refused = ca.map(|ca| Revocation::Fingerprint(certify::print(ca.public_key())));
+    bundle.revocations = refused.into_iter().collect();
     bundle.epoch += 1;
     fs::write(keys.join("bundle"), bundle.sign(&root).expect("a bundle")).expect("it is writable");
-    cluster.keys(&["resume"]).expect(0);
 }
 
 #[test]
@@ -391,21 +391,24 @@ fn refuse_ahead(cluster: &Cluster, count: u64) {
 fn certificates_that_peers_refuse_stop_a_rotation_while_it_can_be_undone() {
     let _share = beside_others();
     let cluster = Cluster::found();
-    refuse_ahead(&cluster, 6);
+    rotate(&cluster, "peer", &["--until", "learned"]).expect(0);
+    set_refused_ca(&cluster, Some("peer-authority.new"));
     let stopped = rotate(&cluster, "peer", &[]).expect(1).json();
     let message = stopped["error"]["message"].as_str().unwrap_or_default();
     assert!(message.contains("does not let") && message.contains("the old CA stays trusted"));
     assert_eq!(stages(&cluster), [1, 0, 1], "the way back is open");
     cluster.ssh("node2", "paxos put k v").expect(0);
-    // Certificates issued after the rejected ones are accepted.
+    set_refused_ca(&cluster, None);
     let told = cluster.keys(&["resume", "-o", "json"]).expect(0).json();
     assert_eq!(told["stage"], "settled");
-    refuse_ahead(&cluster, 2);
+    set_refused_ca(&cluster, Some("peer-authority"));
+    cluster.keys(&["resume"]).expect(0);
     let key = cluster.directory("node2").join("keys/node_key");
     let before = fs::read(&key).expect("it is there");
     let stopped = cluster.keys(&["rotate", "--node", "node2"]).expect(1).said();
     assert!(stopped.contains("its key before is not revoked"), "{stopped}");
     assert_eq!(fs::read(&key).expect("it is there"), before, "nor gone");
+    set_refused_ca(&cluster, None);
     cluster.keys(&["resume"]).expect(0);
     assert_ne!(fs::read(&key).expect("it is there"), before);
     cluster.wait_healthy();

@@ -185,7 +185,7 @@ impl Issuer {
 }
 
 /// Ignores errors about an unavailable private key. The step that needs the key reports them later.
-fn or_later(outcome: Result<(), KeysError>) -> Result<(), KeysError> {
+pub(super) fn or_later(outcome: Result<(), KeysError>) -> Result<(), KeysError> {
     match outcome {
         Err(error) if error.is_unsigned() || matches!(error, KeysError::Load(_)) => Ok(()),
         outcome => outcome,

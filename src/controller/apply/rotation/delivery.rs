@@ -229,7 +229,7 @@ mod tests {
         assert!(failure.message.contains("n1: ") && failure.message.contains("old copy"));
         // Try twice: two signatures would give the outdated copy a higher epoch than the real
         // bundle.
-        for serial in [2, 3] {
+        for serial in scene.keys().issued().unwrap()[1..3].iter().map(|one| one.serial) {
             let revoked = scene.manager().revoke(&Target::Serial(serial), "", false, &mut silent);
             let failure = revoked.unwrap_err();
             assert!(failure.message.contains("old copy"), "{}", failure.message);

@@ -22,7 +22,7 @@ mod proof;
 mod publish;
 pub mod renewal;
 mod resume;
-mod revoke;
+pub(crate) mod revoke;
 pub mod rotate;
 pub mod rotate_node;
 pub mod schedule;

@@ -13,8 +13,11 @@ use super::commands::KeyManager;
 use crate::controller::host::NodePaths;
 use crate::controller::host::wait::in_parallel;
 use crate::controller::keys::ClusterKeys;
+use crate::controller::keys::issued::Coverage;
 use crate::controller::keys::newer::newer;
+use crate::wire::build::REVOKED_NAMES_VERSION;
 use crate::wire::error::{Code, Failure};
+use crate::wire::show::report::StatusReport;
 
 pub use crate::controller::keys::newer::Newer;
 
@@ -34,24 +37,53 @@ fn judge<T>(looks: Vec<(T, Look)>) -> Option<(T, Newer)> {
     Some((of, newer))
 }
 
+/// What the hosts reported when their keys were compared with the keys directory.
+pub(crate) struct Compared {
+    pub(crate) reached_any_host: bool,
+    /// The status of each node that responded.
+    statuses: Vec<StatusReport>,
+}
+
+impl Compared {
+    /// Returns the widest revocation of a name that every node can read.
+    pub(super) fn coverage(&self, keys: &ClusterKeys) -> Coverage {
+        let nodes = || self.statuses.iter();
+        // The second condition keeps a compromised node from making older nodes reject the bundle.
+        let is_raised = nodes().any(|node| node.cluster_version >= Some(REVOKED_NAMES_VERSION))
+            && nodes().all(|node| node.cluster_versions.1 >= REVOKED_NAMES_VERSION);
+        if is_raised || keys.bundle().revoked_names().next().is_some() {
+            Coverage::AllCopies
+        } else {
+            Coverage::Recorded
+        }
+    }
+}
+
 impl KeyManager<'_> {
     /// Fails if the keys directory is outdated. Queries the running nodes as well as the files on
     /// their hosts, because a node may have received a bundle only through the replicated log.
-    pub(crate) fn must_be_newest(&self, keys: &ClusterKeys) -> Result<(), Failure> {
+    pub(crate) fn must_be_newest(&self, keys: &ClusterKeys) -> Result<Compared, Failure> {
         let nodes = &self.cluster.topology.nodes;
         let here = keys.bundle().epoch;
         let looks = in_parallel(nodes, |node| {
             let found = self.look_at(node).ok()?;
             if let Some(newer) = newer(keys, &found) {
-                return Some(Some((newer, newer != Newer::Root)));
+                return Some((Some((newer, newer != Newer::Root)), None));
             }
             let status =
                 found.running.and_then(|_| self.cluster.host.status(&NodePaths::of(node)).ok());
-            let there = status.and_then(|status| status.bundle).map_or(0, |bundle| bundle.epoch);
-            Some((there > here).then_some((Newer::Bundle { there, here }, false)))
+            let bundle = status.as_ref().and_then(|status| status.bundle.as_ref());
+            let there = bundle.map_or(0, |bundle| bundle.epoch);
+            Some(((there > here).then_some((Newer::Bundle { there, here }, false)), status))
         });
-        let looked = nodes.iter().zip(looks).filter_map(|(node, look)| Some((node, look?)));
-        let Some((node, newer)) = judge(looked.collect()) else { return Ok(()) };
+        let (mut looked, mut statuses) = (Vec::new(), Vec::new());
+        for (node, reply) in nodes.iter().zip(looks) {
+            let Some((look, status)) = reply else { continue };
+            looked.push((node, look));
+            statuses.extend(status);
+        }
+        let compared = Compared { reached_any_host: !looked.is_empty(), statuses };
+        let Some((node, newer)) = judge(looked) else { return Ok(compared) };
         let message = format!("{}: {newer}; nothing was signed", node.name);
         Err(Failure::new(Code::BadSettings, message, NEWEST_COPY))
     }

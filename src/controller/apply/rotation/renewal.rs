@@ -251,11 +251,11 @@ mod tests {
         assert!(failure.message.contains("n2: ") && !failure.message.contains("n3"), "{failure:?}");
         assert!(renewal.next_due.unwrap() <= SystemTime::now(), "it is due still");
         let after = serials();
-        assert_eq!([0, 1, 2].map(|node| after[node] > before[node]), [true, false, true]);
+        assert_eq!([0, 1, 2].map(|node| after[node] != before[node]), [true, false, true]);
 
         scene.at("n2", |host| host.away = false);
         assert_eq!(scene.renew(&[]).unwrap().renewed, ["n2"]);
-        assert!(serials()[1] > before[1]);
+        assert_ne!(serials()[1], before[1]);
     }
 
     #[test]
@@ -288,12 +288,12 @@ mod tests {
         assert!(said.contains(&"n3: its key is revoked, and stays so".to_owned()), "{said:?}");
         let hosts = serials();
         assert_eq!(hosts[1], before[1]);
-        assert!(hosts[0][0] > before[0][0] && hosts[0][1] > before[0][1]);
+        assert!(hosts[0][0] != before[0][0] && hosts[0][1] != before[0][1]);
         assert_eq!(hosts[0][2], before[0][2]);
         renew(CaRole::Peer).unwrap();
         let peers = serials();
         assert_eq!(peers[0], hosts[0]);
-        assert!(peers[1][0] > before[1][0] && peers[1][1] > before[1][1]);
+        assert!(peers[1][0] != before[1][0] && peers[1][1] != before[1][1]);
         let [first, second, _] = scene.each(file(identity::MEMBERS));
         assert_eq!(first, second, "all have the new certificates");
         assert_eq!(renew(CaRole::Operator).unwrap().names, ["operator"]);

@@ -1,13 +1,39 @@
 //! Revokes a certificate or key on every node.
 
 use super::certified::Certified;
-use super::commands::{KeyManager, Signing};
+use super::commands::{KeyManager, Signing, or_later};
 use super::delivery::Delivered;
 use crate::controller::facts::cluster::Say;
-use crate::controller::keys::Issuer;
 use crate::controller::keys::issued::{Revoked, Target};
+use crate::controller::keys::{Issuer, KeysError};
+use crate::transport::pki::identity::is_person_name;
 use crate::wire::error::Failure;
 use std::time::{Duration, SystemTime};
+
+/// Explains what a revocation leaves out if it covers only the recorded certificates of a name.
+pub(crate) fn other_copies_warning() -> String {
+    ctl_hint!(
+        "certificates that another copy of the keys directory issued for this name are not \
+         revoked, because the nodes did not report cluster version 7 or later; revoke them by key \
+         ID, or revoke the name again when the nodes run at that version: {}",
+        "upgrade --raise"
+    )
+}
+
+/// Converts `error`. If there is no record of a certificate to revoke, the hint also says how to
+/// revoke one from another copy of the keys directory.
+fn refusal(error: KeysError, target: &Target, is_person: bool) -> Failure {
+    let advice = match (&error, target) {
+        (KeysError::NotIssued(_) | KeysError::RanOut(_), _) if is_person => other_copies_warning(),
+        (KeysError::NotIssued(_), Target::Name(name)) if is_person_name(name) => ctl_hint!(
+            "if another copy of the keys directory issued it, run: {}",
+            "keys revoke person:{name}"
+        ),
+        _ => return error.into(),
+    };
+    let failure = Failure::from(error);
+    Failure { hint: format!("{}; {advice}", failure.hint), ..failure }
+}
 
 impl KeyManager<'_> {
     /// Revokes a certificate or key, and delivers the new trust bundle to every node. Nodes
@@ -38,14 +64,20 @@ impl KeyManager<'_> {
         // Use the earlier clock. With a fast clock, valid certificates could be skipped as expired.
         let earliest = now.min(SystemTime::now());
         // Check the target first: a mistyped name must not interrupt another paxos-ctl.
-        if issuer.keys().may_revoke(target, earliest)? {
-            issuer.prepare(Signing::Bundle)?;
+        let is_person = issuer.keys().person_in(target)?.is_some();
+        match issuer.keys().may_revoke(target, earliest) {
+            Ok(true) => issuer.prepare(Signing::Bundle)?,
+            // The cluster version, which is read below, decides whether there is anything to sign.
+            _ if is_person => or_later(issuer.prepare(Signing::Bundle))?,
+            Ok(false) => {}
+            Err(error) => return Err(refusal(error, target, is_person)),
         }
         let _exclusive =
             take_over.map(|force| self.lock_hosts("keys revoke", force)).transpose()?;
-        self.must_be_newest(issuer.keys())?;
+        let coverage = self.must_be_newest(issuer.keys())?.coverage(issuer.keys());
         say("sign a bundle of the next epoch")?;
-        let revoked = issuer.revoke(target, reason, earliest)?;
+        let revoked = issuer.revoke_covering(target, coverage, reason, earliest);
+        let revoked = revoked.map_err(|error| refusal(error, target, is_person))?;
         let delivered = self.deliver(issuer.keys(), say);
         // The operator's own certificate may have been revoked. Reissue it only now, so that it
         // does not delay the delivery.

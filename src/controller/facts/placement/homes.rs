@@ -310,6 +310,7 @@ pub(crate) fn key_names() -> Vec<String> {
         program::PROGRAMS,
         issuer::ISSUED,
         issued::REVOKED,
+        keys::archive::ARCHIVE,
         keys::SERIAL,
         REMOVED,
         crate::controller::facts::state::UNPACKED_BACKUP,

@@ -1,0 +1,45 @@
+//! The file `certificates`, which keeps a copy of every certificate that was signed.
+//!
+//! The file `issued` does not say which CA signed a certificate or what the certificate allows, and
+//! older releases would skip its lines if they had more fields. Those releases do not write this
+//! file, so their certificates are added when they are replaced.
+
+use super::files::{append, list, read_certificate, read_optional};
+use super::people::CERTIFICATE;
+use super::{ClusterKeys, Issuer, KeysError};
+use crate::transport::pki::certify::{self, Certificate};
+use std::collections::BTreeMap;
+use std::path::Path;
+
+pub(crate) const ARCHIVE: &str = "certificates";
+
+impl ClusterKeys {
+    /// Returns the archived and the current certificates by key ID. Damaged ones are skipped, and
+    /// so are unreadable files of single certificates, which must not prevent a revocation.
+    pub(super) fn certificates(&self) -> Result<BTreeMap<String, Certificate>, KeysError> {
+        let mut folders = self.node_directories()?;
+        folders.push(self.directory.join("people"));
+        let mut texts: Vec<String> = (folders.iter())
+            .flat_map(|folder| list(folder).unwrap_or_default())
+            .filter(|path| path.to_string_lossy().ends_with(CERTIFICATE))
+            .filter_map(|path| read_optional(&path).ok().flatten())
+            .collect();
+        texts.extend(read_optional(&self.directory.join(ARCHIVE))?);
+        let lines = texts.iter().flat_map(|text| text.lines());
+        let certificates = lines.filter_map(|line| Certificate::from_openssh(line.trim()).ok());
+        Ok(certificates.map(|one| (one.key_id().to_owned(), one)).collect())
+    }
+}
+
+impl Issuer {
+    /// Archives a new certificate, and the one in the file `replaces` if it is not archived yet.
+    pub(super) fn archive(&self, new: &Certificate, replaces: &Path) -> Result<(), KeysError> {
+        let path = self.keys.directory.join(ARCHIVE);
+        let archived = read_optional(&path)?.unwrap_or_default();
+        let old = read_certificate(replaces).ok().flatten();
+        let lines = old.iter().chain([new]).map(certify::certificate_line);
+        let missing: String = lines.filter(|line| !archived.contains(line.as_str())).collect();
+        // The leading line break ends a line that a crash may have truncated.
+        append(&path, &format!("\n{missing}"))
+    }
+}

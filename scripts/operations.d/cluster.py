@@ -201,9 +201,6 @@ class Controller:
         self.output += "yes\n"
         os.write(self.keyboard, b"yes\n")
 
-    def steps_begun(self) -> int:
-        return len(re.findall(r"^- ", self.output, re.M))
-
     def wait(self) -> int:
         self.read_until(lambda: False)
         status = self.process.wait(COMMAND_SECONDS_MAX)

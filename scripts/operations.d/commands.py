@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from cluster import Cluster, bundle_epoch, key_file, sidecar_directory
-from model import ABSENT, MAYBE, NO, YES, Bounds, Certificate, Model, Plan, actions
+from model import ABSENT, MAYBE, NO, YES, Bounds, Certificate, Model, Plan, actions, steps_begun
 from sequence import CERTIFIED_PEOPLE, FIRST_NODE, SIDECARS, Command
 
 # How long a certificate certainly stays valid, with a margin for the duration of a check.
@@ -40,6 +40,7 @@ class KeysDirectory:
     runs: dict[str, Operation] = field(default_factory=dict)
     # The last run that began a step, unless it succeeded. A refused command does not count.
     interrupted_run: Operation | None = None
+    has_interrupted_rotation: bool = False
 
     def sidecars(self) -> set[str]:
         return {path.stem for path in self.path.glob("sidecars/*.yaml")}
@@ -244,13 +245,14 @@ class Rotate(Operation):
         self.replaced_ca = None
         if arguments and self.drops_operator_ca and not self.world.may_be_rotating:
             self.replaced_ca = self.keys.operator_ca()
-        self.is_half_done = False
+        self.concerns_a_ca = not arguments or "--ca" in arguments
         return ["keys", "rotate" if arguments else "resume", *arguments]
 
     def ran_partly(self, output: str) -> None:
         if "--ca" in self.command.arguments:
             self.world.may_be_rotating = True
-            self.is_half_done = 1 < len(re.findall(r"^- ", output, re.M)) < Plan.parse(output).steps
+        if self.concerns_a_ca:
+            self.keys.has_interrupted_rotation = 1 < steps_begun(output) < Plan.parse(output).steps
         if self.world.may_be_rotating:
             # A rotation cannot deliver credentials to a sidecar that this copy has no record of.
             self.model.serving -= set(SIDECARS) - self.keys.sidecars()
@@ -259,6 +261,8 @@ class Rotate(Operation):
                     certificate.trusted &= MAYBE
 
     def succeeded(self, output: str) -> None:
+        if self.concerns_a_ca:
+            self.keys.has_interrupted_rotation = False
         if self.drops_operator_ca:
             self.world.may_be_rotating = False
             ca = self.keys.operator_ca()
@@ -283,8 +287,7 @@ class ShowPlan(Operation):
 
     def succeeded(self, output: str) -> None:
         """Exit code 0 means that there is nothing to do."""
-        run = self.keys.interrupted_run
-        if isinstance(run, Rotate) and run.is_half_done and "resume" not in output:
+        if self.keys.has_interrupted_rotation and "resume" not in output:
             self.report("plan", "the plan does not mention the interrupted rotation")
         goal = self.model.goal(self.command.inventory, self.keys.sidecars())
         for host, who in self.model.omissions(Plan(), goal):

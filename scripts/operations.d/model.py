@@ -97,6 +97,10 @@ def entries_of(inventory: Inventory) -> Entries:
     return entries
 
 
+def steps_begun(output: str) -> int:
+    return len(re.findall(r"^- ", output, re.M))
+
+
 @dataclass
 class Plan:
     """The plan that a command printed."""

@@ -20,7 +20,7 @@ from pathlib import Path
 
 from cluster import Cluster, Controller
 from commands import OPERATIONS, RUN_NAME, KeysDirectory, Operation, World
-from model import Plan
+from model import Plan, steps_begun
 from sequence import OPERATORS, Step, draw
 from users import Users
 
@@ -42,7 +42,7 @@ class Run:
         self.counts: Counter[str] = Counter()
 
     def copy_keys(self, operator: str) -> None:
-        """Gives the operator a copy of the colleague's keys, unless only the own are current."""
+        """Gives the operator a copy of the colleague's keys, or the reverse if those are old."""
         colleague, = set(OPERATORS) - {operator}
         if self.world.is_outdated(self.keys[colleague]):
             operator, colleague = colleague, operator
@@ -60,7 +60,7 @@ class Run:
         """Returns False if the command ended before it could be disturbed."""
         def is_far_enough() -> bool:
             steps = Plan.parse(controller.output).steps or STEPS_WITHOUT_PLAN
-            return controller.steps_begun() > step.progress * steps
+            return steps_begun(controller.output) > step.progress * steps
 
         if step.confirms_late and controller.read_until(controller.is_prompting):
             operation.keys.record_journal(operation)
@@ -102,7 +102,7 @@ class Run:
         keys.record_journal(operation)
         print(f"{command.operator}$ paxos-ctl {' '.join(words)}\n{controller.output}exit {status}")
         self.counts[f"{'succeeded' if status == 0 else 'other exit code'}: {command.verb}"] += 1
-        if controller.steps_begun():
+        if steps_begun(controller.output):
             self.record_progress(operation, controller.output)
         is_outdated = status != 0 and self.world.is_outdated(keys)
         if status == 0:
@@ -115,7 +115,7 @@ class Run:
             self.execute(Step(replace(command, arguments=(newest,))))
         elif status not in REFUSALS and not is_outdated and not (step.signal and was_disturbed):
             operation.report("failed command", f"exit code {status}: {controller.output[-300:]!r}")
-        if status == 0 or (controller.steps_begun() and not step.signal):
+        if status == 0 or (steps_begun(controller.output) and not step.signal):
             self.check()
         if is_outdated and not is_concurrent:
             # The operator follows the advice of the error, so that later commands can succeed.

@@ -37,6 +37,7 @@ EDIT_WEIGHTS = {"member": 1, "person": 2, "account": 6, "ca": 2, "sidecar": 3, "
 ROTATIONS = ("--ca operator", "--ca operator", "--ca operator --until switched", "--ca host",
              "--ca host --until learned", "--ca peer", "--ca root", f"--node {FIRST_NODE}",
              "--operators", "--operators", "--hosts", "--peers")
+# These commands print a plan. If one does not ask for confirmation, the colleague runs after it.
 PROMPTING = ("deploy", "rotate")
 INTERRUPTIBLE = ("deploy", "rotate", "revoke", "renew", "keys resume")
 

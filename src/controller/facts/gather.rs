@@ -113,7 +113,6 @@ pub(crate) fn of_nodes(cluster: &Cluster, options: MemberOptions) -> Result<Fact
                 must_be_accepted(node, &settings)?;
                 must_leave_ports(node, &cluster.topology.nodes)?;
                 let mut of_node = with_keys(keys.as_ref(), node, &found)?;
-
                 of_node.settings_wait = wait;
                 let there = found.files.last().and_then(Option::as_deref);
                 of_node.occupant = SettingsOwner::other_than(&node.name, there);

@@ -85,6 +85,12 @@ impl Sidecar {
         Ok(())
     }
 
+    /// Returns the permissions of the certificate in `files`, if there is one.
+    pub(crate) fn rights_in(&self, files: &Files) -> Option<Rights> {
+        let certificate = Certificate::from_openssh(files.get(CERTIFICATE)?.trim()).ok()?;
+        Some(PersonGrant::of(&certificate, &self.paths.cluster)?.rights)
+    }
+
     /// Returns the files that depend on the cluster's keys: `known_hosts` and the sidecar's
     /// certificate.
     pub(crate) fn key_files(&self, keys: &ClusterKeys) -> Result<Files, Failure> {

@@ -35,7 +35,10 @@ fn step(one: &SidecarFacts, action: SidecarAction, changes: Vec<Change>) -> Step
 
 /// Returns the change, if any, to the permissions in the sidecar's certificate.
 fn new_rights(one: &SidecarFacts, rights: Option<&Rights>) -> Vec<Change> {
-    let [before, after] = [one.rights.as_ref(), rights].map(|it| it.map(Rights::to_string));
+    // The certificate on the host may come from another copy of the keys directory.
+    let installed = one.found.as_ref().ok().and_then(|found| one.sidecar.rights_in(&found.files));
+    let current = installed.as_ref().or(one.rights.as_ref());
+    let [before, after] = [current, rights].map(|it| it.map(Rights::to_string));
     let who = format!("sidecar {}", one.sidecar.name());
     Vec::from_iter((before != after).then_some(Change { who, before, after }))
 }
@@ -69,6 +72,7 @@ fn deploy(one: &SidecarFacts, spec: &SidecarSpec, plan: &mut Plan) -> Result<(),
     let certifies = may_change && (!one.is_certified || one.rights.as_ref() != Some(&spec.rights));
     let refuses_keys = found.report.as_ref().is_some_and(|report| report.refuses_keys);
     let installs = certifies || !one.has_files || refuses_keys;
+    let at_install = if certifies { vec![] } else { new_rights(one, one.rights.as_ref()) };
     let settings = found.settings.as_deref().unwrap_or_default();
     let installed = |users| grants(settings, found.group(), users);
     let users = remaining(&found.users, &setup.users);
@@ -92,7 +96,7 @@ fn deploy(one: &SidecarFacts, spec: &SidecarSpec, plan: &mut Plan) -> Result<(),
     add(!at_once.is_empty(), SidecarAction::SetUsers(users.unwrap_or_default()), at_once);
     add(sends, SidecarAction::SendProgram(one.program.0.clone()), vec![]);
     add(certifies, SidecarAction::Certify(rights.clone()), new_rights(one, Some(rights)));
-    add(installs, SidecarAction::Install { reload: !starts }, vec![]);
+    add(installs, SidecarAction::Install { reload: !starts }, at_install);
     add(starts, SidecarAction::Start { setup, runs: found.pid.is_some() }, at_start);
 
     let trouble = found.report.map_or(Some("it does not answer".to_owned()), |it| it.trouble);

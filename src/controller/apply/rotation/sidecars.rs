@@ -11,7 +11,7 @@ use crate::controller::host::sidecar::call::{Files, SidecarState, Task};
 use crate::controller::host::wait::in_parallel;
 use crate::controller::keys::{ClusterKeys, Issuer, time_with_left};
 use crate::transport::pki::certify::{self, Certificate, PersonGrant, PublicKey};
-use crate::wire::error::Failure;
+use crate::wire::error::{Code, Failure};
 use std::time::SystemTime;
 
 /// Pairs of a sidecar's certificate name and its error.
@@ -112,6 +112,7 @@ pub(crate) fn deliver(
     say(&format!("deliver the new credentials to the sidecars on {}", names.join(", ")))?;
     let results = in_parallel(&outdated, |sidecar| {
         let files = sidecar.key_files(keys)?;
+        must_not_widen(cluster, keys, sidecar, &files)?;
         let delivered = Some(checksum(&files));
         sidecar.ask(cluster, Some(keys), Task::Install { files, reload: true, refresh: false })?;
         sidecar.clone().save(cluster, keys, |record| record.delivered = delivered)
@@ -119,6 +120,30 @@ pub(crate) fn deliver(
     let results = outdated.iter().zip(results);
     missed.extend(results.filter_map(|(one, result)| Some((one.key_name(), result.err()?))));
     Ok(missed)
+}
+
+/// Fails if `files` would give a sidecar back permissions that were removed with another copy of
+/// the keys directory. Only a deployment may do that, because its plan shows the change.
+fn must_not_widen(
+    cluster: &Cluster,
+    keys: &ClusterKeys,
+    sidecar: &Sidecar,
+    files: &Files,
+) -> Result<(), Failure> {
+    let installed = sidecar.ask(cluster, Some(keys), Task::Look(None))?.files;
+    let is_ours = sidecar.record.iter().any(|it| it.delivered == Some(checksum(&installed)));
+    match (sidecar.rights_in(&installed), sidecar.rights_in(files)) {
+        (Some(old), Some(new)) if !is_ours && !old.covers(&new) => {
+            let name = sidecar.name();
+            let message = format!(
+                "sidecar {name}: another copy of the keys directory has set its permissions to \
+                 {old}, so the certificate for {new} was not delivered"
+            );
+            let hint = ctl_hint!("update your inventory, and run: {}", "deploy --limit {name}");
+            Err(Failure::new(Code::Busy, message, hint))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Refreshes a sidecar's TLS and password files from the source paths of the last deployment.

@@ -6,8 +6,11 @@
 //! * A certificate in the CA file acts as an issuer only if it is allowed to sign and is currently
 //!   valid.
 //! * A client certificate may have the extended key usage "any".
+//! * Key usages, path lengths and critical extensions apply to every certificate in a client's
+//!   chain, including the one from the CA file.
 
-use super::x509::{Facts, revoked_serials};
+use super::x509::{CLIENT_PURPOSES, Facts, Restriction, revoked_serials};
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -25,10 +28,12 @@ use tokio_rustls::rustls::server::danger::{ClientCertVerified, ClientCertVerifie
 use tokio_rustls::rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::rustls::{
-    CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore,
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, RootCertStore,
     SignatureScheme,
 };
-use webpki::{EndEntityCert, ExtendedKeyUsageValidator, KeyPurposeId, KeyPurposeIdIter};
+use webpki::{
+    EndEntityCert, ExtendedKeyUsageValidator, KeyPurposeId, KeyPurposeIdIter, VerifiedPath,
+};
 use zeroize::Zeroizing;
 
 /// The maximum file size, which is enough for a revocation list with 300,000 entries.
@@ -234,12 +239,26 @@ struct ForClients;
 
 impl ExtendedKeyUsageValidator for ForClients {
     fn validate(&self, purposes: KeyPurposeIdIter<'_, '_>) -> Result<(), webpki::Error> {
-        /// The object identifiers 1.3.6.1.5.5.7.3.2 and 2.5.29.37.0.
-        const WANTED: [&[u8]; 2] = [&[0x2b, 6, 1, 5, 5, 7, 3, 2], &[0x55, 29, 37, 0]];
         let purposes = purposes.collect::<Result<Vec<_>, _>>()?;
         let fits = purposes.is_empty()
-            || WANTED.iter().any(|it| purposes.contains(&KeyPurposeId::new(it)));
+            || CLIENT_PURPOSES.iter().any(|it| purposes.contains(&KeyPurposeId::new(it)));
         if fits { Ok(()) } else { Err(webpki::Error::ExtensionValueInvalid) }
+    }
+}
+
+/// The reason why a client's certificate is refused although its signatures are valid. The text
+/// follows the words "the certificate".
+#[derive(Debug, thiserror::Error)]
+enum Refusal {
+    #[error("{0}")]
+    Own(Restriction),
+    #[error("depends on the CA {0}, which {1}")]
+    OfCa(String, Restriction),
+}
+
+impl From<Refusal> for Error {
+    fn from(refusal: Refusal) -> Error {
+        CertificateError::Other(OtherError(Arc::new(refusal))).into()
     }
 }
 
@@ -251,28 +270,45 @@ impl Verifier<dyn ClientCertVerifier> {
         let is_revoked = |it: Facts<'_>| self.revoked.contains(it.serial);
         !all.iter().filter_map(|one| Facts::of(one)).any(is_revoked)
             && (self.is_listed(certificate, since).unwrap_or(true)
-                || self.leads_to(|_| true, certificate, chain, since))
+                || self.check_chain(|_| true, certificate, chain, since).is_ok())
     }
 
-    /// Returns whether a client's chain is valid at `time` and leads to a CA accepted by the
-    /// `counts` predicate.
-    fn leads_to(
+    /// Checks that a client's chain is valid at `time` and leads to a CA accepted by the `counts`
+    /// predicate. If there are several paths, one without a violated restriction is enough. The
+    /// error is `None` if there is no path at all.
+    fn check_chain(
         &self,
         counts: impl Fn(&Facts<'_>) -> bool,
         certificate: &CertificateDer<'_>,
         chain: &[CertificateDer<'_>],
         time: UnixTime,
-    ) -> bool {
-        let signers = self
+    ) -> Result<(), Option<Refusal>> {
+        let (signers, roots): (Vec<_>, Vec<_>) = self
             .authorities
             .iter()
-            .filter(|ca| Facts::of(ca).is_some_and(|it| it.may_sign && counts(&it)));
-        let roots: Vec<_> =
-            signers.filter_map(|ca| webpki::anchor_from_trusted_cert(ca).ok()).collect();
-        EndEntityCert::try_from(certificate).is_ok_and(|it| {
-            it.verify_for_usage(self.algorithms.all, &roots, chain, time, ForClients, None, None)
-                .is_ok()
-        })
+            .filter(|ca| Facts::of(ca).is_some_and(|it| it.may_sign && counts(&it)))
+            .filter_map(|ca| Some((ca, webpki::anchor_from_trusted_cert(ca).ok()?)))
+            .unzip();
+        let refusal = Cell::new(None);
+        let check_path = |path: &VerifiedPath<'_>| -> Result<(), webpki::Error> {
+            // Compare addresses, because anchors with different restrictions can be equal.
+            let root = roots.iter().position(|root| std::ptr::eq(root, path.anchor()));
+            let root = signers[root.ok_or(webpki::Error::UnknownIssuer)?];
+            let intermediates = Vec::from_iter(path.intermediate_certificates().map(|it| it.der()));
+            for (below, ca) in intermediates.iter().chain([root]).enumerate() {
+                let ca = Facts::of(ca).ok_or(webpki::Error::BadDer)?;
+                if let Err(restriction) = ca.check_as_client_ca(below) {
+                    refusal.set(Some(Refusal::OfCa(ca.label(), restriction)));
+                    return Err(webpki::Error::UnknownIssuer);
+                }
+            }
+            Ok(())
+        };
+        let Ok(client) = EndEntityCert::try_from(certificate) else { return Err(None) };
+        let all = self.algorithms.all;
+        let path =
+            client.verify_for_usage(all, &roots, chain, time, ForClients, None, Some(&check_path));
+        path.map(drop).map_err(|_| refusal.take())
     }
 }
 
@@ -296,13 +332,19 @@ impl ClientCertVerifier for Verifier<dyn ClientCertVerifier> {
         }
         if !self.is_listed(certificate, now)? {
             let is_valid = |ca: &Facts<'_>| ca.validity.contains(&now.as_secs());
-            let verdict = self.inner()?.verify_client_cert(certificate, chain, now);
-            return verdict.or_else(|error| {
-                let is_signed = self.leads_to(is_valid, certificate, chain, now);
-                is_signed.then(ClientCertVerified::assertion).ok_or(error)
-            });
+            return match self.check_chain(is_valid, certificate, chain, now) {
+                Ok(()) => Ok(ClientCertVerified::assertion()),
+                Err(Some(refusal)) => Err(refusal.into()),
+                // rustls provides the error, which also selects the TLS alert.
+                Err(None) => {
+                    self.inner()?.verify_client_cert(certificate, chain, now)?;
+                    Err(CertificateError::UnknownIssuer.into())
+                }
+            };
         }
         ParsedCertificate::try_from(certificate)?;
+        let facts = Facts::of(certificate).ok_or(CertificateError::BadEncoding)?;
+        facts.check_for_clients().map_err(Refusal::Own)?;
         Ok(ClientCertVerified::assertion())
     }
 
@@ -343,6 +385,7 @@ pub(crate) fn fault(error: &Error) -> Option<String> {
         UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
             "has a kind of key, or a CA with one, that is not supported"
         }
+        Other(other) if other.0.is::<Refusal>() => return Some(other.0.to_string()),
         Other(other) => other.0.downcast_ref().map_or(MALFORMED, fault_of_chain),
         _ => MALFORMED,
     };
@@ -376,4 +419,19 @@ fn fault_of_chain(error: &webpki::Error) -> &'static str {
         }
         _ => MALFORMED,
     }
+}
+
+/// Returns the label and restriction of each certificate in a CA file that excludes some or all of
+/// the clients that depend on it.
+pub(crate) fn restrictions(pem: &[u8]) -> Vec<(String, Restriction)> {
+    let text = pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(pem);
+    let restriction = |certificate: CertificateDer<'_>| {
+        let facts = Facts::of(&certificate)?;
+        let checked = match facts.may_sign {
+            true => facts.check_as_client_ca(usize::MAX),
+            false => facts.check_for_clients(),
+        };
+        Some((facts.label(), checked.err()?))
+    };
+    CertificateDer::pem_slice_iter(text).flatten().filter_map(restriction).collect()
 }

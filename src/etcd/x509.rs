@@ -10,6 +10,16 @@ const COMMON_NAME: &[u8] = &[0x55, 4, 3];
 const BASIC_CONSTRAINTS: &[u8] = &[0x55, 29, 19];
 const RSA: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 1];
 
+/// The object identifiers 2.5.29.15 and 2.5.29.37.
+const KEY_USAGE: &[u8] = &[0x55, 29, 15];
+const EXTENDED_KEY_USAGE: &[u8] = &[0x55, 29, 37];
+
+/// The bit `keyCertSign` in the first byte of a key usage.
+const KEY_CERT_SIGN: u8 = 0x04;
+
+/// The extended key usages `clientAuth` (1.3.6.1.5.5.7.3.2) and "any" (2.5.29.37.0).
+pub(super) const CLIENT_PURPOSES: [&[u8]; 2] = [&[0x2b, 6, 1, 5, 5, 7, 3, 2], &[0x55, 29, 37, 0]];
+
 /// The smallest RSA key size that rustls accepts.
 const RSA_BYTES_MIN: usize = 2048 / 8;
 
@@ -27,6 +37,27 @@ pub(crate) struct Facts<'a> {
     issuer: AnyRef<'a>,
     subject: AnyRef<'a>,
     key: AnyRef<'a>,
+    extensions: Vec<Extension<'a>>,
+}
+
+#[derive(Debug)]
+struct Extension<'a> {
+    id: &'a [u8],
+    is_critical: bool,
+    value: &'a [u8],
+}
+
+/// A restriction in a certificate that keeps etcd from accepting a client.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Restriction {
+    #[error("has an extendedKeyUsage without clientAuth")]
+    NotForClients,
+    #[error("has a keyUsage without keyCertSign")]
+    MayNotSign,
+    #[error("allows at most {0} intermediate CAs below it (pathlen)")]
+    PathLength(usize),
+    #[error("has an unknown critical extension")]
+    UnknownExtension,
 }
 
 fn parts(whole: AnyRef<'_>) -> Option<Vec<AnyRef<'_>>> {
@@ -57,10 +88,36 @@ fn common_name(subject: AnyRef<'_>) -> Option<&str> {
     str::from_utf8(name.value()).ok().filter(|_| name.tag() != Tag::BmpString)
 }
 
-fn is_authority(extensions: AnyRef<'_>) -> Option<bool> {
-    let mut all = parts(*parts(extensions)?.first()?)?.into_iter().filter_map(parts);
-    let found = all.find(|it| it.first().is_some_and(|kind| kind.value() == BASIC_CONSTRAINTS))?;
-    parts(AnyRef::from_der(found.last()?.value()).ok()?)?.first()?.decode_as().ok()
+fn extensions(field: AnyRef<'_>) -> Option<Vec<Extension<'_>>> {
+    let mut all = Vec::new();
+    for fields in parts(*parts(field)?.first()?)?.into_iter().filter_map(parts) {
+        let is_critical = fields.get(1)?.decode_as().unwrap_or(false);
+        let (id, value) = (fields.first()?.value(), fields.last()?.value());
+        all.push(Extension { id, is_critical, value });
+    }
+    Some(all)
+}
+
+/// Returns the elements of the extension `id`, whose value is a sequence. Returns `None` if the
+/// extension is absent, and no elements if it is malformed.
+fn sequence<'a>(extensions: &[Extension<'a>], id: &[u8]) -> Option<Vec<AnyRef<'a>>> {
+    let value = extensions.iter().find(|it| it.id == id)?.value;
+    Some(AnyRef::from_der(value).ok().and_then(parts).unwrap_or_default())
+}
+
+impl Extension<'_> {
+    /// Returns whether etcd understands the extension. These are the standard extensions for key
+    /// identifiers, usages, alternative names, constraints, CRL locations and policies.
+    fn is_known(&self) -> bool {
+        matches!(self.id, [0x55, 29, 14 | 15 | 17 | 19 | 30..=33 | 35..=37 | 54])
+    }
+
+    fn forbids_signing(&self) -> bool {
+        // The first byte of a bit string counts its unused bits. etcd ignores an empty key usage.
+        let bits = || AnyRef::from_der(self.value).ok()?.value().get(1..);
+        let forbids = |bits: &[u8]| bits.iter().any(|it| *it != 0) && bits[0] & KEY_CERT_SIGN == 0;
+        self.id == KEY_USAGE && bits().is_none_or(forbids)
+    }
 }
 
 impl<'a> Facts<'a> {
@@ -74,8 +131,46 @@ impl<'a> Facts<'a> {
         let [from, until] = parts(validity)?[..] else { return None };
         let validity = seconds(from).unwrap_or(0)..=seconds(until)?;
         let (serial, common_name) = (serial.value(), common_name(subject));
-        let may_sign = is_version_1 || is_authority(*fields.last()?) == Some(true);
-        Some(Facts { serial, validity, common_name, may_sign, issuer, subject, key })
+        let extensions = extensions(*fields.last()?).unwrap_or_default();
+        let is_ca = sequence(&extensions, BASIC_CONSTRAINTS)
+            .and_then(|fields| fields.first()?.decode_as::<bool>().ok());
+        let may_sign = is_version_1 || is_ca == Some(true);
+        Some(Facts { serial, validity, common_name, may_sign, issuer, subject, key, extensions })
+    }
+
+    /// Checks that the certificate may be part of a client's chain, in any position.
+    pub(crate) fn check_for_clients(&self) -> Result<(), Restriction> {
+        let purposes = sequence(&self.extensions, EXTENDED_KEY_USAGE);
+        if purposes.is_some_and(|all| !all.iter().any(|it| CLIENT_PURPOSES.contains(&it.value()))) {
+            return Err(Restriction::NotForClients);
+        }
+        if self.extensions.iter().any(|it| it.is_critical && !it.is_known()) {
+            return Err(Restriction::UnknownExtension);
+        }
+        Ok(())
+    }
+
+    /// Checks that this CA may vouch for a client, with `intermediates` other CAs between the two.
+    pub(crate) fn check_as_client_ca(&self, intermediates: usize) -> Result<(), Restriction> {
+        self.check_for_clients()?;
+        if self.extensions.iter().any(Extension::forbids_signing) {
+            return Err(Restriction::MayNotSign);
+        }
+        let limit = sequence(&self.extensions, BASIC_CONSTRAINTS)
+            .and_then(|fields| fields.get(1)?.decode_as::<u16>().ok());
+        match limit.map(usize::from) {
+            Some(limit) if intermediates > limit => Err(Restriction::PathLength(limit)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Identifies the certificate in a message, by its common name or else by its serial number.
+    pub(crate) fn label(&self) -> String {
+        let serial = || Vec::from_iter(self.serial.iter().map(|byte| format!("{byte:02X}")));
+        match self.common_name {
+            Some(name) => format!("{name:?}"),
+            None => format!("with serial number {}", serial().concat()),
+        }
     }
 
     /// Returns whether this certificate issued `other`, comparing names only. A certificate does

@@ -7,8 +7,12 @@ use crate::controller::desired::etcd_port::EtcdPort;
 use crate::controller::desired::sidecars::SidecarSpec;
 use crate::controller::host::executable::hex;
 use crate::controller::host::program::Program;
+use crate::controller::host::reach::run::run;
 use crate::controller::host::release::for_architecture;
-use crate::controller::host::sidecar::call::{Files, GROUP_NOTE, Setup, SidecarState, Task};
+use crate::controller::host::sidecar::call::{
+    CaWarning, Files, GROUP_NOTE, Setup, SidecarState, Task,
+};
+use crate::controller::host::sidecar::client_cas;
 use crate::controller::host::sidecar::copies;
 use crate::controller::host::sidecar::copies::password_file;
 use crate::controller::host::sidecar::paths::{
@@ -212,6 +216,21 @@ pub(crate) struct SidecarFacts {
     pub has_files: bool,
 }
 
+/// Checks the client CA file of a host whose agent is too old to do so, which is the case before an
+/// upgrade. Only the certificates in the file leave the host, even if it also contains a key.
+fn fetch_ca_warnings(sidecar: &Sidecar, found: &SidecarState) -> Option<Vec<CaWarning>> {
+    const CERTIFICATES: &str = "/-----BEGIN CERTIFICATE-----/,/-----END CERTIFICATE-----/p";
+    let (path, login) = (client_cas::source(found)?, sidecar.connection.login()?);
+    let command = shell_words::join(["sed", "-n", CERTIFICATES, path.to_str()?]);
+    Some(match run(&sidecar.connection, login.becomes_root, &command) {
+        Ok(output) if output.exit == Some(0) => client_cas::warnings(path, &output.stdout),
+        _ => {
+            let message = format!("cannot check the key usages of the CAs in {}", path.display());
+            vec![CaWarning { message, refuses_all: false }]
+        }
+    })
+}
+
 /// Inspects the hosts of all sidecars, or only of the sidecars listed in `only`.
 ///
 /// An `Err` entry means that a record or a certificate in the local keys directory is unusable. It
@@ -230,7 +249,11 @@ pub(crate) fn inspect(
     let specs = BTreeMap::from_iter(specs.iter().map(|spec| (&*spec.host.name, spec)));
     let looks = in_parallel(&all, |sidecar| {
         let setup = specs.get(sidecar.name()).map(|spec| setup(&sidecar.paths, spec));
-        sidecar.ask(cluster, keys.as_ref(), Task::Look(setup))
+        let mut found = sidecar.ask(cluster, keys.as_ref(), Task::Look(setup))?;
+        if found.ca_warnings.is_none() {
+            found.ca_warnings = fetch_ca_warnings(sidecar, &found);
+        }
+        Ok::<_, Failure>(found)
     });
     // Cache the binaries' descriptions, so that each file is read only once.
     let mut programs = BTreeMap::new();

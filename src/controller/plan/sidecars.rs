@@ -26,6 +26,20 @@ pub(super) fn add_sidecars(specs: &[SidecarSpec], facts: &Facts, plan: &mut Plan
         if let Some(Err(failure)) = spec.map(|spec| deploy(one, spec, plan)) {
             plan.blockers.push(Blocker::Skipped(None, failure));
         }
+        if spec.is_some() {
+            warn_about_cas(one, plan);
+        }
+    }
+}
+
+/// Warns about CAs whose clients the sidecar refuses. A limited path length is common and usually
+/// harmless, so it is reported only if the sidecar's binary or setup changes.
+fn warn_about_cas(one: &SidecarFacts, plan: &mut Plan) {
+    let Ok(found) = &one.found else { return };
+    let wanted = one.program.1.as_ref().ok().map(|program| &program.sum);
+    let changes = !found.is_current || found.program.as_ref() != wanted;
+    for warning in found.ca_warnings.iter().flatten().filter(|it| it.refuses_all || changes) {
+        plan.notes.push(format!("sidecar {}: warning: {}", one.sidecar.name(), warning.message));
     }
 }
 

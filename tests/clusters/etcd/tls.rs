@@ -232,6 +232,59 @@ fn chains_of_company_cas_get_in_as_the_manual_says() {
     });
 }
 
+/// Puts each restriction at each position of a chain. A real etcd, if installed, must agree.
+#[test]
+fn restrictions_apply_to_every_certificate_of_a_chain() {
+    const POSITIONS: [&str; 4] = ["issuer", "root", "intermediate", "pinned"];
+    const CHAINS: &str = r#"root unlisted
+        chains() { printf 'basicConstraints=CA:TRUE%b\n' "$2" >limited
+            echo basicConstraints=CA:TRUE >open
+            sign top$1 unlisted -extfile limited; sign issuer$1 top$1 -extfile v3
+            sign a top$1 -extfile open; sign root$1 a -extfile v3; cat a.pem >>root$1.pem
+            sign b ca -extfile limited; sign intermediate$1 b -extfile v3
+            cat b.pem >>intermediate$1.pem
+            sign pinned$1 unlisted -extfile limited; cat top$1.pem pinned$1.pem >>cas; }
+        cp ca.pem cas"#;
+    let cases = [
+        (",pathlen:1\\nkeyUsage=keyCertSign\\nextendedKeyUsage=clientAuth", [true; 4]),
+        ("\\nextendedKeyUsage=anyExtendedKeyUsage", [true; 4]),
+        ("\\nextendedKeyUsage=serverAuth", [false; 4]),
+        ("\\nkeyUsage=digitalSignature,cRLSign", [false, false, false, true]),
+        (",pathlen:0", [true, false, true, true]),
+        ("\\n1.2.3.4=critical,ASN1:NULL", [false; 4]),
+    ];
+    let _others = beside_others();
+    let cluster = one_node();
+    certificates::make(&cluster, "good");
+    let calls = cases.iter().enumerate().map(|(at, case)| format!("chains {at} '{}'", case.0));
+    openssl(&cluster, &format!("{CHAINS}\n{}", Vec::from_iter(calls).join("\n")));
+    let sidecar = certificates::sidecar(&cluster, "client-ca=cas", &[]);
+    let files = ["--cert-file=server.pem", "--key-file=server.key", "--trusted-ca-file=cas"];
+    let etcd = Server::etcd(&cluster, "https", &files);
+    block_on(async {
+        for server in etcd.iter().chain([&sidecar]) {
+            until("it serves", async || gets_in(&cluster, server, "good").await).await;
+            for (at, (extensions, accepted)) in cases.into_iter().enumerate() {
+                for (position, expected) in POSITIONS.into_iter().zip(accepted) {
+                    let is_accepted = gets_in(&cluster, server, &format!("{position}{at}")).await;
+                    assert_eq!(is_accepted, expected, "{extensions} as {position}");
+                }
+            }
+        }
+    });
+
+    let root = cluster.path("").display().to_string();
+    let host = format!(
+        "paxos_sidecar_rights: read, paxos_sidecar_etcd_port: 2379, \
+         paxos_sidecar_etcd_cert: {root}server.pem, paxos_sidecar_etcd_key: {root}server.key, \
+         paxos_sidecar_etcd_client_ca: {root}cas, ansible_connection: local"
+    );
+    cluster
+        .edit_inventory(|nodes| format!("{nodes}\npaxos_sidecars: {{hosts: {{db: {{{host}}}}}}}"));
+    let plan = cluster.ctl(&["plan"]).said();
+    assert!(plan.contains("\"top2\"") && !plan.contains("\"top1\""), "{plan}");
+}
+
 #[test]
 fn a_revocation_or_the_end_of_a_ca_closes_only_its_connections() {
     let _others = beside_others();

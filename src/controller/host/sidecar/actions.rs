@@ -6,7 +6,7 @@
 use super::call::{Files, Setup, SidecarCall, SidecarState, Task};
 use super::paths::{ACCOUNT, CERTIFICATE, KEY, KNOWN_HOSTS, OWNER, SSH_CONFIG, SidecarPaths};
 use super::report::Report;
-use super::{copies, paths, service};
+use super::{client_cas, copies, paths, service};
 use crate::controller::host::executable::{compare, hex, sha256};
 use crate::controller::host::found::FileState;
 use crate::controller::host::remove::remove_known;
@@ -101,6 +101,7 @@ fn look(paths: &SidecarPaths, setup: Option<&Setup>) -> io::Result<SidecarState>
         SidecarState { pid, report, key: public_key(paths)?, ..SidecarState::default() };
     let recorded = copies::recorded(paths)?;
     found.copies = copies::compare(paths, setup.map_or(&recorded, |setup| &setup.copies), false)?;
+    found.ca_warnings = Some(client_cas::inspect(&found));
 
     let read = |name| unless_missing(fs::read_to_string(paths.file(name)));
     for name in SENT {

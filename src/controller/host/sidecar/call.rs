@@ -114,6 +114,9 @@ pub(crate) struct SidecarState {
     /// report them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) sources: Option<BTreeMap<String, PathBuf>>,
+    /// The warnings about the client CA file, or `None` if the agent is too old to check it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) ca_warnings: Option<Vec<CaWarning>>,
     /// The recorded group. Versions up to 0.4.0 do not write or report it, so use
     /// [`SidecarState::group`] instead of this field.
     pub(crate) group_record: Option<GroupRecord>,
@@ -138,6 +141,14 @@ pub(crate) struct CopyState {
     pub expires: Option<u64>,
     /// The reason why the source file is unusable, if it is.
     pub fault: Option<String>,
+}
+
+/// A warning about one certificate in the client CA file.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct CaWarning {
+    pub(crate) message: String,
+    /// False if only some of the clients that depend on the certificate may be refused.
+    pub(crate) refuses_all: bool,
 }
 
 impl SidecarState {

@@ -1,0 +1,34 @@
+//! Finds the certificates in a sidecar's client CA file whose clients the sidecar refuses.
+
+use super::call::{CaWarning, SidecarState};
+use super::copies::CLIENT_CA;
+use crate::etcd::tls::{Pem, restrictions};
+use crate::etcd::x509::Restriction;
+use std::path::Path;
+
+/// Returns the path of the original client CA file, if the sidecar has a usable one.
+pub(crate) fn source(found: &SidecarState) -> Option<&Path> {
+    let copy = found.copies.iter().find(|it| it.name == CLIENT_CA && it.fault.is_none())?;
+    Some(&copy.source)
+}
+
+/// Returns the warnings for the CA file at `path`, whose contents are `pem`.
+pub(crate) fn warnings(path: &Path, pem: &[u8]) -> Vec<CaWarning> {
+    let warning = |(label, restriction): (String, Restriction)| {
+        let refuses_all = !matches!(restriction, Restriction::PathLength(_));
+        let clients = if refuses_all { "that depend on it" } else { "with a longer chain" };
+        let message = format!(
+            "the certificate {label} in {} {restriction}, so clients {clients} are refused, as in \
+             etcd",
+            path.display()
+        );
+        CaWarning { message, refuses_all }
+    };
+    restrictions(pem).into_iter().map(warning).collect()
+}
+
+/// Reads the client CA file on this host, and returns its warnings.
+pub(super) fn inspect(found: &SidecarState) -> Vec<CaWarning> {
+    let inspect = |path| Some(warnings(path, Pem::read(path).ok()?.bytes()));
+    source(found).and_then(inspect).unwrap_or_default()
+}

@@ -5,9 +5,21 @@
 //! stale.
 //!
 //! The addresses are stored as a space-separated list. Each entry is `IP:PORT`, an advertised URL,
-//! or `IP:PORT@HOSTNAME` for a loopback or wildcard address.
+//! or `IP:PORT@HOSTNAME` for a loopback or wildcard address. One more entry is a random ID, which
+//! distinguishes imports from the same addresses. Older versions neither write nor use the ID.
 
 use std::net::{SocketAddr, UdpSocket};
+
+const ID_PREFIX: &str = "id=";
+
+/// Creates the list entry that identifies an import.
+pub(crate) fn new_id() -> String {
+    format!("{ID_PREFIX}{:016x}", rand::random::<u64>())
+}
+
+pub(crate) fn has_id(list: &str) -> bool {
+    list.split(' ').any(|entry| entry.starts_with(ID_PREFIX))
+}
 
 /// Formats the list entry for an address at which this machine reached etcd.
 pub(crate) fn word(address: SocketAddr) -> String {

@@ -90,8 +90,9 @@ async fn check_empty(cluster: &impl Ask, plan: &EtcdSource) -> Result<(), Failur
         let hint = "if an interrupted import left them, and no client uses them";
         ("prefix", &plan.prefix[..], format!("{hint}, {}", delete_command(plan)))
     } else {
-        let hint = "check that this is the right cluster. Delete what a rehearsal or an \
-                    interrupted import left; for a second application, name its prefix and --add";
+        let hint = "check that this is the right cluster. Delete what a rehearsal, an earlier \
+                    migration or an interrupted import left; for a second application, name its \
+                    prefix and --add";
         ("store", &[][..], hint.to_owned())
     };
     match count_keys(cluster, KeyRange::prefix(prefix)).await? {

@@ -6,7 +6,7 @@ use crate::etcd::client::{Client, TlsFiles};
 use crate::etcd::members::{MEMBERS_MAX, member_url};
 use crate::etcd::messages::{Empty, MemberListResponse};
 use crate::etcd::methods::Method;
-use crate::etcd::serving::word;
+use crate::etcd::serving::{new_id, word};
 use futures::future::join_all;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -54,7 +54,8 @@ pub(super) async fn serving(source: &Source<'_>) -> (String, bool) {
     // A probe can also fail because of a missing certificate or a tunnel. So count the import's own
     // connection too, if it uses an advertised port.
     live.extend(own.filter(|own| urls.iter().any(|url| has_port(url, own))));
-    let mut words: Vec<_> = own.iter().chain(&live).copied().map(word).collect();
+    let mut words = vec![new_id()];
+    words.extend(own.iter().chain(&live).copied().map(word));
     // Include unreachable members that advertise a port on which etcd still responds, because they
     // have not been migrated either.
     for url in urls {

@@ -2,6 +2,7 @@
 //! listener a `Door`.
 
 use super::gate::{Guard, Proof, Token};
+use super::import::StaleImports;
 use super::server::{Door, serve};
 use super::tcp_port::TcpPort;
 use super::tls::TlsListener;
@@ -32,10 +33,11 @@ pub(in crate::sidecar) async fn open(
     for listen in port.iter().flat_map(|port| &port.listens) {
         listeners.push((*listen, TcpPort::open(listen.address, awaits_import).await?));
     }
+    let ports = Vec::from_iter(listeners.iter().map(|(_, it)| it.clone()));
+    let stale = StaleImports::open(settings, &ports);
     if let Some(import) = import {
         etcd.metrics.awaits_import.set(1);
-        let ports = listeners.iter().map(|(_, it)| it.clone()).collect();
-        serving.spawn(Arc::clone(&etcd).await_import(import, ports));
+        serving.spawn(Arc::clone(&etcd).await_import(import, ports, stale));
     }
     let door = |url: String, members, guard, connections_max: usize| {
         info!(

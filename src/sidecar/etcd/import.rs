@@ -3,15 +3,24 @@
 //!
 //! Otherwise a client could see the empty store and act on it. For example, Patroni would bootstrap
 //! a new database.
+//!
+//! An import is stale if clients could write to etcd after it, and a stale import is never served.
+//! The sidecar detects this in two ways: the import recorded that etcd was still at the sidecar's
+//! address, or the sidecar saw etcd on its port when the import was already complete.
 
-use super::tcp_port::TcpPort;
+use super::tcp_port::{Holder, TcpPort};
 use super::{Etcd, TIMEOUT, member};
 use crate::etcd::serving;
 use crate::sidecar::etcd_settings::AwaitedImport;
 use crate::sidecar::keys;
+use crate::sidecar::settings::SidecarSettings;
+use crate::transport::pki::certify::write_file;
 use crate::wire::client_request::{ImportStep, Request, Response};
 use crate::wire::error::{Code, Failure};
 use bytes::Bytes;
+use futures::future::join_all;
+use serde::{Deserialize, Serialize};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -21,13 +30,107 @@ use tracing::{info, warn};
 /// migration's write downtime.
 const ASK_EVERY: Duration = Duration::from_millis(200);
 
-const REHEARSAL: &str = "the import in the store was complete while etcd had this port, so it is \
-                         a rehearsal: delete its prefix, and import again once etcd has moved";
+const STALE: &str = "the import in the store was complete while etcd had this port, so it is a \
+                     rehearsal or an earlier migration, and is not served: delete its prefix, and \
+                     import again once etcd has moved. If you are sure that the store is current, \
+                     start the sidecar without --etcd-await-import";
+
+/// The imports that were complete when the sidecar last saw etcd on one of its ports.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+enum Stale {
+    /// The sidecar saw etcd, but no node has responded yet. All imports in the first response count
+    /// as stale.
+    Unknown,
+    /// The imports, each identified by its [list of addresses](serving).
+    Known(Vec<String>),
+}
+
+impl Stale {
+    const NONE: Stale = Stale::Known(Vec::new());
+
+    /// Returns the next state, given the `complete` imports, and whether etcd had a port after they
+    /// were read.
+    fn after(&self, complete: &[String], sees_etcd: bool) -> Stale {
+        match self {
+            Stale::Known(stale) if !sees_etcd => {
+                // Forget a deleted import that has no ID, because the next one may look the same.
+                let kept = stale.iter().filter(|it| serving::has_id(it) || complete.contains(it));
+                Stale::Known(kept.cloned().collect())
+            }
+            _ => Stale::Known(complete.to_vec()),
+        }
+    }
+
+    fn includes(&self, import: &str) -> bool {
+        match self {
+            Stale::Unknown => true,
+            Stale::Known(stale) => stale.iter().any(|it| it == import),
+        }
+    }
+}
+
+/// Keeps the stale imports in a file next to one of the sidecar's sockets, so that they stay stale
+/// if the sidecar restarts after etcd has left the port.
+pub(super) struct StaleImports {
+    stale: Stale,
+    file: Option<PathBuf>,
+}
+
+impl StaleImports {
+    /// Reads the file. Deletes it if the sidecar no longer waits for an import.
+    pub(super) fn open(settings: &SidecarSettings, ports: &[TcpPort]) -> StaleImports {
+        let sockets = [&settings.etcd_socket, &settings.socket, &settings.api_socket];
+        // `paxos-ctl` deletes files with such a name together with the socket.
+        let file = sockets.into_iter().flatten().find_map(|socket| {
+            let name = format!(".{}.stale-imports", socket.file_name()?.display());
+            std::path::absolute(socket.with_file_name(name)).ok()
+        });
+        let saved = file.as_ref().and_then(|file| std::fs::read(file).ok());
+        let stale =
+            saved.map_or(Stale::NONE, |it| serde_json::from_slice(&it).unwrap_or(Stale::Unknown));
+        let mut imports = StaleImports { stale, file };
+        if settings.etcd_import.is_none() {
+            imports.set(Stale::NONE);
+        } else if ports.iter().any(|port| port.began_with_etcd) {
+            imports.set(Stale::Unknown);
+        }
+        imports
+    }
+
+    fn set(&mut self, stale: Stale) {
+        if std::mem::replace(&mut self.stale, stale) == self.stale {
+            return;
+        }
+        let Some(file) = &self.file else { return };
+        let saved = if self.stale == Stale::NONE {
+            std::fs::remove_file(file).map_err(|error| error.to_string())
+        } else {
+            let text = serde_json::json!(self.stale).to_string();
+            write_file(file, text.as_bytes(), 0o600).map_err(|error| error.to_string())
+        };
+        if let Err(error) = saved {
+            warn!(file = %file.display(), error, "cannot save which imports are stale");
+        }
+    }
+
+    /// Updates the state after the `complete` imports were read. Returns whether this sidecar has
+    /// all of its ports.
+    async fn observe(&mut self, complete: &[String], ports: &[TcpPort]) -> bool {
+        let holders = join_all(ports.iter().map(TcpPort::holder)).await;
+        let sees_etcd = holders.contains(&Holder::Etcd);
+        if !sees_etcd && holders.contains(&Holder::ServingSidecar) {
+            self.set(Stale::NONE);
+        } else {
+            self.set(self.stale.after(complete, sees_etcd));
+        }
+        holders.iter().all(|holder| *holder == Holder::ThisSidecar)
+    }
+}
 
 impl Etcd {
     /// Returns, for each completed import, the addresses on which etcd was serving when that import
     /// finished.
-    async fn sources(&self, prefix: Option<Bytes>) -> Result<Vec<Bytes>, Failure> {
+    async fn sources(&self, prefix: Option<Bytes>) -> Result<Vec<String>, Failure> {
         let ask = |step| async move {
             keys::ask(&self.cluster, &mut Request::ImportStep(step).into(), TIMEOUT).await
         };
@@ -36,15 +139,17 @@ impl Etcd {
             return Ok(Vec::new());
         }
         match ask(ImportStep::FindSources(prefix)).await {
-            Ok(Response::ImportSources { sources, .. }) => Ok(sources),
+            Ok(Response::ImportSources { sources, .. }) => {
+                Ok(sources.iter().map(|it| String::from_utf8_lossy(it).into_owned()).collect())
+            }
             // The cluster version is too old to record the addresses.
-            Err(Failure { code: Code::ConditionFailed, .. }) => Ok(vec![Bytes::new()]),
+            Err(Failure { code: Code::ConditionFailed, .. }) => Ok(vec![String::new()]),
             other => other.map(|_| Vec::new()),
         }
     }
 
-    fn replaces(&self, source: &[u8], ports: &[TcpPort]) -> bool {
-        String::from_utf8_lossy(source).split(' ').any(|word| {
+    fn replaces(&self, source: &str, ports: &[TcpPort]) -> bool {
+        source.split(' ').any(|word| {
             self.advertised_id == Some(member::id_of(word))
                 || ports.iter().any(|port| serving::is_replaced_by(word, port.address))
         })
@@ -57,26 +162,27 @@ impl Etcd {
         self: Arc<Etcd>,
         AwaitedImport { prefix }: AwaitedImport,
         ports: Vec<TcpPort>,
+        mut imports: StaleImports,
     ) {
         info!(prefix, "etcd's API answers \"no leader\" until an import from etcd is complete");
         let prefix = prefix.map(Bytes::from);
         let asking = async {
             let (mut said, mut has_warned) = (None, false);
             loop {
-                // While etcd still listens on one of the ports it can accept writes, even if the
-                // import is recorded as complete.
-                let has_ports = ports.iter().all(TcpPort::is_taken);
                 match self.sources(prefix.clone()).await {
                     Ok(all) => {
-                        let is_real = all.iter().any(|source| !self.replaces(source, &ports));
-                        if is_real && has_ports {
+                        let has_ports = imports.observe(&all, &ports).await;
+                        let is_current = all.iter().any(|import| {
+                            !self.replaces(import, &ports) && !imports.stale.includes(import)
+                        });
+                        if is_current && has_ports {
                             break;
                         }
-                        let is_rehearsal = !is_real && !all.is_empty();
-                        if is_rehearsal && !has_warned {
-                            warn!("{REHEARSAL}");
+                        let is_stale = !is_current && !all.is_empty();
+                        if is_stale && !has_warned {
+                            warn!("{STALE}");
                         }
-                        has_warned = is_rehearsal;
+                        has_warned = is_stale;
                     }
                     Err(Failure { code, message, hint, .. })
                         if said.replace(code) != Some(code) =>
@@ -88,9 +194,41 @@ impl Etcd {
                 tokio::time::sleep(ASK_EVERY).await;
             }
             info!("the import is complete");
+            ports.iter().for_each(TcpPort::mark_as_serving);
             self.awaits_import.store(false, Ordering::Release);
             self.metrics.awaits_import.set(0);
         };
         self.stop.run_until_cancelled(asking).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Tries every sequence in which each poll finds a new import or the same one as before.
+    #[test]
+    fn an_import_is_stale_exactly_if_etcd_was_seen_after_it() {
+        const POLLS: u32 = 6;
+        for polls_with_etcd in 1..POLLS {
+            for new_imports in 0..1_u32 << POLLS {
+                let (mut stale, mut import, mut since) = (Stale::Unknown, serving::new_id(), 0);
+                for poll in 0..POLLS {
+                    if new_imports & (1 << poll) != 0 {
+                        (import, since) = (serving::new_id(), poll);
+                    }
+                    stale = stale.after(std::slice::from_ref(&import), poll < polls_with_etcd);
+                    assert_eq!(stale.includes(&import), since < polls_with_etcd);
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn an_import_without_an_id_is_stale_until_it_is_deleted() {
+        let import = [String::new()];
+        let stale = Stale::Unknown.after(&import, false).after(&import, false);
+        assert!(stale.includes(""));
+        assert!(!stale.after(&[], false).after(&import, false).includes(""));
     }
 }

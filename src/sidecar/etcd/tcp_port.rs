@@ -9,10 +9,11 @@ use crate::wire::error::Failure;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::io::{self, ErrorKind::AddrInUse};
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::os::unix::net::{self as unix, UnixDatagram};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::OnceCell;
+use tokio::sync::Mutex;
 use tracing::{info, warn};
 
 /// How often to retry binding a port that is in use. After etcd releases the port, clients find it
@@ -49,35 +50,111 @@ pub(super) struct TcpPort {
     pub(super) address: SocketAddr,
     /// The networks from which clients are accepted, or `None` to accept any client.
     pub(super) networks: Option<Networks>,
-    listener: Arc<OnceCell<TcpListener>>,
+    /// Whether etcd had the port when the sidecar started.
+    pub(super) began_with_etcd: bool,
+    sockets: Arc<Sockets>,
+}
+
+#[derive(Default)]
+struct Sockets {
+    listener: OnceLock<TcpListener>,
+    /// See [`TcpPort::mark_as_serving`]. It is closed after the listener.
+    marker: OnceLock<UnixDatagram>,
+    /// Held while binding, so that one task does not mistake another task's listener for etcd.
+    binding: Mutex<()>,
+}
+
+/// The process that listens on a port.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Holder {
+    ThisSidecar,
+    /// Another sidecar that has waited for an import, and now serves it.
+    ServingSidecar,
+    /// Any other process is assumed to be etcd. It cannot be asked, because it may require a client
+    /// certificate.
+    Etcd,
+}
+
+/// Returns the name of a port's marker socket. Like the port, an abstract name belongs to a network
+/// namespace, and is released when its process exits.
+#[cfg(target_os = "linux")]
+fn marker_name(port: SocketAddr) -> io::Result<unix::SocketAddr> {
+    use std::os::linux::net::SocketAddrExt;
+    unix::SocketAddr::from_abstract_name(format!("paxos-sidecar/{port}"))
+}
+
+#[cfg(not(target_os = "linux"))]
+fn marker_name(_port: SocketAddr) -> io::Result<unix::SocketAddr> {
+    Err(io::ErrorKind::Unsupported.into())
 }
 
 impl TcpPort {
     /// Binds `address`. If the port is in use and `may_wait` is set, this succeeds anyway, and
     /// `accept` binds the port once it is free.
     pub(super) async fn open(address: SocketAddr, may_wait: bool) -> Result<TcpPort, Failure> {
+        let mut port =
+            TcpPort { address, networks: None, began_with_etcd: false, sockets: Arc::default() };
         match try_listen(address).await {
             Ok(listener) => {
-                let address = listener.local_addr().unwrap_or(address);
-                Ok(TcpPort { address, networks: None, listener: Arc::new(listener.into()) })
+                port.address = listener.local_addr().unwrap_or(address);
+                port.sockets.listener.get_or_init(|| listener);
             }
             Err(error) if may_wait && error.kind() == AddrInUse => {
                 warn!(%address, "another process has the port of etcd's API; waiting for it");
-                Ok(TcpPort { address, networks: None, listener: Arc::default() })
+                port.began_with_etcd = port.holder().await == Holder::Etcd;
             }
-            Err(error) => Err(cannot_listen(address, &error)),
+            Err(error) => return Err(cannot_listen(address, &error)),
+        }
+        Ok(port)
+    }
+
+    /// Shows other sidecars on this machine that the port serves the imported data. A successor
+    /// that starts before this sidecar has exited then does not mistake it for etcd.
+    pub(super) fn mark_as_serving(&self) {
+        if let Ok(marker) = marker_name(self.address).and_then(|it| UnixDatagram::bind_addr(&it)) {
+            self.sockets.marker.get_or_init(|| marker);
         }
     }
 
-    pub(super) fn is_taken(&self) -> bool {
-        self.listener.initialized()
+    fn is_marked(&self) -> bool {
+        marker_name(self.address).and_then(|it| UnixDatagram::unbound()?.connect_addr(&it)).is_ok()
     }
 
-    async fn take(&self) -> io::Result<TcpListener> {
+    /// Takes the port if it is free, and returns who has it now.
+    pub(super) async fn holder(&self) -> Holder {
+        let holder = self.probe().await;
+        if holder != Holder::Etcd {
+            return holder;
+        }
+        // Check again, because a sidecar that is killed may close its marker just before its port.
+        tokio::time::sleep(BIND_EVERY).await;
+        self.probe().await
+    }
+
+    async fn probe(&self) -> Holder {
+        let is_marked = self.is_marked();
+        match self.try_take().await {
+            Ok(_) => Holder::ThisSidecar,
+            Err(_) if is_marked => Holder::ServingSidecar,
+            Err(_) => Holder::Etcd,
+        }
+    }
+
+    async fn try_take(&self) -> io::Result<&TcpListener> {
+        let _binding = self.sockets.binding.lock().await;
+        if let Some(listener) = self.sockets.listener.get() {
+            return Ok(listener);
+        }
+        let listener = try_listen(self.address).await?;
+        info!(address = %self.address, "took the port");
+        Ok(self.sockets.listener.get_or_init(|| listener))
+    }
+
+    async fn take(&self) -> io::Result<&TcpListener> {
         loop {
-            match try_listen(self.address).await {
+            match self.try_take().await {
                 Err(error) if error.kind() == AddrInUse => tokio::time::sleep(BIND_EVERY).await,
-                bound => return bound.inspect(|_| info!(address = %self.address, "took the port")),
+                bound => return bound,
             }
         }
     }
@@ -89,7 +166,7 @@ impl Listener for TcpPort {
     const HIDES_CLOSE: bool = TcpListener::HIDES_CLOSE;
 
     async fn accept(&self) -> io::Result<TcpStream> {
-        let listener = self.listener.get_or_try_init(|| self.take()).await?;
+        let listener = self.take().await?;
         loop {
             let stream = Listener::accept(listener).await?;
             let Ok(client) = stream.peer_addr() else { continue };

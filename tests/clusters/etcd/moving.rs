@@ -263,6 +263,32 @@ fn a_forgotten_rehearsal_is_never_served_and_the_real_import_always() {
 }
 
 #[test]
+fn the_import_of_an_earlier_migration_is_not_served_even_after_a_restart() {
+    let _others = beside_others();
+    block_on(async {
+        let it = Move::new().await;
+        it.import("first/").expect(0);
+        let etcd = std::net::TcpListener::bind(("127.0.0.1", super::free_port())).unwrap();
+        let address = etcd.local_addr().unwrap().to_string();
+        let socket = format!("--etcd-socket={}", it.cluster.path("own.sock").display());
+        let flags = ["--etcd-await-import", "--etcd-auth=none", &socket];
+        let start = || Server::sidecar_at(&it.cluster, address.clone(), &flags);
+        let first = start();
+        let saved = || std::fs::read_to_string(it.cluster.path(".own.sock.stale-imports")).ok();
+        poll_until("it has seen the import", || saved().filter(|text| text.contains("id=")));
+        drop((first, etcd));
+        let restarted = start();
+        assert_eq!(read(&restarted).await, Err(Status::NO_LEADER));
+        drop(restarted);
+
+        it.sh("paxos delete --prefix first/").expect(0);
+        it.import("first/").expect(0);
+        let last = start();
+        until("it serves", async || read(&last).await.is_ok()).await;
+    });
+}
+
+#[test]
 fn an_import_waits_for_the_new_port_of_etcd() {
     let _others = beside_others();
     let it = block_on(Move::new());

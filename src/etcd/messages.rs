@@ -99,7 +99,10 @@ messages! {
 
 // Membership, maintenance, authentication and health.
 messages! {
-    Member { 1 id as "ID": u64, 2 name: string, 4 client_urls as "clientURLs": [string], }
+    Member {
+        1 id as "ID": u64, 2 name: string, 3 peer_urls as "peerURLs": [string],
+        4 client_urls as "clientURLs": [string],
+    }
     MemberListResponse { 1 header: Header, 2 members: [Member], }
     StatusResponse {
         1 header: Header, 2 version: string, 3 db_size as "dbSize": i64, 4 leader: u64,

@@ -31,7 +31,7 @@ mod loop_metrics;
 pub mod metrics;
 pub mod peer_metrics;
 pub mod phase_metrics;
-mod process;
+pub(crate) mod process;
 pub(crate) mod progress_metrics;
 pub(crate) mod recent;
 pub(crate) mod resources;

@@ -35,6 +35,8 @@ const SAME_URL: &str = "members advertise the same URL: give each host its own a
                         inventory";
 const OLD_CLUSTER: &str = "below cluster version 6, waiting sidecars serve the copy of a rehearsal \
                            too: raise the version first";
+const WEBSOCKET: &str = "watches over WebSocket are not served: check that all clients use gRPC or \
+                         plain HTTP requests";
 const UNSEEN: &str = "not seen: settings in etcd's environment or file, and those of other \
                       members; check --max-txn-ops, --max-request-bytes, --listen-client-urls, \
                       --client-crl-file and --client-cert-allowed-hostname";
@@ -78,7 +80,7 @@ impl Installation {
             Vec::from_iter(inventory::lines(&self).iter().map(|it| one_line(it))).join("\n");
         let mut lines = vec![line];
         lines.extend(obstacles.iter().map(|it| format!("obstacle: {it}")));
-        lines.push(UNSEEN.to_owned());
+        lines.extend([UNSEEN, WEBSOCKET].map(str::to_owned));
         lines.push(match self.checks_users {
             true => "etcd checks its users".to_owned(),
             false => "etcd checks no users: its authentication is off".to_owned(),
@@ -90,6 +92,7 @@ impl Installation {
             .with_some("users", self.users.text)
             .with("checks_users", self.checks_users)
             .with("obstacles", Vec::from_iter(obstacles))
+            .with("note", WEBSOCKET)
             .with("inventory", inventory);
         Answer::Short(fields, lines.join("\n"))
     }

@@ -68,7 +68,9 @@ impl Etcd {
         let member = |(id, url): (u64, &str)| {
             let host = url.split_once("://").map(|it| it.1).filter(|_| !door.members.is_empty());
             let url = reached.as_deref().unwrap_or(url);
-            Member { id, name: host.unwrap_or("paxos").to_owned(), client_urls: vec![url.into()] }
+            let (name, urls) = (host.unwrap_or("paxos").to_owned(), vec![url.to_owned()]);
+            // A sidecar has no peer port, but some clients expect every member to have a peer URL.
+            Member { id, name, peer_urls: urls.clone(), client_urls: urls }
         };
         let members = self.members_at(door).into_iter().map(member).collect();
         MemberListResponse { header: self.header(), members }

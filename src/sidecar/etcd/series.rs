@@ -4,6 +4,7 @@
 use crate::etcd::methods::Method;
 use crate::etcd::status::Status;
 use crate::sidecar::cluster::{Cluster, ask_line};
+use crate::telemetry::process::resident_bytes;
 use serde_json::Value;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -128,6 +129,7 @@ impl Series {
         self.scraped.notify_one();
         let Seen { leaders, store, .. } = *self.seen();
         let ((bytes, limit), failed) = (store.unzip(), self.failed_writes.load(Relaxed));
+        let resident = resident_bytes().map(i64::cast_unsigned);
         let mut page = String::new();
         for (name, help, value) in [
             ("etcd_server_has_leader", "1 while a quorum serves this sidecar", Some(serves.into())),
@@ -135,6 +137,7 @@ impl Series {
             ("etcd_server_proposals_failed_total", "writes without an outcome", Some(failed)),
             ("etcd_mvcc_db_total_size_in_bytes", "memory that the store takes", bytes),
             ("etcd_server_quota_backend_bytes", "memory that the store may take", limit),
+            ("process_resident_memory_bytes", "resident memory of this sidecar", resident),
         ] {
             page.extend(value.map(|value| format!("{}{name} {value}\n", family(name, help))));
         }

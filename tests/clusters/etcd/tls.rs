@@ -148,6 +148,7 @@ fn sidecars_that_advertise_give_one_list_and_one_leader() {
             let header = header.unwrap();
             let own = members.iter().find(|member| member.id == header.member_id).unwrap();
             assert_eq!((&own.client_urls[0], members.len()), (url, 2));
+            assert_eq!(own.peer_urls, own.client_urls);
             let status: StatusResponse = client.call(Method::Status, &Empty {}).await.unwrap();
             assert!(members.iter().any(|member| member.id == status.leader));
             seen.push((header.cluster_id, members, status.leader));
@@ -181,6 +182,7 @@ fn the_port_answers_the_health_check_of_grpc_and_shows_metrics() {
         let limit = cluster.status("node1").unwrap()["store"]["bytes_max"].take();
         for line in [
             "paxos_sidecar_requests",
+            "\nprocess_resident_memory_bytes ",
             "\netcd_server_has_leader 1\n",
             "\netcd_server_leader_changes_seen_total 1\n",
             &format!("\netcd_server_quota_backend_bytes {limit}\n"),

@@ -64,7 +64,7 @@ back_up_and_renew() {
     timeout 180 paxos-ctl keys renew
 }
 
-kill_sidecar() { kill -KILL "$(<"state/paxos/move/sidecar@$1/sidecar.pid")"; }
+kill_sidecar() { kill -KILL "$(<"state/paxos/move/sidecar@$1-api/sidecar.pid")"; }
 
 kill_a_sidecar_and_the_leader() {
     local leader

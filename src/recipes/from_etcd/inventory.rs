@@ -16,6 +16,16 @@ const PORT_MIN: u16 = 1024;
 /// The maximum length of a sidecar's host name in the inventory.
 const NAME_BYTES_MAX: usize = 56;
 
+/// Appended to a member's name to form the name of its sidecar's host. Inventory entries with the
+/// same name share their variables, and nodes are often named like etcd's members. Without the
+/// suffix, the sidecar's `ansible_host` would change the address of such a node.
+const HOST_SUFFIX: &str = "-api";
+
+const ABOUT_HOSTS: [&str; 2] = [
+    "    # Keep these names different from those of the nodes, even on the same machine.",
+    "    # Add any login variables that a host needs, such as ansible_user.",
+];
+
 /// A client URL of an etcd member.
 pub(super) struct Url {
     text: String,
@@ -153,11 +163,13 @@ pub(super) fn lines(etcd: &Installation) -> Vec<String> {
     let mut lines = Vec::from(head.map(String::from));
     lines.extend(shared(etcd).iter().map(|line| format!("    {line}")));
     lines.push("  hosts:".to_owned());
+    lines.extend(ABOUT_HOSTS.map(String::from));
     let mut names = BTreeSet::new();
     for member in &etcd.list.members {
         let Some(url) = urls(member).into_iter().next() else { continue };
-        let is_usable = is_plain_name(&member.name) && names.insert(&member.name);
-        let name = if is_usable { member.name.clone() } else { format!("etcd-{:x}", member.id) };
+        let name = format!("{}{HOST_SUFFIX}", member.name);
+        let is_usable = is_plain_name(&name) && names.insert(&member.name);
+        let name = if is_usable { name } else { format!("etcd-{:x}", member.id) };
         let is_named = !url.host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
         let login = match url.port.is_wide() && is_named {
             true => format!("ansible_host: {}", json!(url.host)),

@@ -162,6 +162,7 @@ fn a_dry_run_names_obstacles_and_prints_an_inventory_that_plans() {
     sh(&format!("ETCDCTL_API=2 etcdctl --endpoints {url} set old v")).expect(0);
     let found = dry_run();
     assert!(found["obstacles"][0].to_string().contains("has keys of API v2"), "{found}");
+    assert!(found["inventory"].to_string().contains("default-api"), "{found}");
 
     let nodes = std::fs::read_to_string(cluster.path("inventory.yaml")).unwrap();
     let inventory = format!("{nodes}\n{}\n", found["inventory"].as_str().unwrap());

@@ -59,6 +59,24 @@ fn key_states(cluster: &Cluster, person: &str) -> Vec<Value> {
 }
 
 #[test]
+fn a_sidecar_is_stopped_and_started_only_by_its_full_name() {
+    let _beside_others = beside_others();
+    let cluster = deployed(&["node1: {paxos_sidecar_rights: write}"]);
+    let (node, sidecar) = (cluster.pid("node1"), first(&cluster)["pid"].clone());
+    cluster.ctl(&["stop", "sidecar@node1", "sidecar@typo"]).expect(64);
+    cluster.ctl(&["start", "sidecar@node1"]).expect(0);
+    assert!(runs(&sidecar));
+    cluster.ctl(&["restart", "sidecar@node1"]).expect(0);
+    assert!(!runs(&sidecar));
+    cluster.ctl(&["stop", "sidecar@node1"]).expect(0);
+    cluster.ctl(&["start", "node1"]).expect(0);
+    assert_eq!(first(&cluster)["health"], "stopped");
+    cluster.ctl(&["start", "sidecar@node1"]).expect(0);
+    ask(&cluster, "node1", "put k v").expect(0);
+    assert_eq!(cluster.pid("node1"), node);
+}
+
+#[test]
 fn a_sidecar_follows_the_inventory() {
     let _beside_others = beside_others();
     let cluster = deployed(&[APP]);

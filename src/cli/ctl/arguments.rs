@@ -126,7 +126,7 @@ pub(super) enum ClusterVerb {
         #[command(flatten)]
         force: Force,
     },
-    /// Installs another program on all nodes, one at a time, the leader last
+    /// Installs another program on all nodes, one at a time, the leader last; or sidecar@HOST
     Upgrade {
         #[command(flatten)]
         words: Whole,
@@ -178,9 +178,9 @@ pub(super) enum ClusterVerb {
         passive: bool,
     },
     Bench(BenchArgs),
-    /// Starts stopped nodes, all or those named, and changes nothing else
+    /// Starts stopped nodes, all or those named, or sidecar@HOST; changes nothing else
     Start(Words),
-    /// Stops all nodes, or those named, cleanly
+    /// Stops all nodes, or those named, or sidecar@HOST, cleanly
     Stop(Words),
     /// Restarts nodes, all or those named, one at a time, the leader last
     Restart {

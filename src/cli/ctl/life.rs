@@ -3,14 +3,18 @@
 use super::audit::{journaled, noted, with_progress};
 use super::progress::speaker;
 use super::reply::Reply;
+use super::start::start;
 use crate::cli::{exit, output};
 use crate::controller::apply::deploy::destroy;
 use crate::controller::apply::deploy::operation::Operation;
+use crate::controller::apply::deploy::sidecar_control;
+use crate::controller::apply::left_to_kubernetes::{Task, must_be_ours};
 use crate::controller::apply::nodes::guard::warnings_before_stop;
 use crate::controller::apply::nodes::stop::{Halting, stop};
 use crate::controller::apply::nodes::{self, NodeManager, stop};
 use crate::controller::apply::rotation::sidecars;
 use crate::controller::facts::cluster::{Cluster, Say};
+use crate::controller::facts::sidecars::Sidecar;
 use crate::controller::host::Halt;
 use crate::controller::tools::status::{self, is_known};
 use crate::controller::tools::verify::streams::verify_running;
@@ -125,6 +129,61 @@ pub(crate) fn restart(
     let done = journaled(cluster, verb, &words, &mut speaker(format), restart)?;
     let text = format!("restarted {}\n", done.join(", "));
     Ok(Reply { exit: exit::DONE, text, json: json!({"ok": true, "restarted": done}) })
+}
+
+/// Runs `stop` for `names` that include sidecars. The sidecars are stopped before any named nodes.
+pub(super) fn stop_with_sidecars(
+    cluster: &Cluster,
+    mut names: Vec<String>,
+    format: Format,
+) -> Result<Reply, Failure> {
+    let sidecars = sidecar_control::take_named(cluster, &mut names)?;
+    if !names.is_empty() {
+        must_be_ours(cluster, &names, Task::Stop)?;
+    }
+    let words = Vec::from_iter(sidecars.iter().map(Sidecar::key_name));
+    let pids = noted(cluster, "stop", &words, || sidecar_control::stop(cluster, &sidecars))?;
+    let mut reply = if names.is_empty() {
+        Reply { exit: exit::DONE, text: String::new(), json: json!({"ok": true, "nodes": []}) }
+    } else {
+        halt(cluster, &names, Halt::Gently, format)?
+    };
+    let stopped = words.iter().zip(pids);
+    reply.text.extend(stopped.clone().map(|(name, pid)| match pid {
+        Some(pid) => format!("{name}: stopped (pid {pid})\n"),
+        None => format!("{name}: was not running\n"),
+    }));
+    reply.json["sidecars"] = stopped.map(|(name, pid)| json!({"name": name, "pid": pid})).collect();
+    Ok(reply)
+}
+
+/// Runs `start` or `restart` for `names` that include sidecars. Any named nodes come first, because
+/// a sidecar counts as started only when it has reached a node.
+pub(super) fn start_with_sidecars(
+    cluster: &Cluster,
+    mut names: Vec<String>,
+    restarts: bool,
+    format: Format,
+) -> Result<Reply, Failure> {
+    let sidecars = sidecar_control::take_named(cluster, &mut names)?;
+    // The journal has separate verbs for sidecars, because `resume` applies `restart` to nodes.
+    let (verb, field) =
+        if restarts { ("restart-sidecars", "restarted") } else { ("start-sidecars", "started") };
+    let mut done: Vec<String> = Vec::new();
+    if !names.is_empty() {
+        let command = if restarts { restart } else { start };
+        let mut reply = command(cluster, &names, format)?;
+        done = serde_json::from_value(reply.json[field].take()).unwrap_or_default();
+    }
+    let words = Vec::from_iter(sidecars.iter().map(Sidecar::key_name));
+    let work = |say: Say<'_>| sidecar_control::start(cluster, &sidecars, restarts, say);
+    done.extend(journaled(cluster, verb, &words, &mut speaker(format), work)?);
+    let text = if done.is_empty() {
+        "all of them run already\n".to_owned()
+    } else {
+        format!("{field} {}\n", done.join(", "))
+    };
+    Ok(Reply { exit: exit::DONE, text, json: json!({"ok": true, field: done}) })
 }
 
 pub(super) fn destroy(

@@ -43,6 +43,7 @@ use super::{exit, output};
 use crate::advice::with_invocation;
 use crate::cli::keys::{keys, ssh_config};
 use crate::controller::apply::deploy::operation::DeployOptions;
+use crate::controller::apply::deploy::sidecar_control::is_sidecar;
 use crate::controller::apply::kubernetes::keys_secret::KeysSecret;
 use crate::controller::apply::left_to_kubernetes::must_be_ours;
 use crate::controller::facts::cluster::Cluster;
@@ -62,7 +63,7 @@ use clap::FromArgMatches;
 use deploy::{Invocation, deploy, raise, rollback, upgrade};
 use exec::exec;
 use k8s::k8s;
-use life::{destroy, halt, kill, restart, status, verify};
+use life::{destroy, halt, kill, restart, start_with_sidecars, status, stop_with_sidecars, verify};
 use open::{open, split};
 use plan::show_plan;
 use recover::recover;
@@ -119,7 +120,16 @@ fn act(line: &Arguments, verb: &ClusterVerb, format: Format) -> Result<Reply, Fa
     let secret = KeysSecret::attach(&mut cluster, line.keys_secret.as_deref())?;
 
     let given = Invocation { desired, file: &file, yes: line.yes, format, revision: None };
-    let reply = carry_out(cluster, verb, names, given);
+    let has_sidecars = names.iter().any(|name| is_sidecar(name));
+    cluster.force = verb.is_forced();
+    let reply = match verb {
+        ClusterVerb::Stop(_) if has_sidecars => stop_with_sidecars(&cluster, names, format),
+        ClusterVerb::Start(_) | ClusterVerb::Restart { .. } if has_sidecars => {
+            let restarts = matches!(verb, ClusterVerb::Restart { .. });
+            start_with_sidecars(&cluster, names, restarts, format)
+        }
+        _ => carry_out(cluster, verb, names, given),
+    };
     let saved = secret.map_or(Ok(()), |secret| secret.save());
     reply.and_then(|reply| saved.map(|()| reply))
 }
@@ -131,7 +141,6 @@ fn carry_out(
     given: Invocation<'_>,
 ) -> Result<Reply, Failure> {
     let format = given.format;
-    cluster.force = verb.is_forced();
     if let Some(task) = verb.not_for_pods() {
         must_be_ours(&cluster, &names, task)?;
     }

@@ -11,6 +11,7 @@
 //!   version.
 //! * [`restore`] creates a cluster from a backup, and `revisions` picks its first revision.
 //! * `sidecars` deploys the sidecars, and `reconcile` supports the Helm chart's Job.
+//! * `sidecar_control` stops and starts sidecars without deploying anything.
 //! * [`destroy`] deletes the cluster, after the safety checks in `destroy_check`.
 //! * `operation` encodes a run for the journal, and `resume` finds the remaining work of an
 //!   interrupted run. `superseded` decides whether a later run has taken over that work.
@@ -28,6 +29,7 @@ pub(crate) mod replaced;
 pub mod restore;
 pub(crate) mod resume;
 pub(crate) mod revisions;
+pub(crate) mod sidecar_control;
 pub(crate) mod sidecars;
 mod superseded;
 pub(crate) mod upgrade;

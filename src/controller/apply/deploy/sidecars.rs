@@ -22,7 +22,7 @@ use std::time::Duration;
 
 /// Pause between restarts of sidecars that serve remote clients. gRPC clients retry after about 1 s
 /// and 2.6 s, and must have reconnected to one sidecar before the next goes down.
-const RECONNECT_PAUSE: Duration = Duration::from_secs(4);
+pub(super) const RECONNECT_PAUSE: Duration = Duration::from_secs(4);
 
 impl Deployer<'_> {
     #[expect(clippy::disallowed_methods, reason = "no sidecar knows which clients will come back")]

@@ -53,6 +53,14 @@ pub(crate) fn answer(
             wait_for_node(paths).map(|()| SidecarState::default())
         }
         Task::Remove => remove(paths).map_err(unable("remove it")),
+        Task::Stop => {
+            service::stop(paths).map_err(unable("stop it")).map(|()| SidecarState::default())
+        }
+        Task::Restart => {
+            let found = look(paths, None).map_err(unable("inspect it"))?;
+            service::restart_as_installed(paths, found.group()).map_err(unable("start it"))?;
+            wait_for_node(paths).map(|()| SidecarState::default())
+        }
     }
 }
 
@@ -99,6 +107,7 @@ fn look(paths: &SidecarPaths, setup: Option<&Setup>) -> io::Result<SidecarState>
     let report = pid.and_then(|_| Report::of(paths));
     let mut found =
         SidecarState { pid, report, key: public_key(paths)?, ..SidecarState::default() };
+    found.supports_stop = true;
     let recorded = copies::recorded(paths)?;
     found.copies = copies::compare(paths, setup.map_or(&recorded, |setup| &setup.copies), false)?;
     found.ca_warnings = Some(client_cas::inspect(&found));

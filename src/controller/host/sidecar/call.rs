@@ -62,6 +62,10 @@ pub(crate) enum Task {
     Start(Setup),
     /// Stops the sidecar and deletes its files.
     Remove,
+    /// Stops the sidecar and keeps its files. Requires [`SidecarState::supports_stop`].
+    Stop,
+    /// Like `Start`, but with the installed setup. Requires [`SidecarState::supports_stop`].
+    Restart,
 }
 
 /// The part of a sidecar's configuration that takes a restart to change.
@@ -129,6 +133,9 @@ pub(crate) struct SidecarState {
     pub(crate) lacks_program: bool,
     /// The files that `Task::Remove` kept because `paxos-ctl` did not create them.
     pub(crate) left: Vec<String>,
+    /// Whether the agent understands `Task::Stop` and `Task::Restart`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) supports_stop: bool,
 }
 
 /// The state of the sidecar's copy of a TLS file or a password file.

@@ -28,12 +28,12 @@ fn group_name(setup: &Setup) -> &str {
 }
 
 /// Returns the user and group that a system-wide sidecar runs as, creating the user if necessary.
-/// Returns `None` for other installations.
-fn account(paths: &SidecarPaths, setup: &Setup) -> io::Result<Option<Account>> {
+/// `name` is the name of the group. Returns `None` for other installations.
+fn account(paths: &SidecarPaths, name: &str) -> io::Result<Option<Account>> {
     if !paths.is_system_wide() {
         return Ok(None);
     }
-    let (user, name) = (system::make_account(ACCOUNT, "/nonexistent")?.user, group_name(setup));
+    let user = system::make_account(ACCOUNT, "/nonexistent")?.user;
     let entry = Command::new("getent").args(["group", name]).output()?.stdout;
     let group = String::from_utf8_lossy(&entry).split(':').nth(2).and_then(|id| id.parse().ok());
     let message = format!("the host has no group {name}, which paxos_sidecar_group names");
@@ -49,7 +49,7 @@ pub(super) fn has_unit(paths: &SidecarPaths, setup: &Setup) -> io::Result<bool> 
 pub(crate) fn restart(paths: &SidecarPaths, setup: &Setup) -> io::Result<()> {
     // Validate the group and the source files first, so that a mistake does not take down a working
     // sidecar.
-    let (account, contents) = (account(paths, setup)?, copies::read(&setup.copies));
+    let (account, contents) = (account(paths, group_name(setup))?, copies::read(&setup.copies));
     if let Some(why) = contents.values().find_map(|content| content.as_ref().err()) {
         return Err(io::Error::other(why.clone()));
     }
@@ -82,6 +82,18 @@ pub(super) fn write_settings(directory: &Confined, setup: &Setup) -> io::Result<
     let record = GroupRecord { group: setup.group.clone(), settings: setup.settings.clone() };
     directory.write(GROUP_RECORD, &serde_json::to_vec(&record)?, 0o644)?;
     directory.write(SETTINGS, setup.settings.as_bytes(), 0o644)
+}
+
+/// Stops the sidecar if it is running, and starts it with the files that it already has.
+pub(super) fn restart_as_installed(paths: &SidecarPaths, group: Option<&str>) -> io::Result<()> {
+    let group = group.unwrap_or(ACCOUNT);
+    let sidecar = Sidecar { paths, group, account: account(paths, group)? };
+    service::stop(&sidecar)?;
+    service::start(&sidecar).map(drop)
+}
+
+pub(super) fn stop(paths: &SidecarPaths) -> io::Result<()> {
+    service::stop(&Sidecar { paths, group: ACCOUNT, account: None })
 }
 
 /// Removes the sidecar's systemd unit and stops the sidecar.

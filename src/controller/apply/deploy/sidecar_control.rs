@@ -1,0 +1,99 @@
+//! Stops, starts and restarts the sidecars that an operator names as `sidecar@HOST`. They keep
+//! their installed binary and settings.
+
+use super::sidecars::RECONNECT_PAUSE;
+use crate::controller::apply::nodes::exclusive::Exclusive;
+use crate::controller::desired::sidecars::key_name;
+use crate::controller::facts::cluster::{Cluster, Say};
+use crate::controller::facts::sidecar_ports::PortSettings;
+use crate::controller::facts::sidecars::Sidecar;
+use crate::controller::host::sidecar::call::{SidecarState, Task};
+use crate::controller::host::wait::in_parallel;
+use crate::controller::keys::ClusterKeys;
+use crate::wire::error::{Code, Failure};
+use std::time::Duration;
+
+/// Removes the names of sidecars from `names`, and returns those sidecars.
+pub(crate) fn take_named(
+    cluster: &Cluster,
+    names: &mut Vec<String>,
+) -> Result<Vec<Sidecar>, Failure> {
+    let (all, mut sidecars) = (Sidecar::all(cluster)?, Vec::new());
+    for name in names.extract_if(.., |name| is_sidecar(name)) {
+        let Some(sidecar) = all.iter().find(|it| it.key_name() == name) else {
+            let hint = match Vec::from_iter(all.iter().map(Sidecar::key_name)).join(", ") {
+                known if known.is_empty() => "the inventory has no sidecars".to_owned(),
+                known => format!("the sidecars are {known}"),
+            };
+            return Err(Failure::usage(format!("unknown sidecar {name:?}"), hint));
+        };
+        if !sidecars.contains(sidecar) {
+            sidecars.push(sidecar.clone());
+        }
+    }
+    Ok(sidecars)
+}
+
+/// Returns whether `name` has the form `sidecar@HOST`.
+pub(crate) fn is_sidecar(name: &str) -> bool {
+    name.starts_with(&key_name(""))
+}
+
+/// Inspects a sidecar. Fails unless it is installed with a binary that can stop and start it.
+fn inspect(
+    cluster: &Cluster,
+    keys: Option<&ClusterKeys>,
+    sidecar: &Sidecar,
+) -> Result<SidecarState, Failure> {
+    let (name, found) = (sidecar.name(), sidecar.ask(cluster, keys, Task::Look(None))?);
+    if !found.supports_stop && found.key.is_some() {
+        let message = format!("sidecar {name}: its binary is too old for this command");
+        let hint = ctl_hint!("use systemctl on its host, or upgrade first: {}", "upgrade");
+        return Err(Failure::new(Code::BadSettings, message, hint));
+    }
+    if found.settings.is_none() && found.pid.is_none() {
+        let hint = ctl_hint!("deploy it first: {}", "deploy");
+        return Err(Failure::new(Code::NotFound, format!("sidecar {name} is not installed"), hint));
+    }
+    Ok(found)
+}
+
+/// Stops the sidecars in parallel, and returns the pid of each that was running. If one fails, the
+/// others are still stopped.
+pub(crate) fn stop(cluster: &Cluster, sidecars: &[Sidecar]) -> Result<Vec<Option<u32>>, Failure> {
+    let _exclusive = Exclusive::of_those_here(cluster, "stop", false)?;
+    let keys = cluster.open_keys().ok().flatten();
+    let stopped = in_parallel(sidecars, |sidecar| {
+        let pid = inspect(cluster, keys.as_ref(), sidecar)?.pid;
+        sidecar.ask(cluster, keys.as_ref(), Task::Stop).map(|_| pid)
+    });
+    stopped.into_iter().collect()
+}
+
+/// Starts the sidecars one at a time, and returns the names of those that it started. A running
+/// sidecar is skipped unless `restarts` is set. After a failure, the remaining ones are left alone.
+#[expect(clippy::disallowed_methods, reason = "no sidecar knows which clients will come back")]
+pub(crate) fn start(
+    cluster: &Cluster,
+    sidecars: &[Sidecar],
+    restarts: bool,
+    say: Say<'_>,
+) -> Result<Vec<String>, Failure> {
+    let verb = if restarts { "restart" } else { "start" };
+    let _exclusive = Exclusive::of_those_here(cluster, verb, false)?;
+    let (keys, mut started, mut pause) = (cluster.open_keys()?, Vec::new(), Duration::ZERO);
+    for sidecar in sidecars {
+        let found = inspect(cluster, keys.as_ref(), sidecar)?;
+        if found.pid.is_some() && !restarts {
+            continue;
+        }
+        let ports = PortSettings::parse(&found.settings.unwrap_or_default()).etcd_listen;
+        if restarts && ports.is_some() {
+            std::thread::sleep(std::mem::replace(&mut pause, RECONNECT_PAUSE));
+        }
+        say(&format!("{verb} {}", sidecar.key_name()))?;
+        sidecar.ask(cluster, keys.as_ref(), Task::Restart)?;
+        started.push(sidecar.key_name());
+    }
+    Ok(started)
+}

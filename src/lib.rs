@@ -122,7 +122,7 @@
 //! * The wall clock never affects data, except for the first revision after a restore or a
 //!   recovery. The state machine takes its time from the timestamps of log entries.
 //! * The only `unsafe` code is one call that gets the Unix groups of a local client. There is only
-//!   one SSH implementation. TLS is used only to serve etcd's API and to import data from etcd.
+//!   one SSH implementation. TLS is used only to serve etcd's API and to copy data from or to etcd.
 
 #[macro_use]
 #[cfg_attr(not(feature = "internal-docs"), doc(hidden))]

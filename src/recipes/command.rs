@@ -125,7 +125,9 @@ pub(crate) async fn run(
                 parsed.await.expect("the parser does not panic")?.write(cluster).await?
             }
             Recipe::Follow(_) | Recipe::Register(_) => return Err(local_only("runs no commands")),
-            Recipe::FromEtcd(_) => return Err(local_only("connects to no etcd")),
+            Recipe::FromEtcd(_) | Recipe::ToEtcd(_) => {
+                return Err(local_only("connects to no etcd"));
+            }
             Recipe::Export { .. } => return Err(local_only("reads no files")),
             Recipe::Show { name, is_election } => {
                 let queue = Queue::read(cluster, name, *is_election).await?;

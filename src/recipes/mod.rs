@@ -13,7 +13,7 @@
 //! * [`history`] lists past changes, and [`undo`] reverts them. [`deletion`] deletes a range and
 //!   shows how to undo the deletion.
 //! * [`prune`] revokes leases that have no keys or that belong to a given user.
-//! * [`transfer`] implements `export` and `import`, and [`from_etcd`] imports from etcd.
+//! * [`transfer`] implements `export` and `import`, and [`from_etcd`] copies from and to etcd.
 //! * [`command`] connects a recipe to a command's standard input and output.
 
 mod arrival;

@@ -134,8 +134,11 @@ pub(super) fn run(
             Recipe::Follow(plan) => return Box::pin(super::follow::run(&client, plan)).await,
             _ => {}
         }
-        if let Recipe::FromEtcd(source) = recipe {
-            let shown = Box::pin(from_etcd::import(&client, source)).await?;
+        if let Recipe::FromEtcd(etcd) | Recipe::ToEtcd(etcd) = recipe {
+            let shown = match recipe {
+                Recipe::ToEtcd(_) => Box::pin(from_etcd::export(&client, etcd)).await?,
+                _ => Box::pin(from_etcd::import(&client, etcd)).await?,
+            };
             let is_written = output::stdout(&shown.render(format)) != Written::Failed;
             return Ok(if is_written { 0 } else { Code::Internal.exit() });
         }

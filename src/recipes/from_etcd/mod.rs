@@ -10,8 +10,10 @@
 //! * [`users`] converts etcd's users to sidecar users.
 //! * A dry run also inspects the [`installation`], reports [`obstacles`] to the migration, and
 //!   prints an [`inventory`].
+//! * [`back`] implements the opposite direction, `export --to-etcd`.
 
 mod add;
+mod back;
 mod first;
 mod installation;
 mod inventory;
@@ -20,6 +22,8 @@ mod parts;
 mod reach;
 mod source;
 mod users;
+
+pub(crate) use back::export;
 
 use super::{Ask, txn};
 use crate::wire::client_request::{
@@ -144,12 +148,17 @@ fn delete_command(plan: &EtcdSource) -> String {
     paxos_hint!("run this at the same cluster: {}", "delete --prefix {prefix}{all}")
 }
 
-/// Adapts an error that occurred after some keys were written.
-fn incomplete(Failure { code, message, hint, .. }: Failure, advice: String) -> Failure {
+fn incomplete(failure: Failure, advice: String) -> Failure {
+    incomplete_copy("import", failure, advice)
+}
+
+/// Adapts an error that occurred after `command` had written some keys.
+fn incomplete_copy(command: &str, failure: Failure, advice: String) -> Failure {
+    let Failure { code, message, hint, .. } = failure;
     // These codes guarantee that nothing was changed, which is no longer true.
     let is_passing = matches!(code, Code::NoQuorum | Code::Busy);
     let code = if is_passing { Code::UnknownOutcome } else { code };
-    Failure::new(code, format!("the import is incomplete: {message} ({hint})"), advice)
+    Failure::new(code, format!("the {command} is incomplete: {message} ({hint})"), advice)
 }
 
 /// Records in the store that the import is complete, for sidecars that run with

@@ -1,5 +1,6 @@
 //! Reads keys and leases from etcd for an import, page by page, and reauthenticates when the auth
-//! token expires. It never writes to etcd.
+//! token expires. An import never writes to etcd; an export sends its writes through
+//! [`Source::ask`].
 
 use crate::etcd::client::{Client, PORT_CLOSED, TlsFiles};
 use crate::etcd::frames::Message;

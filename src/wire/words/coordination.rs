@@ -175,11 +175,22 @@ pub(super) const ELECT: VerbSpec = VerbSpec {
 
 pub(super) const EXPORT: VerbSpec = VerbSpec {
     name: "export",
-    forms: &["[PREFIX]"],
+    forms: &["[PREFIX]", "[PREFIX] --to-etcd ENDPOINT"],
     summary: "write keys as lines of JSON that import reads, all at one revision",
-    flags: &[REVISION, option("--from", "FILE", "read a backup on this machine, not the cluster")],
+    flags: &[
+        REVISION,
+        option("--from", "FILE", "read a backup on this machine, not the cluster"),
+        option("--to-etcd", "ENDPOINT", "copy the keys into an empty etcd; stop all writers first"),
+        option("--cacert", "FILE", "the CA of that etcd"),
+        option("--cert", "FILE", "a client certificate for it"),
+        option("--key", "FILE", "the key of that certificate"),
+        option("--user", "NAME", "a user of that etcd"),
+        option("--password-file", "FILE", "the password of that user"),
+    ],
     operands: (0, 1),
-    details: "",
+    details: "With --to-etcd, etcd must have no keys under PREFIX, and its revision must not\n\
+              be lower than the cluster's. Keys get new revisions and start at version 1.\n\
+              Keys with a lease are left out and listed. The copy is compared at the end.",
 };
 
 pub(super) const IMPORT: VerbSpec = VerbSpec {
@@ -420,41 +431,60 @@ fn parse_hold(
     }
 }
 
+/// The flags that describe how to log in to etcd.
+const ETCD_LOGIN: [&str; 5] = ["--cacert", "--cert", "--key", "--user", "--password-file"];
+
+fn without(given: &str, missing: &str) -> Failure {
+    Failure::usage(format!("{given} is given without {missing}"), "give both, or neither")
+}
+
+fn path(word: &[u8]) -> PathBuf {
+    PathBuf::from(OsStr::from_bytes(word))
+}
+
+/// Parses the arguments that `import --from-etcd` and `export --to-etcd` have in common.
+fn parse_etcd(given: &Arguments<'_>, endpoint: &[u8]) -> Result<EtcdSource, Failure> {
+    let text = |word: &[u8]| String::from_utf8_lossy(word).into_owned();
+    let pair = |one, other| match (given.value(one), given.value(other)) {
+        (Some(_), None) => Err(without(one, other)),
+        (None, Some(_)) => Err(without(other, one)),
+        (one, other) => Ok(one.zip(other)),
+    };
+    Ok(EtcdSource {
+        endpoint: text(endpoint),
+        prefix: parse_prefix(operand(given, 0))?,
+        authorities: given.value("--cacert").map(path),
+        identity: pair("--cert", "--key")?.map(|(cert, key)| (path(cert), path(key))),
+        login: pair("--user", "--password-file")?.map(|(user, file)| (text(user), path(file))),
+        adds: false,
+        is_dry_run: false,
+        clients: None,
+    })
+}
+
 pub(super) fn parse_export(given: &Arguments<'_>) -> Result<Meaning, Failure> {
     alone(given, "--from", &["--revision"])?;
+    alone(given, "--to-etcd", &["--revision", "--from"])?;
+    if let Some(endpoint) = given.value("--to-etcd") {
+        return Ok(Recipe::ToEtcd(Box::new(parse_etcd(given, endpoint)?)).into());
+    }
+    if let Some(flag) = ETCD_LOGIN.into_iter().find(|flag| given.has(flag)) {
+        return Err(without(flag, "--to-etcd"));
+    }
     let prefix = parse_prefix(operand(given, 0))?;
     let file = given.value("--from").map(Bytes::copy_from_slice);
     Ok(Recipe::Export { prefix, revision: given.revision("--revision")?, file }.into())
 }
 
 pub(super) fn parse_import(given: &Arguments<'_>) -> Result<Meaning, Failure> {
-    const OF_ETCD: [&str; 8] = [
-        "--add",
-        "--cacert",
-        "--cert",
-        "--key",
-        "--user",
-        "--password-file",
-        "--dry-run",
-        "--client-certs",
-    ];
     alone(given, "--from-etcd", &["--with-leased"])?;
-    let without = |given: &str, missing: &str| {
-        Failure::usage(format!("{given} is given without {missing}"), "give both, or neither")
-    };
-    let text = |word: &[u8]| String::from_utf8_lossy(word).into_owned();
-    let Some(endpoint) = given.value("--from-etcd").map(text) else {
-        return match OF_ETCD.into_iter().find(|flag| given.has(flag)) {
+    let Some(endpoint) = given.value("--from-etcd") else {
+        let mut of_etcd = ["--add", "--dry-run", "--client-certs"].into_iter().chain(ETCD_LOGIN);
+        return match of_etcd.find(|flag| given.has(flag)) {
             Some(flag) => Err(without(flag, "--from-etcd")),
             None if !given.operands.is_empty() => Err(without("a prefix", "--from-etcd")),
             None => Ok(Recipe::Import { with_leased: given.has("--with-leased") }.into()),
         };
-    };
-    let path = |word: &[u8]| PathBuf::from(OsStr::from_bytes(word));
-    let pair = |one, other| match (given.value(one), given.value(other)) {
-        (Some(_), None) => Err(without(one, other)),
-        (None, Some(_)) => Err(without(other, one)),
-        (one, other) => Ok(one.zip(other)),
     };
     let lacking = ["--dry-run", "--cacert"].into_iter().find(|flag| !given.has(flag));
     if let Some(flag) = lacking.filter(|_| given.has("--client-certs")) {
@@ -469,11 +499,7 @@ pub(super) fn parse_import(given: &Arguments<'_>) -> Result<Meaning, Failure> {
         adds: given.has("--add"),
         is_dry_run: given.has("--dry-run"),
         clients: given.value("--client-certs").map(path),
-        endpoint,
-        prefix: parse_prefix(operand(given, 0))?,
-        authorities: given.value("--cacert").map(path),
-        identity: pair("--cert", "--key")?.map(|(cert, key)| (path(cert), path(key))),
-        login: pair("--user", "--password-file")?.map(|(user, file)| (text(user), path(file))),
+        ..parse_etcd(given, endpoint)?
     };
     Ok(Recipe::FromEtcd(Box::new(source)).into())
 }

@@ -84,9 +84,11 @@ pub(crate) enum Recipe {
         with_leased: bool,
     },
     FromEtcd(Box<EtcdSource>),
+    ToEtcd(Box<EtcdSource>),
 }
 
-/// The options of `import --from-etcd`.
+/// The options of `import --from-etcd`. `export --to-etcd` uses the prefix and the options that
+/// describe the connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct EtcdSource {
     pub(crate) endpoint: String,
@@ -139,7 +141,7 @@ impl Recipe {
             Recipe::Hold(_) | Recipe::Take(..) | Recipe::Show { .. } | Recipe::Observe { .. } => {
                 "elect"
             }
-            Recipe::Export { .. } => "export",
+            Recipe::Export { .. } | Recipe::ToEtcd(_) => "export",
             Recipe::Import { .. } | Recipe::FromEtcd(_) => "import",
         }
     }

@@ -289,6 +289,30 @@ fn the_import_of_an_earlier_migration_is_not_served_even_after_a_restart() {
 }
 
 #[test]
+fn an_export_needs_an_empty_etcd_at_a_high_revision_and_lists_leased_keys() {
+    let _others = beside_others();
+    block_on(async {
+        let it = Move::new().await;
+        it.import("").expect(0);
+        let revision = it.sh("paxos put app/001 new -o json").expect(0).json()["revision"].as_i64();
+        let export = || it.sh(&format!("paxos export -o json --to-etcd {}", it.source.address));
+        assert!(export().expect(3).said().contains("already has keys"));
+        let empty = || drop(it.old.ssh("node1", "paxos delete --prefix '' --all").expect(0));
+        empty();
+        assert!(export().expect(3).said().contains("--bump-revision"));
+        let theirs = it.source.grpc().await;
+        until("it has caught up", async || Some(put(&theirs, "k", "").await) >= revision).await;
+        empty();
+
+        let done = export().expect(0).json();
+        assert_eq!(done["left_out"], serde_json::json!([{"key": "app/000"}, {"key": "app/300"}]));
+        let copy = range(&theirs, all_keys()).await;
+        assert_eq!((copy.count, &copy.kvs[0].value[..]), (KEYS - 1, &b"new"[..]));
+        assert!(copy.kvs.iter().all(|key| Some(key.mod_revision) > revision));
+    });
+}
+
+#[test]
 fn an_import_waits_for_the_new_port_of_etcd() {
     let _others = beside_others();
     let it = block_on(Move::new());

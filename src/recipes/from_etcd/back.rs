@@ -1,0 +1,152 @@
+//! `export --to-etcd`: copies the cluster's keys into an empty etcd.
+//!
+//! etcd cannot store a key with a given revision, so every key gets a new one. If a new revision
+//! equalled one that a client remembers, a stale compare-and-swap could succeed. etcd must
+//! therefore have reached the cluster's revision before the first key is written.
+
+use super::parts::changed;
+use super::source::{Source, unread};
+use crate::etcd::messages::{Done, PutRequest, RequestOp, TxnRequest};
+use crate::etcd::methods::Method;
+use crate::recipes::watch::Pages;
+use crate::recipes::{Ask, txn};
+use crate::wire::client_request::{Item, KeyRange, TXN_OPERATIONS_MAX, Txn};
+use crate::wire::error::{Code, Failure};
+use crate::wire::show::answer::Answer;
+use crate::wire::show::escape::{one_line, printable, visible};
+use crate::wire::show::fields::Fields;
+use crate::wire::words::recipe::EtcdSource;
+use bytes::Bytes;
+
+/// The size limit of a transaction, well below etcd's default limit for a request. A larger item is
+/// written in a transaction of its own.
+const BATCH_BYTES: usize = 512 << 10;
+
+/// How far the suggested revision for etcd is above the cluster's, which keeps rising until the
+/// export is repeated.
+const REVISION_MARGIN: u64 = 1_000_000_000;
+
+/// Returns the command that deletes the exported range in etcd.
+fn delete_advice(plan: &EtcdSource) -> String {
+    let prefix = shell_words::quote(&String::from_utf8_lossy(&plan.prefix)).into_owned();
+    format!("run `etcdctl del --prefix {prefix}` against that etcd")
+}
+
+/// Checks that etcd has no keys in the range, and has reached the cluster's `revision`.
+async fn check_target(etcd: &Source<'_>, revision: u64) -> Result<(), Failure> {
+    let mut reader = etcd.reader(0);
+    if let Some(item) = etcd.next(&mut reader).await? {
+        let key = printable(&item.key);
+        let message = format!("nothing was written: etcd already has keys, such as \"{key}\"");
+        let hint = format!(
+            "check that this is the new etcd. If an earlier export left the keys, and no client \
+             uses them, {}",
+            delete_advice(etcd.plan)
+        );
+        return Err(Failure::new(Code::ConditionFailed, message, hint));
+    }
+    if reader.revision.cast_unsigned() < revision {
+        let message = format!(
+            "nothing was written: etcd's revision {} is lower than the cluster's revision \
+             {revision}, so a stale compare-and-swap could succeed",
+            reader.revision
+        );
+        let hint = format!(
+            "restore every member from a snapshot of an empty etcd: `etcdutl snapshot restore FILE \
+             --data-dir DIRECTORY --mark-compacted --bump-revision {}`",
+            revision + REVISION_MARGIN
+        );
+        return Err(Failure::new(Code::ConditionFailed, message, hint));
+    }
+    Ok(())
+}
+
+/// Splits `items` into transactions that fit within etcd's default limits.
+fn batches(items: impl Iterator<Item = Item>) -> Vec<TxnRequest> {
+    let (mut batches, mut bytes) = (Vec::<TxnRequest>::new(), 0);
+    for item in items {
+        let size = item.bytes();
+        let put = PutRequest { key: item.key, value: item.value, ..PutRequest::default() };
+        let put = RequestOp { request_put: Some(put.into()), ..RequestOp::default() };
+        bytes += size;
+        match batches.last_mut() {
+            Some(last) if last.success.len() < TXN_OPERATIONS_MAX && bytes <= BATCH_BYTES => {
+                last.success.push(put);
+            }
+            _ => {
+                batches.push(TxnRequest { success: vec![put], ..TxnRequest::default() });
+                bytes = size;
+            }
+        }
+    }
+    batches
+}
+
+/// Writes the keys that have no lease at `revision`, and returns the names of the others.
+async fn copy(cluster: &impl Ask, etcd: &Source<'_>, revision: u64) -> Result<Vec<Bytes>, Failure> {
+    let keys = KeyRange::Prefix(etcd.plan.prefix.clone());
+    let (mut pages, mut leased) =
+        (Pages::new(keys, (revision > 0).then_some(revision)), Vec::new());
+    while let Some(items) = pages.next(cluster).await? {
+        // Copy the names, so that they do not keep the whole page in memory.
+        let left_out = items.iter().filter(|item| item.lease.is_some());
+        leased.extend(left_out.map(|item| Bytes::copy_from_slice(&item.key)));
+        for batch in batches(items.into_iter().filter(|item| item.lease.is_none())) {
+            etcd.ask::<Done>(Method::Txn.grpc_path(), &batch).await.map_err(|status| {
+                let message = format!("cannot write to etcd: {}", one_line(&status.message));
+                let hint = "check etcd's health and limits, and its user's permissions";
+                Failure::new(unread(etcd.plan, &status).code, message, hint)
+            })?;
+        }
+    }
+    Ok(leased)
+}
+
+/// Compares the current keys of both stores, which reveals a writer on either side. Returns the
+/// number of keys and etcd's revision.
+async fn compare(
+    cluster: &impl Ask,
+    etcd: &Source<'_>,
+    revision: u64,
+) -> Result<(u64, u64), Failure> {
+    let mut pages = Pages::new(KeyRange::Prefix(etcd.plan.prefix.clone()), None);
+    let (mut reader, mut keys) = (etcd.reader(0), 0);
+    while let Some(items) = pages.next(cluster).await? {
+        for ours in items.into_iter().filter(|item| item.lease.is_none()) {
+            let theirs = etcd.next(&mut reader).await?.ok_or_else(|| changed(&ours.key))?;
+            let is_equal = ours.key == theirs.key && ours.value == theirs.value;
+            if !is_equal || ours.revision > revision || theirs.version != 1 {
+                return Err(changed(&ours.key.min(theirs.key)));
+            }
+            keys += 1;
+        }
+    }
+    match etcd.next(&mut reader).await? {
+        Some(extra) => Err(changed(&extra.key)),
+        None => Ok((keys, reader.revision.cast_unsigned())),
+    }
+}
+
+pub(crate) async fn export(cluster: &impl Ask, plan: &EtcdSource) -> Result<Answer, Failure> {
+    let etcd = Source::open(cluster, plan).await?;
+    // Report a missing permission now, while nothing has been written.
+    super::count_keys(cluster, KeyRange::Prefix(plan.prefix.clone())).await?;
+    let revision = txn(cluster, Txn::default()).await?.revision;
+    check_target(&etcd, revision).await?;
+    let incomplete = |failure| {
+        super::incomplete_copy("export", failure, format!("to start over, {}", delete_advice(plan)))
+    };
+    let leased = copy(cluster, &etcd, revision).await.map_err(incomplete)?;
+    let (keys, etcd_revision) = compare(cluster, &etcd, revision).await.map_err(incomplete)?;
+
+    let mut lines = Vec::from_iter(leased.iter().map(|key| format!("left out: {}", visible(key))));
+    lines.push(format!(
+        "exported and compared {keys} keys of revision {revision}, and left out {} keys with a \
+         lease; etcd is now at revision {etcd_revision}",
+        leased.len()
+    ));
+    let leased = Vec::from_iter(leased.into_iter().map(|key| Fields::default().with("key", key)));
+    let fields = Fields::default().with("exported", keys).with("left_out", leased);
+    let fields = fields.with("revision", revision).with("etcd_revision", etcd_revision);
+    Ok(Answer::Short(fields, lines.join("\n")))
+}

@@ -70,6 +70,7 @@ try_alerts() {
     shrink_etcd
 
     say "the move"
+    deploy_nodes
     prepare_the_move
     move
     finish_the_move

@@ -50,10 +50,7 @@ add_user() {
     done
 }
 
-# Makes the users on the private port, and then serves the public one.
-install_etcd() {
-    has_tls || { start_etcd $PUBLIC; return; }
-    start_etcd $PRIVATE
+add_users() {
     add_user root --no-password
     add_user app --no-password /app/
     add_user kube-apiserver-etcd-client --no-password
@@ -63,6 +60,14 @@ install_etcd() {
     add_user patroni --new-user-password=secret /service/
     add_user vault --new-user-password=secret /vault/
     as root $PRIVATE auth enable
-    stop_etcd
-    start_etcd $PUBLIC
 } >>users.log
+
+# Makes the users on the private port, and then serves the public one.
+install_etcd() {
+    if has_tls; then
+        start_etcd $PRIVATE
+        add_users
+        stop_etcd
+    fi
+    start_etcd $PUBLIC
+}

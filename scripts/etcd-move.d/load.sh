@@ -71,9 +71,10 @@ report() {
 }
 
 # The keys without a lease, but for those that Vault deletes when its leader changes.
+# check_data covers the keys under /data/.
 lasting_keys() {
-    as root "$PUBLIC" get --prefix '' -w json |
-        jq -r '.kvs[] | select(.lease == null) | .key | @base64d' |
+    { root get ' ' /data/ -w json && root get --from-key /data0 -w json; } |
+        jq -r '.kvs[]? | select(.lease == null) | .key | @base64d' |
         grep -v ^/vault/core/leader/ | sort
 }
 
@@ -85,6 +86,7 @@ stage() {
     "${@:2}"
     await_writes
     on go check_go
+    check_data
     finds_all store lasting_keys || fail "keys are missing: $(head store.missing)"
     for client in $(clients); do on "$(host_of "$client")" check_writes "$client"; done
     on patroni check_patroni

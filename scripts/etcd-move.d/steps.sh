@@ -15,7 +15,7 @@ inventory_of_nodes() {
     for n in 1 2 3; do echo "    n$n: {paxos_id: $n, paxos_port: 700$n}"; done
 }
 
-# inventory_with_sidecars PORT AWAIT_IMPORT: with the group that the dry run has printed, completed
+# inventory_with_sidecars AWAIT_IMPORT: with the group that the dry run has printed, completed
 # by passwords and the network of the clients. All its hosts are this machine.
 inventory_with_sidecars() {
     inventory_of_nodes
@@ -23,8 +23,7 @@ inventory_with_sidecars() {
         /^ *\"(go|patroni|vault)\"/s|\}$|, password_file: $PWD/password}|
         s|(_trust_network: \[)|\1$NET.0/24, |
         /ansible_host:/d
-        /_listen:/s/:$PUBLIC/:$1/g
-        s/(_await_import:) true/\1 $2/"
+        s/(_await_import:) true/\1 $1/"
 }
 
 # import PORT FLAG…
@@ -32,16 +31,25 @@ import() {
     with_certificate root timeout 180 paxos import --from-etcd "$SCHEME://$NET.1:$1" "${@:2}"
 }
 
-prepare_the_move() {
-    local flags=()
+# timed WHAT COMMAND…
+timed() {
+    local TIMEFORMAT="$1 took %1R s"
+    time "${@:2}"
+}
+
+deploy_nodes() {
     inventory_of_nodes >inventory.yaml
     deploy
+}
+
+prepare_the_move() {
+    local flags=()
     if has_tls; then
         cat pki/{apiserver-etcd-client,app,patroni,vault}.crt >clients.pem
         flags=(--client-certs clients.pem)
     fi
     import "$PUBLIC" --dry-run "${flags[@]}" | tee dry-run
-    inventory_with_sidecars "$PUBLIC" true >inventory.yaml
+    inventory_with_sidecars true >inventory.yaml
     deploy
 }
 
@@ -49,12 +57,12 @@ move() {
     on patroni tell_patroni pause
     stop_etcd
     launch_etcd "$PRIVATE"
-    import "$PRIVATE" | sed -n 1p
+    timed "the import" import "$PRIVATE" | sed -n 1p
 }
 
 finish_the_move() {
     stop_etcd
-    inventory_with_sidecars "$PUBLIC" false >inventory.yaml
+    inventory_with_sidecars false >inventory.yaml
     deploy
     on patroni tell_patroni resume
 }
@@ -90,36 +98,36 @@ change_leaders_of_clients() {
     on vault step_vault_down
 }
 
-# Makes back.db from the keys in keys.json that have no lease.
-make_snapshot() {
-    local line pid url=http://127.0.0.1:$PRIVATE
-    etcd --data-dir empty.etcd --listen-client-urls "$url" --advertise-client-urls "$url" \
-        --listen-peer-urls http://127.0.0.1:2480 &
-    pid=$!
-    await 60 "the empty etcd serves" etcdctl --endpoints "$url" endpoint health
-    jq -c '.kvs[] | select(.lease == null) | {key, value}' keys.json | while read -r line; do
-        curl -fsS -m 10 "$url/v3/kv/put" --data-binary @- <<<"$line" >/dev/null
-    done
-    etcdctl --endpoints "$url" --command-timeout 60s snapshot save back.db
-    kill $pid
+snapshot_an_empty_etcd() {
+    local url=http://127.0.0.1:2579
+    etcd --data-dir empty.etcd --listen-client-urls $url --advertise-client-urls $url \
+        --listen-peer-urls http://127.0.0.1:2580 &
+    etcdctl --endpoints 127.0.0.1:2579 --dial-timeout 30s snapshot save empty.db
+    kill $!
 } >>back.log 2>&1
 
-go_back() {
-    local n revision hidden=2579
-    # Another port stops the writers.
-    inventory_with_sidecars $hidden false >inventory.yaml
-    deploy
-    as root $hidden get --prefix '' -w json >keys.json
-    revision=$(jq .header.revision keys.json)
-    make_snapshot
+prepare_the_way_back() {
+    local n revision
+    snapshot_an_empty_etcd
+    revision=$(paxos status -o json | jq '.revision + 1000000000')
     for n in 1 2 3; do
         rm -r e$n.etcd
-        (for_member $n etcdutl snapshot restore back.db --mark-compacted \
+        (for_member $n etcdutl snapshot restore empty.db --mark-compacted \
             --bump-revision "$revision") >>back.log 2>&1
     done
-    install_etcd
-    (($(as root "$PUBLIC" get none -w json | jq .header.revision) > revision)) ||
-        fail "the revision fell"
-    timeout 180 paxos-ctl destroy --confirm move >>deploy.log 2>&1
-    echo "copied $(jq '[.kvs[] | select(.lease == null)] | length' keys.json) keys"
+    start_etcd "$PRIVATE"
+    if has_tls; then add_users; fi
+}
+
+go_back() {
+    timeout 180 paxos-ctl stop sidecar@e{1,2,3}-api
+    timed "the export" \
+        with_certificate root timeout 180 paxos export --to-etcd "$SCHEME://$NET.1:$PRIVATE"
+    stop_etcd
+    start_etcd "$PUBLIC"
+}
+
+prepare_the_second_move() {
+    paxos delete --prefix '' --all
+    prepare_the_move
 }

@@ -1,0 +1,49 @@
+# shellcheck shell=bash
+# Keys that no client changes, and one key for compare-and-swap.
+
+# This key is written first and sorts first. A copy that numbered the keys from the start would
+# therefore give it a revision that it has had before.
+readonly SWAPPED=/0-swapped
+# etcd's default limit for the operations of a transaction.
+readonly BATCH=128
+
+root() { as root "$PUBLIC" --command-timeout 120s "$@"; }
+
+data_checksum() { root get --prefix /data/ | cksum; }
+
+write_data() {
+    local first n
+    root put $SWAPPED first
+    for ((first = 0; first < KEYS; first += BATCH)); do
+        {
+            echo
+            for ((n = first; n < first + BATCH && n < KEYS; n++)); do
+                printf 'put /data/%d %0100d\n' $n $n
+            done
+            printf '\n\n'
+        } | root txn
+    done
+    [ "$(root get --prefix /data/ --limit 1 -w json | jq .count)" = "$KEYS" ] ||
+        fail "etcd does not have $KEYS keys"
+    data_checksum >data.expected
+    : >stale-revisions
+} >/dev/null
+
+# swap REVISION: writes the key if it has that mod_revision, and prints SUCCESS or FAILURE.
+swap() {
+    printf 'mod("%s") = "%s"\n\nput %s after-%s\n\n\n' $SWAPPED "$1" $SWAPPED "$1" | root txn
+}
+
+# Tries every revision that the key has had before, and then makes the current one stale.
+check_data() {
+    local current stale
+    [ "$(data_checksum)" = "$(<data.expected)" ] || fail "the keys under /data/ have changed"
+    current=$(root get $SWAPPED -w json | jq '.kvs[0].mod_revision')
+    while read -r stale; do
+        says FAILURE swap "$stale" || fail "a swap on the stale revision $stale did not fail"
+        ((current > stale)) || fail "the revision of $SWAPPED fell from $stale to $current"
+    done <stale-revisions
+    says SUCCESS swap "$current" || fail "a swap on the current revision failed"
+    echo "$KEYS keys are intact; swaps on $(wc -l <stale-revisions) stale revisions failed"
+    echo "$current" >>stale-revisions
+}

@@ -9,7 +9,7 @@ use crate::controller::desired::sidecars::{SidecarHost, key_name};
 use crate::controller::host::connection::Connection;
 use crate::controller::host::interface::unexpected;
 use crate::controller::host::protocol::{Answer, Call};
-use crate::controller::host::sidecar::call::{SidecarCall, SidecarState, Task};
+use crate::controller::host::sidecar::call::{Setup, SidecarCall, SidecarState, Task};
 use crate::controller::host::sidecar::paths::SidecarPaths;
 use crate::controller::keys::ClusterKeys;
 use crate::controller::keys::files::{list, make_directory};
@@ -148,6 +148,21 @@ impl Sidecar {
             Answer::Refused(failure) => Err(failure),
             answer => Err(unexpected(&paths, what, &answer).into()),
         }
+    }
+
+    /// Reads the files, settings and users on the sidecar's host, as a plan would see them.
+    pub(crate) fn read_installed(
+        &self,
+        cluster: &Cluster,
+        keys: &ClusterKeys,
+    ) -> Result<SidecarState, Failure> {
+        let found = self.ask(cluster, Some(keys), Task::Look(None))?;
+        if found.settings.is_some() || self.wanted.is_none() {
+            return Ok(found);
+        }
+        // Older agents report these only if the request includes a setup, which a plan sends for
+        // each sidecar in the inventory. That request is slower, because it hashes the binary.
+        self.ask(cluster, Some(keys), Task::Look(Some(Setup::default())))
     }
 
     pub(crate) fn record_path(&self, cluster: &Cluster) -> PathBuf {

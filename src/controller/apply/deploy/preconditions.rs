@@ -19,7 +19,7 @@ use crate::controller::facts::found::{Facts, NodeFacts};
 use crate::controller::facts::gather::of_nodes;
 use crate::controller::facts::sidecar_files::{SidecarFacts, is_revoked};
 use crate::controller::facts::sidecars::Sidecar;
-use crate::controller::host::sidecar::call::{SidecarState, Task};
+use crate::controller::host::sidecar::call::SidecarState;
 use crate::controller::host::sidecar::paths::CERTIFICATE;
 use crate::controller::host::wait::in_parallel;
 use crate::controller::plan::step::{Action, SidecarAction, Step};
@@ -51,7 +51,7 @@ impl Deployer<'_> {
             unchanged(&host, "certificate", &one.is_revoked, &revoked)?;
             let Ok(planned) = &one.found else { return Ok(()) };
             // An unreachable sidecar must not block the other hosts. Its own steps check it again.
-            let Ok(now) = one.sidecar.ask(cluster, Some(keys), Task::Look(None)) else {
+            let Ok(now) = one.sidecar.read_installed(cluster, keys) else {
                 return Ok(());
             };
             compare_certificate(&host, planned, &now)?;
@@ -77,7 +77,7 @@ impl Deployer<'_> {
         let facts = self.facts.sidecars.iter().flatten().find(|one| one.sidecar.name() == name);
         let Some(SidecarFacts { found: Ok(planned), .. }) = facts else { return Ok(()) };
         let host = format!("sidecar {name}");
-        let look = || sidecar.ask(self.cluster, Some(self.issuer.keys()), Task::Look(None));
+        let look = || sidecar.read_installed(self.cluster, self.issuer.keys());
         match action {
             SidecarAction::Certify(_) | SidecarAction::Install { .. } if !planned.lacks_program => {
                 compare_certificate(&host, planned, &look()?)

@@ -69,7 +69,7 @@ pub(crate) enum Task {
 }
 
 /// The part of a sidecar's configuration that takes a restart to change.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Setup {
     /// The text of the settings file.
     pub(crate) settings: String,

@@ -8,6 +8,7 @@ use crate::controller::facts::cluster::{Cluster, Say};
 use crate::controller::facts::sidecar_files::{RENEW_LEFT, checksum, is_due, is_revoked};
 use crate::controller::facts::sidecars::{self as record, Sidecar};
 use crate::controller::host::sidecar::call::{Files, SidecarState, Task};
+use crate::controller::host::sidecar::paths::CERTIFICATE;
 use crate::controller::host::wait::in_parallel;
 use crate::controller::keys::{ClusterKeys, Issuer, time_with_left};
 use crate::transport::pki::certify::{self, Certificate, PersonGrant, PublicKey};
@@ -110,40 +111,67 @@ pub(crate) fn deliver(
     }
     let names: Vec<&str> = outdated.iter().map(Sidecar::name).collect();
     say(&format!("deliver the new credentials to the sidecars on {}", names.join(", ")))?;
-    let results = in_parallel(&outdated, |sidecar| {
-        let files = sidecar.key_files(keys)?;
-        must_not_widen(cluster, keys, sidecar, &files)?;
-        let delivered = Some(checksum(&files));
-        sidecar.ask(cluster, Some(keys), Task::Install { files, reload: true, refresh: false })?;
-        sidecar.clone().save(cluster, keys, |record| record.delivered = delivered)
+    let states = in_parallel(&outdated, |sidecar| sidecar.read_installed(cluster, keys));
+    let mut ready: Vec<(&Sidecar, Files)> = Vec::new();
+    for (sidecar, state) in outdated.iter().zip(states) {
+        match state.and_then(|state| files_to_deliver(issuer, sidecar, &state.files)) {
+            Ok(files) => ready.push((sidecar, files)),
+            Err(failure) => missed.push((sidecar.key_name(), failure)),
+        }
+    }
+    let results = in_parallel(&ready, |(sidecar, files)| {
+        // If `files` has no certificate, the sidecar stays outdated and the next run checks again.
+        let delivered = Some(checksum(files));
+        let task = Task::Install { files: files.clone(), reload: true, refresh: false };
+        sidecar.ask(cluster, Some(keys), task)?;
+        Sidecar::clone(sidecar).save(cluster, keys, |record| record.delivered = delivered)
     });
-    let results = outdated.iter().zip(results);
-    missed.extend(results.filter_map(|(one, result)| Some((one.key_name(), result.err()?))));
+    let results = ready.iter().zip(results);
+    missed.extend(results.filter_map(|((one, _), result)| Some((one.key_name(), result.err()?))));
     Ok(missed)
 }
 
-/// Fails if `files` would give a sidecar back permissions that were removed with another copy of
-/// the keys directory. Only a deployment may do that, because its plan shows the change.
-fn must_not_widen(
-    cluster: &Cluster,
-    keys: &ClusterKeys,
+/// Returns the credentials to deliver to a sidecar whose host has the files `installed`.
+///
+/// Another copy of the keys directory may have changed the sidecar's permissions. Only a deployment
+/// may give removed permissions back, because its plan shows the change. Narrower permissions are
+/// therefore adopted in a new certificate. A host is not trusted to claim additional permissions,
+/// so it keeps a certificate that has any until that certificate is due for renewal.
+fn files_to_deliver(
+    issuer: &Issuer,
     sidecar: &Sidecar,
-    files: &Files,
-) -> Result<(), Failure> {
-    let installed = sidecar.ask(cluster, Some(keys), Task::Look(None))?.files;
-    let is_ours = sidecar.record.iter().any(|it| it.delivered == Some(checksum(&installed)));
-    match (sidecar.rights_in(&installed), sidecar.rights_in(files)) {
-        (Some(old), Some(new)) if !is_ours && !old.covers(&new) => {
-            let name = sidecar.name();
-            let message = format!(
-                "sidecar {name}: another copy of the keys directory has set its permissions to \
-                 {old}, so the certificate for {new} was not delivered"
-            );
-            let hint = ctl_hint!("update your inventory, and run: {}", "deploy --limit {name}");
-            Err(Failure::new(Code::Busy, message, hint))
-        }
-        _ => Ok(()),
+    installed: &Files,
+) -> Result<Files, Failure> {
+    let keys = issuer.keys();
+    let mut files = sidecar.key_files(keys)?;
+    let is_ours = sidecar.record.iter().any(|it| it.delivered == Some(checksum(installed)));
+    let (Some(on_host), Some(local), Some(newest)) =
+        (sidecar.rights_in(installed), sidecar.rights_in(&files), sidecar.certificate(keys)?)
+    else {
+        return Ok(files);
+    };
+    if is_ours || on_host == local {
+        return Ok(files);
     }
+    if local.covers(&on_host) {
+        let key = certify::public_line(&PublicKey::from(newest.public_key().clone()));
+        sidecar.certify(issuer, &key, on_host)?;
+        return sidecar.key_files(keys);
+    }
+    let in_use =
+        installed.get(CERTIFICATE).and_then(|it| Certificate::from_openssh(it.trim()).ok());
+    if in_use.is_some_and(|certificate| !is_due(keys, &certificate)) {
+        files.remove(CERTIFICATE);
+    } else if !on_host.covers(&local) {
+        let name = sidecar.name();
+        let message = format!(
+            "sidecar {name}: another copy of the keys directory has set its permissions to \
+             {on_host}, so the certificate for {local} was not delivered"
+        );
+        let hint = ctl_hint!("update your inventory, and run: {}", "deploy --limit {name}");
+        return Err(Failure::new(Code::Busy, message, hint));
+    }
+    Ok(files)
 }
 
 /// Refreshes a sidecar's TLS and password files from the source paths of the last deployment.

@@ -46,6 +46,9 @@ impl Work {
             // These commands can still be refused during their first step.
             Work::Nodes(Operation::Restart(_) | Operation::Raise(_))
             | Work::Keys(KeyOperation::Revoke { .. }) => 1,
+            // A rotation that was cancelled before its first step, for example at the prompt for a
+            // passphrase, has left nothing to finish.
+            Work::Keys(_) if run.steps == 0 && !run.is_done() => return None,
             _ => 0,
         };
         (!run.has_failed() || run.steps > steps_before_refusal).then_some(work)

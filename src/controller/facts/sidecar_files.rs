@@ -50,6 +50,18 @@ pub(crate) fn is_revoked(keys: &ClusterKeys, certificate: &Certificate) -> bool 
     keys.revocation(CaRole::Operator, certificate).is_some()
 }
 
+/// Returns whether nodes accept the certificate among a host's files. Another copy of the keys
+/// directory may have issued it, so this copy need not have a record of it.
+fn has_valid_certificate(keys: &ClusterKeys, installed: &Files) -> bool {
+    let text = installed.get(CERTIFICATE);
+    text.and_then(|text| Certificate::from_openssh(text.trim()).ok()).is_some_and(|one| {
+        let mut trusted = keys.bundle().ca_keys(CaRole::Operator);
+        trusted.any(|ca| ca.key_data() == one.signature_key())
+            && is_valid_for(&one, SystemTime::now(), Duration::ZERO)
+            && !is_revoked(keys, &one)
+    })
+}
+
 /// Returns a checksum of the files from [`Sidecar::key_files`].
 pub(crate) fn checksum(files: &Files) -> String {
     let texts = [KNOWN_HOSTS, CERTIFICATE].into_iter().filter_map(|name| files.get(name));
@@ -279,6 +291,7 @@ pub(crate) fn inspect(
             }),
             is_revoked: issued.is_some_and(|(keys, one)| is_revoked(keys, one)),
             needs_revocation: match valid {
+                Some(_) if keys.iter().any(|it| has_valid_certificate(it, &there.files)) => true,
                 None | Some(Err(KeysError::NotIssued(_) | KeysError::RanOut(_))) => false,
                 Some(valid) => valid?,
             },

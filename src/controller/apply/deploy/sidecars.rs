@@ -6,6 +6,7 @@
 
 use super::Deployer;
 use crate::controller::apply::rotation::commands::KeyManager;
+use crate::controller::apply::rotation::revoke::other_copies_warning;
 use crate::controller::facts::cluster::{Cluster, Say};
 use crate::controller::facts::sidecar_files::{SidecarFacts, checksum, program};
 use crate::controller::facts::sidecars::Sidecar;
@@ -137,8 +138,13 @@ impl Deployer<'_> {
                 sidecar.ask(cluster, Some(keys), Task::Install { files, reload, refresh }).map(drop)
             }
             Revoke => {
-                let (name, why) = (Target::Name(sidecar.key_name()), "the sidecar was removed");
-                KeyManager::of(cluster).revoke_by(&mut self.issuer, &name, why, None, say).map(drop)
+                let (name, why) = (Target::Person(sidecar.key_name()), "the sidecar was removed");
+                let (revoked, _) =
+                    KeyManager::of(cluster).revoke_by(&mut self.issuer, &name, why, None, say)?;
+                if revoked.misses_other_copies {
+                    say(&format!("warning: {}: {}", sidecar.key_name(), other_copies_warning()))?;
+                }
+                Ok(())
             }
         }
     }

@@ -30,7 +30,7 @@ pub(super) fn resume(
     let operation = match remaining {
         Remaining::Nodes(operation) => operation,
         Remaining::Keys(operation) => {
-            return keys::rotate::resume(cluster, operation, given.format);
+            return keys::rotate::resume(cluster, &given.desired.people, operation, given.format);
         }
     };
     match operation {

@@ -22,7 +22,7 @@ use crate::controller::apply::rotation::delivery::Delivered;
 use crate::controller::apply::rotation::operation::KeyOperation;
 use crate::controller::apply::rotation::revoke::other_copies_warning;
 use crate::controller::apply::rotation::rotate::Goal;
-use crate::controller::desired::Desired;
+use crate::controller::desired::{Desired, PlainKey};
 use crate::controller::facts::cluster::{Cluster, Say};
 use crate::controller::keys::issued::{Issued, State, Target};
 use crate::controller::keys::{ConfigFiles, OPERATOR};
@@ -280,7 +280,7 @@ pub(super) fn keys(
         KeysVerb::Issue(wanted) => issue(cluster, wanted),
         KeysVerb::List { .. } => list(cluster),
         KeysVerb::Revoke { what, reason, take_over, .. } => {
-            command.revoke(what, reason, *take_over)
+            command.revoke(what, reason, *take_over, &desired.people)
         }
         KeysVerb::Renew { people, .. } => command.renew(names, people),
         KeysVerb::Schedule { people, into, .. } => schedule(cluster, people, into.as_deref()),
@@ -473,6 +473,32 @@ fn target(what: &str, cluster: &str) -> Target {
     }
 }
 
+/// Returns a warning if revoking `target` may leave the intended user with access.
+fn target_warning(
+    cluster: &Cluster,
+    listed: &[PlainKey],
+    target: &Target,
+) -> Result<Option<String>, Failure> {
+    let issued = cluster.existing_keys()?.issued()?;
+    let is_listed = |name: &str| listed.iter().any(|one| one.name == name);
+    Ok(match target {
+        Target::Name(name) | Target::Person(name) if is_listed(name) => Some(format!(
+            "revoking a name does not affect the key that paxos_people lists for {name}; revoke \
+             that key's file, or remove the entry and deploy"
+        )),
+        Target::Person(name) if issued.iter().all(|one| one.person.as_ref() != Some(name)) => {
+            Some(format!(
+                "this copy of the keys directory has no record of {name}; check its spelling. \
+                 Unix accounts and certificates from other CAs are not affected"
+            ))
+        }
+        Target::KeyId(key_id) if issued.iter().all(|one| one.key_id != *key_id) => Some(format!(
+            "this copy of the keys directory has no record of {key_id}; check its spelling"
+        )),
+        _ => None,
+    })
+}
+
 /// Formats a revocation for display.
 fn revocation_text(revocation: &Revocation) -> String {
     if let Some(RevokedName { name, .. }) = RevokedName::of(revocation) {
@@ -491,6 +517,7 @@ impl KeysCommand<'_> {
         what: &str,
         reason: &str,
         take_over: bool,
+        listed: &[PlainKey],
     ) -> Result<Reply, Failure> {
         let target = target(what, &self.cluster.topology.cluster);
         let operation = KeyOperation::Revoke { target: what.to_owned(), reason: reason.to_owned() };
@@ -504,13 +531,7 @@ impl KeysCommand<'_> {
         if revoked.misses_other_copies {
             warnings.push(other_copies_warning());
         }
-        if let Target::KeyId(key_id) = &target
-            && self.cluster.existing_keys()?.issued()?.iter().all(|one| one.key_id != *key_id)
-        {
-            warnings.push(format!(
-                "this copy of the keys directory has no record of {key_id}; check its spelling"
-            ));
-        }
+        warnings.extend(target_warning(self.cluster, listed, &target)?);
         warn(&warnings);
         let json = json!({
             "changed": revoked.changed,

@@ -9,6 +9,7 @@ use crate::controller::apply::rotation::commands::KeyManager;
 use crate::controller::apply::rotation::delivery::Reached;
 use crate::controller::apply::rotation::operation::KeyOperation;
 use crate::controller::apply::rotation::rotate::{Goal, Rotated};
+use crate::controller::desired::PlainKey;
 use crate::controller::facts::cluster::Cluster;
 use crate::controller::keys::ca_stages::Phase;
 use crate::transport::pki::bundle::CaRole;
@@ -185,6 +186,7 @@ impl KeysCommand<'_> {
 /// Resumes an unfinished `paxos-ctl keys` operation.
 pub(crate) fn resume(
     cluster: &Cluster,
+    listed: &[PlainKey],
     operation: KeyOperation,
     format: Format,
 ) -> Result<Reply, Failure> {
@@ -195,7 +197,7 @@ pub(crate) fn resume(
         KeyOperation::RenewAll(role) => command.renew_all(role),
         KeyOperation::RollBack => command.roll_back(),
         KeyOperation::Resume(goal) => command.resume(goal, false),
-        KeyOperation::Revoke { target, reason } => command.revoke(&target, &reason, false),
+        KeyOperation::Revoke { target, reason } => command.revoke(&target, &reason, false, listed),
         KeyOperation::Renew(words) => command.renew_again(&words),
     }
 }

@@ -7,6 +7,7 @@ use super::cluster::Cluster;
 use super::command::Command;
 use super::endpoint::{AskError, NodeEndpoint};
 use super::error::Error;
+use super::group::ConnectionGroup;
 use super::login::Login;
 use super::members::{self, Member};
 use super::session::{Session, random_id};
@@ -131,10 +132,15 @@ impl Client {
         Client::through(endpoints.into_iter().map(Login::new).collect())
     }
 
-    /// Creates a client that acts on behalf of a sidecar's user. The user's name and permissions
-    /// are encoded in the SSH subsystem name.
-    pub(crate) fn delegated(nodes: &[Node], subsystem: &Arc<str>) -> Client {
-        let login = |node: &Node| Login::at(node.clone(), Some(Arc::clone(subsystem)));
+    /// Creates a client whose connections belong to `group`. If `subsystem` is given, the client
+    /// acts on behalf of the sidecar user whose name and permissions that SSH subsystem encodes.
+    pub(crate) fn in_group(
+        nodes: &[Node],
+        group: &Arc<ConnectionGroup>,
+        subsystem: Option<&Arc<str>>,
+    ) -> Client {
+        let login =
+            |node: &Node| Login::at(node.clone(), subsystem.cloned(), Some(Arc::clone(group)));
         Client::through(nodes.iter().map(login).collect())
     }
 

@@ -4,6 +4,7 @@
 
 use super::cluster::{Open, Opens, connect};
 use super::endpoint::{AskError, ChannelEvent, CommandStream, NodeEndpoint};
+use super::group::{self, ConnectionGroup};
 use super::rpc::RpcClient;
 use super::ssh_config::Node;
 use crate::transport::{RPC_SUBSYSTEM, SECOND_RPC_SUBSYSTEM};
@@ -20,22 +21,40 @@ pub(super) struct Login {
     /// If the client acts on behalf of a sidecar's user: the SSH subsystem name that identifies
     /// that user.
     delegation: Option<Arc<str>>,
+    /// The group that every SSH connection to the node joins.
+    group: Option<Arc<ConnectionGroup>>,
 }
 
 impl Login {
     /// Creates the state for `endpoint`, without connecting.
     pub(super) fn new(endpoint: NodeEndpoint) -> Login {
         let refused_key = AtomicBool::new(false);
-        Login { name: endpoint.name(), endpoint, refused_key, delegation: None }
+        Login { name: endpoint.name(), endpoint, refused_key, delegation: None, group: None }
     }
 
     /// Creates the state for an SSH node, optionally acting on behalf of a user.
-    pub(super) fn at(node: Node, delegation: Option<Arc<str>>) -> Login {
-        Login { delegation, ..Login::new(NodeEndpoint::Node(Box::new(node))) }
+    pub(super) fn at(
+        node: Node,
+        delegation: Option<Arc<str>>,
+        group: Option<Arc<ConnectionGroup>>,
+    ) -> Login {
+        Login { delegation, group, ..Login::new(NodeEndpoint::Node(Box::new(node))) }
     }
 
-    pub(super) fn delegation(&self) -> Option<Arc<str>> {
-        self.delegation.clone()
+    /// Creates the state for another node of the same client.
+    pub(super) fn for_node(&self, node: Node) -> Login {
+        Login::at(node, self.delegation.clone(), self.group.clone())
+    }
+
+    async fn open_ssh(&self, node: &Node, limit: Duration) -> Result<Open, AskError> {
+        if self.group.as_ref().is_some_and(|group| group.is_closed()) {
+            return Err(group::closed());
+        }
+        let open = connect(node, self.delegation.clone(), limit).await?;
+        if let (Some(group), Some(connection)) = (&self.group, &open.connection) {
+            group.add(connection)?;
+        }
+        Ok(open)
     }
 
     pub(super) fn endpoint(&self) -> &NodeEndpoint {
@@ -72,7 +91,7 @@ async fn frames(socket: &NodeEndpoint, limit: Duration) -> Result<RpcClient, Ask
 impl Opens for Login {
     async fn open(&self, limit: Duration) -> Result<Open, String> {
         let opened = match &self.endpoint {
-            NodeEndpoint::Node(node) => connect(node, self.delegation(), limit).await,
+            NodeEndpoint::Node(node) => self.open_ssh(node, limit).await,
             socket => frames(socket, limit).await.map(|client| Open { client, connection: None }),
         };
         let refused = matches!(opened, Err(AskError::Denied(_)));

@@ -106,7 +106,6 @@ impl Cluster<Login> {
             })
         };
         let learned = peers.filter(is_new).take(LEARNED_MAX);
-        let delegation = given.first().and_then(|login| login.delegation());
-        self.set_learned(learned.map(|node| Login::at(node, delegation.clone())));
+        self.set_learned(learned.map(|node| given[0].for_node(node)));
     }
 }

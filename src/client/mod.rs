@@ -22,6 +22,7 @@ pub(crate) mod dialling;
 pub mod endpoint;
 mod error;
 pub mod first;
+pub(crate) mod group;
 mod guards;
 mod history;
 mod kv;

@@ -41,7 +41,7 @@ pub struct Node {
     /// The key and certificate to log in with.
     pub identity: ClientIdentity,
     /// Further identities to try if `identity` is rejected.
-    pub(super) others: Vec<ClientIdentity>,
+    pub(crate) others: Vec<ClientIdentity>,
     /// The files that the credentials came from, or `None` if they are not to be reloaded.
     files: Option<Files>,
 }

@@ -4,19 +4,26 @@
 //! The files are polled instead of watched, because Kubernetes updates a mounted Secret by renaming
 //! a symlink to a directory, and an operator may copy the files one by one. The sidecar keeps using
 //! the old credentials until the new ones can be read and no node rejects them.
+//!
+//! After a renewal, running requests and commands keep their connections. If the permissions have
+//! changed, the sidecar closes every connection that it opened with any earlier certificate.
+//! Requests, including the polls of watches and locks, are then repeated with the new certificate.
+//! Forwarded commands, such as `batch`, fail as they do when a node crashes.
 
+use super::credentials::{self, Credentials};
 use super::delegate::Delegate;
 use super::floor::Floor;
 use super::metrics::Metrics;
 use crate::client::Client;
 use crate::client::command::Command;
 use crate::client::endpoint::{AskError, ChannelEvent};
+use crate::client::group::ConnectionGroup;
 use crate::client::members::Member;
 use crate::client::ssh_config::Node;
 use crate::store::versions::HISTORY_VERSION;
 use crate::tenants::pool::Pool;
 use crate::tenants::{Resource, Tenant};
-use crate::transport::client::ClientIdentity;
+use crate::wire::client_request::{ClientRequest, Response};
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::probe::{Check, Probe, ProbeReport};
 use crate::wire::words::line::Line;
@@ -83,6 +90,9 @@ struct Login {
     /// Whether a node has reported cluster version 4 or later to this client.
     is_known: AtomicBool,
     nodes: Arc<[Node]>,
+    credentials: Credentials,
+    /// The connections opened since the permissions last changed, including those of etcd users.
+    connections: Arc<ConnectionGroup>,
     files: Vec<Stamp>,
     /// The start and end of the certificate's validity, in Unix seconds.
     dates: Option<(u64, u64)>,
@@ -129,7 +139,8 @@ fn stamp(path: &Path) -> Stamp {
 }
 
 impl Login {
-    fn open(ssh_config: &Path) -> Result<Login, Failure> {
+    /// Reads the credentials that are to replace those of `previous`.
+    fn open(ssh_config: &Path, previous: Option<&Login>) -> Result<Login, Failure> {
         let named = Client::nodes(ssh_config)?;
         let mut paths = vec![ssh_config.to_owned()];
         paths.extend(named.iter().flat_map(Node::files));
@@ -139,18 +150,17 @@ impl Login {
         // Read the files again after taking their fingerprints, so that any later replacement is
         // detected.
         let nodes = Client::nodes(ssh_config)?;
-        let dates = nodes.iter().find_map(|node| match &node.identity {
-            ClientIdentity::Certificate { certificate, .. }
-            | ClientIdentity::Agent { certificate: Some(certificate), .. } => {
-                Some((certificate.valid_after(), certificate.valid_before()))
-            }
-            _ => None,
-        });
+        let certificate = nodes.iter().find_map(|node| credentials::certificate(&node.identity));
+        let dates = certificate.map(|it| (it.valid_after(), it.valid_before()));
         // Drop the file paths to pin the credentials that were just read. Otherwise a reconnect
         // would load newer credentials before the sidecar has validated them.
         let nodes: Vec<Node> = nodes.into_iter().map(Node::without_files).collect();
-        let (client, is_known) = (Client::of(nodes.clone()), AtomicBool::new(false));
-        Ok(Login { client, is_known, nodes: nodes.into(), files, dates })
+        let credentials = Credentials::of(&nodes);
+        let renewed = previous.filter(|old| old.credentials.grants == credentials.grants);
+        let connections = renewed.map(|old| Arc::clone(&old.connections)).unwrap_or_default();
+        let client = Client::in_group(&nodes, &connections, None);
+        let is_known = AtomicBool::new(false);
+        Ok(Login { client, is_known, nodes: nodes.into(), credentials, connections, files, dates })
     }
 
     /// Logs in to each node separately. A client configured with all nodes would stop at the first
@@ -197,7 +207,7 @@ impl Cluster {
         ssh_config: &Path,
         metrics: Arc<Metrics>,
     ) -> Result<Cluster, Failure> {
-        let login = Login::open(ssh_config)?;
+        let login = Login::open(ssh_config, None)?;
         metrics.keys_in_use(login.dates);
         let trouble = Some("no node was asked yet".to_owned());
         let state = Mutex::new(ClusterHealth { has_connected: false, trouble });
@@ -213,8 +223,8 @@ impl Cluster {
         self.reload.notify_one();
     }
 
-    /// Returns the client that has the current credentials. A request keeps the same client until
-    /// it completes.
+    /// Returns the client that has the current credentials. The client stops working when the
+    /// sidecar's permissions change.
     pub fn client(&self) -> Client {
         self.login.load().client.clone()
     }
@@ -222,9 +232,58 @@ impl Cluster {
     /// Returns the client that acts with `user`'s permissions, or the sidecar's own client if
     /// `user` is `None`.
     pub(super) fn client_for(&self, user: Option<&Delegate>) -> Client {
-        let for_user =
-            |user: &Delegate| user.client(&self.login.load().nodes, &self.members.load());
-        user.map_or_else(|| self.client(), for_user)
+        self.client_of(&self.login.load(), user)
+    }
+
+    fn client_of(&self, login: &Login, user: Option<&Delegate>) -> Client {
+        match user {
+            Some(user) => user.client(&login.nodes, &login.connections, &self.members.load()),
+            None => login.client.clone(),
+        }
+    }
+
+    /// Sends a request with `user`'s permissions, or with the sidecar's own. If a change of
+    /// permissions interrupts the request, it is repeated with the new credentials.
+    pub(super) async fn request(
+        &self,
+        user: Option<&Delegate>,
+        asked: &mut ClientRequest,
+        timeout: Duration,
+    ) -> Result<Response, Failure> {
+        let (started, mut left) = (Instant::now(), timeout);
+        // The error of an earlier attempt that may have been applied.
+        let mut unknown = None;
+        loop {
+            let (login, had_id) = (self.login.load_full(), asked.request_id.is_some());
+            let failure = match self.client_of(&login, user).ask(asked, left).await {
+                Err(failure) if !matches!(failure.code, Code::ConditionFailed | Code::NotFound) => {
+                    unknown.take().unwrap_or(failure)
+                }
+                outcome => return outcome,
+            };
+            left = timeout.saturating_sub(started.elapsed());
+            if left.is_zero() || !login.connections.is_closed() {
+                return Err(failure);
+            }
+            let is_same_user = login.credentials.users == self.login.load().credentials.users;
+            match failure.code {
+                // Nothing was applied. A generated id may belong to the old client's session.
+                Code::Denied => _ = asked.request_id.take_if(|_| !had_id),
+                // The cluster deduplicates a request id only within the requests of one user.
+                Code::UnknownOutcome if is_same_user => unknown = Some(failure),
+                _ => return Err(failure),
+            }
+        }
+    }
+
+    /// Starts a command on a node. If the permissions change while the sidecar is connecting, the
+    /// error is `Unreachable`, so that the caller may retry.
+    pub(super) async fn command(&self, line: &[u8], limit: Duration) -> Result<Command, AskError> {
+        let login = self.login.load_full();
+        login.client.command(line, limit).await.map_err(|error| match error {
+            AskError::Denied(why) if login.connections.is_closed() => AskError::Unreachable(why),
+            error => error,
+        })
     }
 
     /// Like [`ask_node`], but limits how many queries run concurrently for clients. Waiting for
@@ -321,26 +380,33 @@ impl Cluster {
         if refused.as_ref().is_some_and(|refused| refused.next_try > Instant::now()) {
             return refused;
         }
-        let reason = match Login::open(&self.ssh_config) {
-            Ok(login) => match refusal(login.try_each().await, self.state().trouble.is_none()) {
-                Some(reason) => reason,
-                None => {
-                    info!(file = %self.ssh_config.display(), "reloaded the credentials");
-                    self.metrics.keys_reloads.inc();
-                    self.metrics.keys_in_use(login.dates);
-                    login.client.learn(&self.members.load());
-                    self.login.store(Arc::new(login));
-                    return None;
-                }
-            },
-            Err(failure) => failure.message,
-        };
+        let reason = self.switch_credentials().await.err()?;
         self.metrics.keys_last_reload_successful.set(0);
         if refused.as_ref().is_none_or(|refused| refused.reason != reason) {
             warn!(reason, "the new credentials cannot be used; the old ones stay in use");
         }
         let wait = refused.map_or(LOOK_EVERY, |refused| refused.wait * 2).min(REFUSED_WAIT_MAX);
         Some(Refused { files, reason, next_try: Instant::now() + wait, wait })
+    }
+
+    /// Reads the credential files and starts to use them. The error is the reason why the old
+    /// credentials stay in use.
+    async fn switch_credentials(&self) -> Result<(), String> {
+        let old = self.login.load_full();
+        let new = Arc::new(Login::open(&self.ssh_config, Some(&old)).map_err(|it| it.message)?);
+        let logins = new.try_each().await;
+        refusal(logins, self.state().trouble.is_none()).map_or(Ok(()), Err)?;
+        new.client.learn(&self.members.load());
+        self.login.store(Arc::clone(&new));
+        info!(file = %self.ssh_config.display(), "reloaded the credentials");
+        if !Arc::ptr_eq(&old.connections, &new.connections) {
+            old.connections.close();
+            info!("the permissions have changed; closed all connections that had the old ones");
+        }
+        // Update the metrics last, because `paxos-ctl` takes them as proof of the switch.
+        self.metrics.keys_reloads.inc();
+        self.metrics.keys_in_use(new.dates);
+        Ok(())
     }
 
     /// Queries a node for the cluster's health, connecting first if necessary.

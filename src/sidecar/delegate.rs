@@ -2,6 +2,7 @@
 //! connection, the node enforces the user's permissions.
 
 use crate::client::Client;
+use crate::client::group::ConnectionGroup;
 use crate::client::members::Member;
 use crate::client::ssh_config::Node;
 use crate::transport::pki::delegation::Delegation;
@@ -27,11 +28,16 @@ impl Delegate {
 
     /// Returns the user's client. The client is cached until the sidecar reloads its node
     /// configuration and credentials.
-    pub(super) fn client(&self, nodes: &Arc<[Node]>, members: &Arc<Vec<Member>>) -> Client {
+    pub(super) fn client(
+        &self,
+        nodes: &Arc<[Node]>,
+        group: &Arc<ConnectionGroup>,
+        members: &Arc<Vec<Member>>,
+    ) -> Client {
         let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
         kept.take_if(|kept| !Arc::ptr_eq(&kept.nodes, nodes));
         let kept = kept.get_or_insert_with(|| Kept {
-            client: Client::delegated(nodes, &self.subsystem),
+            client: Client::in_group(nodes, group, Some(&self.subsystem)),
             nodes: Arc::clone(nodes),
             members: Arc::default(),
         });

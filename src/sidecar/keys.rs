@@ -47,10 +47,10 @@ pub(super) async fn ask_for(
     asked: &mut ClientRequest,
     timeout: Duration,
 ) -> Result<Response, Failure> {
-    let (client, floor) = (cluster.client_for(user), cluster.floor());
+    let floor = cluster.floor();
     let (least, started) = (floor.revision(), Instant::now());
     floor.apply_to(&mut asked.request);
-    let mut answer = client.ask(asked, timeout).await;
+    let mut answer = cluster.request(user, asked, timeout).await;
     // A transaction cannot specify a minimum revision. If a local read-only transaction returned
     // older data than the sidecar has already served, repeat it as linearizable.
     if matches!(&answer, Ok(Response::Txn(result)) if result.revision < least)
@@ -58,7 +58,7 @@ pub(super) async fn ask_for(
         && let Request::Txn { consistency: level @ Consistency::Local, .. } = &mut asked.request
     {
         *level = Consistency::Linearizable;
-        answer = client.ask(asked, timeout.saturating_sub(started.elapsed())).await;
+        answer = cluster.request(user, asked, timeout.saturating_sub(started.elapsed())).await;
     }
     answer.inspect(|response| floor.raise(response))
 }

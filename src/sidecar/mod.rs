@@ -3,7 +3,7 @@
 //!
 //! * [`settings`] reads the configuration from flags, environment variables and a file.
 //! * [`cluster`] maintains the connection and reloads changed credentials. [`hangup`] forces a
-//!   reload on SIGHUP.
+//!   reload on SIGHUP, and [`credentials`] detects a change of permissions.
 //! * [`verbs`] serves the `paxos` command on a local socket. It uses [`lists`] for paginated lists
 //!   and [`calls`] for RPC channels.
 //! * [`http`](mod@http) serves the HTTP API. [`target`] parses the path and query, [`key_routes`]
@@ -24,6 +24,7 @@ mod budget;
 mod calls;
 pub mod cluster;
 mod conditions;
+mod credentials;
 mod delegate;
 mod etcd;
 mod etcd_settings;

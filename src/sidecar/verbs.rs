@@ -260,7 +260,7 @@ impl Verbs {
             if !lasts {
                 request.timeout = left.max(Duration::from_millis(1));
             }
-            let asked = self.cluster.client().command(&request.to_line(), left).await;
+            let asked = self.cluster.command(&request.to_line(), left).await;
             let wait = backoff.next_wait();
             match asked {
                 Err(AskError::Unreachable(_)) if is_patient && Instant::now() + wait < deadline => {

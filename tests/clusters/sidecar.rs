@@ -3,6 +3,7 @@
 mod http;
 mod memory;
 mod page;
+mod permissions;
 mod renewals;
 
 use crate::beside_others;

@@ -1,0 +1,60 @@
+//! Describes the sidecar's SSH credentials, so that a reload can distinguish a renewal from a
+//! change of permissions.
+
+use crate::client::ssh_config::Node;
+use crate::transport::client::ClientIdentity;
+use crate::transport::pki::certify::{self, Certificate};
+use std::collections::BTreeSet;
+
+/// The parts of the credentials that an ordinary renewal leaves unchanged.
+#[derive(Default)]
+pub(super) struct Credentials {
+    /// For each identity, everything that determines its permissions: a certificate's principals
+    /// and critical options, or the fingerprint of a plain key.
+    pub(super) grants: BTreeSet<BTreeSet<String>>,
+    /// For each identity, the key ID without its serial number, or the fingerprint of a plain key.
+    pub(super) users: BTreeSet<String>,
+}
+
+impl Credentials {
+    pub(super) fn of(nodes: &[Node]) -> Credentials {
+        let mut all = Credentials::default();
+        let identities = nodes.iter().flat_map(|node| {
+            // Ignore plain fallback keys, because a renewal may replace a certificate's key.
+            let fallbacks = node.others.iter().filter(|other| certificate(other).is_some());
+            fallbacks.chain([&node.identity])
+        });
+        for identity in identities {
+            match (certificate(identity), identity) {
+                (Some(certificate), _) => all.add_certificate(certificate),
+                (None, ClientIdentity::Key(key)) => all.add_key(certify::print(key.public_key())),
+                (None, ClientIdentity::Agent { key: Some(key), .. }) => {
+                    all.add_key(certify::print(key));
+                }
+                (None, _) => {}
+            }
+        }
+        all
+    }
+
+    fn add_certificate(&mut self, certificate: &Certificate) {
+        let options = certificate.critical_options().iter();
+        let options = options.map(|(name, value)| format!("{name}={value}"));
+        self.grants.insert(certificate.valid_principals().iter().cloned().chain(options).collect());
+        let (id, serial) = (certificate.key_id(), format!("/{}", certificate.serial()));
+        self.users.insert(id.strip_suffix(&serial).unwrap_or(id).to_owned());
+    }
+
+    fn add_key(&mut self, fingerprint: String) {
+        self.grants.insert(BTreeSet::from([fingerprint.clone()]));
+        self.users.insert(fingerprint);
+    }
+}
+
+pub(super) fn certificate(identity: &ClientIdentity) -> Option<&Certificate> {
+    match identity {
+        ClientIdentity::Certificate { certificate, .. }
+        | ClientIdentity::Agent { certificate: Some(certificate), .. } => Some(certificate),
+        _ => None,
+    }
+}

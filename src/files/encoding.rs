@@ -170,6 +170,21 @@ pub fn decode_lossy(bytes: &[u8]) -> String {
     String::from_utf8_lossy(&to_utf8(bytes)).into_owned()
 }
 
+/// Decodes a password or token file, and trims surrounding whitespace. Text in a code page is
+/// returned unchanged. The error never quotes the content.
+pub(crate) fn decode_secret(bytes: &[u8]) -> io::Result<Vec<u8>> {
+    let text = to_utf8(bytes);
+    let is_utf16 = matches!(recognise(bytes, true), Some((Form::Utf16 { .. }, _)));
+    // A zero byte indicates UTF-32, or UTF-16 that could not be recognised.
+    if text.contains(&0) || (is_utf16 && text.contains(&BROKEN)) {
+        return Err(io::Error::other("it is neither UTF-8 nor UTF-16 text; save it as UTF-8"));
+    }
+    match text.trim_ascii() {
+        [] => Err(io::Error::other("it is empty")),
+        secret => Ok(secret.to_vec()),
+    }
+}
+
 fn to_utf8(bytes: &[u8]) -> Vec<u8> {
     let mut text = Vec::with_capacity(bytes.len());
     let mut decoder = Decoder::default();
@@ -224,6 +239,7 @@ mod tests {
         for file in files {
             assert_eq!(decode(&file).as_deref(), Ok(TEXT), "{file:02X?}");
             assert_eq!(decode_lossy(&file), TEXT, "{file:02X?}");
+            assert_eq!(decode_secret(&file).unwrap(), TEXT.trim().as_bytes(), "{file:02X?}");
             // The result does not depend on how the input is split.
             for size in 1..5 {
                 let (mut decoder, mut text) = (Decoder::default(), Vec::new());
@@ -234,6 +250,15 @@ mod tests {
         }
         for short in ["", "\n", "a", "\u{feff}"] {
             assert_eq!(decode(short.as_bytes()).unwrap(), short.trim_start_matches('\u{feff}'));
+        }
+    }
+
+    #[test]
+    fn a_secret_that_could_never_match_is_refused() {
+        let files: [&[u8]; 4] =
+            [b"\xFF\xFE", b"\xFF\xFE\r\0\n\0", b"\xFF\xFEa\0b", b"\xFF\xFE\0\0a\0\0\0"];
+        for file in files {
+            assert!(decode_secret(file).is_err(), "{file:02X?}");
         }
     }
 

@@ -2,7 +2,7 @@
 //!
 //! The token file is read for each request, so a new token takes effect immediately.
 
-use crate::files::bounded;
+use crate::files::{bounded, encoding};
 use crate::wire::error::{Code, Failure};
 use std::io;
 use std::path::Path;
@@ -25,10 +25,7 @@ pub(super) async fn read(file: &Path) -> Result<Vec<u8>, Failure> {
 pub(super) async fn read_secret(file: &Path) -> io::Result<Vec<u8>> {
     let path = file.to_owned();
     let text = tokio::task::spawn_blocking(move || bounded::read_text(&path)).await??;
-    match text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&text).trim_ascii() {
-        [] => Err(io::Error::other("it is empty")),
-        secret => Ok(secret.to_vec()),
-    }
+    encoding::decode_secret(&text)
 }
 
 /// Checks an `Authorization` header against the token in `file`.

@@ -8,6 +8,7 @@ use super::paths::{KEY, SidecarPaths};
 use crate::controller::host::unless_missing;
 use crate::etcd::members::USERS_MAX;
 use crate::etcd::tls::{self, Pem};
+use crate::files::encoding;
 use crate::transport::pki::no_follow::{Account, Confined};
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
@@ -66,7 +67,11 @@ pub(super) fn read(originals: &Originals) -> Contents {
             }
             CLIENT_CA => file.certificates().and(Ok(file)),
             CLIENT_CRL => file.revocations().and(Ok(file)),
-            _ => Ok(file),
+            CERT | CERT_KEY => Ok(file),
+            _password => match encoding::decode_secret(file.bytes()) {
+                Ok(_) => Ok(file),
+                Err(error) => Err(format!("cannot use {path}: {error}")),
+            },
         }
     };
     let mut all: Contents =

@@ -9,6 +9,7 @@ use crate::controller::facts::found::Facts;
 use crate::controller::facts::sidecar_files::{SidecarFacts, setup};
 use crate::controller::facts::sidecar_ports::PortSettings;
 use crate::controller::host::sidecar::copies::{CLIENT_CA, CLIENT_CRL};
+use crate::controller::host::sidecar::paths::TOKEN;
 use crate::transport::pki::rights::Rights;
 use crate::wire::build::COORDINATION_VERSION;
 use crate::wire::error::{Code, Failure};
@@ -104,6 +105,9 @@ fn deploy(one: &SidecarFacts, spec: &SidecarSpec, plan: &mut Plan) -> Result<(),
     } else if found.pid.is_some() && found.settings.is_none() {
         plan.notes.push(format!("sidecar {name} reports no users; it keeps only those shown"));
     }
+    if starts && found.changes_group(&setup) {
+        plan.notes.extend(token_note(one, settings));
+    }
     let mut add = |is_due: bool, action, changes| {
         plan.steps.extend(is_due.then(|| step(one, action, changes)))
     };
@@ -118,6 +122,27 @@ fn deploy(one: &SidecarFacts, spec: &SidecarSpec, plan: &mut Plan) -> Result<(),
         plan.notes.push(format!("sidecar {name} runs, and serves no requests: {why}"));
     }
     fault.map_or(Ok(()), Err)
+}
+
+/// A binary that supports this cluster version also replaces the token when the group changes.
+const NEW_TOKEN_VERSION: u16 = 7;
+
+/// Describes what a change of the Unix group does to the token that the installed `settings` use.
+fn token_note(one: &SidecarFacts, settings: &str) -> Option<String> {
+    let (name, file) = (one.sidecar.name(), PortSettings::parse(settings).token_file?);
+    let is_replaced = one.sidecar.paths.file(TOKEN).to_str() == Some(&file)
+        && one.program.1.as_ref().is_ok_and(|it| it.cluster_versions.1 >= NEW_TOKEN_VERSION);
+    Some(if is_replaced {
+        format!(
+            "sidecar {name} gets a new token because its group changes. The old token stops \
+             working; clients must read the new one from {file}"
+        )
+    } else {
+        format!(
+            "sidecar {name} keeps its token, which members of its previous group may know. \
+             Write a new token to {file}"
+        )
+    })
 }
 
 fn parse(users: &Option<String>) -> BTreeMap<String, Map<String, Value>> {

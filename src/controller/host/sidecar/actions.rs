@@ -106,7 +106,7 @@ fn look(paths: &SidecarPaths, setup: Option<&Setup>) -> io::Result<SidecarState>
     let pid = paths.identity().find();
     let report = pid.and_then(|_| Report::of(paths));
     let mut found =
-        SidecarState { pid, report, key: public_key(paths)?, ..SidecarState::default() };
+        SidecarState { pid, report, key: public_key(paths)?, ..service::read_settings(paths)? };
     found.supports_stop = true;
     let recorded = copies::recorded(paths)?;
     found.copies = copies::compare(paths, setup.map_or(&recorded, |setup| &setup.copies), false)?;
@@ -116,8 +116,7 @@ fn look(paths: &SidecarPaths, setup: Option<&Setup>) -> io::Result<SidecarState>
     for name in SENT {
         found.files.extend(read(name)?.map(|text| (name.to_owned(), text)));
     }
-    (found.settings, found.users) = (read(paths::SETTINGS)?, read(copies::USERS)?);
-    found.group_record = read(paths::GROUP_RECORD)?.and_then(|it| serde_json::from_str(&it).ok());
+    found.users = read(copies::USERS)?;
     found.sources = Some(recorded.clone());
     let Some(setup) = setup else { return Ok(found) };
     // These files are written only while the sidecar is stopped, so they show the configuration
@@ -256,9 +255,11 @@ mod tests {
         };
         service::write_settings(&Confined::open_own(&directory).unwrap(), &setup).unwrap();
         assert_eq!(group().as_deref(), Some("web"));
+        assert!(!look(&paths, None).unwrap().changes_group(&setup));
 
         older_agent_writes("# The sockets belong to the group db.\n");
         assert_eq!(group().as_deref(), Some("db"));
+        assert!(look(&paths, None).unwrap().changes_group(&setup));
         older_agent_writes("");
         assert_eq!(group(), None);
 

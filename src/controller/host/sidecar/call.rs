@@ -4,7 +4,7 @@
 //! The controller and the agent (its helper process on the host) may have different versions, so
 //! every new field needs a default.
 
-use super::paths::SidecarPaths;
+use super::paths::{ACCOUNT, SidecarPaths};
 use super::report::Report;
 use crate::controller::host::connection::Connection;
 use crate::wire::error::{Code, Failure};
@@ -167,6 +167,12 @@ impl SidecarState {
             Some(record) if record.settings == *settings => record.group.as_deref(),
             _ => settings.lines().find_map(|line| line.strip_prefix(GROUP_NOTE)?.strip_suffix('.')),
         }
+    }
+
+    /// Returns whether `setup` gives an installed sidecar a different Unix group.
+    pub(crate) fn changes_group(&self, setup: &Setup) -> bool {
+        self.settings.is_some()
+            && self.group().unwrap_or(ACCOUNT) != setup.group.as_deref().unwrap_or(ACCOUNT)
     }
 
     /// Combines the errors of all unusable source files into one failure for the sidecar on host

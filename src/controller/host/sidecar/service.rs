@@ -1,7 +1,7 @@
 //! Runs a sidecar as a service on this host, and sets up its account, access token and systemd
 //! unit.
 
-use super::call::{GroupRecord, SUPERVISED_SIDECAR, Setup};
+use super::call::{GroupRecord, SUPERVISED_SIDECAR, Setup, SidecarState};
 use super::copies;
 use super::paths::{ACCOUNT, GROUP_RECORD, LOG, PID, SETTINGS, SidecarPaths, TOKEN};
 use crate::controller::host::agent::background::Daemon;
@@ -9,7 +9,7 @@ use crate::controller::host::agent::service::{self, Service};
 use crate::controller::host::agent::systemd::Systemd;
 use crate::controller::host::executable::hex;
 use crate::controller::host::process::Identity;
-use crate::controller::host::system;
+use crate::controller::host::{system, unless_missing};
 use crate::transport::pki::no_follow::{Account, Confined};
 use rand::RngExt;
 use std::os::unix::fs::{PermissionsExt, lchown};
@@ -62,20 +62,31 @@ pub(crate) fn restart(paths: &SidecarPaths, setup: &Setup) -> io::Result<()> {
         directory.write(&trial, &vec![0; ROOM_BYTES], 0o600)?;
         directory.remove(&trial)?;
     }
+    let changes_group = read_settings(paths)?.changes_group(setup);
     service::stop(&sidecar)?;
-    if setup.needs_token && !directory.has(TOKEN)? {
+    // Members of the previous group may have kept the token. The new token stays private until
+    // its group is recorded, so an interrupted run cannot reveal it to an unrecorded group.
+    let makes_token = if directory.has(TOKEN)? { changes_group } else { setup.needs_token };
+    if makes_token {
         let token = hex(&rand::rng().random::<[u8; 32]>());
         directory.write(TOKEN, format!("{token}\n").as_bytes(), 0o600)?;
     }
+    copies::replace(paths, setup, &contents)?;
+    write_settings(&directory, setup)?;
     if let Some(account) = account
         && directory.has(TOKEN)?
     {
         lchown(paths.file(TOKEN), None, Some(account.group))?;
         fs::set_permissions(paths.file(TOKEN), fs::Permissions::from_mode(0o640))?;
     }
-    copies::replace(paths, setup, &contents)?;
-    write_settings(&directory, setup)?;
     service::start(&sidecar).map(drop)
+}
+
+/// Returns a state that contains only the installed settings and the record of the group.
+pub(super) fn read_settings(paths: &SidecarPaths) -> io::Result<SidecarState> {
+    let read = |name| unless_missing(fs::read_to_string(paths.file(name)));
+    let group_record = read(GROUP_RECORD)?.and_then(|text| serde_json::from_str(&text).ok());
+    Ok(SidecarState { settings: read(SETTINGS)?, group_record, ..SidecarState::default() })
 }
 
 pub(super) fn write_settings(directory: &Confined, setup: &Setup) -> io::Result<()> {

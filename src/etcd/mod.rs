@@ -12,6 +12,7 @@ pub(crate) mod members;
 pub(crate) mod messages;
 pub(crate) mod methods;
 pub(crate) mod ports;
+pub(crate) mod replacement;
 pub(crate) mod serving;
 pub(crate) mod status;
 pub(crate) mod tls;

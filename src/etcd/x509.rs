@@ -179,6 +179,14 @@ impl<'a> Facts<'a> {
         other.issuer == self.subject && other.subject != self.subject
     }
 
+    /// Returns whether the extended key usage is absent, or includes `serverAuth` or "any".
+    pub(crate) fn allows_servers(&self) -> bool {
+        /// The object identifiers 1.3.6.1.5.5.7.3.1 and 2.5.29.37.0.
+        const PURPOSES: [&[u8]; 2] = [&[0x2b, 6, 1, 5, 5, 7, 3, 1], &[0x55, 29, 37, 0]];
+        sequence(&self.extensions, EXTENDED_KEY_USAGE)
+            .is_none_or(|all| all.iter().any(|it| PURPOSES.contains(&it.value())))
+    }
+
     pub(crate) fn is_self_issued(&self) -> bool {
         self.issuer == self.subject
     }

@@ -35,7 +35,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 use tokio::sync::Notify;
 use tracing::{info, warn};
 
@@ -161,6 +161,12 @@ impl Login {
         let client = Client::in_group(&nodes, &connections, None);
         let is_known = AtomicBool::new(false);
         Ok(Login { client, is_known, nodes: nodes.into(), credentials, connections, files, dates })
+    }
+
+    /// Returns whether the certificate, if there is one, is valid by this machine's clock.
+    fn is_valid_now(&self) -> bool {
+        let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+        self.dates.is_none_or(|(start, end)| (start..end).contains(&now))
     }
 
     /// Logs in to each node separately. A client configured with all nodes would stop at the first
@@ -395,7 +401,12 @@ impl Cluster {
         let old = self.login.load_full();
         let new = Arc::new(Login::open(&self.ssh_config, Some(&old)).map_err(|it| it.message)?);
         let logins = new.try_each().await;
+        let has_logged_in = logins.iter().any(Result::is_ok);
         refusal(logins, self.state().trouble.is_none()).map_or(Ok(()), Err)?;
+        // The nodes' clocks decide on validity, so ours counts only if no node is reachable.
+        if !has_logged_in && old.is_valid_now() && !new.is_valid_now() {
+            return Err("the certificate has expired or is not valid yet".to_owned());
+        }
         new.client.learn(&self.members.load());
         self.login.store(Arc::clone(&new));
         info!(file = %self.ssh_config.display(), "reloaded the credentials");

@@ -319,6 +319,9 @@ fn a_renewal_copies_tls_files_from_where_the_deployment_took_them() {
     run(expire.current_dir(cluster.path("")), b"").expect(0);
     let copy = directory(&cluster, "app").join("etcd_cert.pem");
     let sound = fs::read(&copy).unwrap();
+    let for_clients = "echo extendedKeyUsage=clientAuth >usage; sign server ca -extfile usage";
+    certificates::openssl(&cluster, for_clients);
+    assert!(cluster.keys(&["renew"]).expect(1).said().contains("without serverAuth"));
     fs::copy(cluster.path("old.pem"), cluster.path("server.pem")).unwrap();
     poll_until("it expires", || {
         first(&cluster)["warnings"].to_string().contains("expired").then_some(())

@@ -2,6 +2,7 @@
 //! reloads them while the sidecar runs. If a file becomes invalid, its previous content stays in
 //! use, and the other files are still reloaded.
 
+use crate::etcd::replacement::CertificateFile;
 use crate::etcd::tls::{self, Pem, Verifier};
 use crate::sidecar::etcd_settings::TlsFiles;
 use crate::sidecar::metrics::Metrics;
@@ -42,18 +43,18 @@ fn optional(file: Option<&Path>) -> Result<Option<Pem>, String> {
     file.map(Pem::read).transpose()
 }
 
-/// Replaces `used` with `read` if the content has changed and passes `check`. Returns whether it
-/// was replaced.
+/// Replaces `used` with `read` if the content has changed and passes `check`, which receives the
+/// old and the new content. Returns whether it was replaced.
 fn replace<T: PartialEq, U>(
     used: &mut T,
     read: Result<T, String>,
-    check: impl Fn(&T) -> Result<U, String>,
+    check: impl Fn(&T, &T) -> Result<U, String>,
 ) -> Result<bool, String> {
     let read = read?;
     if read == *used {
         return Ok(false);
     }
-    check(&read)?;
+    check(used, &read)?;
     *used = read;
     Ok(true)
 }
@@ -76,9 +77,16 @@ impl Contents {
         let Contents { files, authorities, revocations, .. } = self;
         let [cas, list] = [&files.client_ca, &files.client_crl].map(|it| optional(it.as_deref()));
         let results = [
-            replace(&mut self.identity, identity(files), |(own, key)| tls::identity(own, key)),
-            replace(authorities, cas, |it| it.as_ref().map(Pem::certificates).transpose()),
-            replace(revocations, list, |it| it.as_ref().map(Pem::revocations).transpose()),
+            replace(&mut self.identity, identity(files), |(old, _), (new, key)| {
+                tls::identity(new, key)?;
+                CertificateFile::Server.check_replacement(old, new)
+            }),
+            replace(authorities, cas, |old, new| {
+                let (Some(old), Some(new)) = (old, new) else { return Ok(()) };
+                new.certificates()?;
+                CertificateFile::ClientCas.check_replacement(old, new)
+            }),
+            replace(revocations, list, |_, new| new.as_ref().map(Pem::revocations).transpose()),
         ];
         let signers = authorities.as_ref().map_or(0, |file| file.signers().len());
         let has_changed =

@@ -7,6 +7,7 @@ use super::call::{CopyState, Setup};
 use super::paths::{KEY, SidecarPaths};
 use crate::controller::host::unless_missing;
 use crate::etcd::members::USERS_MAX;
+use crate::etcd::replacement::CertificateFile;
 use crate::etcd::tls::{self, Pem};
 use crate::files::encoding;
 use crate::transport::pki::no_follow::{Account, Confined};
@@ -56,7 +57,13 @@ fn expiry(name: &str, file: &Pem) -> Option<u64> {
     }
 }
 
-pub(super) fn read(originals: &Originals) -> Contents {
+/// Fails if the installed copy `name` can be used now and its replacement `new` cannot.
+fn check_replacement(paths: &SidecarPaths, name: &str, new: &Pem) -> Result<(), String> {
+    let kind = if name == CERT { CertificateFile::Server } else { CertificateFile::ClientCas };
+    Pem::read(&paths.file(name)).map_or(Ok(()), |old| kind.check_replacement(&old, new))
+}
+
+pub(super) fn read(paths: &SidecarPaths, originals: &Originals) -> Contents {
     let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
     let checked = |name: &str, path: &PathBuf| {
         let (file, path) = (Pem::read(path)?, path.display());
@@ -65,9 +72,12 @@ pub(super) fn read(originals: &Originals) -> Contents {
             _ if expiry(name, &file).is_some_and(|end| end < now) => {
                 Err(format!("{path} has expired"))
             }
-            CLIENT_CA => file.certificates().and(Ok(file)),
+            CERT | CLIENT_CA => {
+                file.certificates()?;
+                check_replacement(paths, name, &file).and(Ok(file))
+            }
             CLIENT_CRL => file.revocations().and(Ok(file)),
-            CERT | CERT_KEY => Ok(file),
+            CERT_KEY => Ok(file),
             _password => match encoding::decode_secret(file.bytes()) {
                 Ok(_) => Ok(file),
                 Err(error) => Err(format!("cannot use {path}: {error}")),
@@ -94,7 +104,7 @@ pub(super) fn compare(
     refresh: bool,
 ) -> io::Result<Vec<CopyState>> {
     let mut states = Vec::new();
-    for (name, content) in read(originals) {
+    for (name, content) in read(paths, originals) {
         let (copy, source) = (Pem::read(&paths.file(&name)).ok(), originals[&name].clone());
         let new = content.as_ref().ok().map(Pem::bytes);
         let new = new.filter(|new| copy.as_ref().is_none_or(|copy| copy.bytes() != *new));

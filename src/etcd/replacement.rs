@@ -1,0 +1,53 @@
+//! Decides whether a new TLS file may replace the one in use. The sidecar and `paxos-ctl` apply the
+//! same rule: a file that cannot be used now never replaces one that can.
+
+use super::tls::Pem;
+use super::x509::Facts;
+use tokio_rustls::rustls::pki_types::UnixTime;
+
+/// What a file of certificates is used for.
+#[derive(Clone, Copy)]
+pub(crate) enum CertificateFile {
+    /// The server's certificate, followed by its intermediate CAs.
+    Server,
+    /// The CAs that sign the certificates of clients.
+    ClientCas,
+}
+
+impl CertificateFile {
+    /// Fails if `old` can be used now and `new` cannot.
+    pub(crate) fn check_replacement(self, old: &Pem, new: &Pem) -> Result<(), String> {
+        let now = UnixTime::now().as_secs();
+        if self.check(old, now).is_ok() { self.check(new, now) } else { Ok(()) }
+    }
+
+    fn check(self, file: &Pem, now: u64) -> Result<(), String> {
+        let certificates = file.certificates()?;
+        let all: Vec<Facts<'_>> = certificates.iter().filter_map(|one| Facts::of(one)).collect();
+        let fault = match self {
+            CertificateFile::Server => server_fault(&all, now),
+            CertificateFile::ClientCas if all.iter().any(|ca| ca.validity.contains(&now)) => None,
+            CertificateFile::ClientCas => Some("has no certificate that is valid now"),
+        };
+        fault.map_or(Ok(()), |fault| Err(file.wrong(fault)))
+    }
+}
+
+/// Returns the reason why clients would reject this chain, whichever root CA they trust.
+fn server_fault(chain: &[Facts<'_>], now: u64) -> Option<&'static str> {
+    let (own, others) = chain.split_first()?;
+    // Only the direct issuer is checked. Further up, a client may have a valid path of its own.
+    let issuers: Vec<_> =
+        others.iter().filter(|ca| ca.is_issuer_of(own) && !ca.is_self_issued()).collect();
+    if now < *own.validity.start() {
+        Some("is not valid yet")
+    } else if now > *own.validity.end() {
+        Some("has expired")
+    } else if !own.allows_servers() {
+        Some("has an extendedKeyUsage without serverAuth")
+    } else if !issuers.is_empty() && !issuers.iter().any(|ca| ca.validity.contains(&now)) {
+        Some("has an intermediate CA that is not valid now")
+    } else {
+        None
+    }
+}

@@ -3,7 +3,13 @@
 
 use super::tls::Pem;
 use super::x509::Facts;
+use sha2::{Digest, Sha256};
 use tokio_rustls::rustls::pki_types::UnixTime;
+
+/// Returns the first 48 bits of a file's SHA-256 digest, which a metric can hold exactly.
+pub(crate) fn checksum(file: &Pem) -> i64 {
+    Sha256::digest(file.bytes()).iter().take(6).fold(0, |sum, byte| (sum << 8) | i64::from(*byte))
+}
 
 /// What a file of certificates is used for.
 #[derive(Clone, Copy)]

@@ -23,6 +23,7 @@ use crate::client::ssh_config::Node;
 use crate::store::versions::HISTORY_VERSION;
 use crate::tenants::pool::Pool;
 use crate::tenants::{Resource, Tenant};
+use crate::transport::pki::certify::Certificate;
 use crate::wire::client_request::{ClientRequest, Response};
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::probe::{Check, Probe, ProbeReport};
@@ -96,6 +97,8 @@ struct Login {
     files: Vec<Stamp>,
     /// The start and end of the certificate's validity, in Unix seconds.
     dates: Option<(u64, u64)>,
+    /// The certificate's serial number, or 0 without a certificate.
+    serial: u64,
 }
 
 /// A fingerprint for detecting that a file has changed: the path and, if the file exists, its
@@ -152,6 +155,7 @@ impl Login {
         let nodes = Client::nodes(ssh_config)?;
         let certificate = nodes.iter().find_map(|node| credentials::certificate(&node.identity));
         let dates = certificate.map(|it| (it.valid_after(), it.valid_before()));
+        let serial = certificate.map_or(0, Certificate::serial);
         // Drop the file paths to pin the credentials that were just read. Otherwise a reconnect
         // would load newer credentials before the sidecar has validated them.
         let nodes: Vec<Node> = nodes.into_iter().map(Node::without_files).collect();
@@ -160,7 +164,16 @@ impl Login {
         let connections = renewed.map(|old| Arc::clone(&old.connections)).unwrap_or_default();
         let client = Client::in_group(&nodes, &connections, None);
         let is_known = AtomicBool::new(false);
-        Ok(Login { client, is_known, nodes: nodes.into(), credentials, connections, files, dates })
+        Ok(Login {
+            client,
+            is_known,
+            nodes: nodes.into(),
+            credentials,
+            connections,
+            files,
+            dates,
+            serial,
+        })
     }
 
     /// Returns whether the certificate, if there is one, is valid by this machine's clock.
@@ -215,6 +228,7 @@ impl Cluster {
     ) -> Result<Cluster, Failure> {
         let login = Login::open(ssh_config, None)?;
         metrics.keys_in_use(login.dates);
+        metrics.serial_in_use(login.serial);
         let trouble = Some("no node was asked yet".to_owned());
         let state = Mutex::new(ClusterHealth { has_connected: false, trouble });
         let ssh_config = ssh_config.to_owned();
@@ -415,6 +429,8 @@ impl Cluster {
             info!("the permissions have changed; closed all connections that had the old ones");
         }
         // Update the metrics last, because `paxos-ctl` takes them as proof of the switch.
+        self.metrics.connected.set(has_logged_in.into());
+        self.metrics.serial_in_use(new.serial);
         self.metrics.keys_reloads.inc();
         self.metrics.keys_in_use(new.dates);
         Ok(())

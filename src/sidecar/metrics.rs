@@ -40,6 +40,9 @@ struct InterfaceLabels {
     interface: &'static str,
 }
 
+/// The checksum of each TLS file in use, by the label `file`.
+pub(super) type FileChecksums = Family<[(&'static str, &'static str); 1], Gauge>;
+
 /// The sidecar's metrics and their registry.
 #[derive(Debug)]
 pub struct Metrics {
@@ -60,6 +63,9 @@ pub struct Metrics {
     pub requests_in_progress: Gauge,
     pub(super) awaits_import: Gauge,
     etcd_reloads: Family<[(&'static str, &'static str); 1], Gauge>,
+    /// The serial number of the SSH certificate in use. 0 if there is no certificate.
+    certificate_serial: Gauge,
+    pub(super) etcd_files: FileChecksums,
     requests: Family<RequestLabels, Counter>,
     seconds: Family<InterfaceLabels, Histogram>,
     registry: Registry,
@@ -89,6 +95,8 @@ impl Default for Metrics {
             requests_in_progress: Gauge::default(),
             awaits_import: Gauge::default(),
             etcd_reloads: Family::default(),
+            certificate_serial: Gauge::default(),
+            etcd_files: Family::default(),
             requests: Family::default(),
             seconds: Family::default(),
             registry: Registry::with_prefix("paxos_sidecar"),
@@ -151,6 +159,12 @@ impl Metrics {
             "0 while this file of etcd's port cannot be used",
             self.etcd_reloads.clone(),
         );
+        r.register(
+            "certificate_serial",
+            "serial number of the certificate in use",
+            self.certificate_serial.clone(),
+        );
+        r.register("etcd_file_checksum", "identifies the TLS file in use", self.etcd_files.clone());
         r.register("requests", "requests answered, by interface and code", self.requests.clone());
         r.register("request_seconds", "from request to answer", self.seconds.clone());
     }
@@ -163,6 +177,10 @@ impl Metrics {
         self.certificate_start.set(seconds(start));
         self.certificate_expiry.set(seconds(expiry));
         self.keys_last_reload_successful.set(1);
+    }
+
+    pub(super) fn serial_in_use(&self, serial: u64) {
+        self.certificate_serial.set(i64::try_from(serial).unwrap_or_default());
     }
 
     /// Returns a callback that records each reload of one of the etcd port's files. The callback

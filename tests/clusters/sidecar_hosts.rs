@@ -310,7 +310,7 @@ fn a_renewal_copies_tls_files_from_where_the_deployment_took_them() {
     assert!(first(&cluster)["warnings"].to_string().contains("server.pem differs from its copy"));
     cluster.edit_inventory(|text| text.replace("server.", "other."));
     cluster.keys(&["renew"]).expect(0);
-    poll_until("it serves the new certificate", || gets_in(&cluster, port, "ann").then_some(()));
+    assert!(gets_in(&cluster, port, "ann"), "the renewal waits until the certificate is served");
     let after = first(&cluster);
     assert_eq!((&after["pid"], &after["warnings"]), (&before["pid"], &serde_json::json!([])));
 

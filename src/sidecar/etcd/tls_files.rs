@@ -2,10 +2,10 @@
 //! reloads them while the sidecar runs. If a file becomes invalid, its previous content stays in
 //! use, and the other files are still reloaded.
 
-use crate::etcd::replacement::CertificateFile;
+use crate::etcd::replacement::{CertificateFile, checksum};
 use crate::etcd::tls::{self, Pem, Verifier};
 use crate::sidecar::etcd_settings::TlsFiles;
-use crate::sidecar::metrics::Metrics;
+use crate::sidecar::metrics::{FileChecksums, Metrics};
 use crate::wire::error::{Code, Failure};
 use std::path::Path;
 use std::sync::Arc;
@@ -18,6 +18,9 @@ use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 
 /// How often the files are reloaded. This bounds the delay before a revocation takes effect.
 const READ_EVERY: Duration = Duration::from_secs(1);
+
+/// The values of the label `file` in metrics.
+const LABELS: [&str; 3] = ["certificate", "client_ca", "client_crl"];
 
 /// The TLS configuration built from the files.
 pub(super) struct Trust {
@@ -94,6 +97,14 @@ impl Contents {
         (has_changed.then(|| self.trust().ok()).flatten(), results.map(Result::err))
     }
 
+    /// Exports the checksums from which `paxos-ctl` learns that these contents are being served.
+    fn publish(&self, checksums: &FileChecksums) {
+        let files = [Some(&self.identity.0), self.authorities.as_ref(), self.revocations.as_ref()];
+        for (label, file) in LABELS.into_iter().zip(files) {
+            checksums.get_or_create_owned(&[("file", label)]).set(file.map_or(0, checksum));
+        }
+    }
+
     fn trust(&self) -> Result<Trust, String> {
         let builder = ServerConfig::builder_with_provider(tls::provider());
         let builder = builder.with_safe_default_protocol_versions().map_err(|it| it.to_string())?;
@@ -124,8 +135,9 @@ pub(super) fn open(files: TlsFiles, metrics: &Metrics) -> Result<watch::Receiver
     };
     let mut contents = Contents::read(files).map_err(unusable)?;
     let (sender, receiver) = watch::channel(contents.trust().map_err(unusable)?);
-    let mut reloads = ["certificate", "client_ca", "client_crl"]
-        .map(|file| metrics.reloads(file, "its old content stays in use"));
+    let checksums = metrics.etcd_files.clone();
+    contents.publish(&checksums);
+    let mut reloads = LABELS.map(|file| metrics.reloads(file, "its old content stays in use"));
     tokio::spawn(async move {
         while tokio::time::timeout(READ_EVERY, sender.closed()).await.is_err() {
             let reading = spawn_blocking(move || (contents.read_again(), contents));
@@ -134,6 +146,7 @@ pub(super) fn open(files: TlsFiles, metrics: &Metrics) -> Result<watch::Receiver
             reloads.iter_mut().zip(faults).for_each(|(report, fault)| report(fault));
             if let Some(trust) = trust {
                 sender.send_replace(trust);
+                contents.publish(&checksums);
                 let file = contents.files.certificate.display();
                 tracing::info!(%file, "reloaded the files for TLS");
             }

@@ -12,7 +12,7 @@ use crate::controller::host::found::FileState;
 use crate::controller::host::remove::remove_known;
 use crate::controller::host::wait::poll_until;
 use crate::controller::host::{system, unless_missing};
-use crate::transport::pki::certify;
+use crate::transport::pki::certify::{self, Certificate};
 use crate::transport::pki::no_follow::Confined;
 use crate::wire::error::{Code, Failure};
 use std::os::unix::fs::{PermissionsExt, lchown};
@@ -40,12 +40,18 @@ pub(crate) fn answer(
         Task::Install { files, reload, refresh } => {
             let before = Report::of(paths).filter(|_| *reload);
             let changed = install(paths, files).map_err(unable("write its files"))?;
-            if let Some(before) = before {
-                wait_for_reload(paths, before.reloads + u64::from(changed))?;
-            }
             let copies =
                 copies::recorded(paths).and_then(|it| copies::compare(paths, &it, *refresh));
             let copies = copies.map_err(unable("copy its files"))?;
+            let certificate = files.get(CERTIFICATE);
+            let expected = Expected {
+                reloads: before.map(|before| before.reloads + u64::from(changed)),
+                certificate: certificate.and_then(|it| Certificate::from_openssh(it.trim()).ok()),
+                tls_checksums: if *refresh { copies::checksums(paths) } else { Vec::new() },
+            };
+            if *reload {
+                wait_for_reload(paths, &expected)?;
+            }
             Ok(SidecarState { copies, ..SidecarState::default() })
         }
         Task::Start(setup) => {
@@ -181,13 +187,46 @@ fn not_working(paths: &SidecarPaths, what: &str) -> Failure {
     Failure::new(Code::Internal, message, service::log_hint(paths))
 }
 
-/// Waits until the sidecar's count of key reloads reaches `reloads` and its last reload has
-/// succeeded.
-fn wait_for_reload(paths: &SidecarPaths, reloads: u64) -> Result<(), Failure> {
-    let has_loaded = |report: &Report| report.reloads >= reloads && !report.refuses_keys;
-    let look = || Ok::<_, Failure>(Report::of(paths).filter(has_loaded));
-    let late = || not_working(paths, "it has its new keys, and still uses the old ones");
-    poll_until(WAIT_LIMIT, LOOK_EVERY, look)?.map(drop).ok_or_else(late)
+/// What a sidecar reports once it uses the installed files.
+struct Expected {
+    /// The minimum number of key reloads. `None` if the sidecar did not respond beforehand.
+    reloads: Option<u64>,
+    certificate: Option<Certificate>,
+    tls_checksums: Vec<(&'static str, i64)>,
+}
+
+impl Expected {
+    /// Describes what a running sidecar has yet to confirm. Returns `None` if nothing is missing.
+    fn missing_in(&self, report: Option<Report>) -> Option<String> {
+        let Some(report) = report else {
+            let why = "it is running but does not respond, so it may still use old certificates";
+            let has_certificates = self.certificate.is_some() || !self.tls_checksums.is_empty();
+            return has_certificates.then(|| why.to_owned());
+        };
+        if report.refuses_keys
+            || Some(report.reloads) < self.reloads
+            || self.certificate.as_ref().is_some_and(|certificate| !report.uses(certificate))
+        {
+            return Some("it has its new keys, and still uses the old ones".to_owned());
+        }
+        self.tls_checksums.iter().find_map(|(name, installed)| {
+            let differs = report.tls_checksums.get(*name)? != installed;
+            differs.then(|| format!("it has a new {name}, and still serves the old one"))
+        })
+    }
+}
+
+/// Waits until the sidecar uses the installed files. A stopped sidecar loads them when it starts.
+fn wait_for_reload(paths: &SidecarPaths, expected: &Expected) -> Result<(), Failure> {
+    if expected.reloads.is_none() && paths.identity().find().is_none() {
+        return Ok(());
+    }
+    let mut missing = None;
+    poll_until(WAIT_LIMIT, LOOK_EVERY, || {
+        missing = expected.missing_in(Report::of(paths));
+        Ok::<_, Failure>(missing.is_none().then_some(()))
+    })?;
+    missing.map_or(Ok(()), |what| Err(not_working(paths, &what)))
 }
 
 /// Waits until the sidecar has connected to a node. This does not require the cluster to have a

@@ -7,7 +7,7 @@ use super::call::{CopyState, Setup};
 use super::paths::{KEY, SidecarPaths};
 use crate::controller::host::unless_missing;
 use crate::etcd::members::USERS_MAX;
-use crate::etcd::replacement::CertificateFile;
+use crate::etcd::replacement::{CertificateFile, checksum};
 use crate::etcd::tls::{self, Pem};
 use crate::files::encoding;
 use crate::transport::pki::no_follow::{Account, Confined};
@@ -113,6 +113,12 @@ pub(super) fn compare(
         states.push(CopyState { name, source, differs, expires, fault: content.err() });
     }
     Ok(states)
+}
+
+/// Returns the name and checksum of each installed certificate file and revocation list.
+pub(super) fn checksums(paths: &SidecarPaths) -> Vec<(&'static str, i64)> {
+    let of = |name| Some((name, checksum(&Pem::read(&paths.file(name)).ok()?)));
+    [CERT, CLIENT_CA, CLIENT_CRL].into_iter().filter_map(of).collect()
 }
 
 /// Writes a private file with the same owner as the sidecar's SSH key.

@@ -1,8 +1,11 @@
 //! Queries the state of a running sidecar over its local HTTP socket.
 
+use super::copies::{CERT, CLIENT_CA, CLIENT_CRL};
 use super::paths::{HTTP_SOCKET, SidecarPaths};
+use crate::transport::pki::certify::Certificate;
 use crate::transport::pki::no_follow::Confined;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
@@ -30,6 +33,10 @@ pub(crate) struct Report {
     pub(crate) reloads: u64,
     /// Whether the sidecar failed to load its newest key files.
     pub(crate) refuses_keys: bool,
+    /// The serial number of the certificate in use. Older sidecars do not report it.
+    pub(crate) serial: Option<u64>,
+    /// The checksum of each TLS file in use, by the name of its copy. Empty for older sidecars.
+    pub(crate) tls_checksums: BTreeMap<String, i64>,
 }
 
 impl Report {
@@ -45,6 +52,11 @@ impl Report {
         let failed = readiness.lines().find_map(|line| line.strip_prefix("[-]"));
         let why = |line: &str| line.split_once(": ").map_or(line, |(_, why)| why).to_owned();
         let version = after("build_info{version=\"").and_then(|rest| rest.split('"').next());
+        let labels = [(CERT, "certificate"), (CLIENT_CA, "client_ca"), (CLIENT_CRL, "client_crl")];
+        let tls_checksums = labels.into_iter().filter_map(|(name, label)| {
+            let value = after(&format!("etcd_file_checksum{{file=\"{label}\"}} "))?;
+            Some((name.to_owned(), value.trim().parse().ok()?))
+        });
         Some(Report {
             version: version.map(str::to_owned),
             is_connected: number("connected ")? == 1,
@@ -53,7 +65,17 @@ impl Report {
             expiry: number("certificate_expiry_timestamp_seconds ").filter(|time| *time > 0),
             reloads: number("keys_reloads_total ")?,
             refuses_keys: number("keys_last_reload_successful ")? == 0,
+            serial: number("certificate_serial "),
+            tls_checksums: tls_checksums.collect(),
         })
+    }
+
+    /// Returns whether the sidecar has switched to `certificate`.
+    pub(crate) fn uses(&self, certificate: &Certificate) -> bool {
+        match self.serial {
+            Some(serial) => serial == certificate.serial(),
+            None => self.expiry == Some(certificate.valid_before()),
+        }
     }
 }
 

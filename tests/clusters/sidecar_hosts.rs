@@ -141,6 +141,24 @@ fn a_sidecar_gets_renewed_certificates_and_new_cas_while_it_runs() {
 }
 
 #[test]
+fn narrowing_permissions_revokes_the_old_certificate_once_the_root_key_is_available() {
+    let _beside_others = beside_others();
+    let cluster = deployed(&["app: {paxos_sidecar_rights: write}"]);
+    let (root, offline) = (cluster.path("keys/root"), cluster.path("offline"));
+    fs::rename(&root, &offline).unwrap();
+    set_sidecars(&cluster, &[APP]);
+    let said = cluster.deploy().expect(0).said();
+    assert!(said.contains("keys revoke sidecar@app@"), "{said}");
+    ask(&cluster, "app", "put /other v").expect(77);
+
+    fs::rename(&offline, &root).unwrap();
+    assert!(cluster.deploy().expect(0).out().contains("revoke its old certificate"));
+    assert_eq!(key_states(&cluster, "sidecar@app"), ["revoked", "valid"]);
+    ask(&cluster, "app", "put /app/k v").expect(0);
+    cluster.ctl(&["plan"]).expect(0);
+}
+
+#[test]
 fn a_revoked_sidecar_stays_revoked_until_it_is_installed_again() {
     let _beside_others = beside_others();
     let cluster = deployed(&[APP]);

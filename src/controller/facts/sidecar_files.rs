@@ -22,6 +22,7 @@ use crate::controller::host::sidecar::paths::{
 use crate::controller::host::wait::in_parallel;
 use crate::controller::keys::files::read_certificate;
 use crate::controller::keys::issued::Target;
+use crate::controller::keys::signers::{Signers, nobody};
 use crate::controller::keys::{ClusterKeys, ConfigFiles, DAY, Issuer, KeysError, is_valid_for};
 use crate::transport::pki::bundle::CaRole;
 use crate::transport::pki::certify::{self, Certificate, PersonGrant, PublicKey};
@@ -88,6 +89,10 @@ impl Sidecar {
         Ok(read_certificate(&keys.config_files(&self.key_name()).certificate)?)
     }
 
+    fn grant(&self, rights: Rights) -> PersonGrant {
+        PersonGrant { name: self.key_name(), rights, source_addresses: None, force_command: None }
+    }
+
     /// Issues a certificate for `key`, which is a public key in OpenSSH format.
     pub(crate) fn certify(
         &self,
@@ -95,9 +100,7 @@ impl Sidecar {
         key: &str,
         rights: Rights,
     ) -> Result<(), Failure> {
-        let name = self.key_name();
-        let grant = PersonGrant { name, rights, source_addresses: None, force_command: None };
-        issuer.issue(&grant, LIFETIME, Some(key), SystemTime::now())?;
+        issuer.issue(&self.grant(rights), LIFETIME, Some(key), SystemTime::now())?;
         Ok(())
     }
 
@@ -226,6 +229,40 @@ pub(crate) struct SidecarFacts {
     pub needs_revocation: bool,
     /// Whether all the files from [`Sidecar::files`] are up to date on the host.
     pub has_files: bool,
+    /// The key IDs of the sidecar's valid certificates that allow more than the inventory does.
+    pub wider_certificates: BTreeSet<String>,
+    /// Whether there are such certificates, and the root key can revoke them without a prompt.
+    pub can_revoke_wider: bool,
+}
+
+/// Returns the key IDs of a sidecar's valid certificates that allow more than `rights`. `installed`
+/// holds the files on its host.
+fn wider_certificates(
+    keys: &ClusterKeys,
+    sidecar: &Sidecar,
+    rights: &Rights,
+    installed: &Files,
+) -> Result<BTreeSet<String>, Failure> {
+    let (wanted, now) = (sidecar.grant(rights.clone()), SystemTime::now());
+    let recorded = keys.wider_certificates(&wanted, now)?.into_iter().map(|issued| issued.key_id);
+    // The certificate on the host may come from another copy of the keys directory. Its key ID must
+    // name this sidecar, so that a host cannot have someone else's certificate revoked.
+    let on_host =
+        installed.get(CERTIFICATE).and_then(|it| Certificate::from_openssh(it.trim()).ok());
+    let cluster = &keys.bundle().cluster;
+    let in_use = on_host.into_iter().chain(sidecar.certificate(keys)?).filter(|one| {
+        one.key_id() == format!("{}@{cluster}/{}", wanted.name, one.serial())
+            && is_valid_for(one, now, Duration::ZERO)
+            && !is_revoked(keys, one)
+            && PersonGrant::of(one, cluster).is_some_and(|had| !rights.covers(&had.rights))
+    });
+    Ok(recorded.chain(in_use.map(|one| one.key_id().to_owned())).collect())
+}
+
+/// Returns whether a trust bundle can be signed without asking for a passphrase.
+fn has_root_key(cluster: &Cluster, keys: &ClusterKeys) -> bool {
+    let signers = Signers::of(&cluster.keys_dir, nobody);
+    keys.bundle().roots(keys.root()).iter().all(|root| signers.find(CaRole::Root, root).is_ok())
 }
 
 /// Checks the client CA file of a host whose agent is too old to do so, which is the case before an
@@ -281,7 +318,13 @@ pub(crate) fn inspect(
         let (name, leaves) = (Target::Name(sidecar.key_name()), sidecar.wanted.is_none());
         let valid =
             keys.as_ref().filter(|_| leaves).map(|it| it.may_revoke(&name, SystemTime::now()));
+        let wider = match keys.as_ref().zip(specs.get(sidecar.name())) {
+            Some((keys, spec)) => wider_certificates(keys, &sidecar, &spec.rights, &there.files)?,
+            None => BTreeSet::new(),
+        };
         Ok(SidecarFacts {
+            can_revoke_wider: !wider.is_empty() && keys.iter().any(|it| has_root_key(cluster, it)),
+            wider_certificates: wider,
             record: sidecar.record_path(cluster),
             newest_certificate: certificate.clone(),
             program: (file, program),

@@ -116,12 +116,34 @@ fn deploy(one: &SidecarFacts, spec: &SidecarSpec, plan: &mut Plan) -> Result<(),
     add(certifies, SidecarAction::Certify(rights.clone()), new_rights(one, Some(rights)));
     add(installs, SidecarAction::Install { reload: !starts }, at_install);
     add(starts, SidecarAction::Start { setup, runs: found.pid.is_some() }, at_start);
+    revoke_wider(one, may_change && (starts || found.pid.is_some()), plan);
 
     let trouble = found.report.map_or(Some("it does not answer".to_owned()), |it| it.trouble);
     if let Some(why) = trouble.filter(|_| !starts && !installs) {
         plan.notes.push(format!("sidecar {name} runs, and serves no requests: {why}"));
     }
     fault.map_or(Ok(()), Err)
+}
+
+/// Plans the revocation of the certificates that allow more than the inventory does, or warns that
+/// they stay valid. `switches` is true if the sidecar will run with the inventory's permissions.
+fn revoke_wider(one: &SidecarFacts, switches: bool, plan: &mut Plan) {
+    let name = one.sidecar.name();
+    for id in &one.wider_certificates {
+        let why = if !switches {
+            "this deployment cannot switch the sidecar to a new one"
+        } else if one.can_revoke_wider {
+            plan.steps.push(step(one, SidecarAction::RevokeOld(id.clone()), vec![]));
+            continue;
+        } else {
+            "the root key is absent or needs a passphrase"
+        };
+        plan.notes.push(ctl_hint!(
+            "sidecar {name}: warning: its old certificate has wider permissions and stays valid, \
+             because {why}. Once the sidecar uses its new certificate, run: {}",
+            "keys revoke {id}"
+        ));
+    }
 }
 
 /// A binary that supports this cluster version also replaces the token when the group changes.

@@ -141,11 +141,18 @@ pub(crate) enum Action {
 pub(crate) enum SidecarAction {
     SendProgram(PathBuf),
     Certify(Rights),
-    Install { reload: bool },
-    Start { setup: Setup, runs: bool },
+    Install {
+        reload: bool,
+    },
+    Start {
+        setup: Setup,
+        runs: bool,
+    },
     SetUsers(String),
     Remove,
     Revoke,
+    /// Revokes the certificate with this key ID, once the sidecar uses its newest one.
+    RevokeOld(String),
 }
 
 impl Action {
@@ -300,6 +307,9 @@ impl fmt::Display for Step {
                     SidecarAction::SetUsers(_) => "set the rights of the users that it has",
                     SidecarAction::Remove => "stop it and delete its files",
                     SidecarAction::Revoke => "revoke its certificates",
+                    SidecarAction::RevokeOld(id) => &format!(
+                        "revoke its old certificate {id}, once it has logged in with the new one"
+                    ),
                 };
                 write!(f, "sidecar {nodes}: {what}")
             }

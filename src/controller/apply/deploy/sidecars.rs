@@ -12,10 +12,11 @@ use crate::controller::facts::sidecar_files::{SidecarFacts, checksum, program};
 use crate::controller::facts::sidecars::Sidecar;
 use crate::controller::host::sidecar::call::Task;
 use crate::controller::host::sidecar::copies::{CERT, USERS};
+use crate::controller::host::wait::poll_until;
 use crate::controller::keys::ClusterKeys;
 use crate::controller::keys::issued::Target;
 use crate::controller::plan::step::SidecarAction::{
-    Certify, Install, Remove, Revoke, SendProgram, SetUsers, Start,
+    Certify, Install, Remove, Revoke, RevokeOld, SendProgram, SetUsers, Start,
 };
 use crate::controller::plan::step::{SidecarAction, Step};
 use crate::wire::error::{Code, Failure};
@@ -24,6 +25,10 @@ use std::time::Duration;
 /// Pause between restarts of sidecars that serve remote clients. gRPC clients retry after about 1 s
 /// and 2.6 s, and must have reconnected to one sidecar before the next goes down.
 pub(super) const RECONNECT_PAUSE: Duration = Duration::from_secs(4);
+
+/// How long a sidecar may take to log in with its new certificate, and how often it is asked.
+const LOGIN_WAIT_MAX: Duration = Duration::from_secs(20);
+const LOGIN_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 impl Deployer<'_> {
     #[expect(clippy::disallowed_methods, reason = "no sidecar knows which clients will come back")]
@@ -41,9 +46,11 @@ impl Deployer<'_> {
                 self.faults.push(Failure::new(Code::Internal, message, "then deploy again"));
                 continue;
             }
-            let Some((sidecar, last)) = steps.last().and_then(Step::of_sidecar) else { continue };
+            let Some((sidecar, _)) = steps[0].of_sidecar() else { continue };
             let (name, mut sidecar, faults) = (sidecar.name(), sidecar.clone(), self.faults.len());
-            if let Start { setup, runs: true } = last {
+            let mut actions = steps.iter().filter_map(|step| Some(step.of_sidecar()?.1));
+            if let Some(Start { setup, runs: true }) = actions.find(|it| matches!(it, Start { .. }))
+            {
                 if let Some(failed) = failed_restart {
                     let message = format!("sidecar {name}: not restarted, because {failed} failed");
                     let hint = ctl_hint!("to restart it anyway: {}", "deploy --limit {name}");
@@ -137,6 +144,11 @@ impl Deployer<'_> {
                     ([(USERS.into(), text.clone())].into(), false, false);
                 sidecar.ask(cluster, Some(keys), Task::Install { files, reload, refresh }).map(drop)
             }
+            RevokeOld(id) => {
+                wait_for_login(cluster, sidecar, keys, id)?;
+                let (old, why) = (Target::KeyId(id.clone()), "its permissions were narrowed");
+                KeyManager::of(cluster).revoke_by(&mut self.issuer, &old, why, None, say).map(drop)
+            }
             Revoke => {
                 let (name, why) = (Target::Person(sidecar.key_name()), "the sidecar was removed");
                 let (revoked, _) =
@@ -148,6 +160,31 @@ impl Deployer<'_> {
             }
         }
     }
+}
+
+/// Waits until the sidecar is connected to a node with its newest certificate. Revoking the
+/// certificate with the key ID `old` any earlier could cut the sidecar off.
+fn wait_for_login(
+    cluster: &Cluster,
+    sidecar: &Sidecar,
+    keys: &ClusterKeys,
+    old: &str,
+) -> Result<(), Failure> {
+    let newest = sidecar.certificate(keys)?.filter(|newest| newest.key_id() != old);
+    let logged_in = poll_until(LOGIN_WAIT_MAX, LOGIN_POLL_INTERVAL, || {
+        let report = sidecar.ask(cluster, Some(keys), Task::Look(None))?.report;
+        Ok::<_, Failure>(
+            report.filter(|it| it.is_connected && newest.iter().any(|new| it.uses(new))),
+        )
+    })?;
+    logged_in.map(drop).ok_or_else(|| {
+        let name = sidecar.name();
+        let message = format!(
+            "sidecar {name}: it has not logged in with its new certificate; {old} stays valid"
+        );
+        let hint = ctl_hint!("deploy again, or revoke the old one now: {}", "keys revoke {old}");
+        Failure::new(Code::Internal, message, hint)
+    })
 }
 
 /// Stops a sidecar and deletes its files. Returns the paths that were not deleted.

@@ -126,7 +126,7 @@ pub(super) enum ClusterVerb {
         #[command(flatten)]
         force: Force,
     },
-    /// Installs another program on all nodes, one at a time, the leader last; or sidecar@HOST
+    /// Installs another program on all nodes, one at a time, the leader last
     Upgrade {
         #[command(flatten)]
         words: Whole,
@@ -182,7 +182,7 @@ pub(super) enum ClusterVerb {
     Start(Words),
     /// Stops all nodes, or those named, or sidecar@HOST, cleanly
     Stop(Words),
-    /// Restarts nodes, all or those named, one at a time, the leader last
+    /// Restarts nodes, all or those named, one at a time, the leader last; or sidecar@HOST
     Restart {
         #[command(flatten)]
         words: Words,

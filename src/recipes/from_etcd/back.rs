@@ -39,8 +39,8 @@ async fn check_target(etcd: &Source<'_>, revision: u64) -> Result<(), Failure> {
         let key = printable(&item.key);
         let message = format!("nothing was written: etcd already has keys, such as \"{key}\"");
         let hint = format!(
-            "check that this is the new etcd. If an earlier export left the keys, and no client \
-             uses them, {}",
+            "check that this is the new etcd, and not a sidecar. If an earlier export left the \
+             keys, and no client uses them, {}",
             delete_advice(etcd.plan)
         );
         return Err(Failure::new(Code::ConditionFailed, message, hint));

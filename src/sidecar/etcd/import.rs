@@ -30,10 +30,11 @@ use tracing::{info, warn};
 /// migration's write downtime.
 const ASK_EVERY: Duration = Duration::from_millis(200);
 
-const STALE: &str = "the import in the store was complete while etcd had this port, so it is a \
-                     rehearsal or an earlier migration, and is not served: delete its prefix, and \
-                     import again once etcd has moved. If you are sure that the store is current, \
-                     start the sidecar without --etcd-await-import";
+const STALE: &str = "the import in the store was complete while etcd had this port, so it may be \
+                     a rehearsal or an earlier migration, and is not served. If etcd has the \
+                     current data, delete the imported prefix, and import again once etcd has \
+                     moved. If clients already write through other sidecars, delete nothing, and \
+                     start this sidecar without --etcd-await-import";
 
 /// The imports that were complete when the sidecar last saw etcd on one of its ports.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -338,7 +338,7 @@ impl Shape {
             coordination: Load::default(),
             speed: Speed::INSTANT,
             segment_bytes: [8, 16, 64][random.below(3) as usize] * 1024,
-            version: [1, 2, 3, 4, 5].get(random.below(12) as usize).copied().unwrap_or(NEWEST),
+            version: [1, 2, 3, 4, 5, 6].get(random.below(12) as usize).copied().unwrap_or(NEWEST),
             changes: None,
             joining: 0,
             store_limit: None,

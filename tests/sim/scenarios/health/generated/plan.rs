@@ -216,8 +216,13 @@ impl Cluster {
         let far = logarithmic((2, ROUND_TRIP_MAX / 2), random);
         let shares: Vec<u64> = (0..count).map(|_| random.between(far / 2, far)).collect();
         let sites = (0..).zip(shares).cycle().take(acceptors as usize).collect();
-        let older = random.between(1, u64::from(NEWEST) - 1) as u16;
-        let version = if random.per_mille(300) { older } else { NEWEST };
+        // A new version must not change the plans of the seeds that draw an old one.
+        let older = random.between(1, 5) as u16;
+        let version = match random.below(1_000) {
+            ..300 => older,
+            300..400 => 6,
+            _ => NEWEST,
+        };
         Cluster { acceptors, witnesses, phase1, phase2, sites, version }
     }
 

@@ -146,7 +146,7 @@ pub(super) enum ClusterVerb {
         #[command(flatten)]
         force: Force,
     },
-    /// Continues an interrupted or failed run: the last, or the one named
+    /// Continues an interrupted or failed run: the one with work left, or the one named
     Resume {
         #[command(flatten)]
         words: Runs,

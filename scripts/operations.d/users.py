@@ -36,7 +36,11 @@ class Channel:
     # Whether every check also opens a new connection. Otherwise the channel connects only if it
     # holds no connection and the user has access, because starting processes is expensive.
     always_connects: bool = False
+    # Whether an open connection must gain the permissions that its user is granted later.
+    gains_permissions: bool = True
     held: Connection | None = None
+    # What succeeded when the held connection was opened.
+    at_login: Actions = NOTHING
 
     def observe(self, marker: Marker, bounds: Bounds) -> dict[str, Actions]:
         """Returns the actions that succeed on the old connection and on a new one."""
@@ -47,6 +51,10 @@ class Channel:
             except CLOSED:
                 # The product may close any connection, provided that a new one works.
                 self.close()
+        is_unchanged = seen.get("old") == self.at_login and self.at_login <= bounds.may
+        if not self.gains_permissions and is_unchanged and bounds.must & self.tries - self.at_login:
+            del seen["old"]
+            self.close()
         if self.always_connects or (not self.held and bounds.must & self.tries):
             new = None
             try:
@@ -55,7 +63,7 @@ class Channel:
             except CLOSED:
                 seen["new"] = NOTHING
             if seen["new"] and not self.held:
-                self.held = new
+                self.held, self.at_login = new, seen["new"]
             elif new:
                 new.close()
         return seen
@@ -97,7 +105,8 @@ def watches(kind: str, connect: Callable[[str], Watch], always: bool = False) ->
 
 
 def command_channels(route: str, words: list[str], as_account: bool = False) -> list[Channel]:
-    return [Channel(f"{route} batch", lambda: Batch(words, as_account), always_connects=True),
+    return [Channel(f"{route} batch", lambda: Batch(words, as_account), always_connects=True,
+                    gains_permissions=not as_account),
             *watches(f"{route} watch", lambda prefix: Watch(prefix, words, as_account))]
 
 

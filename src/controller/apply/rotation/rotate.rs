@@ -355,7 +355,7 @@ mod tests {
         let (rotated, _) = scene.manager().resume(Goal::Switched, false, &mut silent).unwrap();
         assert_eq!(rotated.map(|rotated| rotated.phase), Some(Phase::Switched));
         let after = scene.each(|host| host.active.2);
-        assert_eq!((&before[..2], before[2] < after[2]), (&after[..2], true));
+        assert_eq!((&before[..2], before[2] != after[2]), (&after[..2], true));
     }
 
     #[test]

@@ -111,6 +111,9 @@ impl Default for Metrics {
         for file in ["certificate", "client_ca", "client_crl", "users", "passwords"] {
             metrics.etcd_reloads.get_or_create_owned(&[("file", file)]).set(1);
         }
+        for file in ["certificate", "client_ca", "client_crl"] {
+            metrics.etcd_files.get_or_create_owned(&[("file", file)]);
+        }
         metrics.register();
         metrics
     }

@@ -55,7 +55,7 @@ impl Report {
         let labels = [(CERT, "certificate"), (CLIENT_CA, "client_ca"), (CLIENT_CRL, "client_crl")];
         let tls_checksums = labels.into_iter().filter_map(|(name, label)| {
             let value = after(&format!("etcd_file_checksum{{file=\"{label}\"}} "))?;
-            Some((name.to_owned(), value.trim().parse().ok()?))
+            Some((name.to_owned(), value.trim().parse().ok().filter(|checksum| *checksum != 0)?))
         });
         Some(Report {
             version: version.map(str::to_owned),

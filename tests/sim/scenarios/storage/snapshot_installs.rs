@@ -34,7 +34,7 @@ const PART_BYTES: usize = 1 << 20;
 /// The number of slots until a membership change takes effect. They are filled with no-ops that
 /// count as 64 bytes each. This triggers several snapshots, the last of them well before the change
 /// takes effect.
-const WINDOW: u32 = 230;
+const WINDOW: u32 = 215;
 
 /// Long enough for requests in flight to complete.
 const MOMENT: Duration = Duration::from_millis(300);

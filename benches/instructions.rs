@@ -6,8 +6,8 @@
 //!
 //! The nodes run under Valgrind's callgrind, and 64 clients with one connection each send 256-byte
 //! values. Work done on timer ticks is excluded. Other periodic work, such as sending heartbeats,
-//! is measured on the idle cluster and subtracted, because a slower machine does more of it per
-//! request. Unlike timings, the counts therefore hardly depend on the machine's speed.
+//! is included, and a slower machine does more of it per request. The *net* instructions leave out
+//! that work, as estimated from the idle cluster.
 //!
 //! To measure another build, set `PAXOS_TEST_CTL` to its `paxos` binary, which must have symbols so
 //! that ticks can be excluded. Set `PAXOS_BENCH_PROFILES` to a folder to keep the profiles for
@@ -83,10 +83,9 @@ struct Work {
 }
 
 impl Work {
-    /// Returns the counts, less what the process would have done in that time without requests.
-    fn above(&self, idle: &Work) -> [u64; 2] {
-        let periodic = |nth: usize| idle.counts[nth] * self.millis / idle.millis;
-        [0, 1].map(|nth| self.counts[nth].saturating_sub(periodic(nth)))
+    /// Returns the instructions, less those that the idle process would execute in that time.
+    fn above(&self, idle: &Work) -> u64 {
+        self.counts[0].saturating_sub(idle.counts[0] * self.millis / idle.millis)
     }
 }
 
@@ -217,16 +216,12 @@ async fn count(row: &str, all: &mut [Counted], mut clients: Vec<impl Client>, ki
         send(&mut clients, kind, REQUESTS).await;
         rounds.push(Vec::from_iter(all.iter_mut().map(|process| process.count(row))));
     }
-    let total = |round: &[Work]| round.iter().map(|work| work.counts[0]).sum::<u64>();
-    let lowest = rounds.iter().min_by_key(|round| total(round)).expect("there are rounds");
-    let counts = lowest.iter().zip(&idle).map(|(work, idle)| work.above(idle));
-    let sums = counts.fold([0; 2], |[a, b], [c, d]| [a + c, b + d]);
-    let [instructions, allocations, total] =
-        [sums[0], sums[1], total(lowest)].map(|all| all / (CLIENTS as u64 * REQUESTS));
-    println!(
-        "{row}: {instructions} instructions, {allocations} allocations \
-         ({total} instructions with periodic work)"
-    );
+    let total = |round: &[Work], nth: usize| round.iter().map(|it| it.counts[nth]).sum::<u64>();
+    let lowest = rounds.iter().min_by_key(|round| total(round, 0)).expect("there are rounds");
+    let net = lowest.iter().zip(&idle).map(|(work, idle)| work.above(idle)).sum();
+    let [instructions, allocations, net] =
+        [total(lowest, 0), total(lowest, 1), net].map(|all| all / (CLIENTS as u64 * REQUESTS));
+    println!("{row}: {instructions} instructions, {allocations} allocations, {net} net");
 }
 
 /// Waits until a put succeeds; an open port is not enough. The first TLS handshake seeds AWS-LC's

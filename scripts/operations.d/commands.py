@@ -86,7 +86,7 @@ class World:
 
 
 class Operation:
-    """One execution of a command. By default, a command changes nobody's access."""
+    """One execution of a command. By default, a command does not change any access."""
 
     has_journal = True
 

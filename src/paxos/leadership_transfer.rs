@@ -21,6 +21,9 @@
 //! If the successor has reported much faster links, the leader also skips the heartbeat round,
 //! which takes seconds on a saturated link. Any successor that reports its bandwidth also performs
 //! the pre-vote check.
+//!
+//! A leader that is blocked by a combination of failed disks and failed links has nothing to lose,
+//! and cannot know which acceptors its successor reaches. It relies on the pre-vote alone.
 
 use super::ballot::{NodeId, Slot};
 use super::configuration::{Configuration, Configurations};
@@ -127,7 +130,9 @@ impl<V: Value> Replica<V> {
             return Err(Stays::NoSuccessor);
         }
         let can_promise = |follower: &Follower| follower.fit || planted!(TransfersInVain);
-        if let Some((heard, needed)) = self.elections_lack(can_promise) {
+        if let Some((heard, needed)) = self.elections_lack(can_promise)
+            && !self.is_blocked_by_disks_and_links()
+        {
             return Err(Stays::Unelectable { heard, needed });
         }
         let timing = self.election.timing();
@@ -162,6 +167,7 @@ impl<V: Value> Replica<V> {
             self.relief.tries += 1;
             self.relief.counts_for = RELIEF_COUNTS;
             let is_outpaced = self.is_outpaced_by(successor);
+            let is_blocked = self.is_blocked_by_disks_and_links();
             let idle_election = self.idle_waits().election;
             let leading = self.proposer.as_mut().and_then(Proposer::leading_mut);
             if let Some(transfer) = leading.and_then(|leading| leading.transfer.as_mut()) {
@@ -170,6 +176,8 @@ impl<V: Value> Replica<V> {
                 if is_outpaced {
                     (transfer.round, transfer.left) =
                         (0, transfer.left.max(OUTPACED_TRANSFER_TICKS));
+                } else if is_blocked {
+                    transfer.round = 0;
                 }
             }
         }

@@ -149,6 +149,7 @@ pub const TESTS: &[Named<fn()>] = named![
     world::tcp::tests::a_lost_packet_blocks_later_packets_until_the_path_recovers,
     health::generated::borderline_outages_are_reported,
     health::generated::a_relayed_node_fetches_what_it_missed,
+    health::generated::a_leader_without_a_disk_and_a_link_steps_down,
     health::generated::tests::every_dimension_is_drawn,
     health::generated::tests::one_seed_is_one_plan_and_one_history,
     health::generated::tests::damage_and_load_stay_within_their_limits,

@@ -51,6 +51,11 @@ pub fn a_relayed_node_fetches_what_it_missed() {
     }
 }
 
+/// Replays a plan in which the leader's disk hangs, and its link to one of two followers is cut.
+pub fn a_leader_without_a_disk_and_a_link_steps_down() {
+    assert!(run_seed(31_281, false).violations.is_empty());
+}
+
 fn run_seed(seed: u64, is_replay: bool) -> Findings {
     let mut plan = Plan::draw(seed);
     let (history, findings) = match catch_unwind(AssertUnwindSafe(|| run::run(seed, &mut plan))) {

@@ -44,7 +44,9 @@ pub fn slow_writes_are_reported_for_every_role_and_version(runner: &Runner) {
             let (case, text) = (format!("{roles:?} at version {version}"), why(&world, EXTRA));
             assert!(text.split(';').next().unwrap().contains("writes take"), "{case}: {text}");
             world.shape.slow_disks.clear();
-            let revision = world.status_at(leader).expect("it runs").revision;
+            // A learner can apply a write before the leader does.
+            let revision_at = |node| world.status_at(node).expect("it runs").revision;
+            let revision = revision_at(leader).max(revision_at(EXTRA));
             world.rest(25 * SECOND);
             assert_eq!(why(&world, EXTRA), "", "{case}: no further write is needed to recover");
             assert_eq!(world.status_at(leader).expect("it runs").revision, revision, "{case}");

@@ -75,6 +75,11 @@ impl Series {
         self.slow.iter().any(Option::is_some)
     }
 
+    /// Returns whether the recent probes were all fast, or the latest ones were all slow.
+    pub(super) fn is_steady(&self) -> bool {
+        !self.has_slow_result() || self.slow[..SLOW_RESULTS_MIN].iter().all(Option::is_some)
+    }
+
     /// Returns the time of the last completed probe, if it exceeded [`FAILS_AFTER`].
     pub(super) fn failed_result(&self) -> Option<Duration> {
         self.slow[0].filter(|took| *took >= FAILS_AFTER)

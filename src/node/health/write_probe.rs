@@ -18,6 +18,13 @@ use std::time::Duration;
 /// The minimum interval between no-ops, including retries. Each costs every acceptor a disk sync.
 const NOOP_EVERY: Duration = Duration::from_secs(1);
 
+/// While the results do not change, the next no-op waits for this multiple of the last one's time.
+/// No-ops overtake clients' writes, and would starve them where few slots are chosen per second.
+const PAUSE_TIMES: u32 = 8;
+
+/// The longest such pause. It limits how late a node without clients notices a recovery.
+const PAUSE_MAX: Duration = Duration::from_secs(10);
+
 /// A no-op is sent again after this long, so that one lost message does not fail the probe.
 const LOST_AFTER: Duration = Duration::from_secs(4);
 
@@ -29,6 +36,8 @@ pub(super) struct WriteProbe {
     /// The id of the no-op in flight, which is random.
     batch: Option<(u64, u64)>,
     proposed: Duration,
+    /// The time from the last no-op to the next, if that is more than [`NOOP_EVERY`].
+    pause: Duration,
     /// The node to which the last no-op was sent, and the ballot at that time.
     route: Option<(NodeId, Ballot)>,
     /// When a client's write last completed, if such writes are timed instead of no-ops.
@@ -64,12 +73,15 @@ impl WriteProbe {
         if was_slow || clients.write_timeout.is_some() || self.timed_client.take().is_some() {
             self.fast_needed = RESULTS;
         }
+        if self.series.has_slow_result() && clients.write.is_some_and(|took| took < bound) {
+            self.pause = Duration::ZERO;
+        }
         let route = replica.passes_on_to().map(|next| (next, replica.status().ballot));
         let is_in_transit = self.batch.is_some() && route == self.route;
         let interval = if is_in_transit { node.resend_after(LOST_AFTER) } else { NOOP_EVERY };
-        if self.fast_needed > 0 && now >= self.proposed + interval {
+        if self.fast_needed > 0 && now >= self.proposed + interval.max(self.pause) {
             self.series.start(now);
-            (self.proposed, self.route) = (now, route);
+            (self.proposed, self.route, self.pause) = (now, route, Duration::ZERO);
             let batch = *self.batch.get_or_insert_with(|| (node.random(), 0));
             node.propose(0, encode_renewal(&Renewal { batch, leases: Vec::new() }, FAILS_AFTER));
         }
@@ -100,12 +112,15 @@ impl WriteProbe {
         if self.batch.take_if(|own| *own == batch).is_some() {
             let is_fast = self.series.finish(now, bound);
             self.fast_needed = if is_fast { self.fast_needed.saturating_sub(1) } else { RESULTS };
+            if self.series.is_steady() {
+                self.pause = (self.series.time(now) * PAUSE_TIMES).min(PAUSE_MAX);
+            }
         }
     }
 
     pub(super) fn change_leader(&mut self, now: Duration) {
         self.series.change_leader(now);
-        self.timeout = None;
+        (self.timeout, self.pause) = (None, Duration::ZERO);
     }
 
     /// Returns the longest recent time, if writes make this node degraded. A no-op overtakes the

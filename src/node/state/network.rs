@@ -225,6 +225,9 @@ impl<P: Peers> Network<P> {
             // network.
             self.outlook.forget_gap();
         }
+        if !replica.is_leading() && replica.passes_on_to().is_some() {
+            self.outlook.expire_round_trips(replica.configurations().newest().acceptors(), now);
+        }
         let round_trip = self.outlook.slowest_round_trip(replica.configurations().newest());
         let distance = self.outlook.election_distance(replica.configurations().newest(), now);
         let round_trip = round_trip.at_distance(distance.unwrap_or_default());

@@ -31,6 +31,13 @@ const BURST: Duration = Duration::from_millis(40);
 /// Load is assumed to lengthen a round trip by at most this factor.
 const LOAD_FACTOR_MAX: u32 = 8;
 
+/// How long a round-trip estimate stays valid without a new sample, unless the peer's current
+/// distance explains it. This is twice the default of the longest election timeout.
+const HIGH_ESTIMATE_COUNTS: Duration = Duration::from_secs(10);
+
+/// A lower estimate never expires, because it does not lengthen the default timeouts.
+const HIGH_ESTIMATE_MIN: Duration = Duration::from_millis(25);
+
 /// How long a peer's report that it is low on space stays valid. The peer repeats the report every
 /// five seconds, so one report may be lost.
 ///
@@ -412,6 +419,27 @@ impl PeerTable {
         self.gap
     }
 
+    /// Resets round-trip estimates that are left over from a period of slow links.
+    ///
+    /// A follower takes no samples, so it would keep long timeouts for ever. It would be slow to
+    /// replace a dead leader, and so slow to fetch a missing entry that it never caught up.
+    pub(super) fn expire_round_trips(
+        &mut self,
+        peers: impl Iterator<Item = NodeId>,
+        now: Duration,
+    ) {
+        for id in peers {
+            if let Some(peer) = self.peers.get_mut(&id)
+                && peer.burst.is_some_and(|(sampled, _)| now >= sampled + HIGH_ESTIMATE_COUNTS)
+                && let usual = peer.distance.get(now).unwrap_or_default()
+                && peer.round_trip.bound() > HIGH_ESTIMATE_MIN.max(usual * LOAD_FACTOR_MAX)
+            {
+                peer.round_trip = Smoothed::default();
+                (peer.quickest, peer.burst) = (None, None);
+            }
+        }
+    }
+
     /// Returns the round-trip time of the slowest acceptor, ignoring disconnected acceptors.
     pub(super) fn slowest_round_trip(&self, configuration: &Configuration) -> Smoothed {
         let measured = configuration.acceptors().filter_map(|id| self.peers.get(&id));
@@ -484,6 +512,22 @@ mod tests {
         table.alive(PEER, Duration::ZERO);
         table.tell_again([PEER].into_iter());
         assert_eq!((table.take_untold(), table.take_untold()), (vec![PEER], vec![]));
+    }
+
+    #[test]
+    fn a_high_round_trip_estimate_expires_without_new_samples() {
+        let (mut table, mut now) = (PeerTable::default(), Duration::ZERO);
+        for round in 1..40 {
+            heartbeat(&mut table, round, now);
+            now += Duration::from_millis(if round == 1 { 2 } else { 3_000 });
+            acknowledge(&mut table, round, now);
+        }
+        let mut bound_after = |wait| {
+            table.expire_round_trips([PEER].into_iter(), now + wait);
+            table.peer(PEER).unwrap().round_trip.bound()
+        };
+        assert!(bound_after(HIGH_ESTIMATE_COUNTS / 2) > Duration::from_secs(1));
+        assert_eq!(bound_after(HIGH_ESTIMATE_COUNTS), Duration::ZERO);
     }
 
     const LIMIT: Duration = Duration::from_secs(1);

@@ -44,7 +44,7 @@
 //! * [`names`]: host name resolution.
 //! * [`advice`]: the hints in messages, and the commands that the hints suggest.
 //! * `released`: keeps the paths, types and functions of released versions available. Only
-//!   `client::Error`, which is itself part of the released API, depends on it.
+//!   `client::Error` and `bundle::ReleasedCopy`, which serve the released API, depend on it.
 //! * [`tenants`]: shares the resource pools of a node or a sidecar among its users.
 //! * [`internal`]: re-exports private items for tests, benchmarks and fuzzers, without any
 //!   stability guarantee.

@@ -180,12 +180,15 @@ const NAMES_RELEASED: &[&str] = &[
 /// name of their receiver.
 const RELEASED_CALLS: &[(&str, &[&str])] = &[
     ("NodeHandle", &["new", "status"]),
+    ("Trust", &["new"]),
     ("driver", &["status"]),
     (
         "handle",
         &["change_members", "recall", "sight", "status", "take_snapshot", "trace", "transfer"],
     ),
+    ("keys", &["bundle"]),
     ("store", &["apply", "outcome"]),
+    ("trust", &["bundle"]),
 ];
 
 /// Folders whose code must be deterministic, and the container crates that they may still use.

@@ -6,8 +6,9 @@
 //! gives the same result.
 
 use super::input::Input;
+use paxos_ssh::internal::transport::Bundle;
 use paxos_ssh::paxos::ballot::{ClusterId, NodeId};
-use paxos_ssh::transport::pki::bundle::{Bundle, Ca, CaRole, CaStage};
+use paxos_ssh::transport::pki::bundle::{Ca, CaRole, CaStage};
 use paxos_ssh::transport::pki::identity::{self, ListedKey, Principal, Trust};
 use paxos_ssh::transport::pki::rights::Rights;
 use paxos_ssh::transport::pki::source::AddressList;
@@ -117,7 +118,7 @@ fn world() -> &'static World {
             (Kind::Stranger, sign(&stranger, &plain(user, &node))),
         ];
         let members = BTreeMap::from([(NodeId(1), NODE.to_owned())]);
-        let trust = Trust::new(bundle.clone(), Vec::new()).with_members(members);
+        let trust = Trust::from_bundle(bundle.clone(), Vec::new()).with_members(members);
         World { trust, root: root.public_key().clone(), bundle, certificates }
     })
 }

@@ -16,4 +16,5 @@ pub mod controller;
 pub mod fuzzing;
 pub mod node;
 pub mod store;
+pub mod transport;
 pub mod wire;

@@ -5,7 +5,8 @@
 //! never be written again. Bundles 2 and 3 both revoked `alice`. Her certificates were issued
 //! before, between and after these revocations, by other copies of the keys directory.
 
-use paxos_ssh::transport::pki::bundle::Bundle;
+use paxos_ssh::internal::transport::Bundle;
+use paxos_ssh::transport::pki::bundle::{self as released, BundleError};
 use paxos_ssh::transport::pki::certify::{Certificate, PublicKey};
 use paxos_ssh::transport::pki::identity::{Refusal, Trust};
 use std::net::Ipv4Addr;
@@ -22,7 +23,7 @@ fn a_revoked_name_covers_only_its_earlier_certificates() {
     let root = PublicKey::from_openssh(sample("root.pub").trim()).unwrap();
     let bundle = Bundle::verify(&sample("bundle"), &root).unwrap();
     assert!(sample("bundle").starts_with(&bundle.signed_by(&[]).unwrap()), "the text changed");
-    let trust = Trust::new(bundle, Vec::new());
+    let trust = Trust::from_bundle(bundle, Vec::new());
     let cases =
         [("alice-before", true), ("alice-between", true), ("alice-after", false), ("bob", false)];
     for (name, is_revoked) in cases {
@@ -34,4 +35,16 @@ fn a_revoked_name_covers_only_its_earlier_certificates() {
             matches!((&verdict, is_revoked), (Err(Refusal::Revoked(_)), true) | (Ok(_), false));
         assert!(is_expected, "{name}: {verdict:?}");
     }
+}
+
+#[test]
+fn the_released_types_never_hold_a_revoked_name() {
+    let root = PublicKey::from_openssh(sample("root.pub").trim()).unwrap();
+    let refused = released::Bundle::verify(&sample("bundle"), &root);
+    assert!(matches!(refused, Err(BundleError::Malformed { line: 9, .. })), "{refused:?}");
+    let trust = Trust::from_bundle(Bundle::verify(&sample("bundle"), &root).unwrap(), Vec::new());
+    let mut bundle = trust.bundle().clone();
+    assert_eq!((bundle.epoch, bundle.revocations.len()), (3, 0));
+    bundle.revocations.push(released::Revocation::KeyId("alice before-epoch 2".to_owned()));
+    assert!(bundle.signed_by(&[]).is_err());
 }

@@ -69,7 +69,7 @@ impl Scene {
     }
 
     fn epoch(&self) -> u64 {
-        ClusterKeys::open_existing(&self.keys, "c").unwrap().bundle().epoch
+        ClusterKeys::open_existing(&self.keys, "c").unwrap().trust_bundle().epoch
     }
 
     /// Returns whether `ssh-keygen` can decrypt a key with this passphrase.
@@ -170,7 +170,7 @@ fn the_other_cas_may_live_in_an_agent() {
     assert!(!scene.path("issued").exists(), "no certificate was issued");
     scene.ctl(&issue, &with, 0);
     let keys = ClusterKeys::open_existing(&scene.keys, "c").unwrap();
-    let signer = keys.bundle().ca_keys(CaRole::Operator).next().unwrap().clone();
+    let signer = keys.trust_bundle().ca_keys(CaRole::Operator).next().unwrap().clone();
     let (_, certificate) = keys.person("alice").unwrap();
     assert_eq!(certificate.signature_key(), signer.key_data());
     certificate.verify_signature().unwrap();

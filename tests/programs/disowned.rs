@@ -4,10 +4,11 @@
 use crate::time_limits;
 use crate::transport_fixture::*;
 use bytes::Bytes;
+use paxos_ssh::internal::transport::Revocation;
 use paxos_ssh::paxos::ballot::NodeId;
 use paxos_ssh::transport::Lane;
 use paxos_ssh::transport::client::{self, ChannelEvent, Connection, DialError, ExecChannel};
-use paxos_ssh::transport::pki::bundle::{CaRole, Revocation};
+use paxos_ssh::transport::pki::bundle::CaRole;
 use paxos_ssh::transport::pki::rights::Rights;
 use paxos_ssh::transport::settings::Settings;
 use std::time::{Duration, Instant, SystemTime};

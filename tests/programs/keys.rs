@@ -3,10 +3,9 @@
 //!
 //! Certificates that our own signer would refuse to create are built directly with the SSH library.
 
+use paxos_ssh::internal::transport::{Bundle, Revocation};
 use paxos_ssh::paxos::ballot::{ClusterId, NodeId};
-use paxos_ssh::transport::pki::bundle::{
-    Bundle, BundleError, Ca, CaRole, CaStage, Revocation, fingerprint,
-};
+use paxos_ssh::transport::pki::bundle::{BundleError, Ca, CaRole, CaStage, fingerprint};
 use paxos_ssh::transport::pki::certify::{self, PersonGrant, Validity};
 use paxos_ssh::transport::pki::identity::{
     self, ListedKey, NodeKeys, PeerExpiry, Principal, Refusal, Trust, TrustError,
@@ -79,13 +78,13 @@ impl Cluster {
     }
 
     fn trust(&self) -> Trust {
-        Trust::new(self.bundle(), Vec::new())
+        Trust::from_bundle(self.bundle(), Vec::new())
     }
 
     fn trust_with(&self, revocation: Revocation) -> Trust {
         let mut bundle = self.bundle();
         bundle.revocations.push(revocation);
-        Trust::new(bundle, Vec::new())
+        Trust::from_bundle(bundle, Vec::new())
     }
 
     fn node(&self, subject: &PrivateKey, id: u64) -> Certificate {
@@ -440,7 +439,7 @@ fn a_revocation_works_by_each_kind_of_identifier() {
     };
     let mut bundle = cluster.bundle();
     bundle.revocations.push(Revocation::Fingerprint(print));
-    let trust = Trust::new(bundle, vec![listed]);
+    let trust = Trust::from_bundle(bundle, vec![listed]);
     let judged = trust.accept_key(alices.public_key(), here(), now());
     assert!(matches!(judged, Err(Refusal::Revoked(_))));
 }
@@ -486,7 +485,7 @@ fn rsa_is_refused_as_ca_and_as_key() {
     let cluster = Cluster::new();
     let listed =
         ListedKey { name: "bob".to_owned(), rights: "read".parse().unwrap(), key: rsa.clone() };
-    let trust = Trust::new(cluster.bundle(), vec![listed]);
+    let trust = Trust::from_bundle(cluster.bundle(), vec![listed]);
     let judged = trust.accept_key(&rsa, here(), now());
     assert!(matches!(judged, Err(Refusal::Algorithm { .. })), "{judged:?}");
 
@@ -497,7 +496,7 @@ fn rsa_is_refused_as_ca_and_as_key() {
     keygen(&["-q", "-I", "alice", "-n", principals, "-s"], &[&path("rsa"), &path("alice.pub")]);
     let alice = std::fs::read_to_string(path("alice-cert.pub")).unwrap();
     let alice = Certificate::from_openssh(alice.trim()).unwrap();
-    let trust = Trust::new(bundle, Vec::new());
+    let trust = Trust::from_bundle(bundle, Vec::new());
     let judged = trust.accept_certificate(&alice, here(), SystemTime::now());
     let refused = matches!(judged, Err(Refusal::Algorithm { .. } | Refusal::BadSignature(_)));
     assert!(refused, "{judged:?}");
@@ -512,7 +511,7 @@ fn plain_keys_are_those_that_were_listed() {
         rights: "read".parse().unwrap(),
         key: listed.public_key().clone(),
     };
-    let trust = Trust::new(cluster.bundle(), vec![bob]);
+    let trust = Trust::from_bundle(cluster.bundle(), vec![bob]);
     let accepted = trust.accept_key(listed.public_key(), here(), now()).unwrap();
     assert!(matches!(&accepted, Principal::Person { name, serial: None, rights, .. }
         if name == "bob" && rights.may_read(b"x") && !rights.may_write(b"x")));
@@ -578,7 +577,7 @@ fn a_ca_is_trusted_in_every_stage() {
     for stage in [CaStage::Current, CaStage::Next, CaStage::Retiring] {
         let mut bundle = cluster.bundle();
         bundle.ca_keys[1].stage = stage;
-        let trust = Trust::new(bundle, Vec::new());
+        let trust = Trust::from_bundle(bundle, Vec::new());
         assert!(trust.accept_certificate(&certificate, here(), now()).is_ok(), "{stage:?}");
     }
 }

@@ -10,13 +10,14 @@ use bytes::Bytes;
 use paxos_ssh::client::cluster::Cluster;
 use paxos_ssh::client::ssh_config::SshConfig;
 use paxos_ssh::internal::client::Submit;
+use paxos_ssh::internal::transport::Bundle;
 use paxos_ssh::internal::wire::ClientRequest;
 use paxos_ssh::paxos::ballot::{ClusterId, NodeId};
 use paxos_ssh::store::command::Condition;
 use paxos_ssh::store::request::Response;
 use paxos_ssh::telemetry::watchdog::Watchdog;
 use paxos_ssh::transport::counters::Counters;
-use paxos_ssh::transport::pki::bundle::{Bundle, Ca, CaRole, CaStage};
+use paxos_ssh::transport::pki::bundle::{Ca, CaRole, CaStage};
 use paxos_ssh::transport::pki::certify::{
     PersonGrant, Validity, certificate_line, host_certificate, new_key, peer_certificate,
     person_certificate, public_line, write_private_key,
@@ -79,7 +80,7 @@ impl World {
             ],
             revocations: Vec::new(),
         };
-        let trust = Arc::new(LiveTrust::new(Trust::new(bundle, Vec::new())));
+        let trust = Arc::new(LiveTrust::new(Trust::from_bundle(bundle, Vec::new())));
         let runtime = Runtime::new().unwrap();
         let fake = Fake::new();
         let mut addresses = Vec::new();

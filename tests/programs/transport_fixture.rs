@@ -5,6 +5,7 @@ use crate::skip::skip;
 use crate::time_limits;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use paxos_ssh::internal::transport::{Bundle, Revocation};
 use paxos_ssh::paxos::ballot::{ClusterId, NodeId};
 use paxos_ssh::telemetry::watchdog::Watchdog;
 use paxos_ssh::transport::client::{
@@ -13,7 +14,7 @@ use paxos_ssh::transport::client::{
 use paxos_ssh::transport::counters::Counters;
 use paxos_ssh::transport::peers::gossip::GossipArrival;
 use paxos_ssh::transport::peers::{PeerAddress, Peers, PeersOptions};
-use paxos_ssh::transport::pki::bundle::{Bundle, Ca, CaRole, CaStage, Revocation, fingerprint};
+use paxos_ssh::transport::pki::bundle::{Ca, CaRole, CaStage, fingerprint};
 use paxos_ssh::transport::pki::identity::{
     self, ListedKey, NodeKeys, PeerExpiry, Principal, Trust,
 };
@@ -116,7 +117,7 @@ const NAME: &str = "test";
 impl Cluster {
     pub(crate) fn new() -> Cluster {
         let (host, peer, operator) = (new_key(), new_key(), new_key());
-        let trust = Trust::new(bundle(&host, &peer, &operator), Vec::new());
+        let trust = Trust::from_bundle(bundle(&host, &peer, &operator), Vec::new());
         let trust = Arc::new(LiveTrust::new(trust));
         Cluster {
             host,
@@ -139,7 +140,7 @@ impl Cluster {
         let rights = Rights::all();
         listed.push(ListedKey { name: name.to_string(), rights, key: key.public_key().clone() });
         let bundle = bundle(&self.host, &self.peer, &self.operator);
-        self.trust.replace(Trust::new(bundle, listed.clone()));
+        self.trust.replace(Trust::from_bundle(bundle, listed.clone()));
         ClientIdentity::Key(Arc::new(key))
     }
 
@@ -237,7 +238,7 @@ impl Cluster {
         for listed in listed.iter_mut() {
             listed.rights = rights(&listed.name);
         }
-        self.trust.replace(Trust::new(bundle, listed.clone()));
+        self.trust.replace(Trust::from_bundle(bundle, listed.clone()));
     }
 
     /// Replaces the list of revocations.

@@ -26,10 +26,9 @@ use crate::controller::desired::{Desired, PlainKey};
 use crate::controller::facts::cluster::{Cluster, Say};
 use crate::controller::keys::issued::{Issued, State, Target};
 use crate::controller::keys::{ConfigFiles, OPERATOR};
-use crate::transport::pki::bundle::Revocation;
 use crate::transport::pki::certify::PersonGrant;
-use crate::transport::pki::revoked_names::RevokedName;
 use crate::transport::pki::rights::Rights;
+use crate::transport::pki::trust_bundle::Revocation;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::report::table;
 use crate::wire::words::request::Format;
@@ -305,14 +304,14 @@ fn init(cluster: &Cluster) -> Result<Reply, Failure> {
         "the keys of cluster {name} {made} in {}\ncluster id {}, trust bundle {}\n",
         directory.display(),
         keys.cluster_id(),
-        keys.bundle().epoch
+        keys.trust_bundle().epoch
     );
     let json = json!({
         "ok": true,
         "changed": !known,
         "directory": directory,
         "cluster_id": keys.cluster_id().to_string(),
-        "epoch": keys.bundle().epoch,
+        "epoch": keys.trust_bundle().epoch,
     });
     Ok(Reply { exit: exit::DONE, text, json })
 }
@@ -444,7 +443,7 @@ fn list(cluster: &Cluster) -> Result<Reply, Failure> {
     };
     let json = json!({
         "ok": true,
-        "epoch": keys.bundle().epoch,
+        "epoch": keys.trust_bundle().epoch,
         "issued": issued.iter().map(entry).collect::<Vec<_>>(),
     });
     Ok(Reply { exit: exit::DONE, text, json })
@@ -501,13 +500,11 @@ fn target_warning(
 
 /// Formats a revocation for display.
 fn revocation_text(revocation: &Revocation) -> String {
-    if let Some(RevokedName { name, .. }) = RevokedName::of(revocation) {
-        return format!("every certificate issued for {name} so far");
-    }
     match revocation {
         Revocation::Serial(ca, serial) => format!("certificate {serial} of the {ca} CA"),
         Revocation::KeyId(key_id) => format!("certificate {key_id}"),
         Revocation::Fingerprint(_) => revocation.to_string(),
+        Revocation::Name(it) => format!("every certificate issued for {} so far", it.name),
     }
 }
 

@@ -137,7 +137,7 @@ impl KeysCommand<'_> {
     /// Builds the reply that reports which stage a CA rotation has reached.
     fn rotated(self, rotated: &Rotated) -> Result<Reply, Failure> {
         let keys = self.cluster.existing_keys()?;
-        let (role, epoch) = (rotated.role, keys.bundle().epoch);
+        let (role, epoch) = (rotated.role, keys.trust_bundle().epoch);
         let signer = certify::print(keys.signing_key(role)?);
         let nodes = if rotated.delivered.iter().any(|one| one.reached == Reached::LeftOut) {
             "every node that was not left out"

@@ -94,7 +94,7 @@ impl ClusterKeys {
             let name = person.name.clone();
             person.listed().map_err(|reason| KeysError::PlainKey { name, reason })
         });
-        let trust = Trust::new(self.bundle.clone(), listed.collect::<Result<_, _>>()?);
+        let trust = Trust::from_bundle(self.bundle.clone(), listed.collect::<Result<_, _>>()?);
         Ok(trust.with_members(members.collect()).with_member_certificates(certificates))
     }
 }

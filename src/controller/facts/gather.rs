@@ -96,7 +96,7 @@ pub(crate) fn of_nodes(cluster: &Cluster, options: MemberOptions) -> Result<Fact
     }
     if let Some(keys) = &keys {
         facts.operator = keys.operator_is_current(SystemTime::now())?;
-        facts.own_cas = keys.bundle().ca_keys.iter().map(|own| own.key.clone()).collect();
+        facts.own_cas = keys.trust_bundle().ca_keys.iter().map(|own| own.key.clone()).collect();
     }
     let looked = look(cluster, facts.state.as_ref());
     let seen = cluster.topology.nodes.iter().zip(&looked);
@@ -308,7 +308,7 @@ fn ask_running_nodes(
         let is_connected = facts.leader.is_some() && !facts.down.contains(name);
         !(is_connected && facts.nodes.get(name).is_some_and(is_stopped))
     });
-    let epoch = keys.bundle().epoch;
+    let epoch = keys.trust_bundle().epoch;
     for (name, found) in &mut facts.nodes {
         let answer = answers.get(name).and_then(|answer| answer.as_ref().ok());
         found.version = answer.map(|status| status.version.clone());

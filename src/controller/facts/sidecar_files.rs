@@ -56,7 +56,7 @@ pub(crate) fn is_revoked(keys: &ClusterKeys, certificate: &Certificate) -> bool 
 fn has_valid_certificate(keys: &ClusterKeys, installed: &Files) -> bool {
     let text = installed.get(CERTIFICATE);
     text.and_then(|text| Certificate::from_openssh(text.trim()).ok()).is_some_and(|one| {
-        let mut trusted = keys.bundle().ca_keys(CaRole::Operator);
+        let mut trusted = keys.trust_bundle().ca_keys(CaRole::Operator);
         trusted.any(|ca| ca.key_data() == one.signature_key())
             && is_valid_for(&one, SystemTime::now(), Duration::ZERO)
             && !is_revoked(keys, &one)
@@ -249,7 +249,7 @@ fn wider_certificates(
     // name this sidecar, so that a host cannot have someone else's certificate revoked.
     let on_host =
         installed.get(CERTIFICATE).and_then(|it| Certificate::from_openssh(it.trim()).ok());
-    let cluster = &keys.bundle().cluster;
+    let cluster = &keys.trust_bundle().cluster;
     let in_use = on_host.into_iter().chain(sidecar.certificate(keys)?).filter(|one| {
         one.key_id() == format!("{}@{cluster}/{}", wanted.name, one.serial())
             && is_valid_for(one, now, Duration::ZERO)
@@ -262,7 +262,10 @@ fn wider_certificates(
 /// Returns whether a trust bundle can be signed without asking for a passphrase.
 fn has_root_key(cluster: &Cluster, keys: &ClusterKeys) -> bool {
     let signers = Signers::of(&cluster.keys_dir, nobody);
-    keys.bundle().roots(keys.root()).iter().all(|root| signers.find(CaRole::Root, root).is_ok())
+    keys.trust_bundle()
+        .roots(keys.root())
+        .iter()
+        .all(|root| signers.find(CaRole::Root, root).is_ok())
 }
 
 /// Checks the client CA file of a host whose agent is too old to do so, which is the case before an

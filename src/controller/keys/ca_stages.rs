@@ -11,9 +11,10 @@ use super::files::{exists, read_public, write_text};
 use super::issuer::{Issuer, ca_file};
 use super::{ClusterKeys, KeysError};
 use crate::controller::host::unless_missing;
-use crate::transport::pki::bundle::{Bundle, Ca, CaRole, CaStage, Revocation};
+use crate::transport::pki::bundle::{Ca, CaRole, CaStage};
 use crate::transport::pki::certify::{self, PublicKey};
 use crate::transport::pki::identity;
+use crate::transport::pki::trust_bundle::{Bundle, Revocation};
 use std::fs::{self, File};
 use std::path::Path;
 
@@ -274,7 +275,7 @@ mod tests {
         stages.settle(ROLE).unwrap();
         assert_eq!((phase(&stages), signs(&stages)), (Phase::Settled, new));
         assert!(!file("operator-authority.new.pub").exists());
-        assert_eq!(stages.keys().bundle().ca_keys.len(), CaRole::ALL.len());
+        assert_eq!(stages.keys().trust_bundle().ca_keys.len(), CaRole::ALL.len());
     }
 
     #[test]
@@ -308,7 +309,7 @@ mod tests {
         stages.switch(role).unwrap();
         stages.drop_ca(role).unwrap();
         assert_eq!(signed_by(&stages, [&old, &new]), [false, true]);
-        assert!(stages.keys().bundle().revokes_key(&certify::print(&old)).is_some());
+        assert!(stages.keys().trust_bundle().revokes_key(&certify::print(&old)).is_some());
         assert!(stages.keys().had_root(&old), "it is nobody else's");
         // Simulate a crash between renaming the private key and the public key.
         fs::rename(file("root.new"), file("root")).unwrap();
@@ -336,7 +337,7 @@ mod tests {
         }
         let error = issuer.switch(ROLE).unwrap_err();
         assert!(error.to_string().contains("operator-authority.new"), "{error}");
-        assert_eq!((phase(&issuer), issuer.keys().bundle().epoch), (Phase::Learning, 2));
+        assert_eq!((phase(&issuer), issuer.keys().trust_bundle().epoch), (Phase::Learning, 2));
         for name in ["operator-authority.new", "operator-authority.new.pub"] {
             fs::rename(file(&format!("aside-{name}")), file(name)).unwrap();
         }
@@ -344,7 +345,7 @@ mod tests {
         fs::rename(file("operator-authority"), file("aside")).unwrap();
         let error = issuer.go_back(ROLE).unwrap_err();
         assert!(error.to_string().contains("operator-authority"), "{error}");
-        assert_eq!((phase(&issuer), issuer.keys().bundle().epoch), (Phase::Switched, 3));
+        assert_eq!((phase(&issuer), issuer.keys().trust_bundle().epoch), (Phase::Switched, 3));
         // A rotation can be undone though the new key is lost, as long as that key does not sign.
         fs::rename(file("aside"), file("operator-authority")).unwrap();
         issuer.go_back(ROLE).unwrap();

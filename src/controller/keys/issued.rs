@@ -9,13 +9,14 @@ use super::files::{append, read_key, read_optional};
 use super::issuer::{ISSUED, Issuer, RANDOM_SERIALS};
 use super::nodes::NODE_KEY;
 use super::{ClusterKeys, DAY, KeysError};
-use crate::transport::pki::bundle::{CaRole, Revocation};
+use crate::transport::pki::bundle::CaRole;
 use crate::transport::pki::certify::{self, Certificate, PersonGrant, PublicKey};
 use crate::transport::pki::diagnosis::Presented;
 use crate::transport::pki::identity;
 use crate::transport::pki::logins::is_company_user;
 use crate::transport::pki::revoked_names::RevokedName;
 use crate::transport::pki::rights::Rights;
+use crate::transport::pki::trust_bundle::Revocation;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -339,7 +340,7 @@ impl ClusterKeys {
             // An earlier revocation of the name is not enough, because another copy may have issued
             // a certificate since then.
             let epoch = self.bundle.epoch.saturating_add(1);
-            lines.push(RevokedName { name, epoch }.to_revocation());
+            lines.push(Revocation::Name(RevokedName::new(name, epoch)));
         } else if theirs.is_empty() {
             return Err(KeysError::NotIssued(name.to_owned()));
         } else if lines.is_empty() {
@@ -439,7 +440,7 @@ mod tests {
         let again = issuer.revoke(&target, "", now).unwrap();
         assert_eq!((again.changed, again.epoch), (false, 2), "twice is fine");
         let reopened = ClusterKeys::open_existing(folder.path(), "c").unwrap();
-        assert_eq!(reopened.bundle().epoch, 2);
+        assert_eq!(reopened.trust_bundle().epoch, 2);
         let find = |serial| {
             let issued = reopened.issued().unwrap().into_iter().find(|i| i.serial == serial);
             let issued = issued.unwrap();
@@ -477,11 +478,11 @@ mod tests {
         assert!(matches!(refused(name("n1")), KeysError::Ambiguous(_)));
         let file = folder.path().join("nothing");
         assert!(matches!(refused(Target::File(file)), KeysError::Malformed { .. }));
-        assert_eq!(issuer.keys().bundle().epoch, 1);
+        assert_eq!(issuer.keys().trust_bundle().epoch, 1);
         std::fs::remove_file(folder.path().join("root")).unwrap();
         let error = issuer.revoke(&Target::Serial(serial), "", now).unwrap_err();
         assert!(matches!(error, KeysError::NoSigner { .. }), "{error}");
-        assert_eq!(issuer.keys().bundle().epoch, 1);
+        assert_eq!(issuer.keys().trust_bundle().epoch, 1);
     }
 
     #[test]
@@ -518,7 +519,7 @@ mod tests {
         let file = Target::File(folder.path().join("peer-authority.pub"));
         let refused = issuer.revoke(&file, "", now).unwrap_err();
         assert!(refused.to_string().contains("keys rotate --ca peer"), "{refused}");
-        assert_eq!(issuer.keys().bundle().epoch, 1);
+        assert_eq!(issuer.keys().trust_bundle().epoch, 1);
         std::fs::copy(folder.path().join("peer-authority.pub"), folder.path().join("old.pub"))
             .unwrap();
         issuer.begin_rotation(role).unwrap();

@@ -13,12 +13,13 @@ use super::signers::{AskPassphrase, Signers};
 use super::{ClusterKeys, KNOWN_HOSTS, KeysError, OPERATOR, SshTarget, ignored};
 use crate::files::file_lock::FileLock;
 use crate::paxos::ballot::ClusterId;
-use crate::transport::pki::bundle::{Bundle, Ca, CaRole, CaStage};
+use crate::transport::pki::bundle::{Ca, CaRole, CaStage};
 use crate::transport::pki::ca_key::CaKey;
 use crate::transport::pki::certify::{
     self, Algorithm, Certificate, IssueError, PrivateKey, PublicKey,
 };
 use crate::transport::pki::identity;
+use crate::transport::pki::trust_bundle::Bundle;
 use rand::RngExt;
 use std::ops::Range;
 use std::path::{Path, PathBuf};

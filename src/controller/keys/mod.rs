@@ -49,9 +49,10 @@ pub mod signers;
 pub use crate::released::controller::keys::*;
 
 use crate::paxos::ballot::ClusterId;
-use crate::transport::pki::bundle::{Bundle, CaRole, Revocation};
+use crate::transport::pki::bundle::{CaRole, ReleasedCopy};
 use crate::transport::pki::certify::{self, Certificate, PublicKey};
 use crate::transport::pki::identity::{self, TrustError};
+use crate::transport::pki::trust_bundle::{Bundle, Revocation};
 use ca_stages::new_ca_file;
 use files::{exists, read_optional, read_public};
 use issuer::ca_file;
@@ -121,6 +122,7 @@ pub struct KeyFile {
 pub struct ClusterKeys {
     pub(super) directory: PathBuf,
     pub(super) bundle: Bundle,
+    pub(crate) released_bundle: ReleasedCopy,
     signed_bundle: String,
     /// The root key that signs now.
     root: PublicKey,
@@ -196,7 +198,7 @@ impl ClusterKeys {
     }
 
     /// Returns the directory's current trust bundle.
-    pub fn bundle(&self) -> &Bundle {
+    pub fn trust_bundle(&self) -> &Bundle {
         &self.bundle
     }
 
@@ -252,7 +254,8 @@ fn read_keys(directory: &Path) -> Result<Option<ClusterKeys>, KeysError> {
     let bundle = Bundle::verify_by_any(&signed_bundle, &roots)
         .map_err(|source| KeysError::Bundle { path, source })?;
     let root = bundle.roots(&pinned).first().map_or(pinned.clone(), |root| PublicKey::clone(root));
-    Ok(Some(ClusterKeys { directory, bundle, signed_bundle, root }))
+    let released_bundle = ReleasedCopy::new();
+    Ok(Some(ClusterKeys { directory, bundle, released_bundle, signed_bundle, root }))
 }
 
 /// Returns the cluster to which the keys in this directory belong, if there are any.

@@ -2,9 +2,9 @@
 
 use super::ClusterKeys;
 use crate::controller::host::{HostState, names};
-use crate::transport::pki::bundle::Bundle;
 use crate::transport::pki::certify::PublicKey;
 use crate::transport::pki::identity;
+use crate::transport::pki::trust_bundle::Bundle;
 use std::fmt;
 
 /// Evidence that a host has newer keys than the local keys directory.
@@ -59,7 +59,7 @@ pub(crate) fn newer(keys: &ClusterKeys, found: &HostState) -> Option<Newer> {
     if is_node && root.is_some_and(|root| !keys.had_root(&root)) {
         return Some(Newer::Root);
     }
-    let ours = keys.bundle();
+    let ours = keys.trust_bundle();
     let there = Bundle::verify_by_any(text(identity::BUNDLE)?, &ours.roots(keys.root())).ok()?;
     // Different bundles with the same epoch were signed from two copies of the keys directory.
     let is_other = there.epoch == ours.epoch && there != *ours;

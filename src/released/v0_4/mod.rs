@@ -2,6 +2,7 @@
 //! with the same names in the parent module belong to earlier versions.
 
 pub mod body;
+pub mod bundle;
 pub mod event;
 pub mod handle;
 pub mod peers;

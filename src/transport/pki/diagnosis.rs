@@ -98,7 +98,7 @@ pub fn diagnose(
         Presented::Key(key) => {
             let source = source.unwrap_or(Ipv4Addr::LOCALHOST.into());
             let print = fingerprint(key);
-            let revoked = trust.bundle().revokes_key(&print).map(ToString::to_string);
+            let revoked = trust.trust_bundle().revokes_key(&print).map(ToString::to_string);
             Diagnosis {
                 key: print,
                 certificate: None,
@@ -156,13 +156,13 @@ fn facts(trust: &Trust, certificate: &Certificate) -> CertificateFacts {
 }
 
 fn signed_by<'a>(trust: &'a Trust, certificate: &Certificate) -> Option<&'a Ca> {
-    let mut ca_keys = trust.bundle().ca_keys.iter();
+    let mut ca_keys = trust.trust_bundle().ca_keys.iter();
     ca_keys.find(|known| known.key.key_data() == certificate.signature_key())
 }
 
 /// Returns the revocation that matches the certificate's serial, key ID, name, key or CA key.
 fn revoked_by(trust: &Trust, certificate: &Certificate) -> Option<String> {
-    let bundle = trust.bundle();
+    let bundle = trust.trust_bundle();
     let role = match (signed_by(trust, certificate), certificate.cert_type()) {
         (Some(ca), _) => ca.role,
         (None, CertType::Host) => CaRole::Host,
@@ -199,8 +199,9 @@ fn describe(principal: &Principal) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::bundle::{Bundle, CaStage, Revocation};
+    use super::super::bundle::CaStage;
     use super::super::certify::{self, PersonGrant, Validity};
+    use super::super::trust_bundle::{Bundle, Revocation};
     use super::*;
     use crate::paxos::ballot::ClusterId;
     use std::time::{Duration, UNIX_EPOCH};
@@ -248,7 +249,7 @@ mod tests {
     #[test]
     fn each_refusal_is_reported_with_the_certificates_contents() {
         let operator = certify::new_key("").unwrap();
-        let trust = Trust::new(bundle(&operator), Vec::new());
+        let trust = Trust::from_bundle(bundle(&operator), Vec::new());
         let judge = |presented: &Presented, time| diagnose(&trust, presented, None, time);
 
         let alice = certificate(&operator, "alice", 8, Some("10.1.0.0/16"));

@@ -20,7 +20,7 @@
 //! keys. It is immutable. A reload builds a new value and installs it in
 //! [`LiveTrust`](super::live::LiveTrust), which then verifies the open connections again.
 
-use super::bundle::{self, Bundle, CaRole};
+use super::bundle::{self, CaRole, ReleasedCopy};
 use super::checks::{
     FORCE_COMMAND, NODE_ALGORITHMS, PERSON_ALGORITHMS, SOURCE_ADDRESS, check_algorithm,
     check_algorithms, check_dates, check_options, check_signature, check_type,
@@ -28,6 +28,7 @@ use super::checks::{
 use super::keyfiles::{load_bundle, load_root, read_optional};
 use super::logins::{self, ACCOUNTS, Accounts, CaPrincipal, USER_CAS};
 use super::rights::Rights;
+use super::trust_bundle::Bundle;
 use crate::paxos::ballot::NodeId;
 use russh::keys::ssh_key::certificate::CertType;
 use russh::keys::ssh_key::{HashAlg, public::KeyData};
@@ -104,6 +105,7 @@ pub struct ListedKey {
 #[derive(Debug, Clone)]
 pub struct Trust {
     bundle: Bundle,
+    pub(crate) released_bundle: ReleasedCopy,
     people: BTreeMap<KeyData, ListedKey>,
     accounts: Accounts,
     user_cas: Vec<CaPrincipal>,
@@ -164,8 +166,8 @@ pub fn accept_host(
 
 impl Trust {
     /// Creates a `Trust` from a bundle and the authorized plain keys. The bundle must come from
-    /// [`Bundle::verify`].
-    pub fn new(bundle: Bundle, people: Vec<ListedKey>) -> Trust {
+    /// `Bundle::verify`.
+    pub fn from_bundle(bundle: Bundle, people: Vec<ListedKey>) -> Trust {
         // If a key is listed twice, the first entry wins.
         let mut by_key = BTreeMap::new();
         for listed in people {
@@ -173,6 +175,7 @@ impl Trust {
         }
         Trust {
             bundle,
+            released_bundle: ReleasedCopy::new(),
             people: by_key,
             accounts: Accounts::default(),
             user_cas: Vec::new(),
@@ -200,7 +203,7 @@ impl Trust {
             let listed = ListedKey::parse(line).map_err(|e| TrustError::malformed(&path, e))?;
             people.extend(listed);
         }
-        let mut trust = Trust::new(bundle, people);
+        let mut trust = Trust::from_bundle(bundle, people);
         let path = directory.join(ACCOUNTS);
         let accounts = Accounts::parse(&read_optional(&path)?);
         trust.accounts = accounts.map_err(|error| TrustError::malformed(&path, error))?;
@@ -230,9 +233,8 @@ impl Trust {
     }
 
     /// Replaces the bundle.
-    pub(super) fn with_bundle(mut self, bundle: Bundle) -> Trust {
-        self.bundle = bundle;
-        self
+    pub(super) fn with_bundle(self, bundle: Bundle) -> Trust {
+        Trust { bundle, released_bundle: ReleasedCopy::new(), ..self }
     }
 
     /// Copies the members and the expiry policy from `old`, which this value is about to replace.
@@ -281,7 +283,7 @@ impl Trust {
     }
 
     /// Returns the trust bundle.
-    pub fn bundle(&self) -> &Bundle {
+    pub fn trust_bundle(&self) -> &Bundle {
         &self.bundle
     }
 

@@ -6,11 +6,12 @@
 //!
 //! The credentials of other nodes are verified in the `identity` module.
 
-use super::bundle::{Bundle, BundleError};
+use super::bundle::BundleError;
 use super::checks::check_dates;
 use super::no_follow::Confined;
 use super::node_key;
 use super::refusal::Refusal;
+use super::trust_bundle::Bundle;
 use crate::advice::Advise;
 use russh::keys::{Certificate, PrivateKey, PublicKey, ssh_key};
 use std::io::{self, Read};

@@ -34,13 +34,14 @@
 //! * A root key that the newest bundle revokes is never trusted. If such a key reappears, it came
 //!   from an outdated copy of the cluster's keys.
 
-use super::bundle::{Bundle, Replay, fingerprint};
+use super::bundle::{Replay, fingerprint};
 use super::certify::write_file;
 use super::identity::{self, NodeKeys, Trust, TrustError};
 use super::keyfiles::{load_bundle, load_own_bundle, load_root};
 use super::last_valid;
 use super::live::LiveTrust;
 use super::succession::{Published, Seen, Succession};
+use super::trust_bundle::Bundle;
 use crate::paxos::ballot::NodeId;
 use crate::telemetry::labelled::Labelled;
 use crate::telemetry::metrics::Metrics;
@@ -224,7 +225,7 @@ impl Keyring {
             Ok(()) => {
                 self.reloads.fetch_add(1, Ordering::Relaxed);
                 let trust = self.trust.load();
-                let (epoch, revocations) = (trust.epoch(), trust.bundle().revocations.len());
+                let (epoch, revocations) = (trust.epoch(), trust.trust_bundle().revocations.len());
                 info!(epoch, revocations, "keys were reloaded");
                 self.problem.store(None);
             }
@@ -248,17 +249,17 @@ impl Keyring {
         let active = self.trust.load();
         let root = load_root(directory)?;
         let path = directory.join(identity::ROOT);
-        if active.bundle().revokes_key(&fingerprint(&root)).is_some() {
+        if active.trust_bundle().revokes_key(&fingerprint(&root)).is_some() {
             return Err(ReloadError::RevokedRoot { path });
         }
-        let mut known = active.bundle().roots(&self.root);
+        let mut known = active.trust_bundle().roots(&self.root);
         known.push(&self.root);
         if known.iter().all(|known| known.key_data() != root.key_data()) {
             return Err(ReloadError::OtherRoot { path });
         }
         let path = directory.join(identity::BUNDLE);
         let (bundle, signed) = load_bundle(&path, &[&root])?;
-        let follows = active.bundle().may_become(&bundle);
+        let follows = active.trust_bundle().may_become(&bundle);
         follows.map_err(|source| ReloadError::Replay { path, source })?;
         let trust = Trust::load_around(bundle, directory)?.in_place_of(&active);
         keep(&self.kept, &signed);
@@ -285,7 +286,7 @@ impl Keyring {
         let Published { bundle, signed } = published;
         let active = self.trust.load();
         // Check again, because a reload may have activated a newer bundle in the meantime.
-        if bundle.epoch <= active.epoch() || active.bundle().may_become(&bundle).is_err() {
+        if bundle.epoch <= active.epoch() || active.trust_bundle().may_become(&bundle).is_err() {
             return;
         }
         let epoch = bundle.epoch;
@@ -310,7 +311,7 @@ impl Keyring {
         let (trust, keys) = (self.trust.load(), self.keys.load());
         Standing {
             epoch: trust.epoch(),
-            revocations: trust.bundle().revocations.len() as u64,
+            revocations: trust.trust_bundle().revocations.len() as u64,
             host: life(&keys.host_certificate, now),
             peer: life(&keys.peer_certificate, now),
             problem: self.problem.load_full().map(|problem| problem.to_string()),

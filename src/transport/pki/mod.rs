@@ -1,7 +1,8 @@
 //! The public key infrastructure: creates, stores, verifies and rotates keys and certificates.
 //!
 //! * Creation: `certify` generates keys and certificates, and `ca_key` signs with a local key or an
-//!   ssh-agent. `bundle` defines the trust bundle, which is the signed list of CAs and revocations.
+//!   ssh-agent. `trust_bundle` defines the signed list of CAs and revocations, and `bundle` exports
+//!   its public types.
 //! * Storage: `keyfiles` reads a node's keys directory, and `node_key` rotates the node's key.
 //!   `no_follow` safely accesses a directory that another account can write to.
 //! * Verification: `identity` accepts or rejects a login, using `checks`, `rights`, `source` and
@@ -31,3 +32,4 @@ pub(crate) mod revoked_names;
 pub mod rights;
 pub mod source;
 pub mod succession;
+pub(crate) mod trust_bundle;

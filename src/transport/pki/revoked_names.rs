@@ -8,9 +8,11 @@
 //! A certificate records the epoch of the revocation rather than that of its issuer's bundle. The
 //! latter may be ahead of the cluster's, if a command was interrupted before it delivered a bundle.
 
-use super::bundle::{Bundle, CaRole, Revocation};
+use super::bundle::CaRole;
 use super::identity::{is_person_name, person_principal};
+use super::trust_bundle::{Bundle, Revocation};
 use russh::keys::Certificate;
+use std::fmt;
 
 /// The certificate extension that holds the epoch. OpenSSH and older nodes ignore it.
 pub(super) const EPOCH_EXTENSION: &str = "revocation-epoch@paxos";
@@ -18,40 +20,45 @@ pub(super) const EPOCH_EXTENSION: &str = "revocation-epoch@paxos";
 const SEPARATOR: &str = " before-epoch ";
 
 /// The revocation of a person's or an application's name.
-///
-/// The released type [`Revocation`] cannot get another variant, so it holds this revocation as a
-/// [`Revocation::KeyId`] with the text `NAME before-epoch EPOCH`. That is unambiguous, because a
-/// key ID in a bundle cannot contain a space.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct RevokedName<'a> {
-    pub(crate) name: &'a str,
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RevokedName {
+    pub(crate) name: String,
     /// The epoch of the bundle that revoked the name.
-    pub(crate) epoch: u64,
+    epoch: u64,
 }
 
-impl<'a> RevokedName<'a> {
+impl RevokedName {
+    pub(crate) fn new(name: &str, epoch: u64) -> RevokedName {
+        RevokedName { name: name.to_owned(), epoch }
+    }
+
     /// Parses `NAME before-epoch EPOCH`.
-    pub(super) fn parse(text: &'a str) -> Option<RevokedName<'a>> {
+    pub(super) fn parse(text: &str) -> Option<RevokedName> {
         let (name, epoch) = text.split_once(SEPARATOR)?;
-        is_person_name(name).then_some(RevokedName { name, epoch: epoch.parse().ok()? })
+        is_person_name(name).then_some(RevokedName::new(name, epoch.parse().ok()?))
     }
+}
 
-    /// Returns the name that `revocation` revokes, or `None` for other kinds of revocation.
-    pub(crate) fn of(revocation: &'a Revocation) -> Option<RevokedName<'a>> {
-        match revocation {
-            Revocation::KeyId(text) => RevokedName::parse(text),
-            Revocation::Serial(..) | Revocation::Fingerprint(_) => None,
+impl fmt::Display for RevokedName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{SEPARATOR}{}", self.name, self.epoch)
+    }
+}
+
+impl Revocation {
+    /// Returns the revoked name, or `None` for other kinds of revocation.
+    pub(crate) fn as_name(&self) -> Option<&RevokedName> {
+        match self {
+            Revocation::Name(revoked) => Some(revoked),
+            Revocation::Serial(..) | Revocation::KeyId(_) | Revocation::Fingerprint(_) => None,
         }
-    }
-
-    pub(crate) fn to_revocation(self) -> Revocation {
-        Revocation::KeyId(format!("{}{SEPARATOR}{}", self.name, self.epoch))
     }
 }
 
 impl Bundle {
-    pub(crate) fn revoked_names(&self) -> impl Iterator<Item = RevokedName<'_>> {
-        self.revocations.iter().filter_map(RevokedName::of)
+    /// Returns the revocations of names, newest first.
+    pub(crate) fn revoked_names(&self) -> impl Iterator<Item = &RevokedName> {
+        self.revocations.iter().rev().filter_map(Revocation::as_name)
     }
 
     /// Returns the epoch at which `name` was last revoked, which its new certificates must record.
@@ -62,7 +69,7 @@ impl Bundle {
     /// Returns the revocation that covers the certificates of `name` that record `epoch`.
     pub(crate) fn revokes_name(&self, name: &str, epoch: Option<u64>) -> Option<&Revocation> {
         self.revocations.iter().find(|revocation| {
-            RevokedName::of(revocation).is_some_and(|it| it.name == name && epoch < Some(it.epoch))
+            revocation.as_name().is_some_and(|it| it.name == name && epoch < Some(it.epoch))
         })
     }
 

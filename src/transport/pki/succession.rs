@@ -13,8 +13,8 @@
 //!
 //! Invariant: a rejected bundle never affects the verification of later bundles.
 
-use super::bundle::Bundle;
 use super::live::LiveTrust;
+use super::trust_bundle::Bundle;
 use russh::keys::PublicKey;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -56,7 +56,7 @@ impl Succession {
     pub fn judge(&mut self, epoch: u64, signed: &[u8]) -> Option<Published> {
         let active = self.trust.load();
         let newest = self.newest.as_ref().filter(|newest| newest.epoch > active.epoch());
-        let newest = newest.unwrap_or_else(|| active.bundle());
+        let newest = newest.unwrap_or_else(|| active.trust_bundle());
         if epoch < newest.epoch {
             return None;
         }

@@ -3,7 +3,7 @@
 
 use crate::beside_others;
 use crate::harness::{Cluster, NODES, Ran, paxos_ctl, poll_until, run};
-use paxos_ssh::transport::pki::bundle::{Bundle, Revocation};
+use paxos_ssh::internal::transport::{Bundle, Revocation};
 use paxos_ssh::transport::pki::certify::{self, load_private_key};
 use serde_json::Value;
 use std::fs;

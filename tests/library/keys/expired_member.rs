@@ -4,6 +4,7 @@
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use paxos_ssh::internal::transport::Bundle;
 use paxos_ssh::paxos::ballot::{ClusterId, NodeId};
 use paxos_ssh::telemetry::watchdog::Watchdog;
 use paxos_ssh::transport::client::{
@@ -11,7 +12,7 @@ use paxos_ssh::transport::client::{
 };
 use paxos_ssh::transport::counters::Counters;
 use paxos_ssh::transport::peers::{PeerAddress, Peers, PeersOptions};
-use paxos_ssh::transport::pki::bundle::{Bundle, Ca, CaRole, CaStage};
+use paxos_ssh::transport::pki::bundle::{Ca, CaRole, CaStage};
 use paxos_ssh::transport::pki::certify::{self, PrivateKey, PublicKey, Validity};
 use paxos_ssh::transport::pki::identity::{NodeKeys, PeerExpiry, Trust};
 use paxos_ssh::transport::pki::live::LiveTrust;
@@ -94,7 +95,7 @@ impl Cluster {
         };
         let members: BTreeMap<_, _> =
             members.iter().map(|id| (NodeId(*id), format!("node{id}"))).collect();
-        Trust::new(bundle, Vec::new())
+        Trust::from_bundle(bundle, Vec::new())
             .with_members(members)
             .with_member_certificates(nodes.iter().map(|n| n.peer_certificate.clone()).collect())
             .with_peer_expiry(expiry)

@@ -1,8 +1,9 @@
 //! Tests key reloading on a running node: which certificates and trust bundles (signed lists of CAs
 //! and revocations) are loaded or rejected, and what persists across a restart.
 
+use paxos_ssh::internal::transport::{Bundle, Revocation};
 use paxos_ssh::paxos::ballot::{ClusterId, NodeId};
-use paxos_ssh::transport::pki::bundle::{Bundle, Ca, CaRole, CaStage, Replay, Revocation};
+use paxos_ssh::transport::pki::bundle::{Ca, CaRole, CaStage, Replay};
 use paxos_ssh::transport::pki::certify::{self, PrivateKey, Validity};
 use paxos_ssh::transport::pki::identity;
 use paxos_ssh::transport::pki::keyring::{KEPT, Keyring, ReloadError};
@@ -224,7 +225,7 @@ fn a_bundle_that_was_active_is_remembered_over_a_restart() {
         place(&scene);
         let keyring = scene.open();
         assert_eq!((standing(&keyring), counts(&keyring)), ((3, false), (0, 1)));
-        assert_eq!(keyring.trust().load().bundle().revocations.len(), 1);
+        assert_eq!(keyring.trust().load().trust_bundle().revocations.len(), 1);
     }
     scene.deliver(&scene.bundle(3, &[9]));
     assert_eq!(standing(&scene.open()), (3, true));

@@ -72,7 +72,7 @@ impl<'a> KeyManager<'a> {
         keys: &ClusterKeys,
         say: Say<'_>,
     ) -> Result<Vec<Delivered>, Failure> {
-        say(&Step::from(CaAction::Deliver(keys.bundle().epoch)).to_string())?;
+        say(&Step::from(CaAction::Deliver(keys.trust_bundle().epoch)).to_string())?;
         self.bring(keys, say)
     }
 
@@ -87,7 +87,7 @@ impl<'a> KeyManager<'a> {
             return Ok(delivered);
         }
         let missed = missed.into_iter().map(|Missed { why, .. }| (why.message, why.hint));
-        Err(not_all(keys.bundle().epoch, missed.collect()))
+        Err(not_all(keys.trust_bundle().epoch, missed.collect()))
     }
 
     /// Delivers the credentials to every reachable host. Returns the outcomes and the failures.

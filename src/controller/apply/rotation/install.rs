@@ -71,7 +71,7 @@ impl KeyManager<'_> {
         let is_written = self.write_files(node, &files, &found)?;
         // An earlier run may have written the files and died before it reloaded the node.
         let reload = reload || is_written || found.outdated.keys;
-        self.await_active(node, Expected { epoch: keys.bundle().epoch, serials }, reload)
+        self.await_active(node, Expected { epoch: keys.trust_bundle().epoch, serials }, reload)
     }
 
     /// Writes key files to a node's host without triggering a reload.

@@ -51,7 +51,7 @@ impl Compared {
         // The second condition keeps a compromised node from making older nodes reject the bundle.
         let is_raised = nodes().any(|node| node.cluster_version >= Some(REVOKED_NAMES_VERSION))
             && nodes().all(|node| node.cluster_versions.1 >= REVOKED_NAMES_VERSION);
-        if is_raised || keys.bundle().revoked_names().next().is_some() {
+        if is_raised || keys.trust_bundle().revoked_names().next().is_some() {
             Coverage::AllCopies
         } else {
             Coverage::Recorded
@@ -64,7 +64,7 @@ impl KeyManager<'_> {
     /// their hosts, because a node may have received a bundle only through the replicated log.
     pub(crate) fn must_be_newest(&self, keys: &ClusterKeys) -> Result<Compared, Failure> {
         let nodes = &self.cluster.topology.nodes;
-        let here = keys.bundle().epoch;
+        let here = keys.trust_bundle().epoch;
         let looks = in_parallel(nodes, |node| {
             let found = self.look_at(node).ok()?;
             if let Some(newer) = newer(keys, &found) {

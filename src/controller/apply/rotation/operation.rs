@@ -107,7 +107,7 @@ impl KeyOperation {
 
 /// Returns the epoch of the cluster's newest trust bundle.
 pub(crate) fn epoch(cluster: &Cluster) -> Result<u64, Failure> {
-    Ok(cluster.existing_keys()?.bundle().epoch)
+    Ok(cluster.existing_keys()?.trust_bundle().epoch)
 }
 
 impl Goal {

@@ -29,7 +29,7 @@ impl KeyManager<'_> {
         if nodes.is_empty() {
             return Ok(());
         }
-        let epoch = keys.bundle().epoch;
+        let epoch = keys.trust_bundle().epoch;
         self.publish_by(keys, &nodes).or_else(|why| {
             say(&format!(
                 "trust bundle {epoch} may be missing from the cluster's log, so unreachable nodes \

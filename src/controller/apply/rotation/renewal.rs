@@ -119,7 +119,7 @@ impl KeyManager<'_> {
         certified.end_with_operator(&issuer, say)?;
         let operator = certified.unsigned.take();
         missed.extend(operator.map(|why| Missed { name: OPERATOR.to_owned(), why }));
-        say(&Step::from(CaAction::Deliver(issuer.keys().bundle().epoch)).to_string())?;
+        say(&Step::from(CaAction::Deliver(issuer.keys().trust_bundle().epoch)).to_string())?;
         let (delivered, unreached) = self.bring_where_possible(issuer.keys(), say)?;
         missed.extend(unreached);
         missed.extend(self.put_secrets(issuer.keys(), &wanted.secrets, say)?);

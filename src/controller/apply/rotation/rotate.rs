@@ -148,7 +148,7 @@ impl KeyManager<'_> {
             // Finding the leader needs an operator certificate. Without it, use the inventory
             // order.
             let nodes = nodes.unwrap_or_else(|_unasked| self.cluster.node_names());
-            steps(role, phase, goal, keys.bundle().epoch, &nodes)
+            steps(role, phase, goal, keys.trust_bundle().epoch, &nodes)
         };
         let under_way = keys.rotating()?;
         if under_way.is_some_and(|under_way| is_refused(under_way, role, goal)) {
@@ -230,7 +230,7 @@ impl KeyManager<'_> {
                 let _unsigned = issuer.ensure_operator(SystemTime::now());
                 nodes = self.in_turn(issuer.keys(), phase)?;
             }
-            let epoch = issuer.keys().bundle().epoch;
+            let epoch = issuer.keys().trust_bundle().epoch;
             let (steps, next) = stage(role, phase, goal, epoch, &nodes);
             for step in &steps {
                 say(&step.to_string())?;
@@ -303,7 +303,7 @@ impl KeyManager<'_> {
             // drop it at once.
             return Ok(Vec::new());
         }
-        let epoch = keys.bundle().epoch;
+        let epoch = keys.trust_bundle().epoch;
         let has_dropped = |name: &str| {
             let status = answers.get(name).and_then(|answer| answer.as_ref().ok());
             let active = status.and_then(|status| status.bundle.as_ref());
@@ -321,7 +321,7 @@ impl KeyManager<'_> {
             // A node that does not confirm the bundle may have lost its connections. Abort, so that
             // no second node is affected.
             let reached = self.deliver_to(keys, node, None, false).map_err(|error| {
-                not_all(keys.bundle().epoch, vec![(error.to_string(), error.hint)])
+                not_all(keys.trust_bundle().epoch, vec![(error.to_string(), error.hint)])
             })?;
             if reached == Reached::Active {
                 // Once the node confirms the bundle, it has closed the connections that used the

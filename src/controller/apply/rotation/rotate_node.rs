@@ -189,7 +189,7 @@ mod tests {
             }
             assert_ne!(key(), old, "killed at {step}");
             let keys = scene.keys();
-            assert_eq!(keys.bundle().epoch, 2, "killed at {step}");
+            assert_eq!(keys.trust_bundle().epoch, 2, "killed at {step}");
             assert!(keys.is_revoked(&old) && !keys.is_revoked(&key()), "killed at {step}");
             assert!(keys.node_serials("n2", &key()).unwrap().is_some(), "killed at {step}");
             assert_eq!(keys.replaced("n2").unwrap(), None, "killed at {step}");

@@ -17,11 +17,11 @@ use crate::controller::host::probed::DIAL_LIMIT;
 use crate::paxos::ballot::{ClusterId, NodeId};
 use crate::telemetry::watchdog::Watchdog;
 use crate::transport::counters::Counters;
-use crate::transport::pki::bundle::Bundle;
 use crate::transport::pki::certify::{self, PublicKey, Validity};
 use crate::transport::pki::identity::{ListedKey, NodeKeys, Trust};
 use crate::transport::pki::live::LiveTrust;
 use crate::transport::pki::rights::Rights;
+use crate::transport::pki::trust_bundle::Bundle;
 use crate::transport::server::session::ExecSession;
 use crate::transport::server::{LinkDown, PeerEvents, Server, ServerOptions, Sessions};
 use crate::transport::settings::Settings;
@@ -147,7 +147,7 @@ fn options(
         ca_keys: Vec::new(),
         revocations: Vec::new(),
     };
-    let trust = Trust::new(bundle, people.collect::<Result<_, Box<dyn Error>>>()?);
+    let trust = Trust::from_bundle(bundle, people.collect::<Result<_, Box<dyn Error>>>()?);
     let options = ServerOptions {
         local: LocalNode { id: nobody, cluster: cluster.to_owned(), cluster_id: String::new() },
         settings: Settings { login_grace: DIAL_LIMIT, ..Settings::default() },

@@ -180,9 +180,9 @@ impl Issuer {
     ) -> Result<Certificate, KeysError> {
         let (name, cluster) = (&grant.name, &self.keys.bundle.cluster);
         let (signer, serial) = (self.ca(CaRole::Operator)?, new_serial());
-        let epoch = self.keys.bundle.revocation_epoch(name);
+        let stamps = self.keys.bundle.revocation_stamps(name);
         let signed = certify::person_certificate_after(
-            epoch, &signer, subject, grant, cluster, serial, validity,
+            stamps, &signer, subject, grant, cluster, serial, validity,
         )?;
         write_text(&self.keys.person_path(name, ".pub"), &certify::public_line(subject))?;
         self.save_certificate(&self.keys.person_path(name, CERTIFICATE), &signed)?;

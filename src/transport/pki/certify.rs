@@ -205,7 +205,7 @@ pub fn host_certificate(
         key_id: format!("{principal}/{serial}"),
         principals: vec![principal],
         options: Vec::new(),
-        revocation_epoch: None,
+        revocation_stamps: None,
     };
     certificate.sign(ca, subject, serial, validity)
 }
@@ -228,7 +228,7 @@ pub fn peer_certificate(
         key_id: format!("{principal}/{serial}"),
         principals: vec![principal],
         options: Vec::new(),
-        revocation_epoch: None,
+        revocation_stamps: None,
     };
     certificate.sign(ca, subject, serial, validity)
 }
@@ -249,9 +249,9 @@ pub fn person_certificate(
 }
 
 /// Like [`person_certificate`], for a name that may have been revoked. The revocations of the name
-/// up to `revocation_epoch` do not apply to the new certificate.
+/// in `revocation_stamps` do not apply to the new certificate.
 pub(crate) fn person_certificate_after(
-    revocation_epoch: Option<u64>,
+    revocation_stamps: Option<String>,
     ca: &impl Signing,
     subject: &PublicKey,
     grant: &PersonGrant,
@@ -276,7 +276,7 @@ pub(crate) fn person_certificate_after(
     }
     let key_id = format!("{name}@{cluster}/{serial}");
     let certificate =
-        Unsigned { kind: CertType::User, key_id, principals, options, revocation_epoch };
+        Unsigned { kind: CertType::User, key_id, principals, options, revocation_stamps };
     certificate.sign(ca, subject, serial, validity)
 }
 
@@ -285,7 +285,7 @@ struct Unsigned {
     key_id: String,
     principals: Vec<String>,
     options: Vec<(&'static str, String)>,
-    revocation_epoch: Option<u64>,
+    revocation_stamps: Option<String>,
 }
 
 impl Unsigned {
@@ -320,8 +320,8 @@ impl Unsigned {
         for (option, value) in self.options {
             builder.critical_option(option, value).map_err(failed)?;
         }
-        if let Some(epoch) = self.revocation_epoch {
-            builder.extension(EPOCH_EXTENSION, epoch.to_string()).map_err(failed)?;
+        if let Some(stamps) = self.revocation_stamps {
+            builder.extension(EPOCH_EXTENSION, stamps).map_err(failed)?;
         }
         let unsigned = |error| match ca.refusal() {
             Some(reason) => IssueError::Refused { what: what.clone(), reason },

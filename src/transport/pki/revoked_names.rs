@@ -1,21 +1,28 @@
 //! Revokes every certificate that was issued for a name so far, without listing the certificates.
 //!
-//! The trust bundle line `revoked name alice before-epoch 5` means that bundle 5 revoked the name
-//! `alice`. A certificate that is issued for her afterwards records that epoch in an extension.
-//! Nodes refuse her certificates that record a lower epoch, or none. No clock is involved, and an
-//! outdated copy of the keys directory cannot undo the revocation by renewing her certificate.
+//! The trust bundle line `revoked name alice before-epoch 5-1234` means that bundle 5 revoked the
+//! name `alice`. `5-1234` is the revocation's *stamp*. A certificate that is issued for her
+//! afterwards records the stamp in an extension, and nodes refuse her certificates that lack the
+//! stamp of her newest revocation. No clock is involved, and an outdated copy of the keys directory
+//! cannot undo the revocation by renewing her certificate.
 //!
-//! A certificate records the epoch of the revocation rather than that of its issuer's bundle. The
-//! latter may be ahead of the cluster's, if a command was interrupted before it delivered a bundle.
+//! The second number of a stamp is random. The epoch alone would not identify a revocation: if a
+//! bundle is never delivered, another copy of the keys directory can use the same epoch later.
 
 use super::bundle::CaRole;
 use super::identity::{is_person_name, person_principal};
 use super::trust_bundle::{Bundle, Revocation};
+use rand::RngExt;
 use russh::keys::Certificate;
 use std::fmt;
 
-/// The certificate extension that holds the epoch. OpenSSH and older nodes ignore it.
+/// The certificate extension that holds the stamps, separated by commas. OpenSSH and older nodes
+/// ignore it.
 pub(super) const EPOCH_EXTENSION: &str = "revocation-epoch@paxos";
+
+/// How many stamps a certificate records. The older stamps let it work on a node that has not yet
+/// received the newest revocations of the name.
+const STAMPS_MAX: usize = 16;
 
 const SEPARATOR: &str = " before-epoch ";
 
@@ -23,25 +30,28 @@ const SEPARATOR: &str = " before-epoch ";
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RevokedName {
     pub(crate) name: String,
-    /// The epoch of the bundle that revoked the name.
-    epoch: u64,
+    stamp: String,
 }
 
 impl RevokedName {
+    /// Creates a revocation with a new stamp, for the bundle of `epoch`.
     pub(crate) fn new(name: &str, epoch: u64) -> RevokedName {
-        RevokedName { name: name.to_owned(), epoch }
+        let stamp = format!("{epoch}-{}", rand::rng().random::<u64>());
+        RevokedName { name: name.to_owned(), stamp }
     }
 
-    /// Parses `NAME before-epoch EPOCH`.
+    /// Parses `NAME before-epoch STAMP`.
     pub(super) fn parse(text: &str) -> Option<RevokedName> {
-        let (name, epoch) = text.split_once(SEPARATOR)?;
-        is_person_name(name).then_some(RevokedName::new(name, epoch.parse().ok()?))
+        let (name, stamp) = text.split_once(SEPARATOR)?;
+        let is_stamp = stamp.splitn(2, '-').all(|number| number.parse::<u64>().is_ok());
+        (is_person_name(name) && is_stamp)
+            .then(|| RevokedName { name: name.to_owned(), stamp: stamp.to_owned() })
     }
 }
 
 impl fmt::Display for RevokedName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{SEPARATOR}{}", self.name, self.epoch)
+        write!(f, "{}{SEPARATOR}{}", self.name, self.stamp)
     }
 }
 
@@ -61,16 +71,19 @@ impl Bundle {
         self.revocations.iter().rev().filter_map(Revocation::as_name)
     }
 
-    /// Returns the epoch at which `name` was last revoked, which its new certificates must record.
-    pub(crate) fn revocation_epoch(&self, name: &str) -> Option<u64> {
-        self.revoked_names().filter(|it| it.name == name).map(|it| it.epoch).max()
+    /// Returns the stamps that a new certificate of `name` must record, if the name was revoked.
+    pub(crate) fn revocation_stamps(&self, name: &str) -> Option<String> {
+        let newest = self.revoked_names().filter(|it| it.name == name).take(STAMPS_MAX);
+        let stamps: Vec<&str> = newest.map(|it| it.stamp.as_str()).collect();
+        (!stamps.is_empty()).then(|| stamps.join(","))
     }
 
-    /// Returns the revocation that covers the certificates of `name` that record `epoch`.
-    pub(crate) fn revokes_name(&self, name: &str, epoch: Option<u64>) -> Option<&Revocation> {
-        self.revocations.iter().find(|revocation| {
-            revocation.as_name().is_some_and(|it| it.name == name && epoch < Some(it.epoch))
-        })
+    /// Returns the revocation that covers the certificates of `name` that record `stamps`.
+    pub(crate) fn revokes_name(&self, name: &str, stamps: Option<&str>) -> Option<&Revocation> {
+        let mut lines = self.revocations.iter();
+        let newest = lines.rfind(|line| line.as_name().is_some_and(|it| it.name == name))?;
+        let required = newest.as_name()?.stamp.as_str();
+        stamps.unwrap_or_default().split(',').all(|stamp| stamp != required).then_some(newest)
     }
 
     /// Returns the revocation that matches a certificate from one of the cluster's CAs by serial,
@@ -84,8 +97,8 @@ impl Bundle {
             let prefix = person_principal("", &self.cluster);
             let mut principals = certificate.valid_principals().iter();
             let name = principals.find_map(|principal| principal.strip_prefix(&prefix))?;
-            let epoch = certificate.extensions().get(EPOCH_EXTENSION);
-            self.revokes_name(name, epoch.and_then(|text| text.parse().ok()))
+            let stamps = certificate.extensions().get(EPOCH_EXTENSION);
+            self.revokes_name(name, stamps.map(String::as_str))
         })
     }
 }

@@ -160,6 +160,41 @@ fn revocations_are_exact_with_two_copies_of_the_keys_directory() {
     assert!(logs_in(&keys, "alice"));
 }
 
+/// Returns whether the node accepts a certificate of `name` from the keys directory `directory`.
+fn is_accepted(cluster: &Cluster, directory: &str, name: &str) -> bool {
+    let config = cluster.path(directory).join(format!("people/{name}.ssh_config"));
+    run(cluster.ssh_with(&config).args(["node1", "paxos", "version"]), b"").exit() == 0
+}
+
+#[test]
+fn an_undelivered_revocation_does_not_exempt_a_certificate_from_a_later_one() {
+    let _share = beside_others();
+    let cluster = Cluster::found();
+    cluster.keys(&["revoke", "person:alice"]).expect(0);
+    let (copy, elsewhere) = (cluster.path("keys-copy"), cluster.path("elsewhere.yaml"));
+    run(Command::new("cp").arg("-a").arg(cluster.path("keys")).arg(&copy), b"").expect(0);
+    let in_copy = |inventory: &Path, words: &[&str]| {
+        let mut command = Command::new(paxos_ctl());
+        command.env("XDG_STATE_HOME", cluster.path("state")).arg("keys").args(words);
+        run(command.arg("-i").arg(inventory).arg("--keys-dir").arg(&copy), b"").expect(0);
+    };
+    // With this inventory and no record of the members, the bundles reach none of the nodes.
+    let host = "n9: {paxos_id: 9, paxos_port: 1, ansible_connection: local}";
+    let text = format!("all:\n  vars: {{paxos_cluster: {CLUSTER}}}\n  hosts:\n    {host}\n");
+    fs::write(&elsewhere, text).unwrap();
+    fs::remove_file(copy.join("state.yaml")).unwrap();
+    in_copy(&elsewhere, &["revoke", "person:alice"]);
+    in_copy(&elsewhere, &["revoke", "person:alice"]);
+    in_copy(&cluster.path("inventory.yaml"), &["issue", "alice", "--role", "read"]);
+    assert_eq!(epochs(&cluster), [2, 2, 2]);
+    assert!(is_accepted(&cluster, "keys-copy", "alice"));
+    // These bundles have a lower, the same, and a higher epoch than the copy's.
+    for _ in 0..3 {
+        cluster.keys(&["revoke", "person:alice"]).expect(0);
+        assert!(!is_accepted(&cluster, "keys-copy", "alice"));
+    }
+}
+
 #[test]
 fn an_old_bundle_is_refused_while_a_node_runs_and_after() {
     let _share = beside_others();

@@ -24,7 +24,7 @@ use crate::controller::apply::rotation::revoke::other_copies_warning;
 use crate::controller::apply::rotation::rotate::Goal;
 use crate::controller::desired::{Desired, PlainKey};
 use crate::controller::facts::cluster::{Cluster, Say};
-use crate::controller::keys::issued::{Issued, State, Target};
+use crate::controller::keys::issued::{Cause, Issued, State, Target};
 use crate::controller::keys::{ConfigFiles, OPERATOR};
 use crate::transport::pki::certify::PersonGrant;
 use crate::transport::pki::rights::Rights;
@@ -279,7 +279,7 @@ pub(super) fn keys(
         KeysVerb::Issue(wanted) => issue(cluster, wanted),
         KeysVerb::List { .. } => list(cluster),
         KeysVerb::Revoke { what, reason, take_over, .. } => {
-            command.revoke(what, reason, *take_over, &desired.people)
+            command.revoke(what, reason, None, *take_over, &desired.people)
         }
         KeysVerb::Renew { people, .. } => command.renew(names, people),
         KeysVerb::Schedule { people, into, .. } => schedule(cluster, people, into.as_deref()),
@@ -509,17 +509,25 @@ fn revocation_text(revocation: &Revocation) -> String {
 }
 
 impl KeysCommand<'_> {
+    /// Runs `keys revoke`. `resumed` identifies the interrupted command to continue, if any.
     pub(super) fn revoke(
         self,
         what: &str,
         reason: &str,
+        resumed: Option<String>,
         take_over: bool,
         listed: &[PlainKey],
     ) -> Result<Reply, Failure> {
         let target = target(what, &self.cluster.topology.cluster);
-        let operation = KeyOperation::Revoke { target: what.to_owned(), reason: reason.to_owned() };
+        let request = resumed.unwrap_or_else(|| format!("request-{:x}", rand::random::<u64>()));
+        let cause = Cause { reason, request: Some(&request) };
+        let operation = KeyOperation::Revoke {
+            target: what.to_owned(),
+            reason: reason.to_owned(),
+            request: Some(request.clone()),
+        };
         let (revoked, delivered) =
-            self.run(&operation, |keys, say| keys.revoke(&target, reason, take_over, say))?;
+            self.run(&operation, |keys, say| keys.revoke(&target, cause, take_over, say))?;
         let epoch = revoked.epoch;
         let word = if revoked.changed { "revoked" } else { "was revoked already:" };
         let lines: Vec<String> = revoked.revocations.iter().map(revocation_text).collect();

@@ -197,7 +197,9 @@ pub(crate) fn resume(
         KeyOperation::RenewAll(role) => command.renew_all(role),
         KeyOperation::RollBack => command.roll_back(),
         KeyOperation::Resume(goal) => command.resume(goal, false),
-        KeyOperation::Revoke { target, reason } => command.revoke(&target, &reason, false, listed),
+        KeyOperation::Revoke { target, reason, request } => {
+            command.revoke(&target, &reason, request, false, listed)
+        }
         KeyOperation::Renew(words) => command.renew_again(&words),
     }
 }

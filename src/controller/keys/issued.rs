@@ -1,7 +1,9 @@
 //! Lists and revokes certificates, using the records in `keys/CLUSTER/`.
 //!
 //! The file `issued` has one line per certificate, and `revoked` has one line per revocation, with
-//! its reason. Nodes never see these files; they enforce the revocations in the trust bundle. A
+//! its reason, and one per `keys revoke` command, so that a resumed command does not sign twice.
+//!
+//! Nodes never see these files; they enforce the revocations in the trust bundle. A
 //! line truncated by a crash is safely skipped, because each line is written before its certificate
 //! or revocation is distributed.
 
@@ -17,6 +19,7 @@ use crate::transport::pki::logins::is_company_user;
 use crate::transport::pki::revoked_names::RevokedName;
 use crate::transport::pki::rights::Rights;
 use crate::transport::pki::trust_bundle::Revocation;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -131,11 +134,32 @@ struct Note {
     reason: String,
 }
 
+/// Why a revocation is made, and by which command.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Cause<'a> {
+    pub(crate) reason: &'a str,
+    /// Identifies a `keys revoke` command. It stays the same when the command is resumed.
+    pub(crate) request: Option<&'a str>,
+}
+
+impl<'a> From<&'a str> for Cause<'a> {
+    fn from(reason: &'a str) -> Self {
+        Cause { reason, request: None }
+    }
+}
+
+/// A line of [`REVOKED`] that lists the trust bundle entries that one command asked for.
+#[derive(Debug, Serialize, Deserialize)]
+struct Requested {
+    request: String,
+    lines: Vec<String>,
+}
+
 impl ClusterKeys {
     /// Returns all issued certificates, oldest first.
     pub(crate) fn issued(&self) -> Result<Vec<Issued>, KeysError> {
         let text = read_optional(&self.directory.join(ISSUED))?.unwrap_or_default();
-        let notes = self.notes()?;
+        let notes: Vec<Note> = self.records()?;
         let mut all: Vec<Issued> = text.lines().filter_map(|line| self.issued_line(line)).collect();
         let certificates = self.certificates()?;
         // Each bundle after the first was signed either for a revocation or for a CA rotation.
@@ -192,9 +216,28 @@ impl ClusterKeys {
         Ok(wider)
     }
 
-    fn notes(&self) -> Result<Vec<Note>, KeysError> {
+    /// Returns the lines of [`REVOKED`] that have the type `T`.
+    fn records<T: DeserializeOwned>(&self) -> Result<Vec<T>, KeysError> {
         let text = read_optional(&self.directory.join(REVOKED))?.unwrap_or_default();
         Ok(text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect())
+    }
+
+    /// Returns the result of an earlier run of the same command, if the bundle has all its entries.
+    pub(crate) fn signed_for(
+        &self,
+        target: &Target,
+        cause: Cause<'_>,
+    ) -> Result<Option<Revoked>, KeysError> {
+        let entry =
+            |line: &String| self.bundle.revocations.iter().find(|it| it.to_string() == *line);
+        let signed: Option<Vec<Revocation>> = (self.records::<Requested>()?.iter().rev())
+            .filter(|record| Some(record.request.as_str()) == cause.request)
+            .find_map(|record| record.lines.iter().map(|line| entry(line).cloned()).collect());
+        let Some(revocations) = signed else { return Ok(None) };
+        let misses_other_copies = self.person_in(target)?.is_some()
+            && revocations.iter().all(|line| line.as_name().is_none());
+        let epoch = self.bundle.epoch;
+        Ok(Some(Revoked { revocations, changed: false, epoch, misses_other_copies }))
     }
 
     fn issued_line(&self, line: &str) -> Option<Issued> {
@@ -365,50 +408,58 @@ impl Issuer {
         reason: &str,
         now: SystemTime,
     ) -> Result<Revoked, KeysError> {
-        self.revoke_covering(target, Coverage::Recorded, reason, now)
+        self.revoke_covering(target, Coverage::Recorded, reason.into(), now)
     }
 
-    /// Like [`Issuer::revoke`], with the given coverage if the target is a person.
+    /// Like [`Issuer::revoke`], with the given coverage if the target is a person. A resumed
+    /// command leaves certificates alone that were issued after its revocation was signed.
     pub(crate) fn revoke_covering(
         &mut self,
         target: &Target,
         coverage: Coverage,
-        reason: &str,
+        cause: Cause<'_>,
         now: SystemTime,
     ) -> Result<Revoked, KeysError> {
+        if let Some(earlier) = self.keys.signed_for(target, cause)? {
+            // The earlier run may have been unable to read the cluster version. Cover the other
+            // copies now, unless that would also revoke a certificate that was issued since.
+            let can_widen = earlier.misses_other_copies
+                && coverage == Coverage::AllCopies
+                && !matches!(self.keys.may_revoke(target, now), Ok(true));
+            if !can_widen {
+                return Ok(earlier);
+            }
+        }
         let wanted = self.keys.revocations(target, coverage, now)?;
         let misses_other_copies =
             coverage == Coverage::Recorded && self.keys.person_in(target)?.is_some();
         let known = &self.keys.bundle.revocations;
         let new: Vec<_> = wanted.iter().filter(|line| !known.contains(line)).cloned().collect();
         let changed = !new.is_empty();
-        if changed {
-            let epoch = self.keys.bundle.epoch.saturating_add(1);
-            let lines = new.clone();
-            let signed = self.sign_next(|bundle| bundle.revocations.extend(lines))?;
-            for line in &new {
-                // Record the reason before saving the bundle, so that a crash cannot lose it.
-                self.note_revoked(epoch, line, reason, now)?;
-            }
+        let sign = || self.sign_next(|bundle| bundle.revocations.extend_from_slice(&new));
+        let signed = changed.then(sign).transpose()?;
+        let epoch = self.keys.bundle.epoch + u64::from(changed);
+        let revoked = Revoked { revocations: wanted, changed, epoch, misses_other_copies };
+        // Write the records before saving the bundle, so that a crash cannot lose them.
+        for line in &new {
+            let at = humantime::format_rfc3339_seconds(now).to_string();
+            self.record(&Note { at, epoch, what: line.to_string(), reason: cause.reason.into() })?;
+        }
+        if let Some(request) = cause.request {
+            self.record(&Requested { request: request.to_owned(), lines: revoked.lines() })?;
+        }
+        if let Some(signed) = signed {
             self.adopt(&signed)?;
         }
-        let epoch = self.keys.bundle.epoch;
-        Ok(Revoked { revocations: wanted, changed, epoch, misses_other_copies })
+        Ok(revoked)
     }
 
-    fn note_revoked(
-        &self,
-        epoch: u64,
-        line: &Revocation,
-        reason: &str,
-        now: SystemTime,
-    ) -> Result<(), KeysError> {
+    /// Appends a line to [`REVOKED`].
+    fn record(&self, record: &impl Serialize) -> Result<(), KeysError> {
         let path = self.keys.directory.join(REVOKED);
-        let at = humantime::format_rfc3339_seconds(now).to_string();
-        let note = Note { at, epoch, what: line.to_string(), reason: reason.to_owned() };
+        let line = serde_json::to_string(record).map_err(std::io::Error::other);
         // The leading line break ends a line that a crash may have truncated.
-        let note = serde_json::to_string(&note).map_err(std::io::Error::other);
-        append(&path, &format!("\n{}\n", note.map_err(KeysError::file("write", &path))?))
+        append(&path, &format!("\n{}\n", line.map_err(KeysError::file("write", &path))?))
     }
 }
 
@@ -556,7 +607,7 @@ mod tests {
                     std::fs::remove_file(folder.path().join(ISSUED)).unwrap();
                     certificates.push(issuer.keys().person("alice").unwrap().1);
                 } else {
-                    issuer.revoke_covering(&target, Coverage::AllCopies, "", now).unwrap();
+                    issuer.revoke_covering(&target, Coverage::AllCopies, "".into(), now).unwrap();
                     revoked = certificates.len();
                 }
                 for (index, certificate) in certificates.iter().enumerate() {

@@ -195,6 +195,31 @@ fn an_undelivered_revocation_does_not_exempt_a_certificate_from_a_later_one() {
     }
 }
 
+/// Makes the newest run look as if it had been killed in its first step. Returns the run's name.
+fn cut_short(cluster: &Cluster) -> String {
+    let journals = fs::read_dir(cluster.path("keys/runs")).unwrap();
+    let path = journals.map(|entry| entry.unwrap().path()).max().unwrap();
+    let text = fs::read_to_string(&path).unwrap();
+    fs::write(&path, text.split_inclusive('\n').take(2).collect::<String>()).unwrap();
+    path.file_stem().unwrap().to_str().unwrap().to_owned()
+}
+
+#[test]
+fn a_resumed_revocation_spares_a_later_certificate_and_a_repeated_one_does_not() {
+    let _share = beside_others();
+    let cluster = Cluster::found();
+    cluster.keys(&["revoke", "person:alice"]).expect(0);
+    for _ in 0..2 {
+        cut_short(&cluster);
+        cluster.keys(&["issue", "alice", "--role", "read"]).expect(0);
+        cluster.ctl(&["resume", "--yes"]).expect(0);
+        assert!(is_accepted(&cluster, "keys", "alice"));
+        assert_eq!(epochs(&cluster), [2, 2, 2]);
+    }
+    cluster.keys(&["revoke", "alice"]).expect(0);
+    assert!(!is_accepted(&cluster, "keys", "alice"));
+}
+
 #[test]
 fn an_old_bundle_is_refused_while_a_node_runs_and_after() {
     let _share = beside_others();

@@ -41,6 +41,8 @@ pub(crate) enum KeyOperation {
     Revoke {
         target: String,
         reason: String,
+        /// Identifies the command across its runs. The journals of older releases lack it.
+        request: Option<String>,
     },
     /// Renews the certificates that are due. Holds the arguments of `keys renew`.
     Renew(Vec<String>),
@@ -68,7 +70,9 @@ impl KeyOperation {
             Self::RollBack => vec![epoch()?],
             Self::Resume(Goal::Done) => Vec::new(),
             Self::Resume(goal) => vec![goal.name().into()],
-            Self::Revoke { target, reason } => vec![target.clone(), reason.clone()],
+            Self::Revoke { target, reason, request } => {
+                [target, reason].into_iter().chain(request).cloned().collect()
+            }
             Self::Renew(words) => words.clone(),
         })
     }
@@ -97,7 +101,11 @@ impl KeyOperation {
             }
             (ROLL_BACK, _) if !began(0) => Self::RollBack,
             // A revocation that was recorded already is delivered again.
-            (REVOKE, target) => Self::Revoke { target: target.into(), reason: word(1).into() },
+            (REVOKE, target) => Self::Revoke {
+                target: target.into(),
+                reason: word(1).into(),
+                request: run.words.get(2).cloned(),
+            },
             (RENEW, _) => Self::Renew(run.words.clone()),
             (RESUME, goal) => Goal::named(goal).map_or(resume, Self::Resume),
             _ => resume,

@@ -4,7 +4,7 @@ use super::certified::Certified;
 use super::commands::{KeyManager, Signing, or_later};
 use super::delivery::Delivered;
 use crate::controller::facts::cluster::Say;
-use crate::controller::keys::issued::{Revoked, Target};
+use crate::controller::keys::issued::{Cause, Revoked, Target};
 use crate::controller::keys::{Issuer, KeysError};
 use crate::transport::pki::identity::is_person_name;
 use crate::wire::error::Failure;
@@ -40,23 +40,23 @@ impl KeyManager<'_> {
     /// immediately close connections that use the revoked credential. If a node is unreachable,
     /// [`KeyManager::resume`] can deliver the bundle later. `take_over` steals the host locks from
     /// a hung `paxos-ctl`.
-    pub(crate) fn revoke(
+    pub(crate) fn revoke<'a>(
         &self,
         target: &Target,
-        reason: &str,
+        cause: impl Into<Cause<'a>>,
         take_over: bool,
         say: Say<'_>,
     ) -> Result<(Revoked, Vec<Delivered>), Failure> {
-        self.revoke_by(&mut self.bundle_issuer()?, target, reason, Some(take_over), say)
+        self.revoke_by(&mut self.bundle_issuer()?, target, cause, Some(take_over), say)
     }
 
     /// Like `revoke`, with an existing `issuer`. Pass `None` for `take_over` if the hosts are
     /// already locked.
-    pub(crate) fn revoke_by(
+    pub(crate) fn revoke_by<'a>(
         &self,
         issuer: &mut Issuer,
         target: &Target,
-        reason: &str,
+        cause: impl Into<Cause<'a>>,
         take_over: Option<bool>,
         say: Say<'_>,
     ) -> Result<(Revoked, Vec<Delivered>), Failure> {
@@ -65,18 +65,22 @@ impl KeyManager<'_> {
         let earliest = now.min(SystemTime::now());
         // Check the target first: a mistyped name must not interrupt another paxos-ctl.
         let is_person = issuer.keys().person_in(target)?.is_some();
+        let cause = cause.into();
+        let earlier = issuer.keys().signed_for(target, cause)?;
         match issuer.keys().may_revoke(target, earliest) {
-            Ok(true) => issuer.prepare(Signing::Bundle)?,
+            // Only the delivery remains, which does not need the root key.
+            _ if earlier.as_ref().is_some_and(|it| !it.misses_other_copies) => {}
+            Ok(true) if earlier.is_none() => issuer.prepare(Signing::Bundle)?,
             // The cluster version, which is read below, decides whether there is anything to sign.
             _ if is_person => or_later(issuer.prepare(Signing::Bundle))?,
-            Ok(false) => {}
+            Ok(_) => {}
             Err(error) => return Err(refusal(error, target, is_person)),
         }
         let _exclusive =
             take_over.map(|force| self.lock_hosts("keys revoke", force)).transpose()?;
         let coverage = self.must_be_newest(issuer.keys())?.coverage(issuer.keys());
         say("sign a bundle of the next epoch")?;
-        let revoked = issuer.revoke_covering(target, coverage, reason, earliest);
+        let revoked = issuer.revoke_covering(target, coverage, cause, earliest);
         let revoked = revoked.map_err(|error| refusal(error, target, is_person))?;
         let delivered = self.deliver(issuer.keys(), say);
         // The operator's own certificate may have been revoked. Reissue it only now, so that it

@@ -9,14 +9,16 @@ use super::reply::Reply;
 use super::scale::scale_to;
 use crate::cli::{exit, keys, output};
 use crate::controller::apply::deploy::operation::Operation;
-use crate::controller::apply::deploy::resume::{Remaining, describe, remaining, run_to_resume};
+use crate::controller::apply::deploy::resume::{
+    Remaining, describe, other_unfinished, remaining, run_to_resume,
+};
 use crate::controller::apply::nodes::wait_until_serving;
 use crate::controller::facts::cluster::Cluster;
 use crate::wire::error::Failure;
 use crate::wire::words::request::Format;
 use serde_json::json;
 
-/// Continues the named run, or the unfinished one.
+/// Continues the named run, or the newest unfinished one, and warns about any others.
 pub(super) fn resume(
     cluster: &mut Cluster,
     given: Invocation<'_>,
@@ -27,6 +29,16 @@ pub(super) fn resume(
     if given.format == Format::Table {
         output::stderr(format!("resuming {}\n", describe(&run)).as_bytes());
     }
+    let reply = complete(cluster, given, remaining)?;
+    output::warn(&other_unfinished(cluster, &run));
+    Ok(reply)
+}
+
+fn complete(
+    cluster: &mut Cluster,
+    given: Invocation<'_>,
+    remaining: Remaining,
+) -> Result<Reply, Failure> {
     let operation = match remaining {
         Remaining::Nodes(operation) => operation,
         Remaining::Keys(operation) => {

@@ -221,6 +221,28 @@ fn a_resumed_revocation_spares_a_later_certificate_and_a_repeated_one_does_not()
 }
 
 #[test]
+fn resume_takes_the_newest_unfinished_run_and_no_refused_command_of_another_user() {
+    let _share = beside_others();
+    let cluster = Cluster::found();
+    let [older, newer] = ["person:alice", "person:bob"].map(|name| {
+        cluster.keys(&["revoke", name]).expect(0);
+        cut_short(&cluster)
+    });
+    let resume = || cluster.ctl(&["resume", "--yes"]);
+    let said = resume().expect(0).said();
+    assert!(said.contains(&format!("resuming run {newer}")), "{said}");
+    assert!(said.contains(&format!("warning: run {older}")), "{said}");
+    assert!(resume().expect(0).said().contains(&format!("resuming run {older}")));
+
+    let mut refused = cluster.ctl_command(&["restart", "node1"]);
+    let lock = cluster.directory("node1").join("controller.lock");
+    fs::write(&lock, r#"{"who":"bob@elsewhere: upgrade","run":"0","token":1}"#).unwrap();
+    run(refused.env("SUDO_USER", "colleague"), b"").expect(75);
+    fs::write(&lock, "").unwrap();
+    assert!(resume().expect(3).said().contains("colleague"));
+}
+
+#[test]
 fn an_old_bundle_is_refused_while_a_node_runs_and_after() {
     let _share = beside_others();
     let cluster = Cluster::found();

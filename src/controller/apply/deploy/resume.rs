@@ -146,8 +146,7 @@ pub(crate) fn unfinished_work(cluster: &Cluster) -> Unfinished {
             unfinished.has_deployment = true;
             continue;
         }
-        let next = how_to_go_on(&run.verb, &run.id, &cluster.file);
-        unfinished.notes.push(format!("{} is unfinished; {next}", describe(&run)));
+        unfinished.notes.push(unfinished_note(cluster, &run));
         // If only a delivery has failed, the steps of the plan show which hosts still need it.
         unfinished.has_key_operation |=
             run.verb.starts_with(PREFIX) && !(run.has_failed() && left.rotations.is_empty());
@@ -155,17 +154,41 @@ pub(crate) fn unfinished_work(cluster: &Cluster) -> Unfinished {
     unfinished
 }
 
-/// Chooses the run for a `resume` without arguments: the one run that has work left, or else the
-/// last run if it failed. Fails if several runs have work left.
+/// Returns whether the current user started `run`, on any machine.
+fn is_own(run: &Run) -> bool {
+    let user = |by: &str| by.rsplit_once('@').map(|(user, _host)| user.to_owned());
+    user(&run.by) == user(&journal::whoever_it_is())
+}
+
+/// Chooses the run for a `resume` without arguments: the newest run that has work left, or else the
+/// last run if it failed. Scripts rely on the latter to retry their own refused command, but
+/// another user's refused command must be named.
 fn default_run(cluster: &Cluster, runs: Vec<Run>) -> Result<Option<Run>, Failure> {
-    let mut unfinished = with_work_left(cluster, &runs, &leftovers(cluster)?);
-    if let [_, .., oldest] = &unfinished[..] {
-        let all: Vec<String> = unfinished.iter().rev().map(describe).collect();
-        let message = format!("several runs are unfinished: {}", all.join(", "));
-        let next = how_to_go_on(&oldest.verb, &oldest.id, &cluster.file);
-        return Err(Failure::usage(message, format!("specify a run; for the oldest, {next}")));
+    if let Some(newest) = with_work_left(cluster, &runs, &leftovers(cluster)?).into_iter().next() {
+        return Ok(Some(newest));
     }
-    Ok(unfinished.pop().or_else(|| last(runs).filter(|run| !run.is_done())))
+    match last(runs).filter(|run| !run.is_done()) {
+        Some(run) if run.has_failed() && run.verb != RENEW && !is_own(&run) => {
+            let message =
+                format!("there is nothing to resume: {} is another user's", describe(&run));
+            let next = how_to_go_on(&run.verb, &run.id, &cluster.file);
+            Err(Failure::new(Code::NotFound, message, format!("to retry that command, {next}")))
+        }
+        run => Ok(run),
+    }
+}
+
+fn unfinished_note(cluster: &Cluster, run: &Run) -> String {
+    let next = how_to_go_on(&run.verb, &run.id, &cluster.file);
+    format!("{} is unfinished; {next}", describe(run))
+}
+
+/// Returns a warning for each run other than `resumed` that still has work left.
+pub(crate) fn other_unfinished(cluster: &Cluster, resumed: &Run) -> Vec<String> {
+    let runs = journal::runs(&cluster.keys_dir).unwrap_or_default();
+    let runs = with_work_left(cluster, &runs, &leftovers(cluster).unwrap_or_default());
+    let others = runs.iter().filter(|run| run.id != resumed.id);
+    others.map(|run| unfinished_note(cluster, run)).collect()
 }
 
 /// Returns the named run, or the default run if `names` is empty. Fails if the run is complete.

@@ -3,7 +3,7 @@
 use super::audit::{journaled, noted, with_progress};
 use super::progress::speaker;
 use super::reply::Reply;
-use super::start::start;
+use super::start::{start, started_reply};
 use crate::cli::{exit, output};
 use crate::controller::apply::deploy::destroy;
 use crate::controller::apply::deploy::operation::Operation;
@@ -66,6 +66,13 @@ pub(super) fn verify(cluster: &Cluster, passive: bool) -> Result<Reply, Failure>
     Ok(Reply { exit, text: report(&verdicts), json: json!(verdicts) })
 }
 
+fn halted_line(name: &str, verb: &str, pid: Option<u32>) -> String {
+    match pid {
+        Some(pid) => format!("{name}: {verb} (pid {pid})\n"),
+        None => format!("{name}: was not running\n"),
+    }
+}
+
 pub(super) fn halt(
     cluster: &Cluster,
     names: &[String],
@@ -84,10 +91,7 @@ pub(super) fn halt(
             ("killed", noted(cluster, "kill", names, || stop::halt(cluster, &nodes, how))?)
         }
     };
-    let line = |halting: &Halting| match halting.pid {
-        Some(pid) => format!("{}: {verb} (pid {pid})\n", halting.node),
-        None => format!("{}: was not running\n", halting.node),
-    };
+    let line = |halting: &Halting| halted_line(&halting.node, verb, halting.pid);
     let nodes: Vec<Value> = halted.iter().map(|h| json!({"name": h.node, "pid": h.pid})).collect();
     let text = halted.iter().map(line).collect();
     let mut json = json!({"ok": true, "nodes": nodes});
@@ -149,10 +153,7 @@ pub(super) fn stop_with_sidecars(
         halt(cluster, &names, Halt::Gently, format)?
     };
     let stopped = words.iter().zip(pids);
-    reply.text.extend(stopped.clone().map(|(name, pid)| match pid {
-        Some(pid) => format!("{name}: stopped (pid {pid})\n"),
-        None => format!("{name}: was not running\n"),
-    }));
+    reply.text.extend(stopped.clone().map(|(name, pid)| halted_line(name, "stopped", pid)));
     reply.json["sidecars"] = stopped.map(|(name, pid)| json!({"name": name, "pid": pid})).collect();
     Ok(reply)
 }
@@ -178,12 +179,7 @@ pub(super) fn start_with_sidecars(
     let words = Vec::from_iter(sidecars.iter().map(Sidecar::key_name));
     let work = |say: Say<'_>| sidecar_control::start(cluster, &sidecars, restarts, say);
     done.extend(journaled(cluster, verb, &words, &mut speaker(format), work)?);
-    let text = if done.is_empty() {
-        "all of them run already\n".to_owned()
-    } else {
-        format!("{field} {}\n", done.join(", "))
-    };
-    Ok(Reply { exit: exit::DONE, text, json: json!({"ok": true, field: done}) })
+    Ok(started_reply(field, &done))
 }
 
 pub(super) fn destroy(

@@ -42,10 +42,15 @@ pub(crate) fn start(cluster: &Cluster, names: &[String], format: Format) -> Resu
         let work = |say: Say<'_>| apply(cluster, "start", &plan, &facts, None, say);
         journaled(cluster, "start", names, &mut speaker(format), work)?;
     }
-    let text = if started.is_empty() {
+    Ok(started_reply("started", &started))
+}
+
+/// Reports the started processes. `field` is both the verb in the text and the JSON field.
+pub(super) fn started_reply(field: &str, names: &[String]) -> Reply {
+    let text = if names.is_empty() {
         "all of them run already\n".to_owned()
     } else {
-        format!("started {}\n", started.join(", "))
+        format!("{field} {}\n", names.join(", "))
     };
-    Ok(Reply { exit: exit::DONE, text, json: json!({"ok": true, "started": started}) })
+    Reply { exit: exit::DONE, text, json: json!({"ok": true, field: names}) }
 }

@@ -4,7 +4,6 @@
 //! equalled one that a client remembers, a stale compare-and-swap could succeed. etcd must
 //! therefore have reached the cluster's revision before the first key is written.
 
-use super::parts::changed;
 use super::source::{Source, unread};
 use crate::etcd::messages::{Done, PutRequest, RequestOp, TxnRequest};
 use crate::etcd::methods::Method;
@@ -30,6 +29,15 @@ const REVISION_MARGIN: u64 = 1_000_000_000;
 fn delete_advice(plan: &EtcdSource) -> String {
     let prefix = shell_words::quote(&String::from_utf8_lossy(&plan.prefix)).into_owned();
     format!("run `etcdctl del --prefix {prefix}` against that etcd")
+}
+
+fn still_in_use(change: &str) -> Failure {
+    let hint = "stop the sidecars and all other writers first";
+    Failure::new(Code::ConditionFailed, format!("{change} during the export"), hint)
+}
+
+fn changed(key: &[u8]) -> Failure {
+    still_in_use(&format!("\"{}\" was changed", printable(key)))
 }
 
 /// Checks that etcd has no keys in the range, and has reached the cluster's `revision`.
@@ -127,6 +135,30 @@ async fn compare(
     }
 }
 
+/// Checks that no key in the range was written after `revision`, and that all `exported` keys still
+/// exist. [`compare`] misses writes made while it runs, and writes to leased keys. The latter are
+/// not copied, but they show that clients still use the cluster. A lease that expires does not.
+async fn check_unchanged(
+    cluster: &impl Ask,
+    plan: &EtcdSource,
+    revision: u64,
+    exported: u64,
+) -> Result<(), Failure> {
+    if txn(cluster, Txn::default()).await?.revision == revision {
+        return Ok(());
+    }
+    let (mut pages, mut keys) = (Pages::new(KeyRange::Prefix(plan.prefix.clone()), None), 0);
+    while let Some(items) = pages.next(cluster).await? {
+        for item in items {
+            if item.revision > revision {
+                return Err(changed(&item.key));
+            }
+            keys += u64::from(item.lease.is_none());
+        }
+    }
+    if keys == exported { Ok(()) } else { Err(still_in_use("a key was deleted")) }
+}
+
 pub(crate) async fn export(cluster: &impl Ask, plan: &EtcdSource) -> Result<Answer, Failure> {
     let etcd = Source::open(cluster, plan).await?;
     // Report a missing permission now, while nothing has been written.
@@ -138,6 +170,7 @@ pub(crate) async fn export(cluster: &impl Ask, plan: &EtcdSource) -> Result<Answ
     };
     let leased = copy(cluster, &etcd, revision).await.map_err(incomplete)?;
     let (keys, etcd_revision) = compare(cluster, &etcd, revision).await.map_err(incomplete)?;
+    check_unchanged(cluster, plan, revision, keys).await.map_err(incomplete)?;
 
     let mut lines = Vec::from_iter(leased.iter().map(|key| format!("left out: {}", visible(key))));
     lines.push(format!(

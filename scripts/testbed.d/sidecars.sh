@@ -120,7 +120,7 @@ standby_unit_stops_cleanly() {
 no_sidecar_left() {
     # shellcheck disable=SC2016
     on "$1" '
-        for path in /{opt,etc,run}/paxos-sidecar /srv/sidecars/* \
+        for path in /{opt,etc,run,var/lib}/paxos-sidecar /srv/sidecars/* \
             /etc/systemd/system/{,*/}paxos-sidecar*; do
             [ ! -e "$path" ] && [ ! -L "$path" ] || { echo "$path is left" >&2; exit 1; }
         done

@@ -70,8 +70,14 @@ impl Stale {
     }
 }
 
-/// Keeps the stale imports in a file next to one of the sidecar's sockets, so that they stay stale
-/// if the sidecar restarts after etcd has left the port.
+/// Returns the directory in which the service manager keeps this service's files across reboots.
+fn state_directory() -> Option<PathBuf> {
+    let list = std::env::var_os("STATE_DIRECTORY")?;
+    std::env::split_paths(&list).find(|path| path.is_absolute())
+}
+
+/// Keeps the stale imports in a file, so that they stay stale if the sidecar restarts after etcd
+/// has left the port. The file is in the [`state_directory`], or else next to one of the sockets.
 pub(super) struct StaleImports {
     stale: Stale,
     file: Option<PathBuf>,
@@ -84,7 +90,10 @@ impl StaleImports {
         // `paxos-ctl` deletes files with such a name together with the socket.
         let file = sockets.into_iter().flatten().find_map(|socket| {
             let name = format!(".{}.stale-imports", socket.file_name()?.display());
-            std::path::absolute(socket.with_file_name(name)).ok()
+            match state_directory() {
+                Some(directory) => Some(directory.join(name)),
+                None => std::path::absolute(socket.with_file_name(name)).ok(),
+            }
         });
         let saved = file.as_ref().and_then(|file| std::fs::read(file).ok());
         let stale =

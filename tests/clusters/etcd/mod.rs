@@ -58,6 +58,7 @@ impl Server {
         let mut command = Command::new(env!("CARGO_BIN_EXE_paxos"));
         command.args(["sidecar", "--socket=off", "--api-socket=off", "--etcd-listen", &address]);
         command.env("PAXOS_CFG__SSH_CONFIG", cluster.ssh_config()).env_remove("SSH_AUTH_SOCK");
+        command.env("STATE_DIRECTORY", cluster.path("state"));
         Server::listening(command.args(flags), address)
     }
 

@@ -274,7 +274,8 @@ fn the_import_of_an_earlier_migration_is_not_served_even_after_a_restart() {
         let flags = ["--etcd-await-import", "--etcd-auth=none", &socket];
         let start = || Server::sidecar_at(&it.cluster, address.clone(), &flags);
         let first = start();
-        let saved = || std::fs::read_to_string(it.cluster.path(".own.sock.stale-imports")).ok();
+        let file = it.cluster.path("state/.own.sock.stale-imports");
+        let saved = || std::fs::read_to_string(&file).ok();
         poll_until("it has seen the import", || saved().filter(|text| text.contains("id=")));
         drop((first, etcd));
         let restarted = start();

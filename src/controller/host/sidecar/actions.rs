@@ -251,8 +251,12 @@ fn wait_for_node(paths: &SidecarPaths) -> Result<(), Failure> {
 
 fn remove(paths: &SidecarPaths) -> io::Result<SidecarState> {
     service::remove(paths)?;
-    let mut directories =
-        vec![paths.run_directory(), paths.settings_directory(), paths.program_directory()];
+    let mut directories = vec![
+        paths.run_directory(),
+        paths.state_directory(),
+        paths.settings_directory(),
+        paths.program_directory(),
+    ];
     directories.dedup();
     let (mut left, copies) = (Vec::new(), Vec::from_iter(copies::names()));
     let names: Vec<&str> = copies.iter().map(String::as_str).chain(paths::ALL).collect();

@@ -79,10 +79,14 @@ impl SidecarPaths {
         self.below("/etc")
     }
 
-    /// Returns the directory of the sidecar's sockets. It is the only directory that the sidecar
-    /// writes to.
+    /// Returns the directory of the sidecar's sockets.
     pub(crate) fn run_directory(&self) -> PathBuf {
         self.below("/run")
+    }
+
+    /// Returns the directory that systemd creates for files that must survive a reboot.
+    pub(crate) fn state_directory(&self) -> PathBuf {
+        self.below("/var/lib")
     }
 
     pub(crate) fn program_directory(&self) -> PathBuf {
@@ -153,6 +157,8 @@ RuntimeDirectory={ACCOUNT}/{cluster}
 RuntimeDirectoryMode=0750
 # A container that mounts the directory still finds the sockets after a restart.
 RuntimeDirectoryPreserve=yes
+StateDirectory={ACCOUNT}/{cluster}
+StateDirectoryMode=0700
 UMask=0077
 LimitNOFILE={FILES_MAX}
 {HARDENING}\

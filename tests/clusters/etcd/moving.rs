@@ -63,8 +63,13 @@ impl Move {
 
     /// Calls `meanwhile` when the import has copied a page and asks for the next.
     async fn import_around(&self, words: &str, meanwhile: impl Fn()) -> Ran {
+        self.around(&format!("import {words} --from-etcd"), b"app/499\0", 2, meanwhile).await
+    }
+
+    /// Runs `paxos WORDS ETCD`, and calls `meanwhile` before its `nth` read of the page at `start`.
+    async fn around(&self, words: &str, start: &[u8], nth: u32, meanwhile: impl Fn()) -> Ran {
         let relay = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let script = format!("paxos import {words} --from-etcd {}", relay.local_addr().unwrap());
+        let script = format!("paxos {words} {}", relay.local_addr().unwrap());
         let mut command = shell(&self.cluster, &script);
         let import = tokio::task::spawn_blocking(move || run(&mut command, b""));
         let (mut requests, mut back) = super::soon(relay.accept()).await.unwrap().0.into_split();
@@ -73,13 +78,13 @@ impl Move {
         tokio::spawn(async move { tokio::io::copy(&mut answers, &mut back).await });
         let (mut buffer, mut second_pages) = (vec![0; 1 << 16], 0);
         while let Ok(length @ 1..) = requests.read(&mut buffer).await {
-            if buffer[..length].windows(8).any(|bytes| bytes == b"app/499\0") {
+            if buffer[..length].windows(start.len()).any(|bytes| bytes == start) {
                 second_pages += 1;
-                (second_pages == 2).then(&meanwhile);
+                (second_pages == nth).then(&meanwhile);
             }
             forth.write_all(&buffer[..length]).await.unwrap();
         }
-        assert!(second_pages >= 2);
+        assert!(second_pages >= nth);
         import.await.unwrap()
     }
 
@@ -310,6 +315,19 @@ fn an_export_needs_an_empty_etcd_at_a_high_revision_and_lists_leased_keys() {
         let copy = range(&theirs, all_keys()).await;
         assert_eq!((copy.count, &copy.kvs[0].value[..]), (KEYS - 1, &b"new"[..]));
         assert!(copy.kvs.iter().all(|key| Some(key.mod_revision) > revision));
+
+        // These writes happen during the final comparison.
+        for (write, exit) in [
+            ("put other v", 0),
+            ("put app/001 v", 3),
+            ("put app/leased v --ttl 10m", 3),
+            ("delete app/001", 3),
+        ] {
+            empty();
+            let meanwhile = || drop(it.sh(&format!("paxos {write}")).expect(0));
+            let ran = it.around("export app/ --to-etcd", b"app/501\0", 1, meanwhile).await;
+            assert_eq!(ran.expect(exit).said().contains("stop the sidecars"), exit != 0, "{write}");
+        }
     });
 }
 

@@ -150,7 +150,10 @@ const TABLE: &[(&str, &[&str])] = &[
             "wire",
         ],
     ),
-    ("internal", &["api", "client", "controller", "node", "paxos", "sidecar", "store", "wire"]),
+    (
+        "internal",
+        &["api", "client", "controller", "node", "paxos", "sidecar", "store", "transport", "wire"],
+    ),
     ("bin", &["cli"]),
 ];
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from cluster import Cluster, bundle_epoch, key_file, sidecar_directory
-from model import ABSENT, MAYBE, NO, YES, Bounds, Certificate, Model, Plan, actions, steps_begun
+from model import ABSENT, MAYBE, NO, YES, Bounds, Certificate, Model, Plan, narrows, steps_begun
 from sequence import CERTIFIED_PEOPLE, FIRST_NODE, SIDECARS, Command
 
 # How long a certificate certainly stays valid, with a margin for the duration of a check.
@@ -158,7 +158,7 @@ class Deploy(Operation):
             entry = host, f"sidecar {host}"
             wanted = plan.after.get(entry, self.goal.get(entry))
             for certificate in self.world.certificates_of(f"sidecar@{host}"):
-                if wanted and not actions(certificate.permissions) <= actions(wanted):
+                if wanted and narrows(certificate.permissions, wanted):
                     is_promised = wanted == ABSENT or certificate.text == self.installed[host]
                     certificate.unrevoked &= state if is_promised else MAYBE
 
@@ -189,8 +189,8 @@ class Issue(Operation):
         if self.was_outdated:
             self.report("outdated keys", "a certificate was issued although a newer bundle exists")
         older = self.keys.people.get(name)
-        if (older and self.model.certified(older, time.monotonic()).must - actions(permissions)
-                and "keys revoke" not in output):
+        if (older and self.model.certified(older, time.monotonic()).must
+                and narrows(older.permissions, permissions) and "keys revoke" not in output):
             self.report("warning", f"no warning says that an older certificate allows {name} more")
         text = (self.keys.path / f"people/{name}-cert.pub").read_text()
         is_doubtful = self.was_outdated or name in self.world.pending_revocations

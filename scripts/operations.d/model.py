@@ -27,12 +27,18 @@ EXCESS = "without permission"
 TOKEN_HOLDERS, SIDECAR_PERMISSIONS = "clients with the token", "the sidecar's rights"
 
 
-def actions(permissions: str) -> Actions:
+def actions(permissions: str, among: Actions = EVERYTHING) -> Actions:
     if permissions == SIDECAR_PERMISSIONS:
-        return EVERYTHING
+        return among
     granted = [permission.partition(":") for permission in permissions.split(",")]
-    return frozenset((verb, prefix) for verb, prefix in EVERYTHING for level, _, scope in granted
+    return frozenset((verb, prefix) for verb, prefix in among for level, _, scope in granted
                      if level in (verb, "write") and scope in (prefix, ""))
+
+
+def narrows(old: str, new: str) -> bool:
+    """Returns whether a change removes any permission, even for keys that are never probed."""
+    among = EVERYTHING | {("read", "other/"), ("write", "other/")}
+    return not actions(old, among) <= actions(new, among)
 
 
 def describe(these: Actions) -> str:

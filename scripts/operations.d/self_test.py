@@ -7,7 +7,7 @@ import unittest
 from commands import OPERATIONS
 from connections import Connection, Marker
 from model import (ABSENT, EVERYTHING, MAYBE, NO, NOTHING, YES, Actions, Bounds, Certificate, Model,
-                   Plan, actions)
+                   Plan, actions, narrows)
 from sequence import EDIT_WEIGHTS, INTERRUPTIBLE, PROMPTING, draw
 from users import Channel, User
 
@@ -48,6 +48,10 @@ class ModelTest(unittest.TestCase):
     def test_permissions_combine_and_writing_includes_reading(self) -> None:
         self.assertEqual(actions("write:a/,read:b/"), EVERYTHING - {("write", "b/")})
         self.assertEqual(actions(ABSENT), NOTHING)
+
+    def test_narrowing_includes_the_keys_that_are_not_probed(self) -> None:
+        self.assertTrue(narrows("read", "write:a/,read:b/"))
+        self.assertFalse(narrows("read:a/", "write:a/,read:b/"))
 
     def test_a_plan_is_parsed_by_host(self) -> None:
         self.assertEqual((self.plan.steps, self.plan.hosts), (2, {"n1", "n2", "s1"}))

@@ -24,17 +24,13 @@ from typing import Iterator
 
 from health_checker import BROKEN_RUN, Result, summary
 from health_plan import draw
+from isolation import BASE_PACKAGES, copy_code, isolated, missing
 from options import CANNOT_RUN, RIGHT, ROOT, WRONG, Options, parse
 
 PARTS = Path(__file__).resolve().parent
-PACKAGES = {"ip": "iproute2", "nft": "nftables", "ssh": "openssh-client",
-            "unshare": "util-linux", "setpriv": "util-linux", "mount": "mount"}
+PACKAGES = {**BASE_PACKAGES, "nft": "nftables"}
 HEALTH_PACKAGES = {"tc": "iproute2", "ss": "iproute2", "strace": "strace"}
 SELF_TESTS = ["self_test", "self_test_generated", "self_test_health", "self_test_run"]
-ISOLATED = ["setpriv", "--pdeathsig", "KILL",
-            "unshare", "--pid", "--mount", "--net", "--fork", "--kill-child", "--mount-proc"]
-# `ip netns` keeps its names in /run/netns, and creates that folder.
-PRIVATE_NAMES = "mount --no-mtab -t tmpfs -o mode=755 nemesis /run"
 ENDINGS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
 TRIAL = ("ip netns add trial && ip link add br0 type bridge"
          " && ip link add trial type veth peer name eth0 netns trial"
@@ -53,28 +49,18 @@ def blocker(options: Options) -> str | None:
     etcd = {"etcd": "etcd-server, or see scripts/fetch-etcd"} if options.with_etcd else {}
     health = HEALTH_PACKAGES if options.health else {}
     sshd = {"sshd": "openssh-server"} if options.nat and not options.health else {}
-    for tool, package in {**PACKAGES, **health, **etcd, **sshd}.items():
-        if not shutil.which(tool):
-            return f"{tool} is missing; install {package}"
-    for program in (options.paxos, options.ctl):
-        if not shutil.which(program):
-            return f"{program} is missing; build it, or use --programs"
+    if reason := missing({**PACKAGES, **health, **etcd, **sshd}, options.paxos, options.ctl):
+        return reason
     if options.generated and not os.path.exists("/dev/net/tun"):
         return "/dev/net/tun is missing"
-    trial = subprocess.run([*ISOLATED, "sh", "-c", f"{PRIVATE_NAMES} && {TRIAL}"],
-                           capture_output=True, text=True)
+    trial = subprocess.run(isolated(TRIAL), capture_output=True, text=True)
     if trial.returncode != 0:
         return f"namespaces or packet filters do not work here: {trial.stderr.strip()}"
     return None
 
 
 def fill(folder: Path, options: Options) -> None:
-    """Copies all that the run executes, so that a build or an edit meanwhile cannot change it."""
-    (folder / "bin").mkdir()
-    shutil.copy(options.paxos, folder / "bin/paxos")
-    shutil.copy(options.ctl, folder / "bin/paxos-ctl")
-    shutil.copytree(PARTS, folder / "lib")
-    shutil.copy(ROOT / "examples/paxos.py", folder / "lib")
+    copy_code(folder, options.paxos, options.ctl, PARTS)
     (folder / "options.pickle").write_bytes(pickle.dumps(options))
 
 
@@ -82,9 +68,7 @@ def run_isolated(folder: Path) -> int:
     environment = {name: value for name, value in os.environ.items()
                    if not name.startswith(("PAXOS", "XDG_", "SSH_"))}
     environment.update(HOME=str(folder), TMPDIR=str(folder), XDG_STATE_HOME=f"{folder}/state")
-    # The shell stays the first process, and reaps orphans.
-    first = ["sh", "-c", f'{PRIVATE_NAMES} && "$@"; exit $?', "nemesis"]
-    run = subprocess.Popen([*ISOLATED, *first, sys.executable, "lib/run.py"], cwd=folder,
+    run = subprocess.Popen(isolated('"$@"', sys.executable, "lib/run.py"), cwd=folder,
                            env=environment, stdin=subprocess.DEVNULL, start_new_session=True)
     try:
         return RIGHT if run.wait() == RIGHT else WRONG

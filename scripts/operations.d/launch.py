@@ -30,22 +30,16 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from isolation import BASE_PACKAGES, ROOT, copy_code, isolated, missing
 from sequence import draw
 
 PARTS = Path(__file__).resolve().parent
-ROOT = PARTS.parent.parent
 PASSED, FAILED, CANNOT_RUN = 0, 1, 69
 SEQUENCE_SECONDS_MAX = 900
 POLL_SECONDS = 0.2
 MEMORY_BYTES_PER_JOB = 1 << 30
-PROGRAMS = ("paxos", "paxos-ctl")
-PACKAGES = {"ip": "iproute2", "ssh": "openssh-client", "/usr/sbin/sshd": "openssh-server",
-            "unshare": "util-linux", "setpriv": "util-linux", "mount": "mount", "useradd": "passwd"}
-# The shell stays the first process of the namespaces, and reaps orphans.
-ISOLATED = ["setpriv", "--pdeathsig", "KILL", "unshare", "--pid", "--mount", "--net", "--fork",
-            "--kill-child", "--mount-proc", "sh", "-c",
-            'mount --no-mtab -t tmpfs -o mode=755 run /run && ip link set lo up && "$@"; exit $?',
-            "operations"]
+PACKAGES = {**BASE_PACKAGES, "/usr/sbin/sshd": "openssh-server", "useradd": "passwd"}
+ISOLATED = isolated('ip link set lo up && "$@"')
 OVERLAY_TRIAL = ("cd /run && mkdir upper work && mount --no-mtab -t overlay overlay /etc"
                  " -o lowerdir=/etc,upperdir=upper,workdir=work")
 
@@ -84,12 +78,8 @@ def blocker(programs: Path) -> str | None:
     """Returns the reason why this machine cannot run the test, if there is one."""
     if os.geteuid() != 0 or sys.version_info < (3, 10):
         return "the test needs root and Python 3.10"
-    for tool, package in PACKAGES.items():
-        if not shutil.which(tool):
-            return f"{tool} is missing; install {package}"
-    for program in PROGRAMS:
-        if not (programs / program).is_file():
-            return f"{programs / program} is missing; build it, or use --programs"
+    if reason := missing(PACKAGES, programs / "paxos", programs / "paxos-ctl"):
+        return reason
     trial = subprocess.run([*ISOLATED, "sh", "-c", OVERLAY_TRIAL], capture_output=True, text=True)
     return f"namespaces or overlayfs do not work: {trial.stderr}" if trial.returncode else None
 
@@ -106,12 +96,7 @@ def make_workspace(jobs: int) -> Path:
 
 
 def fill(workspace: Path, programs: Path) -> None:
-    """Copies the programs and scripts, so that a build or an edit cannot change a running test."""
-    (workspace / "bin").mkdir()
-    for program in PROGRAMS:
-        shutil.copy(programs / program, workspace / "bin")
-    shutil.copytree(PARTS, workspace / "lib")
-    shutil.copy(ROOT / "examples/paxos.py", workspace / "lib")
+    copy_code(workspace, programs / "paxos", programs / "paxos-ctl", PARTS)
     compileall.compile_dir(workspace / "lib", quiet=1)
 
 

@@ -165,12 +165,8 @@ impl Stream<'_> {
             .map(|it| Bytes::copy_from_slice(&std::mem::take(it)));
         let charge = input.account().charge(WATCH_BYTES + key.len() + end.len());
         let keys = key_range(if key.is_empty() { Bytes::from_static(&[0]) } else { key }, end)?;
-        // Check the read permission without reading anything: the node also authorizes the branch
-        // of a transaction that is not executed.
-        let read = RangeRead { detail: Detail::Count, ..RangeRead::new(keys.clone()) };
-        let check = Txn { otherwise: vec![Op::Get(read)], ..Txn::default() };
-        let revision = match self.etcd.run(Arc::new(check), Consistency::Local).await {
-            Ok(result) => result.revision,
+        let revision = match check_permission(self.etcd, keys.clone()).await {
+            Ok(revision) => revision,
             Err(failure) => match Status::from(failure) {
                 status if status.code == UNAVAILABLE => return Err(status),
                 status if status == Status::TOO_MANY_REQUESTS => return Err(DISPLACED),
@@ -275,7 +271,10 @@ impl Stream<'_> {
         if failure.code == Code::Denied {
             // The user had permission when the watch was created, so the cause must be a change of
             // the sidecar's own certificate.
-            return Err(Status::NOT_SERVED);
+            let ranges = self.watchers.values().map(Watcher::keys).collect();
+            // Drop the other polls, so that the checks do not wait for anything that they hold.
+            self.polls.clear();
+            return Err(status_after_denial(self.etcd, ranges).await);
         } else if failure.code != Code::Compacted {
             // Close the whole stream, because some clients never check whether a single watch was
             // cancelled.
@@ -346,6 +345,31 @@ impl Stream<'_> {
         self.poll(id, POLL_WAIT);
         Ok(())
     }
+}
+
+/// Checks that the user may read `keys`, and returns the current revision. Nothing is read: the
+/// node also authorizes the branch of a transaction that is not executed.
+async fn check_permission(etcd: &Etcd, keys: KeyRange) -> Result<u64, Failure> {
+    let read = RangeRead { detail: Detail::Count, ..RangeRead::new(keys) };
+    let check = Txn { otherwise: vec![Op::Get(read)], ..Txn::default() };
+    Ok(etcd.run(Arc::new(check), Consistency::Local).await?.revision)
+}
+
+/// Returns the status that closes a stream with watches on `ranges`, after a poll was denied.
+///
+/// The permission error is final for all watches of a stream, so it is used only if all have lost
+/// their permission. Otherwise the client must reopen the stream, and then gets the error for just
+/// the affected watches. Cancelling those instead would hide the cause, because etcd's Go client
+/// drops the reason for which a running watch is cancelled.
+async fn status_after_denial(etcd: &Etcd, ranges: Vec<KeyRange>) -> Status {
+    for keys in ranges {
+        let is_denied = !etcd.is_cut_off()
+            && check_permission(etcd, keys).await.is_err_and(|it| it.code == Code::Denied);
+        if !is_denied {
+            return Status::NOT_SERVED;
+        }
+    }
+    Status::DENIED
 }
 
 /// Removes the events after `revision` from a page that started at `from`. Returns whether any

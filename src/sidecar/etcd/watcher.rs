@@ -88,6 +88,10 @@ impl Watcher {
         }
     }
 
+    pub(super) fn keys(&self) -> KeyRange {
+        self.poll.keys.clone()
+    }
+
     pub(super) fn position(&self) -> Position {
         self.poll.from
     }

@@ -5,7 +5,7 @@ use super::api::client::{Client, TlsFiles};
 use super::api::messages::{
     AsLeader, AuthenticateRequest, AuthenticateResponse, CampaignResponse, Contend, Done, Empty,
     GrantRequest, LeaderRequest, LeaderResponse, Lease, LockResponse, PutRequest, PutResponse,
-    RangeResponse, Renewed, StatusResponse, UnlockRequest, WatchResponse,
+    RangeResponse, Renewed, StatusResponse, UnlockRequest, WatchCreate, WatchResponse,
 };
 use super::api::methods::Method;
 use super::api::status::{Status, UNIMPLEMENTED};
@@ -68,6 +68,34 @@ fn a_port_needs_a_token_or_the_word_none_and_stays_on_loopback() {
         let local = Client::connect(&endpoint, &TlsFiles::default()).await.unwrap();
         assert_eq!(log_in(&local, "secret").await, Err(Status::NO_AUTHENTICATION));
         assert_eq!(put(&local, "k", "v").await, 2);
+    });
+}
+
+#[test]
+fn a_watch_that_loses_its_permission_ends_with_the_permission_error() {
+    let _others = beside_others();
+    let cluster = one_node();
+    cluster.keys(&["issue", "app", "--role", "write"]).expect(0);
+    let config = cluster.path("keys/people/app.ssh_config");
+    let flags = ["--etcd-auth=none", "--ssh-config", config.to_str().unwrap()];
+    let sidecar = Server::sidecar_with(&cluster, &flags);
+    block_on(async {
+        let client = sidecar.grpc().await;
+        let on = |key: &'static str| WatchCreate { key: key.into(), ..Default::default() };
+        let mut kept = Stream::watch(&client, on("own/k")).await;
+        let mut closing = Vec::new();
+        for (second, status) in [("pay/b", Status::DENIED), ("own/k", Status::NOT_SERVED)] {
+            let mut stream = Stream::watch(&client, on("pay/a")).await;
+            stream.send(&create(on(second)));
+            assert!(!stream.next::<WatchResponse>().await.canceled);
+            closing.push((stream, status));
+        }
+        cluster.keys(&["issue", "app", "--role", "write:own/"]).expect(0);
+        for (mut stream, status) in closing {
+            assert_eq!(soon(stream.answers.next::<WatchResponse>()).await, Err(status));
+        }
+        put(&client, "own/k", "v").await;
+        assert_eq!(kept.next::<WatchResponse>().await.events.len(), 1);
     });
 }
 

@@ -8,6 +8,7 @@ use crate::controller::desired::sidecars::{SIDECARS, SidecarSpec};
 use crate::controller::facts::found::Facts;
 use crate::controller::facts::sidecar_files::{SidecarFacts, setup};
 use crate::controller::facts::sidecar_ports::PortSettings;
+use crate::controller::host::sidecar::call::SidecarState;
 use crate::controller::host::sidecar::copies::{CLIENT_CA, CLIENT_CRL};
 use crate::controller::host::sidecar::paths::TOKEN;
 use crate::transport::pki::rights::Rights;
@@ -24,7 +25,7 @@ pub(super) fn add_sidecars(specs: &[SidecarSpec], facts: &Facts, plan: &mut Plan
     // Plan removals first, because a new sidecar may reuse a removed sidecar's port or directory.
     all.clone().filter(|(_, spec)| spec.is_none()).for_each(|(one, _)| remove(one, plan));
     for (one, spec) in all {
-        if let Some(Err(failure)) = spec.map(|spec| deploy(one, spec, plan)) {
+        if let Some(Err(failure)) = spec.map(|spec| deploy(one, spec, facts, plan)) {
             plan.blockers.push(Blocker::Skipped(None, failure));
         }
         if spec.is_some() {
@@ -58,7 +59,12 @@ fn new_rights(one: &SidecarFacts, rights: Option<&Rights>) -> Vec<Change> {
     Vec::from_iter((before != after).then_some(Change { who, before, after }))
 }
 
-fn deploy(one: &SidecarFacts, spec: &SidecarSpec, plan: &mut Plan) -> Result<(), Failure> {
+fn deploy(
+    one: &SidecarFacts,
+    spec: &SidecarSpec,
+    facts: &Facts,
+    plan: &mut Plan,
+) -> Result<(), Failure> {
     let (name, paths) = (one.sidecar.name(), &one.sidecar.paths);
     let refused = |why: &str| {
         let hint = format!(
@@ -94,12 +100,7 @@ fn deploy(one: &SidecarFacts, spec: &SidecarSpec, plan: &mut Plan) -> Result<(),
     let at_once = changes(&installed(&found.users), &installed(&users));
     let wanted = grants(&setup.settings, setup.group.as_deref(), &setup.users);
     let mut at_start = changes(&installed(&users), &wanted);
-    for copy in
-        found.copies.iter().filter(|it| it.differs && [CLIENT_CA, CLIENT_CRL].contains(&&*it.name))
-    {
-        let after = Some(format!("a new copy of {}", copy.source.display()));
-        at_start.push(Change { who: copy.name.clone(), before: None, after });
-    }
+    at_start.extend(changed_trust_files(&found));
     if found.is_current {
         at_start.clear();
     } else if found.pid.is_some() && found.settings.is_none() {
@@ -116,7 +117,7 @@ fn deploy(one: &SidecarFacts, spec: &SidecarSpec, plan: &mut Plan) -> Result<(),
     add(certifies, SidecarAction::Certify(rights.clone()), new_rights(one, Some(rights)));
     add(installs, SidecarAction::Install { reload: !starts }, at_install);
     add(starts, SidecarAction::Start { setup, runs: found.pid.is_some() }, at_start);
-    revoke_wider(one, may_change && (starts || found.pid.is_some()), plan);
+    revoke_wider(one, may_change && (starts || found.pid.is_some()), facts, plan);
 
     let trouble = found.report.map_or(Some("it does not answer".to_owned()), |it| it.trouble);
     if let Some(why) = trouble.filter(|_| !starts && !installs) {
@@ -125,13 +126,24 @@ fn deploy(one: &SidecarFacts, spec: &SidecarSpec, plan: &mut Plan) -> Result<(),
     fault.map_or(Ok(()), Err)
 }
 
+/// Returns the changes to the files that decide which client certificates the sidecar accepts.
+fn changed_trust_files(found: &SidecarState) -> impl Iterator<Item = Change> {
+    let changed = found.copies.iter().filter(|copy| copy.differs);
+    changed.filter(|copy| [CLIENT_CA, CLIENT_CRL].contains(&&*copy.name)).map(|copy| {
+        let after = Some(format!("a new copy of {}", copy.source.display()));
+        Change { who: copy.name.clone(), before: None, after }
+    })
+}
+
 /// Plans the revocation of the certificates that allow more than the inventory does, or warns that
 /// they stay valid. `switches` is true if the sidecar will run with the inventory's permissions.
-fn revoke_wider(one: &SidecarFacts, switches: bool, plan: &mut Plan) {
+fn revoke_wider(one: &SidecarFacts, switches: bool, facts: &Facts, plan: &mut Plan) {
     let name = one.sidecar.name();
     for id in &one.wider_certificates {
         let why = if !switches {
             "this deployment cannot switch the sidecar to a new one"
+        } else if facts.nodes.values().all(|node| node.out_of_reach.is_some()) {
+            "no node's host is reachable"
         } else if one.can_revoke_wider {
             plan.steps.push(step(one, SidecarAction::RevokeOld(id.clone()), vec![]));
             continue;

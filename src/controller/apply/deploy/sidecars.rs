@@ -6,6 +6,7 @@
 
 use super::Deployer;
 use crate::controller::apply::rotation::commands::KeyManager;
+use crate::controller::apply::rotation::delivery::Reached;
 use crate::controller::apply::rotation::revoke::other_copies_warning;
 use crate::controller::facts::cluster::{Cluster, Say};
 use crate::controller::facts::sidecar_files::{SidecarFacts, checksum, program};
@@ -104,6 +105,25 @@ impl Deployer<'_> {
         Ok(())
     }
 
+    /// Revokes the certificate with the key ID `id`, which a narrower one has replaced. A node that
+    /// the plan found unreachable causes only a warning, because the sidecar itself is up to date.
+    fn revoke_old_certificate(&mut self, id: &str, say: Say<'_>) -> Result<(), Failure> {
+        let unreachable = self.facts.nodes.iter().filter(|(_, node)| node.out_of_reach.is_some());
+        let left_out: Vec<String> = unreachable.map(|(name, _)| name.clone()).collect();
+        let manager = KeyManager { cluster: self.cluster, left_out: &left_out };
+        let (old, why) = (Target::KeyId(id.to_owned()), "its permissions were narrowed");
+        let (_, delivered) = manager.revoke_by(&mut self.issuer, &old, why, None, say)?;
+        for missed in delivered.iter().filter(|one| one.reached == Reached::LeftOut) {
+            let node = &missed.node;
+            say(&ctl_hint!(
+                "warning: {node} may accept {id} until it learns of the revocation from the other \
+                 nodes. When its host is reachable again, run: {}",
+                "deploy"
+            ))?;
+        }
+        Ok(())
+    }
+
     fn take_for(
         &mut self,
         sidecar: &mut Sidecar,
@@ -146,8 +166,7 @@ impl Deployer<'_> {
             }
             RevokeOld(id) => {
                 wait_for_login(cluster, sidecar, keys, id)?;
-                let (old, why) = (Target::KeyId(id.clone()), "its permissions were narrowed");
-                KeyManager::of(cluster).revoke_by(&mut self.issuer, &old, why, None, say).map(drop)
+                self.revoke_old_certificate(id, say)
             }
             Revoke => {
                 let (name, why) = (Target::Person(sidecar.key_name()), "the sidecar was removed");

@@ -58,6 +58,13 @@ fn key_states(cluster: &Cluster, person: &str) -> Vec<Value> {
     issued.filter(|one| one["person"] == person).map(|one| one["state"].clone()).collect()
 }
 
+/// Issues a certificate for the sidecar `app` that is valid for one day, and so is due for renewal.
+fn make_due(cluster: &Cluster, rights: &str) {
+    let key = cluster.path("keys/people/sidecar@app.pub");
+    let short = ["issue", "sidecar@app", "--role", rights, "--valid", "1d", "--public-key"];
+    cluster.keys(&[&short[..], &[key.to_str().unwrap()]].concat()).expect(0);
+}
+
 #[test]
 fn a_sidecar_is_stopped_and_started_only_by_its_full_name() {
     let _beside_others = beside_others();
@@ -126,10 +133,7 @@ fn a_sidecar_gets_renewed_certificates_and_new_cas_while_it_runs() {
     let pid = first(&cluster)["pid"].clone();
     let renew = || cluster.keys(&["renew", "-o", "json"]).expect(0).json()["renewed"].clone();
     assert_eq!(renew(), serde_json::json!([]));
-    // A certificate that is valid for one day is due for renewal immediately.
-    let key = cluster.path("keys/people/sidecar@app.pub");
-    let short = ["issue", "sidecar@app", "--role", "write:/app/", "--valid", "1d", "--public-key"];
-    cluster.keys(&[&short[..], &[key.to_str().unwrap()]].concat()).expect(0);
+    make_due(&cluster, "write:/app/");
     assert_eq!(renew(), serde_json::json!(["sidecar@app"]));
     cluster.ctl(&["plan"]).expect(0);
     for ca in ["operator", "host"] {
@@ -159,12 +163,80 @@ fn narrowing_permissions_revokes_the_old_certificate_once_the_root_key_is_availa
 }
 
 #[test]
+fn permissions_are_narrowed_although_the_host_of_a_node_is_unreachable() {
+    let _beside_others = beside_others();
+    let cluster = deployed(&["app: {paxos_sidecar_rights: write}"]);
+    set_sidecars(&cluster, &[APP]);
+    // Nothing listens on this host's SSH port.
+    let gone = format!(
+        "  hosts:\n    gone: {{paxos_id: 2, paxos_port: {}, ansible_connection: ssh, \
+         ansible_host: 127.0.0.1, ansible_port: {}}}\n",
+        free_port(),
+        free_port()
+    );
+    cluster.edit_inventory(|text| text.replacen("  hosts:\n", &gone, 1));
+    let said = cluster.ctl(&["deploy", "--yes", "--limit", "app"]).expect(0).said();
+    assert!(said.contains("warning: gone may accept sidecar@app@"), "{said}");
+    assert_eq!(key_states(&cluster, "sidecar@app"), ["revoked", "valid"]);
+    ask(&cluster, "app", "put /other v").expect(77);
+}
+
+/// Issues a certificate with `rights` from another copy of the keys directory, and returns it.
+fn from_another_copy(cluster: &Cluster, rights: &str) -> String {
+    let (keys, saved) = (cluster.path("keys"), cluster.path("saved"));
+    run(Command::new("cp").arg("-a").arg(&keys).arg(&saved), b"").expect(0);
+    make_due(cluster, rights);
+    let text = fs::read_to_string(keys.join("people/sidecar@app-cert.pub")).unwrap();
+    fs::remove_dir_all(&keys).unwrap();
+    fs::rename(saved, keys).unwrap();
+    text
+}
+
+#[test]
+fn a_stale_copy_of_the_keys_signs_only_the_current_permissions() {
+    let _beside_others = beside_others();
+    let cluster = deployed(&[APP]);
+    let installed = directory(&cluster, "app").join("key-cert.pub");
+    let superseded = fs::read_to_string(&installed).unwrap();
+    let issued = || {
+        let list = cluster.keys(&["list", "-o", "json"]).expect(0).json();
+        let all = list["issued"].as_array().unwrap().iter();
+        all.filter(|one| one["person"] == "sidecar@app").cloned().collect::<Vec<_>>()
+    };
+    // The other copy has narrowed, widened or replaced the permissions.
+    for (command, stale, current) in [
+        (&["renew"][..], "write", "write:a/"),
+        (&["renew"], "read:b/", "write:b/"),
+        (&["renew"], "read:b/", "write:c/"),
+        (&["rotate", "--operators"], "write", "write:a/"),
+    ] {
+        make_due(&cluster, stale);
+        fs::write(&installed, from_another_copy(&cluster, current)).unwrap();
+        let before = issued();
+        cluster.keys(command).expect(0);
+        let mut signed = issued();
+        signed.retain(|one| before.iter().all(|old| old["serial"] != one["serial"]));
+        let is_current = |one: &Value| one["rights"] == current;
+        assert!(!signed.is_empty() && signed.iter().all(is_current), "{command:?}: {signed:?}");
+        ask(&cluster, "app", &format!("{}k v", current.replace("write:", "put "))).expect(0);
+    }
+
+    // A host that was restored from a backup does not get its old permissions renewed.
+    make_due(&cluster, "write:c/");
+    fs::write(&installed, superseded).unwrap();
+    let before = issued().len();
+    assert!(cluster.keys(&["renew"]).expect(0).said().contains("no permission in common"));
+    assert_eq!(issued().len(), before);
+}
+
+#[test]
 fn a_revoked_sidecar_stays_revoked_until_it_is_installed_again() {
     let _beside_others = beside_others();
     let cluster = deployed(&[APP]);
     cluster.keys(&["revoke", "sidecar@app"]).expect(0);
     assert_eq!(first(&cluster)["health"], "revoked");
-    cluster.keys(&["renew"]).expect(0);
+    let said = cluster.keys(&["renew"]).expect(0).said();
+    assert!(said.contains("sidecar app: warning: it is not renewed"), "{said}");
     assert!(cluster.deploy().expect(78).said().contains("take app out of the group"));
     assert_eq!(key_states(&cluster, "sidecar@app"), ["revoked"]);
     for hosts in [&[][..], &[APP]] {

@@ -26,6 +26,7 @@ use crate::controller::keys::signers::{Signers, nobody};
 use crate::controller::keys::{ClusterKeys, ConfigFiles, DAY, Issuer, KeysError, is_valid_for};
 use crate::transport::pki::bundle::CaRole;
 use crate::transport::pki::certify::{self, Certificate, PersonGrant, PublicKey};
+use crate::transport::pki::checks::check_signature;
 use crate::transport::pki::rights::Rights;
 use crate::wire::error::Failure;
 use serde_json::json;
@@ -51,16 +52,23 @@ pub(crate) fn is_revoked(keys: &ClusterKeys, certificate: &Certificate) -> bool 
     keys.revocation(CaRole::Operator, certificate).is_some()
 }
 
-/// Returns whether nodes accept the certificate among a host's files. Another copy of the keys
-/// directory may have issued it, so this copy need not have a record of it.
+/// Returns the certificate among a sidecar's files, without verifying it.
+pub(crate) fn certificate_in(files: &Files) -> Option<Certificate> {
+    Certificate::from_openssh(files.get(CERTIFICATE)?.trim()).ok()
+}
+
+/// Returns whether nodes accept a certificate. Another copy of the keys directory may have issued
+/// it, so this copy need not have a record of it.
+pub(crate) fn is_accepted(keys: &ClusterKeys, certificate: &Certificate) -> bool {
+    let trusted = keys.trust_bundle().ca_keys(CaRole::Operator);
+    check_signature(certificate, trusted, CaRole::Operator.name(), &keys.trust_bundle().cluster)
+        .is_ok()
+        && is_valid_for(certificate, SystemTime::now(), Duration::ZERO)
+        && !is_revoked(keys, certificate)
+}
+
 fn has_valid_certificate(keys: &ClusterKeys, installed: &Files) -> bool {
-    let text = installed.get(CERTIFICATE);
-    text.and_then(|text| Certificate::from_openssh(text.trim()).ok()).is_some_and(|one| {
-        let mut trusted = keys.trust_bundle().ca_keys(CaRole::Operator);
-        trusted.any(|ca| ca.key_data() == one.signature_key())
-            && is_valid_for(&one, SystemTime::now(), Duration::ZERO)
-            && !is_revoked(keys, &one)
-    })
+    certificate_in(installed).is_some_and(|certificate| is_accepted(keys, &certificate))
 }
 
 /// Returns a checksum of the files from [`Sidecar::key_files`].
@@ -106,8 +114,7 @@ impl Sidecar {
 
     /// Returns the permissions of the certificate in `files`, if there is one.
     pub(crate) fn rights_in(&self, files: &Files) -> Option<Rights> {
-        let certificate = Certificate::from_openssh(files.get(CERTIFICATE)?.trim()).ok()?;
-        Some(PersonGrant::of(&certificate, &self.paths.cluster)?.rights)
+        Some(PersonGrant::of(&certificate_in(files)?, &self.paths.cluster)?.rights)
     }
 
     /// Returns the files that depend on the cluster's keys: `known_hosts` and the sidecar's
@@ -247,8 +254,7 @@ fn wider_certificates(
     let recorded = keys.wider_certificates(&wanted, now)?.into_iter().map(|issued| issued.key_id);
     // The certificate on the host may come from another copy of the keys directory. Its key ID must
     // name this sidecar, so that a host cannot have someone else's certificate revoked.
-    let on_host =
-        installed.get(CERTIFICATE).and_then(|it| Certificate::from_openssh(it.trim()).ok());
+    let on_host = certificate_in(installed);
     let cluster = &keys.trust_bundle().cluster;
     let in_use = on_host.into_iter().chain(sidecar.certificate(keys)?).filter(|one| {
         one.key_id() == format!("{}@{cluster}/{}", wanted.name, one.serial())

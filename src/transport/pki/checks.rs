@@ -55,7 +55,7 @@ pub(super) fn check_algorithms(
     check_algorithm(&what("signature"), &signature, PERSON_ALGORITHMS)
 }
 
-pub(super) fn check_signature<'a>(
+pub(crate) fn check_signature<'a>(
     certificate: &Certificate,
     ca_keys: impl Iterator<Item = &'a PublicKey>,
     role: &'static str,

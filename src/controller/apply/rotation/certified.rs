@@ -5,8 +5,10 @@
 
 use super::commands::KeyManager;
 use super::delivery::{Missed, resume, unfinished};
+use super::sidecars;
 use crate::controller::desired::NodeSpec;
 use crate::controller::facts::cluster::Say;
+use crate::controller::facts::sidecar_files::is_due;
 use crate::controller::host::error::HostError;
 use crate::controller::host::wait::in_parallel;
 use crate::controller::keys::KeysError;
@@ -64,6 +66,9 @@ impl KeyManager<'_> {
         let key_of = |node: &NodeSpec| self.key_of(node);
         let sign = |node: &NodeSpec, line: &str| issuer.renew_if_due(node, line, now);
         let mut certified = self.certify_nodes(&self.cluster.named_nodes(&[])?, key_of, sign)?;
+        sidecars::adopt_permissions(self.cluster, issuer, self.left_out, |_, certificate| {
+            is_due(issuer.keys(), certificate)
+        });
         certified.people = certified.signed(issuer.recertify_people(now))?.unwrap_or_default();
         certified.signed(issuer.ensure_operator(now))?;
         Ok(certified)

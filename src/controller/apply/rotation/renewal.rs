@@ -109,6 +109,9 @@ impl KeyManager<'_> {
         };
         let mut certified = self.certify_nodes(&nodes, |node| self.key_of(node), sign)?;
         let mut missed = certified.take_missed();
+        sidecars::adopt_permissions(self.cluster, &issuer, self.left_out, |sidecar, _| {
+            wanted.people().contains(sidecar.key_name().as_str())
+        });
         for name in wanted.people() {
             match issuer.renew_person_if_due(name, now) {
                 Ok(true) => certified.people.push(name.to_owned()),
@@ -182,6 +185,7 @@ impl KeyManager<'_> {
         say(&format!("renew the {role} certificates"))?;
         let now = SystemTime::now();
         let mut certified = if role == CaRole::Operator {
+            sidecars::adopt_permissions(self.cluster, &issuer, self.left_out, |_, _| true);
             let mut certified = Certified::default();
             certified.people = certified.signed(issuer.renew_people(now))?.unwrap_or_default();
             certified

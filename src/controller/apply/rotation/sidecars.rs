@@ -3,15 +3,22 @@
 //! A host is contacted only if the sidecar's local record shows outdated credentials, or to refresh
 //! its TLS and password files during a renewal. An unreachable sidecar therefore does not fail an
 //! unrelated command, such as revoking a person.
+//!
+//! Another copy of the keys directory may have deployed other permissions, and a renewal must not
+//! undo that. The certificate on the host is therefore read before a new one is signed, and again
+//! before it is replaced; see [`current_rights`].
 
 use crate::controller::facts::cluster::{Cluster, Say};
-use crate::controller::facts::sidecar_files::{RENEW_LEFT, checksum, is_due, is_revoked};
+use crate::controller::facts::sidecar_files::{
+    RENEW_LEFT, certificate_in, checksum, is_accepted, is_due, is_revoked,
+};
 use crate::controller::facts::sidecars::{self as record, Sidecar};
 use crate::controller::host::sidecar::call::{Files, SidecarState, Task};
 use crate::controller::host::sidecar::paths::CERTIFICATE;
 use crate::controller::host::wait::in_parallel;
 use crate::controller::keys::{ClusterKeys, Issuer, time_with_left};
 use crate::transport::pki::certify::{self, Certificate, PersonGrant, PublicKey};
+use crate::transport::pki::rights::Rights;
 use crate::wire::error::{Code, Failure};
 use std::time::SystemTime;
 
@@ -61,12 +68,16 @@ pub(crate) fn renew(
     say: Say<'_>,
 ) -> Result<RenewedSidecars, Failure> {
     let (keys, mut result) = (issuer.keys(), RenewedSidecars::default());
-    for (sidecar, old) in certified(cluster, keys, &mut result.missed) {
-        let grant = PersonGrant::of(&old, &cluster.topology.cluster);
-        let Some(grant) = grant.filter(|_| is_due(keys, &old)) else { continue };
+    warn_about_revoked(cluster, keys, say)?;
+    let mut due = certified(cluster, keys, &mut result.missed);
+    due.retain(|(_, old)| is_due(keys, old));
+    for ((sidecar, old), rights) in due.iter().zip(read_rights(cluster, keys, &due)) {
+        let Some(rights) = rights.transpose() else {
+            say(&conflict_warning(sidecar))?;
+            continue;
+        };
         say(&format!("sidecar {}: renew its certificate", sidecar.name()))?;
-        let key = certify::public_line(&PublicKey::from(old.public_key().clone()));
-        match sidecar.certify(issuer, &key, grant.rights) {
+        match rights.and_then(|rights| sign_again(issuer, sidecar, old, rights)) {
             Ok(()) => result.renewed.push(sidecar.key_name()),
             Err(failure) => result.missed.push((sidecar.key_name(), failure)),
         }
@@ -87,6 +98,113 @@ pub(crate) fn renew(
     }
     result.next_due = all.iter().filter_map(|(_, one)| time_with_left(one, RENEW_LEFT)).min();
     Ok(result)
+}
+
+/// Names the sidecars that a renewal skips. This is only a warning, because an operator may have
+/// revoked a sidecar on purpose.
+fn warn_about_revoked(cluster: &Cluster, keys: &ClusterKeys, say: Say<'_>) -> Result<(), Failure> {
+    // `certified` reports the files that cannot be read.
+    for sidecar in Sidecar::installed(cluster).unwrap_or_default() {
+        if matches!(sidecar.certificate(keys), Ok(Some(newest)) if is_revoked(keys, &newest)) {
+            say(&format!(
+                "sidecar {}: warning: it is not renewed, because its newest certificate in this \
+                 keys directory is revoked. If another copy of the directory has given it a new \
+                 one, use that copy (--keys-dir)",
+                sidecar.name()
+            ))?;
+        }
+    }
+    Ok(())
+}
+
+fn conflict_warning(sidecar: &Sidecar) -> String {
+    let name = sidecar.name();
+    ctl_hint!(
+        "sidecar {name}: warning: its certificate is not replaced, because it has no permission in \
+         common with the one in this keys directory. Update your inventory, and run: {}",
+        "deploy --limit {name}"
+    )
+}
+
+/// Returns the permissions for a sidecar's next certificate, given its `local` certificate in the
+/// keys directory and the files on its host. Returns `None` if no permission is safe to grant.
+///
+/// A host may always report fewer permissions. To claim additional ones, it must have a valid
+/// certificate that another copy of the keys directory signed no earlier than `local`. Otherwise a
+/// compromised host could regain removed permissions with a forged or superseded certificate.
+fn current_rights(
+    keys: &ClusterKeys,
+    sidecar: &Sidecar,
+    local: &Certificate,
+    installed: &Files,
+) -> Result<Option<Rights>, Failure> {
+    let grant_of = |certificate: &Certificate| PersonGrant::of(certificate, &sidecar.paths.cluster);
+    let Some(ours) = grant_of(local) else { return Ok(None) };
+    let on_host = certificate_in(installed).filter(|_| !is_as_delivered(sidecar, installed));
+    let Some((theirs, on_host)) = on_host.as_ref().and_then(grant_of).zip(on_host) else {
+        return Ok(Some(ours.rights));
+    };
+    if ours.rights.covers(&theirs.rights) {
+        return Ok(Some(theirs.rights));
+    }
+    let is_successor = theirs.name == ours.name
+        && on_host.public_key() == local.public_key()
+        && on_host.valid_after() >= local.valid_after()
+        && is_accepted(keys, &on_host)
+        && keys.issued()?.iter().all(|issued| issued.key_id != on_host.key_id());
+    Ok(if is_successor {
+        Some(theirs.rights)
+    } else if theirs.rights.covers(&ours.rights) {
+        Some(ours.rights)
+    } else {
+        Some(ours.rights.common_with(&theirs.rights)).filter(|common| *common != Rights::default())
+    })
+}
+
+/// Contacts each sidecar's host, and returns its [`current_rights`].
+fn read_rights(
+    cluster: &Cluster,
+    keys: &ClusterKeys,
+    sidecars: &[(Sidecar, Certificate)],
+) -> Vec<Result<Option<Rights>, Failure>> {
+    in_parallel(sidecars, |(sidecar, local)| {
+        current_rights(keys, sidecar, local, &sidecar.read_installed(cluster, keys)?.files)
+    })
+}
+
+/// Issues a certificate with `rights` for the same key as `old`.
+fn sign_again(
+    issuer: &Issuer,
+    sidecar: &Sidecar,
+    old: &Certificate,
+    rights: Rights,
+) -> Result<(), Failure> {
+    let key = certify::public_line(&PublicKey::from(old.public_key().clone()));
+    sidecar.certify(issuer, &key, rights)
+}
+
+/// Updates the permissions in the local certificates of the selected sidecars. Call this before
+/// re-signing the certificates of people, which include those of sidecars.
+///
+/// Errors are ignored, because [`deliver`] repeats the comparison and reports them.
+pub(super) fn adopt_permissions(
+    cluster: &Cluster,
+    issuer: &Issuer,
+    left_out: &[String],
+    is_selected: impl Fn(&Sidecar, &Certificate) -> bool,
+) {
+    let mut selected = certified(cluster, issuer.keys(), &mut Vec::new());
+    selected.retain(|(sidecar, local)| {
+        is_selected(sidecar, local) && !left_out.iter().any(|name| name == sidecar.name())
+    });
+    let all_rights = read_rights(cluster, issuer.keys(), &selected);
+    for ((sidecar, local), rights) in selected.iter().zip(all_rights) {
+        if let Ok(Some(rights)) = rights
+            && PersonGrant::of(local, &sidecar.paths.cluster).is_some_and(|it| it.rights != rights)
+        {
+            let _reported_later = sign_again(issuer, sidecar, local, rights);
+        }
+    }
 }
 
 /// Delivers the newest certificate and known_hosts to each outdated sidecar that is not in
@@ -114,8 +232,9 @@ pub(crate) fn deliver(
     let states = in_parallel(&outdated, |sidecar| sidecar.read_installed(cluster, keys));
     let mut ready: Vec<(&Sidecar, Files)> = Vec::new();
     for (sidecar, state) in outdated.iter().zip(states) {
-        match state.and_then(|state| files_to_deliver(issuer, sidecar, &state.files)) {
+        match state.and_then(|state| files_to_deliver(issuer, sidecar, &state.files, say)) {
             Ok(files) => ready.push((sidecar, files)),
+            Err(failure) if failure.code == Code::Interrupted => return Err(failure),
             Err(failure) => missed.push((sidecar.key_name(), failure)),
         }
     }
@@ -133,45 +252,40 @@ pub(crate) fn deliver(
 
 /// Returns the credentials to deliver to a sidecar whose host has the files `installed`.
 ///
-/// Another copy of the keys directory may have changed the sidecar's permissions. Only a deployment
-/// may give removed permissions back, because its plan shows the change. Narrower permissions are
-/// therefore adopted in a new certificate. A host is not trusted to claim additional permissions,
-/// so it keeps a certificate that has any until that certificate is due for renewal.
+/// If the host has permissions that it cannot prove, it keeps its certificate until that is due for
+/// renewal. This leaves time for a deployment to settle the difference.
 fn files_to_deliver(
     issuer: &Issuer,
     sidecar: &Sidecar,
     installed: &Files,
+    say: Say<'_>,
 ) -> Result<Files, Failure> {
     let keys = issuer.keys();
     let mut files = sidecar.key_files(keys)?;
-    let is_ours = sidecar.record.iter().any(|it| it.delivered == Some(checksum(installed)));
-    let (Some(on_host), Some(local), Some(newest)) =
-        (sidecar.rights_in(installed), sidecar.rights_in(&files), sidecar.certificate(keys)?)
+    let Some(local) = certificate_in(&files).filter(|_| !is_as_delivered(sidecar, installed))
     else {
         return Ok(files);
     };
-    if is_ours || on_host == local {
-        return Ok(files);
+    let rights = current_rights(keys, sidecar, &local, installed)?;
+    let can_wait = sidecar.rights_in(installed).is_some_and(|on_host| Some(on_host) != rights)
+        && certificate_in(installed).is_some_and(|on_host| !is_due(keys, &on_host));
+    if rights.is_none() {
+        say(&conflict_warning(sidecar))?;
     }
-    if local.covers(&on_host) {
-        let key = certify::public_line(&PublicKey::from(newest.public_key().clone()));
-        sidecar.certify(issuer, &key, on_host)?;
-        return sidecar.key_files(keys);
-    }
-    let in_use =
-        installed.get(CERTIFICATE).and_then(|it| Certificate::from_openssh(it.trim()).ok());
-    if in_use.is_some_and(|certificate| !is_due(keys, &certificate)) {
-        files.remove(CERTIFICATE);
-    } else if !on_host.covers(&local) {
-        let name = sidecar.name();
-        let message = format!(
-            "sidecar {name}: another copy of the keys directory has set its permissions to \
-             {on_host}, so the certificate for {local} was not delivered"
-        );
-        let hint = ctl_hint!("update your inventory, and run: {}", "deploy --limit {name}");
-        return Err(Failure::new(Code::Busy, message, hint));
+    match rights.filter(|_| !can_wait) {
+        None => _ = files.remove(CERTIFICATE),
+        Some(rights) if sidecar.rights_in(&files).as_ref() == Some(&rights) => {}
+        Some(rights) => {
+            sign_again(issuer, sidecar, &local, rights)?;
+            files = sidecar.key_files(keys)?;
+        }
     }
     Ok(files)
+}
+
+/// Returns whether a host still has the credentials that this keys directory last delivered.
+fn is_as_delivered(sidecar: &Sidecar, installed: &Files) -> bool {
+    sidecar.record.iter().any(|record| record.delivered == Some(checksum(installed)))
 }
 
 /// Refreshes a sidecar's TLS and password files from the source paths of the last deployment.

@@ -19,6 +19,10 @@ use std::time::{Duration, Instant};
 /// failed login, so that penalties never accumulate.
 const REFUSAL_KEPT: Duration = Duration::from_secs(10);
 
+/// The longest pause after concurrent logins have failed. Each of them adds [`REFUSAL_KEPT`],
+/// because sshd penalises each of them.
+const REFUSAL_KEPT_MAX: Duration = Duration::from_secs(30);
+
 /// Error messages from `ssh` that indicate that a retry would fail too.
 const FINAL_WORDS: [&str; 4] = [
     "Permission denied (",
@@ -33,14 +37,20 @@ const NO_LOGIN: &str = "the login at the bastion failed";
 /// so that an agent restart does not cause a lease to be lost.
 static HAS_LOGGED_IN: AtomicBool = AtomicBool::new(false);
 
-/// The time and reason of each recent failed login, keyed by proxy command.
+/// The expiry time and reason of each recent failed login, keyed by proxy command.
 type Refusals = BTreeMap<Vec<String>, (Instant, String)>;
 
 fn recent_refusals() -> MutexGuard<'static, Refusals> {
     static REFUSALS: Mutex<Refusals> = Mutex::new(BTreeMap::new());
     let mut refusals = REFUSALS.lock().unwrap_or_else(PoisonError::into_inner);
-    refusals.retain(|_, (when, _)| when.elapsed() < REFUSAL_KEPT);
+    refusals.retain(|_, (until, _)| Instant::now() < *until);
     refusals
+}
+
+fn record_refusal(way: &[String], reason: &str) {
+    let (mut refusals, now) = (recent_refusals(), Instant::now());
+    let until = refusals.get(way).map_or(now, |(until, _)| *until) + REFUSAL_KEPT;
+    refusals.insert(way.to_vec(), (until.min(now + REFUSAL_KEPT_MAX), reason.to_owned()));
 }
 
 /// Connects and logs in.
@@ -68,7 +78,7 @@ pub(super) async fn dial(node: &Node, settings: &Settings) -> Result<Connection,
     Err(match way {
         Some(way) if FINAL_WORDS.iter().any(|words| said.contains(words)) => {
             let reason = format!("{NO_LOGIN}: {said}");
-            recent_refusals().insert(way.clone(), (Instant::now(), reason.clone()));
+            record_refusal(way, &reason);
             AskError::Denied(reason)
         }
         _ if said.is_empty() => AskError::Unreachable(error),

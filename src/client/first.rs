@@ -5,9 +5,10 @@
 //! Slow attempts are not cancelled. On a busy machine or through a bastion, every handshake is
 //! slow, and starting over elsewhere would only take longer. The cost is a few unused handshakes.
 //! If a host does not even accept the TCP connection, the next attempt starts sooner: see
-//! [`SILENCE`].
+//! [`SILENCE`]. If a proxy command has reached its node, the next attempt starts later, because it
+//! would cost another login at the bastion: see [`NODE_REACHED`].
 
-use crate::transport::client::SILENCE;
+use crate::transport::client::{NODE_REACHED, SILENCE};
 use futures::stream::{FuturesUnordered, StreamExt};
 use std::future::Future;
 use std::sync::Arc;
@@ -15,8 +16,8 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 /// The delay before the next endpoint is tried in parallel. It is enough for handshakes with both a
-/// bastion and a node, even on a busy machine. It also lets five endpoints be tried within the
-/// usual five-second timeout.
+/// nearby bastion and a node, even on a busy machine. It also lets five endpoints be tried within
+/// the usual five-second timeout.
 const NEXT_AFTER: Duration = Duration::from_secs(1);
 
 /// The maximum number of concurrent attempts. More could overload a bastion, whose sshd starts
@@ -54,12 +55,13 @@ where
     let mut waiting = endpoints.into_iter().enumerate().peekable();
     let mut trying = FuturesUnordered::new();
     let mut closed = Vec::new();
-    let silence = Arc::new(Notify::new());
+    let (silence, reached) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
     loop {
         if trying.len() < AT_ONCE
             && let Some((place, endpoint)) = waiting.next()
         {
             let endpoint = SILENCE.scope(Arc::clone(&silence), endpoint);
+            let endpoint = NODE_REACHED.scope(Arc::clone(&reached), endpoint);
             trying.push(async move { (place, endpoint.await) });
         }
         if trying.is_empty() {
@@ -73,9 +75,14 @@ where
                 Err(why) => closed.push((place, why)),
             },
             () = silence.notified(), if has_next && is_preferred => {}
-            () = tokio::time::sleep(NEXT_AFTER), if has_next => {}
+            () = no_progress(&reached), if has_next => {}
         }
     }
+}
+
+/// Waits until no attempt has reached its node for [`NEXT_AFTER`]. Each attempt reports only once.
+async fn no_progress(reached: &Notify) {
+    while tokio::time::timeout(NEXT_AFTER, reached.notified()).await.is_ok() {}
 }
 
 #[cfg(test)]

@@ -362,3 +362,24 @@ fn a_login_that_a_bastion_refused_is_shown_and_not_repeated() {
         assert_eq!(std::fs::read(&log).unwrap().len(), logins, "{words:?}");
     }
 }
+
+/// The first node's proxy command stands for a slow login, which ends only when the test allows it.
+#[test]
+fn an_unused_login_finishes_after_the_command_has_exited() {
+    let world = World::start();
+    let printed = std::fs::read_to_string(world.config()).unwrap();
+    for (words, exit) in [
+        (&["put", "k", "v", "--timeout", "60s"][..], 0),
+        (&["--to", "node1", "get", "k", "--timeout", "1s"][..], 69),
+    ] {
+        let folder = tempfile::tempdir().unwrap();
+        let login = "until [ -e go ]; do sleep 0.1; done; touch finished";
+        let way = format!("ProxyCommand sh -c 'cd {}; {login}'", folder.path().display());
+        std::fs::write(world.config(), format!("Host node1\n{way}\n{printed}")).unwrap();
+        let output = world.run(words, b"");
+        assert_eq!(code(&output), exit, "{output:?}");
+        std::fs::write(folder.path().join("go"), "").unwrap();
+        let finished = || folder.path().join("finished").exists().then_some(());
+        crate::harness::poll_until("the login finishes", finished);
+    }
+}

@@ -1,7 +1,7 @@
 //! Resolves a node's host name and opens the connection on which the SSH handshake will run.
 
 use super::proxy::{Stream, Through};
-use super::{DialError, Endpoint};
+use super::{DialError, Endpoint, unused_login};
 use crate::files::pod::is_in_pod;
 use crate::names;
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -51,6 +51,7 @@ pub(super) async fn reach(
         let _has_no_other_node = SILENCE.try_with(|silence| silence.notify_one());
         return connecting.await.map(Stream::Dialled);
     };
+    unused_login::wait_for_room(&endpoint.host, endpoint.port).await;
     let through = Through::start(words, &endpoint.host, endpoint.port);
     let through = through.map_err(|source| {
         let (target, program) = (target.to_string(), words.join(" "));

@@ -17,6 +17,7 @@ pub mod config_text;
 mod connect;
 pub mod credentials;
 mod proxy;
+pub(crate) mod unused_login;
 
 use super::counters::Counters;
 use super::settings::{Settings, WINDOW_BYTES};
@@ -43,7 +44,7 @@ pub use channel::{
     ChannelEvent, ChannelGone, ChannelReceiver, ChannelSender, ExecChannel, INBOX_BYTES_MAX,
 };
 pub(crate) use connect::{SILENCE, SILENT_AFTER};
-pub(crate) use proxy::LastWords;
+pub(crate) use proxy::{LastWords, NODE_REACHED};
 
 /// The limit on outgoing bytes that a client buffers while the kernel's send buffer is full. It
 /// covers the server's windows on 32 channels, so the client never blocks on a write and keeps

@@ -1,18 +1,26 @@
 //! The byte stream underneath an SSH connection: either a TCP socket, or the standard input and
 //! output of a proxy command, like OpenSSH's ProxyCommand.
 //!
-//! A proxy command is started without a shell, and is killed when the connection closes.
+//! A proxy command is started without a shell, and is killed when the connection closes. A command
+//! that may still be logging in to a bastion gets time to finish: see [`super::unused_login`].
 
+use super::unused_login::LoginAttempt;
 use crate::wire::show::escape::one_line;
 use std::io;
 use std::pin::Pin;
 use std::process::Stdio;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
+
+tokio::task_local! {
+    /// Notified when a proxy command that this task started delivers the node's first bytes.
+    pub(crate) static NODE_REACHED: Arc<Notify>;
+}
 
 /// A TCP socket or the pipes of a proxy command.
 pub(crate) enum Stream {
@@ -22,10 +30,11 @@ pub(crate) enum Stream {
 
 /// A running proxy command.
 pub(crate) struct Through {
-    /// The process, which is killed when this handle is dropped.
-    _child: Child,
+    /// The process and its output, until `drop` takes them. Dropping the process kills it.
+    process: Option<(Child, ChildStdout)>,
     input: ChildStdin,
-    output: ChildStdout,
+    /// The login that may be in progress. It is `None` once the command has printed or exited.
+    login: Option<LoginAttempt>,
     pub(super) said: LastWords,
 }
 
@@ -78,8 +87,31 @@ impl Through {
         let mut child = command.kill_on_drop(true).spawn()?;
         let said = child.stderr.take().map(LastWords::of).unwrap_or_default();
         match (child.stdin.take(), child.stdout.take()) {
-            (Some(input), Some(output)) => Ok(Through { _child: child, input, output, said }),
+            (Some(input), Some(output)) => {
+                let login = Some(LoginAttempt::begin(host, port));
+                Ok(Through { process: Some((child, output)), input, login, said })
+            }
             _ => Err(io::Error::other("the program has no pipes")),
+        }
+    }
+
+    fn poll_read(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let Some((_, output)) = &mut self.process else { return Poll::Ready(Ok(())) };
+        let before = buf.filled().len();
+        let read = Pin::new(output).poll_read(cx, buf);
+        if read.is_ready() && self.login.take().is_some() && buf.filled().len() > before {
+            let _has_no_other_node = NODE_REACHED.try_with(|reached| reached.notify_one());
+        }
+        read
+    }
+}
+
+impl Drop for Through {
+    fn drop(&mut self) {
+        if let (Some(login), Some((child, output))) = (self.login.take(), self.process.take())
+            && let (Some(pid), Ok(output)) = (child.id(), output.into_owned_fd())
+        {
+            login.finish_unused(pid, output, child);
         }
     }
 }
@@ -120,7 +152,7 @@ impl AsyncRead for Stream {
     ) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Stream::Dialled(stream) => Pin::new(stream).poll_read(cx, buf),
-            Stream::Through(through) => Pin::new(&mut through.output).poll_read(cx, buf),
+            Stream::Through(through) => through.poll_read(cx, buf),
         }
     }
 }

@@ -4,8 +4,9 @@
 //! an option. So an inventory cannot disable host key checking, as many Ansible inventories try to.
 //! All other options come from the operator's own configuration.
 
-use super::child::deaf;
+use super::child::{Tethered, deaf};
 use crate::transport::client::config_text::escape_tokens;
+use crate::transport::client::unused_login::LoginAttempt;
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
@@ -163,12 +164,16 @@ impl Login {
     fn try_forwarding(&self, port: u16) -> Option<String> {
         let mut ssh = deaf(SSH);
         ssh.args(["-W", &format!("127.0.0.1:{port}"), "-S", "none", "-o", "LogLevel=INFO"]);
-        ssh.args(self.words()).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
+        ssh.args(self.words()).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let login = LoginAttempt::begin(&self.host, port);
         let mut child = ssh.spawn().ok()?;
         let (stderr, (sender, said)) = (child.stderr.take(), mpsc::sync_channel(1));
         std::thread::spawn(move || sender.send(stderr.map(std::io::read_to_string)));
         let said = said.recv_timeout(FORWARDING_TRIAL_LIMIT);
-        let _ended_already = (child.kill(), child.wait());
+        let (output, child) = (child.stdout.take(), Tethered::new(child));
+        if let (Err(_), Some(output)) = (&said, output) {
+            login.finish_unused(child.id(), output.into(), child);
+        }
         said.ok()??.ok()
     }
 

@@ -7,7 +7,7 @@
 
 use super::endpoint::AskError;
 use super::ssh_config::Node;
-use crate::transport::client::{Connection, DialError, Dialler, LastWords, dial_with};
+use crate::transport::client::{Connection, DialError, DialKeys, Dialler, LastWords, dial_with};
 use crate::transport::settings::Settings;
 use crate::wire::error::{Code, Failure};
 use std::collections::BTreeMap;
@@ -59,8 +59,10 @@ pub(super) async fn dial(node: &Node, settings: &Settings) -> Result<Connection,
     if let Some((_, reason)) = way.and_then(|way| recent_refusals().get(way).cloned()) {
         return Err(AskError::Denied(reason));
     }
-    let (identities, mut said) = ((&node.identity, &node.others[..]), LastWords::default());
-    let dialled = dial_with(Dialler::Person, &node.endpoint, identities, settings, &mut said);
+    let keys =
+        DialKeys { identity: &node.identity, others: &node.others, revoked: Some(&node.revoked) };
+    let mut said = LastWords::default();
+    let dialled = dial_with(Dialler::Person, &node.endpoint, keys, settings, &mut said);
     let error = match dialled.await {
         Ok(connection) => {
             HAS_LOGGED_IN.store(true, Ordering::Relaxed);

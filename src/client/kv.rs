@@ -107,9 +107,15 @@ impl Client {
         Ok(Client::of(nodes).following_members())
     }
 
-    /// Loads the nodes listed in an ssh_config, with their credentials.
+    /// Loads the nodes listed in an ssh_config, with their credentials, and logs any warnings.
     pub(crate) fn nodes(path: &Path) -> Result<Vec<Node>, Failure> {
+        Client::nodes_reporting(path, |warning| tracing::warn!("{warning}"))
+    }
+
+    /// Like [`Client::nodes`], but passes each warning about the file to `warn`.
+    pub(crate) fn nodes_reporting(path: &Path, warn: fn(&str)) -> Result<Vec<Node>, Failure> {
         let config = SshConfig::load(path).map_err(settings)?;
+        config.warnings.iter().map(String::as_str).for_each(warn);
         let agent = std::env::var_os("SSH_AUTH_SOCK").map(PathBuf::from);
         let node = |host: &HostBlock| config.node(&host.name, agent.as_deref());
         let nodes: Vec<Node> =

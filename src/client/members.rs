@@ -92,12 +92,25 @@ impl Cluster<Login> {
         })
     }
 
+    /// Applies the `RevokedHostKeys` of a member's own `Host` block, if the ssh_config has one.
+    fn with_own_revocations(&self, mut peer: Node) -> Node {
+        for login in self.given() {
+            if let NodeEndpoint::Node(node) = login.endpoint()
+                && node.endpoint.host_principal == peer.endpoint.host_principal
+            {
+                peer.revoked.clone_from(&node.revoked);
+            }
+        }
+        peer
+    }
+
     /// Replaces the previously discovered members with `members`.
     pub(super) fn learn(&self, members: &[Member]) {
         let Some(template) = self.template() else { return };
         let mut members: Vec<&Member> = members.iter().filter(|it| !it.roles.is_empty()).collect();
         members.sort_by_key(|member| std::cmp::Reverse(member.roles.len()));
         let peers = members.into_iter().filter_map(|it| template.peer(&it.name, &it.address));
+        let peers = peers.map(|peer| self.with_own_revocations(peer));
         let given = self.given();
         let is_new = |peer: &Node| {
             !given.iter().any(|login| {

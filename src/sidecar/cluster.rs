@@ -152,7 +152,7 @@ impl Login {
         let files = paths.iter().map(|path| stamp(path)).collect();
         // Read the files again after taking their fingerprints, so that any later replacement is
         // detected.
-        let nodes = Client::nodes(ssh_config)?;
+        let nodes = Client::nodes_reporting(ssh_config, |_logged_above| ())?;
         let certificate = nodes.iter().find_map(|node| credentials::certificate(&node.identity));
         let dates = certificate.map(|it| (it.valid_after(), it.valid_before()));
         let serial = certificate.map_or(0, Certificate::serial);

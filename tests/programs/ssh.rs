@@ -7,7 +7,7 @@ use crate::openssh::agent_with;
 use crate::program::{code, feed, paxos, text};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use paxos_ssh::client::cluster::Cluster;
+use paxos_ssh::client::cluster::{Cluster, Opens};
 use paxos_ssh::client::ssh_config::SshConfig;
 use paxos_ssh::internal::client::Submit;
 use paxos_ssh::internal::transport::Bundle;
@@ -29,7 +29,7 @@ use paxos_ssh::transport::server::{LinkDown, PeerEvents, Server, ServerOptions};
 use paxos_ssh::transport::settings::Settings;
 use paxos_ssh::transport::{Lane, LocalNode};
 use paxos_ssh::wire::error::Code;
-use russh::keys::PrivateKey;
+use russh::keys::{Certificate, PrivateKey, PublicKey};
 use std::fmt::Write as _;
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
@@ -56,6 +56,7 @@ struct World {
     fake: Fake,
     directory: TempDir,
     operator: PrivateKey,
+    host_certificates: Vec<Certificate>,
     addresses: Vec<SocketAddr>,
     runtime: Runtime,
 }
@@ -83,8 +84,10 @@ impl World {
         let trust = Arc::new(LiveTrust::new(Trust::from_bundle(bundle, Vec::new())));
         let runtime = Runtime::new().unwrap();
         let fake = Fake::new();
-        let mut addresses = Vec::new();
+        let (mut addresses, mut host_certificates) = (Vec::new(), Vec::new());
         for id in 1..=2 {
+            let keys = node_keys(id, &host, &peer);
+            host_certificates.push(keys.host_certificate.clone());
             let options = ServerOptions {
                 local: LocalNode {
                     id: NodeId(id),
@@ -93,7 +96,7 @@ impl World {
                 },
                 settings: Settings::default(),
                 trust: Arc::clone(&trust),
-                keys: Arc::new(ArcSwap::from_pointee(node_keys(id, &host, &peer))),
+                keys: Arc::new(ArcSwap::from_pointee(keys)),
                 peers: Arc::new(NoPeers),
                 sessions: Arc::new(fake.api()),
                 counters: Arc::new(Counters::default()),
@@ -107,7 +110,7 @@ impl World {
         let directory = tempfile::tempdir().unwrap();
         let line = format!("@cert-authority *.{CLUSTER}.paxos {}", public_line(host.public_key()));
         std::fs::write(directory.path().join("known_hosts"), line).unwrap();
-        let world = World { fake, directory, operator, addresses, runtime };
+        let world = World { fake, directory, operator, host_certificates, addresses, runtime };
         world.write_person("alice", &["admin"]);
         world.write_config(world.addresses[0].port(), world.addresses[1].port());
         world
@@ -163,7 +166,8 @@ fn validity() -> Validity {
 fn node_keys(id: u64, host: &PrivateKey, peer: &PrivateKey) -> NodeKeys {
     let key = new_key("node").unwrap();
     let (subject, name) = (key.public_key(), format!("node{id}"));
-    let host_certificate = host_certificate(host, subject, &name, CLUSTER, 1, validity()).unwrap();
+    let host_certificate =
+        host_certificate(host, subject, &name, CLUSTER, 1000 + id, validity()).unwrap();
     let peer_certificate =
         peer_certificate(peer, subject, NodeId(id), CLUSTER, 2, validity()).unwrap();
     let key = Arc::new(key);
@@ -381,5 +385,98 @@ fn an_unused_login_finishes_after_the_command_has_exited() {
         std::fs::write(folder.path().join("go"), "").unwrap();
         let finished = || folder.path().join("finished").exists().then_some(());
         crate::harness::poll_until("the login finishes", finished);
+    }
+}
+
+#[test]
+fn revoked_host_keys_are_refused_in_every_format() {
+    let world = World::start();
+    let (folder, certificate) = (world.directory.path(), &world.host_certificates[0]);
+    let (list, printed) =
+        (folder.join("revoked"), std::fs::read_to_string(world.config()).unwrap());
+    std::fs::write(world.config(), format!("RevokedHostKeys {}\n{printed}", list.display()))
+        .unwrap();
+    let [key, ca] = [certificate.public_key(), certificate.signature_key()]
+        .map(|key| public_line(&PublicKey::from(key.clone())));
+    std::fs::write(folder.join("ca"), &ca).unwrap();
+    std::fs::write(folder.join("other"), public_line(world.operator.public_key())).unwrap();
+    let expect = |exits: [_; 2], case: &str| {
+        for (node, exit) in ["node1", "node2"].into_iter().zip(exits) {
+            let output = world.run(&["--to", node, "status", "--timeout", "60s"], b"");
+            assert_eq!(code(&output), exit, "{case}: {output:?}");
+            assert_eq!(text(&output.stderr).contains("RevokedHostKeys"), exit != 0, "{output:?}");
+        }
+    };
+    expect([78, 78], "a missing file");
+    // `ssh-keygen` stores these serial numbers as a bitmap.
+    let every_other = |from: u64| {
+        (from..1030).step_by(2).map(|it| format!("serial: {it}")).collect::<Vec<_>>().join("\n")
+    };
+    // A case with a CA is converted to a KRL.
+    for (lines, krl_ca, exits) in [
+        (String::new(), None, [0, 0]),
+        (format!("# stolen\r\n\r\n  {key}"), None, [69, 0]),
+        (certificate_line(certificate), None, [69, 0]),
+        (ca.clone(), None, [69, 69]),
+        (format!("node1 {key}"), None, [78, 78]),
+        (format!("key: {key}"), Some("ca"), [69, 0]),
+        (format!("sha1: {key}"), Some("ca"), [69, 0]),
+        (format!("sha256: {ca}"), Some("ca"), [69, 69]),
+        (format!("id: {}", certificate.key_id()), Some("none"), [69, 0]),
+        ("serial: 1001".to_owned(), Some("ca"), [69, 0]),
+        ("serial: 1001".to_owned(), Some("other"), [0, 0]),
+        ("serial: 1-1001".to_owned(), Some("ca"), [69, 0]),
+        (every_other(991), Some("ca"), [69, 0]),
+        (every_other(1002), Some("ca"), [0, 69]),
+    ] {
+        std::fs::write(&list, &lines).unwrap();
+        if let Some(ca) = krl_ca {
+            std::fs::rename(&list, folder.join("lines")).unwrap();
+            let mut keygen = Command::new("ssh-keygen");
+            keygen.current_dir(folder).args(["-q", "-k", "-f", "revoked", "-s", ca, "lines"]);
+            assert!(keygen.status().unwrap().success(), "{lines}");
+        }
+        expect(exits, &lines);
+    }
+    let krl = std::fs::read(&list).unwrap();
+    std::fs::write(&list, &krl[..krl.len() - 1]).unwrap();
+    expect([78, 78], "a truncated KRL");
+
+    std::fs::write(&list, "").unwrap();
+    let node = SshConfig::load(&world.config()).unwrap().node("node1", None).unwrap();
+    std::fs::write(&list, key).unwrap();
+    let refusal = world.runtime.block_on(node.open(Duration::from_secs(60))).err().unwrap();
+    assert!(refusal.contains("RevokedHostKeys"), "a running client missed the change: {refusal}");
+    assert_eq!(code(&world.run(&["put", "k", "v"], b"")), 0, "the other node serves");
+}
+
+#[test]
+fn additions_to_an_ssh_config_are_ignored_or_reported_by_name() {
+    let world = World::start();
+    let printed = std::fs::read_to_string(world.config()).unwrap();
+    let folder = world.directory.path().display();
+    let incomplete = format!("Host node3\nUserKnownHostsFile {folder}/known_hosts");
+    for (added, exit, message) in [
+        ("", 0, ""),
+        ("Host git.invalid\nUser git\nPort ssh\nBindAddress ::1\nProxyUseFdpass yes", 0, ""),
+        ("Host web.invalid\nHostKeyAlias web\nRevokedHostKeys /missing", 0, ""),
+        ("Host *\nCompression yes\nUseKeychain yes\nAddressFamily any", 0, ""),
+        ("Host *\nRevokedHostKeys none\nProxyUseFdpass yes", 0, ""),
+        ("Host *\nIgnoreUnknown Other,Corp*\nCorpToken 1", 0, ""),
+        ("Host *\nProxyJmup gate", 0, "ProxyJmup is ignored; did you mean ProxyJump?"),
+        ("Host *\nBindAddress ::1", 0, "BindAddress is ignored"),
+        ("Host node2\nknownhostscommand=true", 0, "KnownHostsCommand is ignored"),
+        (incomplete.as_str(), 0, "Host node3 is ignored"),
+        ("Host *\nProxyCommand false\nProxyUseFdpass yes", 78, "has ProxyUseFdpass"),
+    ] {
+        for file in [format!("{added}\n{printed}"), format!("{printed}\n{added}")] {
+            std::fs::write(world.config(), file).unwrap();
+            let output = world.run(&["put", "k", "v"], b"");
+            let said = text(&output.stderr);
+            assert_eq!(code(&output), exit, "{added}: {said}");
+            assert!(said.contains(message), "{added}: {said}");
+            let warnings = usize::from(exit == 0 && !message.is_empty());
+            assert_eq!(said.matches("warning: ").count(), warnings, "{added}: {said}");
+        }
     }
 }

@@ -209,3 +209,20 @@ fn a_block_that_serves_as_a_jump_is_no_node() {
         );
     }
 }
+
+#[test]
+fn neither_a_generated_file_nor_a_keyword_of_ssh_causes_a_warning() {
+    let directory = tempfile::tempdir().unwrap();
+    let issuer = Issuer::open_or_init(&directory.path().join("keys"), "local", nobody).unwrap();
+    issuer.ensure_operator(SystemTime::now()).unwrap();
+    let far = SshTarget { proxy_command: Some(vec!["false".to_owned()]), ..target("n2", 7102) };
+    let path = issuer.write_ssh_config(&[target("n1", 7101), far]).unwrap();
+    let printed = std::fs::read_to_string(&path).unwrap();
+    let all = Command::new("ssh").args(["-F", "/dev/null", "-G", "other"]).output().unwrap();
+    let all = String::from_utf8(all.stdout).unwrap();
+    std::fs::write(&path, format!("{printed}Host other\n{all}")).unwrap();
+    let mut paxos = crate::program::paxos();
+    let output = paxos.arg("-F").arg(&path).args(["--to", "n2", "status"]).output().unwrap();
+    assert_eq!(output.status.code(), Some(69), "{output:?}");
+    assert!(!String::from_utf8_lossy(&output.stderr).contains("warning"), "{output:?}");
+}

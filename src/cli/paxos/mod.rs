@@ -286,6 +286,7 @@ fn nodes(path: &Path, to: Option<&str>) -> Result<Vec<NodeEndpoint>, Failure> {
         )
     };
     let config = SshConfig::load(path).map_err(bad)?;
+    output::warn(&config.warnings);
     let names: Vec<&str> = match to.filter(|to| *to != ANY_NODE) {
         Some(to) => to.split(',').map(str::trim).filter(|name| !name.is_empty()).collect(),
         None => config.hosts.iter().map(|host| host.name.as_str()).collect(),

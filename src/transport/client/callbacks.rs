@@ -6,6 +6,7 @@
 
 use super::HostCheck;
 use super::channel::{ChannelEvent, Inbox};
+use super::revoked_hosts::RevokedHosts;
 use crate::transport::counters::Counters;
 use crate::transport::pki::identity;
 use crate::transport::pki::live::DialledHost;
@@ -95,6 +96,7 @@ pub(crate) struct Callbacks {
     pub(crate) shared: Arc<Shared>,
     pub(crate) expected: String,
     pub(crate) check: HostCheck,
+    pub(crate) revoked: RevokedHosts,
 }
 
 impl Drop for Callbacks {
@@ -108,6 +110,9 @@ impl Callbacks {
         let PublicKeyOrCertificate::Certificate(certificate) = proof else {
             return Err("it shows a bare key where a host certificate is needed".to_string());
         };
+        if let Some(path) = self.revoked.revoked_by(certificate) {
+            return Err(format!("its host key is revoked by RevokedHostKeys {}", path.display()));
+        }
         let now = SystemTime::now();
         let judged = match &self.check {
             HostCheck::Trust(trust) => trust.load().accept_host(certificate, &self.expected, now),

@@ -17,7 +17,7 @@ pub(in crate::transport) async fn log_in_on(
 ) -> Result<Connection, DialError> {
     let (stream, control) = (Stream::Dialled(stream), SocketControl::default());
     let unfinished = control.cut_on_drop();
-    let secured = secure(Dialler::Peer, stream, endpoint, (identity, &[]), settings, &control);
+    let secured = secure(Dialler::Peer, stream, endpoint, identity.into(), settings, &control);
     let mut connection = secured.await?;
     unfinished.disarm();
     // The connection's source address is not the address on which the peer listens.

@@ -16,7 +16,9 @@ pub(crate) mod channel;
 pub mod config_text;
 mod connect;
 pub mod credentials;
+mod error;
 mod proxy;
+pub(crate) mod revoked_hosts;
 pub(crate) mod unused_login;
 
 use super::counters::Counters;
@@ -28,12 +30,12 @@ use callbacks::{Callbacks, Shared};
 use channel::{RawChannel, STREAMED_BYTES_MAX, UNREAD_BYTES_MAX};
 use connect::reach;
 use proxy::Stream;
+use revoked_hosts::RevokedHosts;
 use russh::Disconnect;
 use russh::client::{AuthResult, Handle};
 use russh::keys::PrivateKeyWithHashAlg;
 use russh::keys::ssh_key::{Certificate, HashAlg, PrivateKey, PublicKey};
 use std::fmt;
-use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -44,6 +46,7 @@ pub use channel::{
     ChannelEvent, ChannelGone, ChannelReceiver, ChannelSender, ExecChannel, INBOX_BYTES_MAX,
 };
 pub(crate) use connect::{SILENCE, SILENT_AFTER};
+pub use error::{ChannelError, DialError};
 pub(crate) use proxy::{LastWords, NODE_REACHED};
 
 /// The limit on outgoing bytes that a client buffers while the kernel's send buffer is full. It
@@ -128,133 +131,6 @@ pub enum ClientIdentity {
     },
 }
 
-/// Why a dial failed.
-#[derive(Debug, thiserror::Error)]
-pub enum DialError {
-    /// The address is not of the form `host:port`.
-    #[error("\"{0}\" is no address; give host:port, such as node1.example:7022 or [::1]:7022")]
-    Address(String),
-    /// Name resolution failed or timed out.
-    #[error("no address for {host}: {source}; check the name, and the name service")]
-    Resolve {
-        /// The host name.
-        host: String,
-        /// The resolver's error.
-        source: io::Error,
-    },
-    /// The TCP connection failed at every address.
-    #[error(
-        "cannot connect to {target}: {}; \
-         check that the node runs and that the network lets this through",
-        attempts_text(attempts)
-    )]
-    Connect {
-        /// The node that was dialled.
-        target: String,
-        /// Each address that was tried, with its error.
-        attempts: Vec<(SocketAddr, io::Error)>,
-    },
-    /// The dial timed out.
-    #[error(
-        "{target} did not finish {stage} within {limit:?}; it is overloaded, stopped, or cut off"
-    )]
-    Timeout {
-        /// The node that was dialled.
-        target: String,
-        /// The stage of the dial that timed out.
-        stage: &'static str,
-        /// The time limit.
-        limit: Duration,
-    },
-    /// The host's identity could not be verified.
-    #[error("{target} is not trusted: {reason}; nothing was sent to it")]
-    Host {
-        /// The node that was dialled.
-        target: String,
-        /// Why verification failed.
-        reason: String,
-    },
-    /// The host disconnected before authentication began.
-    #[error("{target} ended the connection: {reason}")]
-    TurnedAway {
-        /// The node that was dialled.
-        target: String,
-        /// The host's disconnect message.
-        reason: String,
-    },
-    /// The host rejected the client's credentials.
-    #[error("{target} refused {presented}; look for \"refused\" in `paxos-ctl logs`")]
-    Denied {
-        /// The node that was dialled.
-        target: String,
-        /// A description of the rejected key or certificate.
-        presented: String,
-    },
-    /// The ssh-agent failed, or does not hold a usable key.
-    #[error("cannot use the ssh-agent at {socket}: {reason}; check SSH_AUTH_SOCK and `ssh-add -l`")]
-    Agent {
-        /// The path of the agent's socket.
-        socket: String,
-        /// The error message.
-        reason: String,
-    },
-    /// The proxy command could not be started.
-    #[error("cannot reach {target}: cannot run {program}: {source}; see that it is on the PATH")]
-    Program {
-        /// The node that was dialled.
-        target: String,
-        /// The command line.
-        program: String,
-        /// The I/O error.
-        source: io::Error,
-    },
-    /// The connection broke before it was ready.
-    #[error("the connection to {target} broke during {stage}: {source}")]
-    Broken {
-        /// The node that was dialled.
-        target: String,
-        /// The stage of the dial that failed.
-        stage: &'static str,
-        /// The underlying error.
-        source: russh::Error,
-    },
-}
-
-fn attempts_text(attempts: &[(SocketAddr, io::Error)]) -> String {
-    let texts: Vec<_> = attempts.iter().map(|(a, error)| format!("{a}: {error}")).collect();
-    if texts.is_empty() { "the name has no address".to_string() } else { texts.join(", ") }
-}
-
-impl DialError {
-    /// Returns whether every address refused the connection, meaning that no process is listening.
-    pub fn is_refused(&self) -> bool {
-        let refused = |e: &io::Error| e.kind() == io::ErrorKind::ConnectionRefused;
-        matches!(self, DialError::Connect { attempts, .. }
-            if !attempts.is_empty() && attempts.iter().all(|(_, error)| refused(error)))
-    }
-}
-
-/// Why a channel could not be opened.
-#[derive(Debug, thiserror::Error)]
-pub enum ChannelError {
-    /// The connection or the channel is gone.
-    #[error("the connection to {target} is gone: {reason}")]
-    Gone {
-        /// The node that was dialled.
-        target: String,
-        /// Why it closed.
-        reason: String,
-    },
-    /// The node rejected the request.
-    #[error("{target} does not offer {what}")]
-    Refused {
-        /// The node that was dialled.
-        target: String,
-        /// A description of the request.
-        what: String,
-    },
-}
-
 /// Splits `host:port`, with or without brackets around an IPv6 address.
 pub fn parse_address(text: &str) -> Result<(String, u16), DialError> {
     let wrong = || DialError::Address(text.to_string());
@@ -314,17 +190,29 @@ pub(super) async fn dial_as(
     identity: &ClientIdentity,
     settings: &Settings,
 ) -> Result<Connection, DialError> {
-    dial_with(dialler, endpoint, (identity, &[]), settings, &mut LastWords::default()).await
+    dial_with(dialler, endpoint, identity.into(), settings, &mut LastWords::default()).await
 }
 
-/// The identity to try first, and the fallback identities.
-type Identities<'a> = (&'a ClientIdentity, &'a [ClientIdentity]);
+/// The keys that a dial offers, and the host keys that it refuses.
+#[derive(Clone, Copy)]
+pub(crate) struct DialKeys<'a> {
+    pub(crate) identity: &'a ClientIdentity,
+    /// Further identities to try if `identity` is rejected.
+    pub(crate) others: &'a [ClientIdentity],
+    pub(crate) revoked: Option<&'a RevokedHosts>,
+}
+
+impl<'a> From<&'a ClientIdentity> for DialKeys<'a> {
+    fn from(identity: &'a ClientIdentity) -> DialKeys<'a> {
+        DialKeys { identity, others: &[], revoked: None }
+    }
+}
 
 /// Dials `endpoint`, trying the identities in order. `said` captures a proxy command's stderr.
 pub(crate) async fn dial_with(
     dialler: Dialler,
     endpoint: &Endpoint,
-    identities: Identities<'_>,
+    keys: DialKeys<'_>,
     settings: &Settings,
     said: &mut LastWords,
 ) -> Result<Connection, DialError> {
@@ -343,7 +231,7 @@ pub(crate) async fn dial_with(
     // russh's connection task keeps running until its stream fails, even if this future is dropped.
     // The guard makes the stream fail.
     let unfinished = control.cut_on_drop();
-    let secured = secure(dialler, stream, endpoint, identities, settings, &control);
+    let secured = secure(dialler, stream, endpoint, keys, settings, &control);
     let outcome = tokio::time::timeout_at(deadline, secured).await;
     let connection = outcome.map_err(|_| timeout("the ssh handshake"))??;
     unfinished.disarm();
@@ -354,7 +242,7 @@ async fn secure(
     dialler: Dialler,
     stream: Stream,
     endpoint: &Endpoint,
-    (identity, others): Identities<'_>,
+    DialKeys { identity, others, revoked }: DialKeys<'_>,
     settings: &Settings,
     control: &SocketControl,
 ) -> Result<Connection, DialError> {
@@ -374,8 +262,8 @@ async fn secure(
     };
     let shared = Arc::new(Shared::default());
     let expected = endpoint.host_principal.clone();
-    let check = endpoint.check.clone();
-    let callbacks = Callbacks { shared: shared.clone(), expected, check };
+    let (check, revoked) = (endpoint.check.clone(), revoked.cloned().unwrap_or_default());
+    let callbacks = Callbacks { shared: shared.clone(), expected, check, revoked };
     let socket = Socket::new(stream, behind, control.clone());
     let connected = russh::client::connect_stream(Arc::new(config), socket, callbacks).await;
     let mut handle = match connected {

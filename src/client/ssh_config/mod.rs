@@ -1,23 +1,29 @@
 //! Reads a cluster's nodes from an ssh_config file, such as the output of `paxos-ctl ssh-config`.
 //!
 //! The parser supports `Host` and the options for a node's address, host key verification and
-//! client credentials. Other options are ignored. `Include` and `Match` are errors, because they
-//! could change the connection's destination. The only exception is a `Match` on the alias `any`.
+//! client credentials. Other options are ignored, with a warning if they affect trust or the route.
+//! Hosts that are not nodes are ignored too. `Include` and `Match` are errors, because they could
+//! change the connection's destination. The only exception is a `Match` on the alias `any`.
 //!
 //! Quotes, tokens and variables have the same meaning as in OpenSSH; see
 //! [`config_text`](crate::transport::client::config_text).
+
+mod sections;
+mod warnings;
 
 use super::proxy_jump::{self, Hop};
 use crate::advice::Advise;
 use crate::files::{encoding, home_path};
 use crate::transport::client::config_text::{
-    ANY_NODE, arguments, escape_tokens, expand_tokens, expand_variables, is_chosen, split_line,
+    ANY_NODE, arguments, escape_tokens, expand_tokens, expand_variables,
 };
 use crate::transport::client::credentials::{
     CredentialsError, load_certificate, load_host_check, load_identities, load_identity,
     with_suffix,
 };
+use crate::transport::client::revoked_hosts::RevokedHosts;
 use crate::transport::client::{ClientIdentity, Endpoint, HostCheck, parse_address};
+use sections::{Fault, Section, Value, options_of, sections};
 use std::collections::BTreeSet;
 use std::env;
 use std::io;
@@ -31,6 +37,9 @@ pub use crate::files::home_path::resolved as expanded;
 /// A longer chain of jump hosts is treated as a loop, which would make `ssh` spawn itself for ever.
 const JUMPS_MAX: usize = 16;
 
+/// The option that marks a host as a node, as messages describe it.
+const NODE_ALIAS: &str = "HostKeyAlias of the form NODE.CLUSTER.paxos";
+
 /// The address and credentials needed to connect to a node.
 #[derive(Clone)]
 pub struct Node {
@@ -42,6 +51,8 @@ pub struct Node {
     pub identity: ClientIdentity,
     /// Further identities to try if `identity` is rejected.
     pub(crate) others: Vec<ClientIdentity>,
+    /// The host keys that the `RevokedHostKeys` option refuses.
+    pub(super) revoked: RevokedHosts,
     /// The files that the credentials came from, or `None` if they are not to be reloaded.
     files: Option<Files>,
 }
@@ -60,7 +71,8 @@ struct Files {
 impl Node {
     /// Creates a node that logs in with `identity` only.
     pub fn new(name: String, endpoint: Endpoint, identity: ClientIdentity) -> Node {
-        Node { name, endpoint, identity, others: Vec::new(), files: None }
+        let revoked = RevokedHosts::default();
+        Node { name, endpoint, identity, others: Vec::new(), revoked, files: None }
     }
 
     /// Pins the current credentials, so that `reread` no longer reloads them.
@@ -85,7 +97,8 @@ impl Node {
         let keys = files.keys();
         let beside = keys.iter().filter(|_| files.certificates.is_empty());
         let beside: Vec<PathBuf> = beside.map(|key| with_suffix(key, "-cert.pub")).collect();
-        [files.known_hosts.clone(), keys, files.certificates.clone(), beside].concat()
+        [files.known_hosts.clone(), keys, files.certificates.clone(), beside, self.revoked.paths()]
+            .concat()
     }
 
     /// Returns a copy with the credentials reloaded from their files, for processes that outlive a
@@ -94,6 +107,7 @@ impl Node {
     pub fn reread(&self) -> Node {
         let mut node = self.clone();
         if let Some(files) = &self.files {
+            node.revoked.reload();
             let alias = &self.endpoint.host_principal;
             if let (Ok(check), Ok(identities)) = (files.host_check(alias), files.identities()) {
                 node.endpoint.check = check;
@@ -187,7 +201,7 @@ pub enum ConfigError {
         /// The unsupported option.
         option: &'static str,
     },
-    /// A variable in a path cannot be expanded.
+    /// A variable in a path cannot be expanded, or a `RevokedHostKeys` file cannot be used.
     #[error("Host {name} in {path}: {option} is {text:?}, and {reason}")]
     Expansion {
         /// The path of the ssh_config.
@@ -198,7 +212,7 @@ pub enum ConfigError {
         option: &'static str,
         /// The unexpanded path.
         text: String,
-        /// The reason why expansion failed.
+        /// The reason why the path cannot be used.
         reason: String,
     },
     /// The key, certificate or known-hosts files of a `Host` cannot be used.
@@ -239,12 +253,14 @@ pub struct HostBlock {
     user: Option<String>,
     host_key_alias: Option<String>,
     known_hosts: Option<Vec<String>>,
+    revoked_host_keys: Option<Vec<String>>,
     identity_files: Vec<String>,
     certificate_files: Vec<String>,
     identities_only: Option<bool>,
     identity_agent: Option<String>,
     /// The `ProxyCommand` value, which can be the literal `none`.
     proxy_command: Option<String>,
+    proxy_use_fdpass: Option<bool>,
     /// The line number of the `ProxyJump` option, and its hops in order.
     jumps: Option<(usize, Vec<Hop>)>,
 }
@@ -255,6 +271,10 @@ pub struct SshConfig {
     path: PathBuf,
     /// The nodes, in the order in which they appear in the file.
     pub hosts: Vec<HostBlock>,
+    /// The names of the hosts that are neither nodes nor bastions.
+    others: Vec<String>,
+    /// Messages about lines that have no effect, although their author probably expects one.
+    pub(crate) warnings: Vec<String>,
 }
 
 impl SshConfig {
@@ -275,16 +295,47 @@ impl SshConfig {
         let mut seen = BTreeSet::new();
         let names = sections.iter().flat_map(|section| &section.patterns);
         let names = names.filter(|name| !name.contains(['*', '?', '!']) && seen.insert(*name));
-        let hosts: Result<Vec<_>, _> = names.map(|name| HostBlock::of(name, &sections)).collect();
-        let mut hosts = hosts.map_err(wrong)?;
-        // Bastions are not nodes, so drop their blocks. Keep a block that has a node's
-        // `HostKeyAlias`, because a node can have the same name as its jump host.
-        let jumps: BTreeSet<String> = hosts.iter().flat_map(HostBlock::bastions).collect();
-        hosts.retain(|host| host.has_alias_of_node() || !jumps.contains(&host.name));
-        for name in seen {
-            check_way(name, &sections).map_err(wrong)?;
+        let (mut nodes, mut others): (Vec<&String>, Vec<&String>) =
+            names.partition(|name| has_alias_of_node(name, &sections));
+        // If the file has no complete node, treat every host except the bastions as a node, so that
+        // the error names the missing option.
+        let is_incomplete = nodes.is_empty();
+        if is_incomplete {
+            nodes = std::mem::take(&mut others);
         }
-        Ok(SshConfig { path: path.to_owned(), hosts })
+        let block = |name: &String| {
+            check_way(name, &sections)?;
+            HostBlock::of(name, &sections)
+        };
+        let hosts: Result<Vec<_>, Fault> = nodes.into_iter().map(block).collect();
+        let mut hosts = hosts.map_err(wrong)?;
+        let jumps: BTreeSet<String> = hosts.iter().flat_map(HostBlock::bastions).collect();
+        hosts.retain(|host| !is_incomplete || !jumps.contains(&host.name));
+        let others: Vec<String> =
+            others.into_iter().filter(|name| !jumps.contains(*name)).cloned().collect();
+        let warnings = warnings::find(path, text, &sections, &hosts, &others);
+        Ok(SshConfig { path: path.to_owned(), hosts, others, warnings })
+    }
+
+    /// Returns the options of the node `name`, if this client can connect with them.
+    fn host(&self, name: &str) -> Result<&HostBlock, ConfigError> {
+        let (path, name) = (self.path.clone(), name.to_owned());
+        match self.hosts.iter().find(|host| host.name == name) {
+            // As in `ssh`, the option has no effect without a `ProxyCommand`.
+            Some(host) if host.proxy_use_fdpass == Some(true) && host.command().is_some() => {
+                Err(ConfigError::Unusable { path, name, option: "ProxyUseFdpass" })
+            }
+            Some(host) => Ok(host),
+            None if name != ANY_NODE && self.others.contains(&name) => {
+                Err(ConfigError::Missing { path, name, option: NODE_ALIAS })
+            }
+            None => {
+                let known: Vec<&str> = self.hosts.iter().map(|host| host.name.as_str()).collect();
+                let hint =
+                    if name == ANY_NODE { "; leave --to out to ask any of them" } else { "" };
+                Err(ConfigError::Unknown { path, name, known: known.join(", ") + hint })
+            }
+        }
     }
 
     /// Returns the node `name`, with the credentials from its `Host` block loaded. `agent` is the
@@ -293,12 +344,7 @@ impl SshConfig {
     /// # Errors
     /// A [`ConfigError`] if the host is unknown, or its options or credentials cannot be used.
     pub fn node(&self, name: &str, agent: Option<&Path>) -> Result<Node, ConfigError> {
-        let host = self.hosts.iter().find(|host| host.name == name).ok_or_else(|| {
-            let known: Vec<&str> = self.hosts.iter().map(|host| host.name.as_str()).collect();
-            let hint = if name == ANY_NODE { "; leave --to out to ask any of them" } else { "" };
-            let (path, name, known) = (self.path.clone(), name.to_owned(), known.join(", "));
-            ConfigError::Unknown { path, name, known: known + hint }
-        })?;
+        let host = self.host(name)?;
         let missing = |option| {
             let (path, name) = (self.path.clone(), name.to_owned());
             ConfigError::Missing { path, name, option }
@@ -306,12 +352,18 @@ impl SshConfig {
         let credentials = |source| ConfigError::Credentials { name: name.to_owned(), source };
         let alias = host.host_key_alias.clone().ok_or_else(|| missing("HostKeyAlias"))?;
         let known_hosts = host.known_hosts.as_ref().ok_or_else(|| missing("UserKnownHostsFile"))?;
-        let filled = |option, text: &String| {
-            host.path(text).map_err(|reason| {
-                let (path, name, text) = (self.path.clone(), name.to_owned(), text.clone());
-                ConfigError::Expansion { path, name, option, text, reason }
-            })
+        let bad_path = |option, text: &String, reason| {
+            let (path, name, text) = (self.path.clone(), name.to_owned(), text.clone());
+            ConfigError::Expansion { path, name, option, text, reason }
         };
+        let filled = |option, text: &String| {
+            host.path(text).map_err(|reason| bad_path(option, text, reason))
+        };
+        let mut revoked = RevokedHosts::default();
+        for text in host.revoked_host_keys.iter().flatten() {
+            let added = revoked.add(filled("RevokedHostKeys", text)?);
+            added.map_err(|error| bad_path("RevokedHostKeys", text, error.to_string()))?;
+        }
         let paths = |option, texts: &[String]| -> Result<Vec<PathBuf>, ConfigError> {
             texts.iter().map(|text| filled(option, text)).collect()
         };
@@ -342,7 +394,7 @@ impl SshConfig {
                 .map(|command| host.proxy_words(command))
                 .or_else(|| proxy_jump::command(&self.path, host.hops(), |it| host.token(it))),
         };
-        Ok(Node { name: name.to_owned(), endpoint, identity, others, files: Some(files) })
+        Ok(Node { name: name.to_owned(), endpoint, identity, others, revoked, files: Some(files) })
     }
 }
 
@@ -356,41 +408,11 @@ fn default_keys() -> Vec<PathBuf> {
     keys
 }
 
-/// A line number and an error message.
-type Fault = (usize, String);
-
-/// The options under one `Host` or `Match` line, or those at the top of the file.
-struct Section<'a> {
-    patterns: Vec<String>,
-    /// The line number, keyword and arguments of each option.
-    options: Vec<(usize, String, &'a str)>,
-}
-
-fn sections(text: &str) -> Result<Vec<Section<'_>>, Fault> {
-    let mut sections = Vec::new();
-    let mut current = Section { patterns: vec!["*".to_owned()], options: Vec::new() };
-    for (number, line) in (1..).zip(text.lines()) {
-        let Some((keyword, rest)) = split_line(line) else { continue };
-        let words = Value::of(rest).all;
-        let patterns = match keyword.as_str() {
-            "host" if words.is_empty() || words.iter().any(|word| word.contains(' ')) => {
-                return Err((number, format!("Host {rest:?} is no list of names")));
-            }
-            "host" => words,
-            // A `Match` on the alias `any` applies to no individual node, so it gets no patterns.
-            "match" if is_any_node(&words) => Vec::new(),
-            "include" | "match" => {
-                return Err((number, format!("{keyword} is not understood here")));
-            }
-            _ => {
-                current.options.push((number, keyword, rest));
-                continue;
-            }
-        };
-        sections.push(std::mem::replace(&mut current, Section { patterns, options: Vec::new() }));
-    }
-    sections.push(current);
-    Ok(sections)
+/// Returns whether the host's `HostKeyAlias` has the form `NODE.CLUSTER.paxos`. No other name can
+/// match a node's host certificate.
+fn has_alias_of_node(name: &str, sections: &[Section<'_>]) -> bool {
+    let alias = options_of(name, sections).find(|(_, keyword, _)| keyword == "hostkeyalias");
+    alias.is_some_and(|(_, _, rest)| Value::of(rest).one.rsplit('.').next() == Some("paxos"))
 }
 
 /// Checks that a host's `ProxyJump` chain has no loop. A loop is possible because `ssh` looks up
@@ -413,38 +435,10 @@ fn check_way(name: &str, sections: &[Section<'_>]) -> Result<(), Fault> {
     Err((line, reason.to_owned()))
 }
 
-/// Returns whether the first condition of a `Match` selects the alias `any`, which stands for any
-/// node of the cluster.
-fn is_any_node(conditions: &[String]) -> bool {
-    matches!(conditions, [which, name, ..]
-        if name == ANY_NODE && matches!(which.as_str(), "host" | "originalhost"))
-}
-
-/// The arguments of an option.
-struct Value<'a> {
-    /// The unparsed text.
-    text: &'a str,
-    /// The individual arguments, without quotes.
-    all: Vec<String>,
-    /// The value to use if the option takes a single argument.
-    one: String,
-}
-
-impl Value<'_> {
-    /// Parses the arguments. Where `ssh` would reject unbalanced quotes or extra arguments, the
-    /// text is taken literally, because it can only be meant as a single path.
-    fn of(text: &str) -> Value<'_> {
-        let all = arguments(text).unwrap_or_else(|_| vec![text.to_owned()]);
-        let one = if let [one] = &all[..] { one.clone() } else { text.to_owned() };
-        Value { text, all, one }
-    }
-}
-
 impl HostBlock {
     fn of(name: &str, sections: &[Section<'_>]) -> Result<HostBlock, Fault> {
         let mut host = HostBlock { name: name.to_owned(), ..HostBlock::default() };
-        let chosen = sections.iter().filter(|section| is_chosen(&section.patterns, name));
-        for (line, keyword, rest) in chosen.flat_map(|section| &section.options) {
+        for (line, keyword, rest) in options_of(name, sections) {
             host.set(*line, keyword, Value::of(rest)).map_err(|reason| (*line, reason))?;
         }
         Ok(host)
@@ -464,6 +458,10 @@ impl HostBlock {
             "user" => _ = self.user.get_or_insert(one),
             "hostkeyalias" => _ = self.host_key_alias.get_or_insert(one),
             "userknownhostsfile" => _ = self.known_hosts.get_or_insert(all),
+            "revokedhostkeys" => {
+                self.revoked_host_keys.get_or_insert(if is("none") { Vec::new() } else { all });
+            }
+            "proxyusefdpass" => _ = self.proxy_use_fdpass.get_or_insert(is("yes") || is("true")),
             "identityfile" => self.identity_files.push(one),
             "certificatefile" => self.certificate_files.push(one),
             "identitiesonly" => _ = self.identities_only.get_or_insert(is("yes") || is("true")),
@@ -498,11 +496,6 @@ impl HostBlock {
         let hops = words.filter_map(Hop::parse).chain(self.hops().iter().cloned());
         let names = hops.map(|hop| expand_tokens(&hop.host, |it| self.token(it)));
         names.filter(|name| *name != self.name).collect()
-    }
-
-    /// Returns whether `HostKeyAlias` has the form used for nodes, `NODE.CLUSTER.paxos`.
-    fn has_alias_of_node(&self) -> bool {
-        self.host_key_alias.as_ref().is_some_and(|alias| alias.rsplit('.').next() == Some("paxos"))
     }
 
     fn address(&self) -> String {
@@ -589,6 +582,7 @@ Host node1
     ProxyCommand ssh -W %h:%p 'a b'
 
 Host node2
+    HostKeyAlias node2.local.paxos
 ",
         )
         .unwrap();

@@ -1,0 +1,153 @@
+//! Finds the lines of an ssh_config that have no effect here, although their author expects one.
+
+use super::sections::{Section, Value, options_of};
+use super::{HostBlock, NODE_ALIAS};
+use crate::transport::client::config_text::is_chosen;
+use crate::wire::show::escape::one_line;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+/// The maximum number of warnings of each kind, in case the file is not an ssh_config at all.
+const WARNINGS_MAX: usize = 20;
+
+/// The maximum number of typing errors in a keyword for which a correction is suggested.
+const TYPOS_MAX: usize = 2;
+
+/// The maximum number of characters of an unknown keyword that are shown and compared.
+const KEYWORD_CHARS_MAX: usize = 40;
+
+/// The keywords in ssh_config(5) of OpenSSH 10.5.
+const KEYWORDS: &str = "\
+    Host Match Include AddKeysToAgent AddressFamily BatchMode BindAddress BindInterface \
+    CanonicalDomains CanonicalizeFallbackLocal CanonicalizeHostname CanonicalizeMaxDots \
+    CanonicalizePermittedCNAMEs CASignatureAlgorithms CertificateFile ChannelTimeout CheckHostIP \
+    Ciphers ClearAllForwardings Compression ConnectionAttempts ConnectTimeout ControlMaster \
+    ControlPath ControlPersist DynamicForward EnableEscapeCommandline EnableSSHKeysign EscapeChar \
+    ExitOnForwardFailure FingerprintHash ForkAfterAuthentication ForwardAgent ForwardX11 \
+    ForwardX11Timeout ForwardX11Trusted GatewayPorts GlobalKnownHostsFile GSSAPIAuthentication \
+    GSSAPIDelegateCredentials HashKnownHosts HostbasedAcceptedAlgorithms HostbasedAuthentication \
+    HostKeyAlgorithms HostKeyAlias HostName IdentitiesOnly IdentityAgent IdentityFile \
+    IgnoreUnknown IPQoS KbdInteractiveAuthentication KbdInteractiveDevices KexAlgorithms \
+    KnownHostsCommand LocalCommand LocalForward LogLevel LogVerbose MACs \
+    NoHostAuthenticationForLocalhost NumberOfPasswordPrompts ObscureKeystrokeTiming \
+    PasswordAuthentication PermitLocalCommand PermitRemoteOpen PKCS11Provider Port \
+    PreferredAuthentications ProxyCommand ProxyJump ProxyUseFdpass PubkeyAcceptedAlgorithms \
+    PubkeyAuthentication RefuseConnection RekeyLimit RemoteCommand RemoteForward RequestTTY \
+    RequiredRSASize RevokedHostKeys SecurityKeyProvider SendEnv ServerAliveCountMax \
+    ServerAliveInterval SessionType SetEnv StdinNull StreamLocalBindMask StreamLocalBindUnlink \
+    StrictHostKeyChecking SyslogFacility TCPKeepAlive Tag Tunnel TunnelDevice UpdateHostKeys User \
+    UserKnownHostsFile VerifyHostKeyDNS VersionAddendum VisualHostKey WarnWeakCrypto \
+    XAuthLocation";
+
+/// Obsolete keywords that `ssh` still accepts, and those that Apple, Debian and Red Hat have added.
+const OTHER_KEYWORDS: &str = "\
+    AFSTokenPassing AppleMultipath ChallengeResponseAuthentication Cipher CompressionLevel \
+    DSAAuthentication FallBackToRsh GlobalKnownHostsFile2 GSSAPIClientIdentity \
+    GSSAPIKexAlgorithms GSSAPIKeyExchange GSSAPIRenewalForcesRekey GSSAPIServerIdentity \
+    GSSAPITrustDns HostbasedKeyTypes IdentityFile2 KeepAlive KerberosAuthentication \
+    KerberosTGTPassing Protocol ProtocolKeepAlives PubkeyAcceptedKeyTypes RhostsAuthentication \
+    RhostsRSAAuthentication RSAAuthentication RSAMinSize SetupTimeOut SkeyAuthentication \
+    SmartcardDevice TISAuthentication UseBlacklistedKeys UseKeychain UsePrivilegedPort \
+    UserKnownHostsFile2 UseRoaming UseRsh";
+
+const TRUST: &str = "a node is trusted if a CA in UserKnownHostsFile has signed its host key";
+const ROUTE: &str = "only HostName, Port, ProxyJump and ProxyCommand determine the route to a node";
+
+/// The ignored options that affect trust or the route. Each has the values with which `ssh` behaves
+/// like this client, and a description of what this client does.
+const IGNORED: [(&str, &[&str], &str); 13] = [
+    ("AddressFamily", &["any"], ROUTE),
+    ("BindAddress", &[], ROUTE),
+    ("BindInterface", &[], ROUTE),
+    ("CanonicalizeHostname", &["no", "false"], ROUTE),
+    ("RefuseConnection", &[], ROUTE),
+    ("CASignatureAlgorithms", &[], TRUST),
+    ("CheckHostIP", &["no", "false"], TRUST),
+    ("GlobalKnownHostsFile", &["none", "/dev/null"], TRUST),
+    ("HostKeyAlgorithms", &[], TRUST),
+    ("KnownHostsCommand", &["none"], TRUST),
+    ("NoHostAuthenticationForLocalhost", &["no", "false"], TRUST),
+    ("StrictHostKeyChecking", &["yes", "true", "ask"], TRUST),
+    ("VerifyHostKeyDNS", &["no", "false"], TRUST),
+];
+
+/// Messages by line number.
+type Warnings = BTreeMap<usize, String>;
+
+/// Returns the warnings about a file, in the order of its lines. `others` are the names of the
+/// hosts that are neither nodes nor bastions.
+pub(super) fn find(
+    path: &Path,
+    text: &str,
+    sections: &[Section<'_>],
+    nodes: &[HostBlock],
+    others: &[String],
+) -> Vec<String> {
+    let mut all = unknown_keywords(text, sections);
+    all.extend(ignored_options(sections, nodes).into_iter().take(WARNINGS_MAX));
+    all.extend(incomplete_nodes(sections, nodes, others).into_iter().take(WARNINGS_MAX));
+    let path = path.display();
+    all.iter().map(|(line, message)| format!("{path}:{line}: {}", one_line(message))).collect()
+}
+
+/// Checks all sections, as `ssh` does: a misspelling may be the reason why a host is not a node.
+fn unknown_keywords(text: &str, sections: &[Section<'_>]) -> Warnings {
+    let known = format!("{KEYWORDS} {OTHER_KEYWORDS}").to_ascii_lowercase();
+    let known: BTreeSet<&str> = known.split(' ').collect();
+    let (mut warnings, mut tolerated) = (Warnings::new(), Vec::<String>::new());
+    for (line, keyword, rest) in sections.iter().flat_map(|section| &section.options) {
+        if keyword == "ignoreunknown" {
+            tolerated.extend(Value::of(rest).one.split(',').map(str::to_ascii_lowercase));
+        }
+        let is_accepted = known.contains(keyword.as_str()) || is_chosen(&tolerated, keyword);
+        if is_accepted || warnings.len() == WARNINGS_MAX {
+            continue;
+        }
+        let typed = text.lines().nth(line - 1).unwrap_or_default().trim().trim_start_matches('"');
+        let typed = typed.get(..keyword.len()).unwrap_or(keyword);
+        let typed: String = typed.chars().take(KEYWORD_CHARS_MAX).collect();
+        let advice = match correction(&typed.to_ascii_lowercase()) {
+            Some(meant) => format!("did you mean {meant}?"),
+            None => "remove it, or list it in an IgnoreUnknown line above it".to_owned(),
+        };
+        warnings.insert(*line, format!("the unknown keyword {typed} is ignored; {advice}"));
+    }
+    warnings
+}
+
+fn correction(keyword: &str) -> Option<&'static str> {
+    let typos = |known: &str| strsim::osa_distance(keyword, &known.to_ascii_lowercase());
+    KEYWORDS.split(' ').min_by_key(|known| typos(known)).filter(|known| typos(known) <= TYPOS_MAX)
+}
+
+fn ignored_options(sections: &[Section<'_>], nodes: &[HostBlock]) -> Warnings {
+    let mut warnings = Warnings::new();
+    for node in nodes {
+        let options: Vec<_> = options_of(&node.name, sections).collect();
+        for (option, harmless, instead) in IGNORED {
+            // `ssh` uses only the first value.
+            let first = options.iter().find(|(_, keyword, _)| keyword.eq_ignore_ascii_case(option));
+            if let Some((line, _, rest)) = first
+                && !harmless.contains(&Value::of(rest).one.to_ascii_lowercase().as_str())
+            {
+                warnings.insert(*line, format!("{option} is ignored; {instead}"));
+            }
+        }
+    }
+    warnings
+}
+
+/// Finds the hosts that are not nodes, although their own block names the nodes' known-hosts file.
+fn incomplete_nodes(sections: &[Section<'_>], nodes: &[HostBlock], others: &[String]) -> Warnings {
+    let is_of_cluster = |rest: &str| {
+        let files = Some(Value::of(rest).all);
+        nodes.iter().any(|node| node.known_hosts == files)
+    };
+    let warning = |section: &Section<'_>| {
+        let name = section.patterns.iter().find(|name| others.contains(name))?;
+        let (line, _, rest) = section.options.iter().find(|it| it.1 == "userknownhostsfile")?;
+        let message = format!("Host {name} is ignored, because it has no {NODE_ALIAS}");
+        is_of_cluster(rest).then_some((*line, message))
+    };
+    sections.iter().filter_map(warning).collect()
+}

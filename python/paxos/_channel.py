@@ -18,9 +18,10 @@ import time
 from typing import IO, Sequence
 
 from ._certificate import certificate_fault
-from ._errors import Busy, Denied, Error, NoListener, NoProgram, NoQuorum, SshError, local_error
-from ._process import FORK_LOCK, ProcessBound
-from ._waiting import Waiting
+from ._errors import (Busy, Denied, Error, LocalError, NoListener, NoProgram, NoQuorum, SshError,
+                      local_error)
+from ._process import EXITING, FORK_LOCK, ProcessBound
+from ._waiting import Waiting, start_thread
 
 # Matches the ssh errors that occur before the command is sent.
 NOT_SENT = "connect to host|resolve hostname|banner exchange|verification failed"
@@ -36,6 +37,18 @@ SSH_BROKEN = (1, 126, 127, -signal.SIGABRT, -signal.SIGBUS, -signal.SIGILL, -sig
 # ssh uses the first value given for an option, so these override the ssh_config.
 SSH_OPTIONS = ["-T", "-o", "ControlPath=none", "-o", "ServerAliveInterval=2",
                "-o", "LogLevel=INFO"]
+
+# Since OpenSSH 9.8, sshd blocks addresses whose connections close before authentication, so a login
+# that has become unnecessary is allowed to finish. Its command must not run, however. ssh runs this
+# check after the login and before it sends the command. The check announces the login with an empty
+# line, and kills the process group of ssh if the client has stopped reading.
+AFTER_LOGIN = ["-o", "PermitLocalCommand=yes",
+               "-o", "LocalCommand=exec /bin/sh -c 'trap : PIPE; echo || kill -9 0'"]
+# How long after its start an unused login is killed. If this process exits earlier, ConnectTimeout
+# and ServerAliveInterval limit the login.
+LOGIN_SECONDS_MAX = 20
+# The login shells that are trusted to run the check.
+SHELLS = ("sh", "bash", "dash", "ksh", "zsh", "fish", "csh", "tcsh")
 
 SEND_FLAGS = getattr(socket, "MSG_NOSIGNAL", 0)
 READ_BYTES = 1 << 16
@@ -126,22 +139,29 @@ class SshChannel(Channel):
     """A command run by an ssh subprocess. If `stdin` is None, write its input to `stream`."""
 
     def __init__(self, node: str, options: Sequence[str], folder: str | None, command: bytes,
-                 stdin: bytes | None, certificates: Sequence[str]) -> None:
+                 stdin: bytes | None, certificates: Sequence[str], behind_sshd: bool) -> None:
         super().__init__(node)
         self._certificates = [os.path.join(folder or "", path) for path in certificates]
         self._drained = 0.0
+        self._is_logging_in, self._is_stopped = behind_sshd, False
+        self._login_deadline = time.monotonic() + LOGIN_SECONDS_MAX
+        options = [*AFTER_LOGIN, *options] if behind_sshd else options
         try:
             with FORK_LOCK, contextlib.ExitStack() as theirs, contextlib.ExitStack() as ours:
                 self.stream, output = socket_pair(ours, theirs)
-                self._stderr, stderr = socket_pair(ours, theirs)
+                # During a login at an sshd, this process keeps both ends for `kill_at_hangup`.
+                self._stderr, stderr = socket_pair(ours, ours if behind_sshd else theirs)
+                self._their_stderr = stderr
                 given = output if stdin is None else theirs.enter_context(input_file(stdin))
                 # A separate process session shields ssh from Ctrl-C, so that the application can
                 # still release its locks.
                 self._ssh = subprocess.Popen(
                     ["ssh", *SSH_OPTIONS, *options, node, command], stdin=given.fileno(),
                     stdout=output.fileno(), stderr=stderr.fileno(), start_new_session=True,
-                    cwd=folder if folder and os.access(folder, os.X_OK) else None)
-                kill_at_hangup(stderr, self._ssh.pid)
+                    cwd=folder if folder and os.access(folder, os.X_OK) else None,
+                    env=environment_with_shell() if behind_sshd else None)
+                if not behind_sshd:
+                    kill_at_hangup(stderr, self._ssh.pid)
                 self._bind()
                 ours.pop_all()
         except OSError as error:
@@ -169,10 +189,12 @@ class SshChannel(Channel):
 
     def failure(self, lost: type[Error], unsent: bool = False) -> Error:
         reason = self.errors.decode(errors="replace").strip()
-        is_local = re.search(SSH_LOCAL, reason)
+        # An sshd would penalise each retry after a failed verification of its host key.
+        is_local = re.search(SSH_LOCAL, reason) or (
+            self._is_logging_in and "Host key verification failed" in reason)
         if not is_local and re.search(NOT_SENT, reason):
             return super().failure(NoQuorum)
-        if not is_local and re.search(r"Permission denied \(", reason):
+        if not is_local and re.search(r"Permission denied \(|Too many authentication", reason):
             faults = filter(None, map(certificate_fault, self._certificates))
             return Denied(f"the login for {self.node} was refused: {reason}",
                           next(faults, "check the key and the certificate in the ssh_config"))
@@ -185,16 +207,48 @@ class SshChannel(Channel):
         return super().failure(lost)
 
     def stop(self) -> None:
+        was_stopped, self._is_stopped = self._is_stopped, True
+        if self._is_logging_in and (was_stopped or not self.ended) and not self._has_output():
+            super().stop()
+            # The check after the login fails from now on, but it may just have passed.
+            if self._is_logging_in and not self._has_output():
+                if not was_stopped and not EXITING.is_set():
+                    with contextlib.suppress(LocalError):
+                        start_thread("login", self._finish_login)
+                return
+        self._kill()
+        super().stop()
+
+    def _has_output(self) -> bool:
+        try:
+            return bool(self.stream.recv(1, socket.MSG_PEEK))
+        except OSError:
+            return False
+
+    def _take(self, data: bytes) -> None:
+        if self._is_logging_in:
+            self._is_logging_in = False
+            kill_at_hangup(self._their_stderr, self._ssh.pid)
+            self._their_stderr.close()
+            data = data[1:] if data.startswith(b"\n") else data
+        super()._take(data)
+
+    def _finish_login(self) -> None:
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            self._ssh.wait(max(self._login_deadline - time.monotonic(), 0))
+        self._kill()
+
+    def _kill(self) -> None:
         if self._ssh.poll() is None:
             with contextlib.suppress(OSError):
                 os.killpg(self._ssh.pid, signal.SIGKILL)
             with contextlib.suppress(subprocess.TimeoutExpired):
                 self._ssh.wait(1)
-        super().stop()
 
     def _close_descriptors(self) -> None:
         super()._close_descriptors()
         self._stderr.close()
+        self._their_stderr.close()
 
     def _after_fork(self) -> None:
         super()._after_fork()
@@ -280,6 +334,16 @@ def socket_pair(ours: contextlib.ExitStack,
     ours.enter_context(near).setblocking(False)
     os.set_blocking(theirs.enter_context(far).fileno(), True)
     return near, far
+
+
+def environment_with_shell() -> dict[str, str] | None:
+    """Returns an environment in which ssh can run local commands, or None to keep the current one.
+
+    ssh runs them with $SHELL, and the shell of a service account often refuses all commands.
+    """
+    shell = os.environ.get("SHELL", "/bin/sh")
+    is_shell = os.path.basename(shell) in SHELLS and os.access(shell, os.X_OK)
+    return None if is_shell else {**os.environ, "SHELL": "/bin/sh"}
 
 
 def input_file(data: bytes) -> IO[bytes]:

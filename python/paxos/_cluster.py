@@ -17,7 +17,7 @@ import time
 import weakref
 from typing import TYPE_CHECKING, Callable, Union
 
-from ._channel import Channel, SocketChannel, SshChannel
+from ._channel import LOGIN_SECONDS_MAX, Channel, SocketChannel, SshChannel
 from ._config import SshConfig
 from ._errors import Closed, LocalError, NoHost
 from ._link import BATCH_COMMAND, Link
@@ -146,6 +146,9 @@ class BaseClient(ProcessBound):
     def _is_indirect(self, node: str) -> bool:
         return self._config is not None and node in self._config.indirect
 
+    def _is_behind_sshd(self, node: str) -> bool:
+        return self._config is not None and node in self._config.behind_sshd
+
     def _seconds_per_node(self) -> float:
         return max(self.timeout / len(self.nodes), NODE_SECONDS_MIN)
 
@@ -172,7 +175,7 @@ class BaseClient(ProcessBound):
             elif node in self.nodes and (self._config.nodes or not self._listed):
                 options = [*self.options, "-o", f"ConnectTimeout={self._seconds_to_connect(node)}"]
                 channel = SshChannel(node, options, self._folder, command, stdin,
-                                     self._config.certificates(node))
+                                     self._config.certificates(node), self._is_behind_sshd(node))
             else:
                 # Do not run ssh, which would try to resolve the unknown alias through DNS.
                 raise NoHost(f"the ssh_config no longer has {node}", "write the file again")
@@ -202,14 +205,14 @@ class BaseClient(ProcessBound):
     def _is_awaited(self, link: Link, node: str) -> bool:
         """Returns whether to keep `link` while the client tries `node`.
 
-        An unused link to an indirect node may be slow to open. It is allowed to keep connecting in
+        An unused link through an sshd may be slow to open. It is allowed to keep connecting in
         the background, so that this call or a later call can use it.
         """
-        if link.was_asked or not self._is_indirect(link.node):
+        if link.was_asked or not self._is_behind_sshd(link.node):
             return link.node == node
         # ConnectTimeout covers the time until the node first responds. Allow the same time again
         # for authentication.
-        limit = 2 * self._seconds_to_connect(link.node)
+        limit = max(2 * self._seconds_to_connect(link.node), LOGIN_SECONDS_MAX)
         return link.is_open or time.monotonic() < link.started + limit
 
     def _first_open(self, lane: str) -> Link | None:

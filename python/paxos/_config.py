@@ -40,6 +40,8 @@ class SshConfig:
         self._read(path, [], [])
         self.nodes = self._find_nodes()
         self.indirect = {node for node in self.nodes if self._hops(node)}
+        # The nodes for which ssh may log in to an sshd: a bastion's, or that of the node's host.
+        self.behind_sshd = self.indirect | {node for node in self.nodes if not self._cluster(node)}
 
     def is_stale(self) -> bool:
         return any(file_stamp(path) != stamp for path, stamp in self._stamps.items())
@@ -50,9 +52,12 @@ class SshConfig:
         return [os.path.expanduser(path.replace("%d", "~").replace("%%", "%")) for path in paths]
 
     def address(self, node: str) -> tuple[str, int] | None:
-        """Returns the node's host and port, if both are given literally and there is no proxy."""
+        """Returns the host and port to probe, if both are given literally.
+
+        An sshd is never probed, because it penalises connections that do not log in.
+        """
         host, port = self._first(node, "hostname"), self._first(node, "port")
-        if node in self.indirect or not host or "%" in host.value:
+        if node in self.behind_sshd or not host or "%" in host.value:
             return None
         return (host.value, int(port.value)) if port and port.value.isdecimal() else None
 
@@ -131,8 +136,15 @@ class SshConfig:
         if not ours:
             return chosen
         # Also keep each `Host NAME` of the main file. Even without the cluster's HostKeyAlias, it
-        # may be a node that is reached through the system's sshd.
-        return [name for name in names if cluster[name] == ours or name in self._plain]
+        # may be a node that is reached through the system's sshd. It may also be an unrelated
+        # host, so it comes last.
+        others = [name for name in names if cluster[name] != ours and name in self._plain]
+        return ([name for name in names if cluster[name] == ours]
+                + [name for name in others if not self._is_git_server(name)])
+
+    def _is_git_server(self, name: str) -> bool:
+        user = self._first(name, "user")
+        return user is not None and user.value == "git"
 
 
 def config_words(text: str) -> list[str]:

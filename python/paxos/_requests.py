@@ -157,7 +157,7 @@ class Requests:
         line = None if self.client._is_local else request.line(limit)
         link = self.client._link(lane, node) if lane and line else None
         if lane and link and line:
-            if not link.was_asked and self.client._is_indirect(node):
+            if not link.was_asked and self.client._is_behind_sshd(node):
                 link = await self._connected(lane, link, limit)
                 limit = max(min(limit, deadline - time.monotonic()), 0.1) if deadline else limit
             return await link.ask(self.waiting, line, limit, deadline, lost)

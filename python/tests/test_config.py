@@ -9,7 +9,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from harness import PATIENCE, Cluster
+from harness import PATIENCE, Cluster, next_line, running, ssh_children, until
 
 import paxos
 from paxos import Client
@@ -82,6 +82,7 @@ def test_it_finds_the_nodes_that_ssh_resolves(tmp_path: Path, seed: int) -> None
     ("Host a\nProxyCommand ssh a nc ::1 22\nHost b\n", "a b"),
     ("Host a\nHostKeyAlias a.c.paxos\nHost b\nProxyCommand ssh a nc ::1 22\n", "a b"),
     ("Host a\nHostKeyAlias a.c.paxos\nhost web\n", "a"),
+    ("Host web\nHost forge\nUser git\nHost a\nHostKeyAlias a.c.paxos\n", "a web"),
     ("Host gate\nHostKeyAlias gate\nHost a\nProxyJump gate\n", "a"),
     ("Host far\nHost gate\nProxyJump far\nHost a\nProxyJump gate\n", "a"),
     ("Include FOLDER/other\nHost a\nHostKeyAlias a.c.paxos\n", "a"),
@@ -132,6 +133,55 @@ def test_slow_and_dead_ways(cluster: Cluster, tmp_path: Path, key: str,
     with Client(tmp_path / "config", 12) as client:
         revision = client.put(key, "v")
         assert client.watch(key, from_revision=revision).poll(PATIENCE)
+
+
+@pytest.mark.parametrize("end", ["client.close()", "pass", "os._exit(0)"])
+@pytest.mark.parametrize("call", ["put(key, 'v')", "import_lines(lines)"])
+def test_an_unused_login_finishes_but_sends_no_request(cluster: Cluster, client: Client, key: str,
+                                                       tmp_path: Path, call: str, end: str) -> None:
+    client.put(key, "v")
+    lines = client.export(key)
+    client.delete(key)
+    (tmp_path / "relay.py").write_text(RELAY)
+    (tmp_path / "login").write_text(
+        f"cd {tmp_path}; touch started; until [ -e go ]; do sleep 0.05; done; touch finished\n"
+        f"exec {sys.executable} relay.py $1 0")
+    way = f"ProxyCommand sh {tmp_path}/login %p\n"
+    (tmp_path / "config").write_text(way + cluster.config.read_text())
+    with cluster.program(f"""
+        client, key, lines = paxos.Client("{tmp_path}/config", 60), {key!r}, {lines!r}
+        threading.excepthook = lambda _: None
+        threading.Thread(target=lambda: client.{call}, daemon=True).start()
+        print("called")
+        sys.stdin.read()
+        {end}
+    """, SHELL="/bin/false") as program:
+        next_line(program)
+        until((tmp_path / "started").exists)
+        its = ssh_children(program.pid)
+        program.communicate(timeout=PATIENCE)
+    (tmp_path / "go").touch()
+    until(lambda: not running(its))
+    assert its and (tmp_path / "finished").exists() and client.count(key) == 0
+
+
+def test_only_the_port_of_a_node_is_probed(tmp_path: Path) -> None:
+    (tmp_path / "config").write_text(
+        "HostName 127.0.0.1\nPort 7\nHost a\nHostKeyAlias a.c.paxos\nHost sshd\n")
+    config = Client(tmp_path / "config")._config
+    assert config and list(map(config.address, config.nodes)) == [("127.0.0.1", 7), None]
+
+
+@pytest.mark.parametrize("said, error, logins", [
+    ("Host key verification failed.", paxos.LocalError, 3),
+    ("Received disconnect: Too many authentication failures", paxos.Denied, 1)])
+def test_a_hopeless_login_is_not_retried(cluster: Cluster, tmp_path: Path, said: str,
+                                         error: type[paxos.Error], logins: int) -> None:
+    way = f"ProxyCommand sh -c 'echo >>{tmp_path}/logins; echo {said} >&2'\n"
+    (tmp_path / "config").write_text(way + cluster.config.read_text())
+    with Client(tmp_path / "config", 20) as client, pytest.raises(error, match=said):
+        client.get("k")
+    assert len((tmp_path / "logins").read_text()) == logins
 
 
 @pytest.mark.parametrize("kind, dates, fault", [

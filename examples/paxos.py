@@ -34,9 +34,10 @@ import sys
 import tempfile
 import threading
 import time
+import traceback
 import types
 import weakref
-from typing import (Any, Callable, Coroutine, Dict, Generic, IO, Iterator, List, Mapping,
+from typing import (Any, Awaitable, Callable, Coroutine, Dict, Generic, IO, Iterator, List, Mapping,
                     NamedTuple, Optional, Protocol, Sequence, TypeVar, Union, overload)
 
 # ---- _errors.py ----
@@ -56,6 +57,9 @@ HINT_WORDS = [
     (r"--from-revision\b", "from_revision"),
     (r"--(wait|ttl|holders|lease)\b", r"\1="),
 ]
+
+# Part of a node's message if the cluster version has no watches, transactions or leases yet.
+MAY_BE_DEPLOYING = "it is still being deployed, or was not fully upgraded"
 
 
 class Error(Exception):
@@ -165,6 +169,17 @@ class SessionExpired(NoQuorum):
     """The client's write session has expired. Nothing was written."""
 
 
+class Deploying(ConditionFailed):
+    """The cluster version is too low, possibly because the first deployment is still running."""
+
+
+def cluster_replaced(oldest: int | None = None) -> Compacted:
+    """Returns the error for a revision of a previous cluster."""
+    return Compacted("the cluster was replaced by a restore or a new deployment, so the history of "
+                     "the previous cluster is gone",
+                     "read the keys again: watch(key, initial=True), or view(prefix)", oldest or 1)
+
+
 def python_hint(hint: str) -> str:
     for pattern, words in HINT_WORDS:
         hint = re.sub(pattern, words, hint)
@@ -175,6 +190,8 @@ def failure(code: str, *details: Any) -> Error:
     """Returns the exception for an error code, or a plain `Error` if the code has no subclass."""
     if code == "session_expired":
         return SessionExpired(*details)
+    if code == "condition_failed" and details and MAY_BE_DEPLOYING in details[0]:
+        return Deploying(*details)
     kinds = {kind.code: kind for kind in Error.__subclasses__()}
     error = kinds.get(code, Error)(*details)
     error.code = code
@@ -448,6 +465,11 @@ T = TypeVar("T")
 # The polling interval for cancellation events, which cannot be waited on together with a socket.
 FLAG_SECONDS = 0.1
 
+# How long a watch or lock waits for a deployment to raise the cluster version, and the delay
+# between its attempts. The wait is limited because an old cluster returns the same error.
+DEPLOYMENT_SECONDS_MAX = 30
+DEPLOYMENT_RETRY_SECONDS = 0.5
+
 
 class Flag(Protocol):
     """An `Event` from the threading, asyncio or multiprocessing module."""
@@ -489,6 +511,23 @@ class Waiting:
 
 
 BLOCKING = Waiting()
+
+
+class DeploymentWait:
+    """A limited wait for a deployment to finish. It starts at the first refused request."""
+
+    def __init__(self) -> None:
+        self._deadline = math.inf
+
+    def reset(self) -> None:
+        self._deadline = math.inf
+
+    async def retry_after(self, waiting: Waiting, error: Deploying) -> None:
+        """Sleeps until the next attempt is due, or raises `error` if the wait is over."""
+        self._deadline = min(self._deadline, time.monotonic() + DEPLOYMENT_SECONDS_MAX)
+        if time.monotonic() >= self._deadline:
+            raise error
+        await waiting.sleep(DEPLOYMENT_RETRY_SECONDS)
 
 
 class Waiters:
@@ -571,6 +610,15 @@ def run_blocking(call: Coroutine[Any, Any, T]) -> T:
         result: T = done.value
         return result
     raise AssertionError("a blocking call was suspended")
+
+
+def run_callback(callback: Callable[[], object], seconds: float | None = None) -> object:
+    """Calls a user's callback. An async one runs in a new event loop, for up to `seconds`."""
+    result = callback()
+    if not isinstance(result, Awaitable):
+        return result
+    import asyncio  # Imported here because it is slow to load, and few programs need it.
+    return asyncio.run(asyncio.wait_for(result, seconds))
 
 
 def start_thread(name: str, target: Callable[..., object], *args: object) -> None:
@@ -1982,7 +2030,13 @@ class Calls(Requests):
         return answer
 
     async def revision(self) -> int:
-        return int((await self.call(Request("txn", ["{}"])))["revision"])
+        """Returns the revision after which a new watch starts. Waits for a running deployment."""
+        deployment = DeploymentWait()
+        while True:
+            try:
+                return int((await self.call(Request("txn", ["{}"])))["revision"])
+            except Deploying as error:
+                await deployment.retry_after(self.waiting, error)
 
     async def export(self, prefix: Text) -> bytes:
         lines = await self.at_any_node(Request("export", [prefix]))
@@ -2016,6 +2070,15 @@ class Cursor(Generic[T]):
     """Tracks the position in a stream, so that the stream can resume on a new connection."""
 
     gives_none = False
+    # The cluster that the position belongs to, once a node has reported its ID.
+    cluster_id: str | None = None
+
+    def check_cluster(self, line: Fields, oldest: int | None = None) -> None:
+        """Raises `Compacted` if `line` is from another cluster than the earlier lines."""
+        if reported := line.get("cluster_id"):
+            if self.cluster_id not in (None, reported):
+                raise cluster_replaced(oldest) from None
+            self.cluster_id = reported
 
     def request(self) -> Request:
         raise NotImplementedError
@@ -2077,6 +2140,8 @@ class BaseWatch(ProcessBound, Generic[T]):
     def __init__(self, client: BaseClient, cursor: Cursor[T]) -> None:
         self._client, self._cursor = client, cursor
         self._failover = Failover(client)
+        self._deployment = DeploymentWait()
+        self._has_started = False
         self._channel: Channel | None = None
         self._reading = threading.Lock()
         self._cancelled = False
@@ -2156,7 +2221,11 @@ class BaseWatch(ProcessBound, Generic[T]):
                 return None
             line = await channel.next_line(waiting, deadline)
             if line is not None:
-                return self._cursor.advance(parse_answer(line))
+                fields = parse_answer(line)
+                self._cursor.check_cluster(fields)
+                self._deployment.reset()
+                self._has_started = True
+                return self._cursor.advance(fields)
             if channel.ended and not self.closed:
                 await channel.succeeded(waiting)
                 raise channel.failure(NoQuorum)
@@ -2166,7 +2235,27 @@ class BaseWatch(ProcessBound, Generic[T]):
             if not self._failover.leave(node, error):
                 raise
             await waiting.sleep(RECONNECT_SECONDS)
+        except Deploying as error:
+            self._hang_up()
+            self._cursor.disconnected()
+            await self._deployment.retry_after(waiting, error)
+        except Error as error:
+            await self._check_replacement(waiting, error)
+            raise
         return None
+
+    async def _check_replacement(self, waiting: Waiting, error: Error) -> None:
+        """Raises a more specific error if a replacement of the cluster has caused `error`."""
+        if error.code == "future_revision" and self._has_started:
+            raise cluster_replaced() from None
+        if isinstance(error, Compacted) and self._cursor.cluster_id:
+            status: Fields = {}
+            # Close the stream first, so that no later line is delivered if this wait is cancelled.
+            self._hang_up()
+            with contextlib.suppress(Error):
+                requests = Requests(self._client, waiting)
+                status = await requests.call(Request("status", []), lane=None)
+            self._cursor.check_cluster(status, error.revision)
 
 
 # ---- _view.py ----
@@ -2286,13 +2375,22 @@ class ViewCursor(Cursor[None]):
         self._held, self.reached = {}, revision
 
 
+class ViewReader:
+    """The position of one thread or task in a view: the last snapshot that it has received."""
+
+    given: Snapshot | None = None
+
+
+class ThreadViewReader(ViewReader, threading.local):
+    """A position that has a separate value in each thread."""
+
+
 class BaseView(ProcessBound):
     """The base class of the blocking view and the asyncio view."""
 
     def __init__(self, client: BaseClient, prefix: Text) -> None:
         client._first_node()
         self._client, self._prefix, self._state = client, as_bytes(prefix), ViewState()
-        self._given: Snapshot | None = None
         self._error: Exception | None = None
         self._cursor: ViewCursor | None = None
         self._watch: BaseWatch[None] | None = None
@@ -2327,14 +2425,15 @@ class BaseView(ProcessBound):
             self._watch.close()
         self._state.cut_off()
 
-    async def _changed(self, waiting: Waiting, timeout: float | None) -> Snapshot | None:
+    async def _changed(self, waiting: Waiting, reader: ViewReader,
+                       timeout: float | None) -> Snapshot | None:
         is_new = await self._state.waiters.until(
-            waiting, lambda: self.closed or self.snapshot() is not self._given, timeout)
+            waiting, lambda: self.closed or self.snapshot() is not reader.given, timeout)
         if self._error:
             raise self._error
         if self.closed or not is_new:
             return None
-        given = self._given = self.snapshot()
+        given = reader.given = self.snapshot()
         return given
 
     def _after_fork(self) -> None:
@@ -2369,7 +2468,7 @@ class BaseView(ProcessBound):
                 if self.closed or cursor is not self._cursor:
                     break
                 if isinstance(error, Error) and error.code in ("compacted", "future_revision"):
-                    cursor.reached = None
+                    cursor.reached = cursor.cluster_id = None
                 elif not (isinstance(error, LocalError) and self.is_loaded()):
                     self._error, self._ended = error, True
                 cursor.disconnected()
@@ -2398,8 +2497,10 @@ class BaseView(ProcessBound):
 # ---- _lease.py ----
 # Acquires and renews leases and locks, and detects when they are lost.
 
+AnyLease = TypeVar("AnyLease", bound="BaseLease")
+
 NOTE_BYTES_MAX = 200
-# The client picks a random id for a lock's lease. These ids start far above the ids that the
+# The client picks a random id for each lease. These ids start far above the ids that the
 # cluster assigns.
 OWN_IDS_FROM = 1 << 62
 RETRY_SECONDS = 0.2
@@ -2422,6 +2523,15 @@ def holder_note() -> str:
     name = "".join(letter if letter.isprintable() else "?" for letter in program)
     note = name.encode()[:room] + place.encode(errors="replace")
     return note[:NOTE_BYTES_MAX].decode(errors="ignore")
+
+
+def random_lease_id() -> str:
+    """Chooses the id of a new lease.
+
+    A cluster that is deployed again assigns the same ids as its predecessor, so the holder of an
+    assigned id could renew or revoke another client's lease.
+    """
+    return f"{int.from_bytes(os.urandom(8), 'big') >> 2 | OWN_IDS_FROM:016x}"
 
 
 def closed_in_wait() -> Closed:
@@ -2500,14 +2610,15 @@ class BaseLease(HasLeaseId, ProcessBound):
         self._changed.set()
 
     async def _grant(self, calls: Calls, ttl: float) -> None:
-        operands = ["grant", str(ttl)]
-        try:
-            granted = await calls.write("lease", operands, None, [f"--note={holder_note()}"])
-        except Error as error:
-            if error.code != "usage":
-                raise
-            granted = await calls.write("lease", operands, None)  # Older nodes reject --note.
-        self._start(granted)
+        flags = [f"--note={holder_note()}", f"--id={random_lease_id()}"]
+        while True:
+            try:
+                return self._start(await calls.write("lease", ["grant", str(ttl)], None, flags))
+            except Error as error:
+                is_refused = error.code in ("usage", "condition_failed")
+                if not flags or not is_refused or isinstance(error, Deploying):
+                    raise
+                flags.pop()  # Older nodes reject --id, and still older ones also reject --note.
 
     async def _contend(self, calls: Calls, ttl: float, operands: Sequence[Text],
                        holders: int | None) -> Fields | None:
@@ -2515,7 +2626,7 @@ class BaseLease(HasLeaseId, ProcessBound):
 
         Returns None if the cluster does not support this, which is the case before version 6.
         """
-        self.id = f"{int.from_bytes(os.urandom(8), 'big') >> 2 | OWN_IDS_FROM:016x}"
+        self.id = random_lease_id()
         flags: list[Text] = [f"--id={self.id}", f"--note={holder_note()}"]
         flags += [flag + as_bytes(it) for flag, it in zip([b"--lock=", b"--value="], operands)]
         flags += [] if holders is None else [f"--holders={holders}"]
@@ -2671,6 +2782,41 @@ class BaseLease(HasLeaseId, ProcessBound):
             pass
 
 
+async def acquire_lock(new_lease: Callable[[], AnyLease], calls: Calls, verb: str,
+                       operands: Sequence[Text], holders: int | None, ttl: float,
+                       wait: float | None, cancel: Flag | None) -> AnyLease:
+    """Waits for a lock. If the waiter loses its lease or key, it queues again with a new lease."""
+    deadline = None if wait is None else time.monotonic() + wait
+    deployment, was_queued = DeploymentWait(), False
+
+    def is_late() -> bool:
+        return deadline is not None and time.monotonic() >= deadline
+
+    while True:
+        lease = new_lease()
+        try:
+            await lease._hold(calls, verb, operands, holders, ttl, deadline, cancel)
+            return lease
+        except (NotFound, Lost) as error:
+            if is_late() and isinstance(error, Lost):
+                raise
+            if is_late():
+                raise NotAcquired("the lock was not acquired: the lease expired during the wait",
+                                  "wait longer with wait=") from None
+            was_queued = True
+            deployment.reset()
+        except Deploying as error:
+            if is_late():
+                raise
+            await deployment.retry_after(calls.waiting, error)
+        except RETRIED as error:
+            if is_late() or not was_queued or isinstance(error, SshError):
+                raise
+        await calls.waiting.sleep(RETRY_SECONDS)
+        if calls.client._closing:
+            raise closed_in_wait()
+
+
 async def take_free_lock(calls: Calls, verb: str, operands: Sequence[Text], flags: Sequence[str],
                          holders: int) -> Fields | None:
     """Tries to acquire a lock without waiting, and returns None if that fails.
@@ -2729,7 +2875,7 @@ BACKOFF_SECONDS_MAX = 2
 DENIED_SECONDS = 10
 
 # Transient errors. `register` does not raise them, so that a service can start during an outage.
-PASSING = (NoQuorum, Busy, UnknownOutcome, NoListener, NotFound)
+PASSING = (NoQuorum, Busy, UnknownOutcome, NoListener, NotFound, Deploying)
 
 
 class BaseRegistration(ProcessBound):
@@ -2741,7 +2887,7 @@ class BaseRegistration(ProcessBound):
 
     def __init__(self, client: BaseClient, key: Text, value: Text, ttl: float) -> None:
         client._first_node()
-        self.error: Exception | None = None
+        self.error: BaseException | None = None
         self._client, self._ttl = client, ttl
         self._key, self._value = as_bytes(key), as_bytes(value)
         self._lease: BaseLease | None = None
@@ -2798,8 +2944,8 @@ class BaseRegistration(ProcessBound):
     def _run_checks(self, check: Callable[[], object], interval: float) -> None:
         while not self._is_over():
             try:
-                passed = bool(check())
-            except Exception as error:
+                passed = bool(run_callback(check, self._ttl))
+            except BaseException as error:
                 passed, self.error = False, error
             self._healthy_until = time.monotonic() + interval + self._ttl if passed else -math.inf
             self._pause(interval)
@@ -3053,12 +3199,13 @@ class Client(BaseClient):
 
     def _hold(self, verb: str, operands: Sequence[Text], holders: int | None, ttl: float,
               wait: float | None, cancel: Flag | None) -> Lease:
-        deadline = None if wait is None else time.monotonic() + wait
-        # Bypass the constructor, which would grant a plain lease in a separate request.
-        lease = Lease.__new__(Lease)
-        lease._prepare(self)
-        run_blocking(lease._hold(self._calls, verb, operands, holders, ttl, deadline, cancel))
-        return lease
+        def new_lease() -> Lease:
+            # Bypass the constructor, which would grant a plain lease in a separate request.
+            lease = Lease.__new__(Lease)
+            lease._prepare(self)
+            return lease
+        return run_blocking(
+            acquire_lock(new_lease, self._calls, verb, operands, holders, ttl, wait, cancel))
 
 
 class Watch(BaseWatch[T], Iterator[T]):
@@ -3088,12 +3235,16 @@ class Watch(BaseWatch[T], Iterator[T]):
 class View(BaseView, Iterator[Snapshot]):
     """A live copy of the keys under a prefix. Iterating yields the latest state after changes."""
 
+    def __init__(self, client: BaseClient, prefix: Text) -> None:
+        self._reader = ThreadViewReader()
+        super().__init__(client, prefix)
+
     def changed(self, timeout: float | None = None) -> Snapshot | None:
-        """Waits until the view has changed since the last call, and returns the latest snapshot.
+        """Waits for a change since this thread's last call, and returns the latest snapshot.
 
         Returns None if `timeout` seconds pass or the view is closed.
         """
-        return run_blocking(self._changed(BLOCKING, timeout))
+        return run_blocking(self._changed(BLOCKING, self._reader, timeout))
 
     def __next__(self) -> Snapshot:
         found = self.changed()
@@ -3157,9 +3308,14 @@ class Lease(BaseLease):
         """
         def notify() -> None:
             try:
-                start_thread("lost", callback, self)
+                start_thread("lost", run_callback, lambda: callback(self))
             except LocalError:
-                callback(self)
+                # This may be the thread that renews the lease, which must survive the callback.
+                try:
+                    run_callback(lambda: callback(self))
+                except BaseException:
+                    with contextlib.suppress(OSError, ValueError):
+                        traceback.print_exc()
         self._listen(notify)
 
     def release(self) -> None:

@@ -8,12 +8,13 @@ from __future__ import annotations
 import json
 from typing import Sequence
 
-from ._errors import ConditionFailed, Error
+from ._errors import ConditionFailed, Deploying, Error
 from ._link import BATCH_LINE_MAX
 from ._requests import Request, Requests
 from ._txn import Compare, Op
 from ._values import (Entry, Fields, History, LeaseOrId, LockInfo, Text, as_bytes, change, claim,
                       entry, lease_id, with_base64)
+from ._waiting import DeploymentWait
 
 
 class Calls(Requests):
@@ -93,7 +94,13 @@ class Calls(Requests):
         return answer
 
     async def revision(self) -> int:
-        return int((await self.call(Request("txn", ["{}"])))["revision"])
+        """Returns the revision after which a new watch starts. Waits for a running deployment."""
+        deployment = DeploymentWait()
+        while True:
+            try:
+                return int((await self.call(Request("txn", ["{}"])))["revision"])
+            except Deploying as error:
+                await deployment.retry_after(self.waiting, error)
 
     async def export(self, prefix: Text) -> bytes:
         lines = await self.at_any_node(Request("export", [prefix]))

@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
+import contextlib
 import threading
 import time
+import traceback
 from typing import Any, Callable, Iterator, List, Sequence, overload
 
 from ._calls import Calls
 from ._cluster import BaseClient
 from ._errors import LocalError
-from ._lease import BaseLease, close_client
+from ._lease import BaseLease, acquire_lock, close_client
 from ._register import BaseRegistration
 from ._values import Entry, Event, Fields, History, LeaseOrId, LockInfo, Text, entry
-from ._view import BaseView, Snapshot
-from ._waiting import BLOCKING, Flag, T, run_blocking, start_thread
+from ._view import BaseView, Snapshot, ThreadViewReader
+from ._waiting import BLOCKING, Flag, T, run_blocking, run_callback, start_thread
 from ._watch import BaseWatch, EventCursor, LeaderCursor
 
 
@@ -182,12 +184,13 @@ class Client(BaseClient):
 
     def _hold(self, verb: str, operands: Sequence[Text], holders: int | None, ttl: float,
               wait: float | None, cancel: Flag | None) -> Lease:
-        deadline = None if wait is None else time.monotonic() + wait
-        # Bypass the constructor, which would grant a plain lease in a separate request.
-        lease = Lease.__new__(Lease)
-        lease._prepare(self)
-        run_blocking(lease._hold(self._calls, verb, operands, holders, ttl, deadline, cancel))
-        return lease
+        def new_lease() -> Lease:
+            # Bypass the constructor, which would grant a plain lease in a separate request.
+            lease = Lease.__new__(Lease)
+            lease._prepare(self)
+            return lease
+        return run_blocking(
+            acquire_lock(new_lease, self._calls, verb, operands, holders, ttl, wait, cancel))
 
 
 class Watch(BaseWatch[T], Iterator[T]):
@@ -217,12 +220,16 @@ class Watch(BaseWatch[T], Iterator[T]):
 class View(BaseView, Iterator[Snapshot]):
     """A live copy of the keys under a prefix. Iterating yields the latest state after changes."""
 
+    def __init__(self, client: BaseClient, prefix: Text) -> None:
+        self._reader = ThreadViewReader()
+        super().__init__(client, prefix)
+
     def changed(self, timeout: float | None = None) -> Snapshot | None:
-        """Waits until the view has changed since the last call, and returns the latest snapshot.
+        """Waits for a change since this thread's last call, and returns the latest snapshot.
 
         Returns None if `timeout` seconds pass or the view is closed.
         """
-        return run_blocking(self._changed(BLOCKING, timeout))
+        return run_blocking(self._changed(BLOCKING, self._reader, timeout))
 
     def __next__(self) -> Snapshot:
         found = self.changed()
@@ -286,9 +293,14 @@ class Lease(BaseLease):
         """
         def notify() -> None:
             try:
-                start_thread("lost", callback, self)
+                start_thread("lost", run_callback, lambda: callback(self))
             except LocalError:
-                callback(self)
+                # This may be the thread that renews the lease, which must survive the callback.
+                try:
+                    run_callback(lambda: callback(self))
+                except BaseException:
+                    with contextlib.suppress(OSError, ValueError):
+                        traceback.print_exc()
         self._listen(notify)
 
     def release(self) -> None:

@@ -20,6 +20,9 @@ HINT_WORDS = [
     (r"--(wait|ttl|holders|lease)\b", r"\1="),
 ]
 
+# Part of a node's message if the cluster version has no watches, transactions or leases yet.
+MAY_BE_DEPLOYING = "it is still being deployed, or was not fully upgraded"
+
 
 class Error(Exception):
     """The base class of the client's exceptions.
@@ -128,6 +131,17 @@ class SessionExpired(NoQuorum):
     """The client's write session has expired. Nothing was written."""
 
 
+class Deploying(ConditionFailed):
+    """The cluster version is too low, possibly because the first deployment is still running."""
+
+
+def cluster_replaced(oldest: int | None = None) -> Compacted:
+    """Returns the error for a revision of a previous cluster."""
+    return Compacted("the cluster was replaced by a restore or a new deployment, so the history of "
+                     "the previous cluster is gone",
+                     "read the keys again: watch(key, initial=True), or view(prefix)", oldest or 1)
+
+
 def python_hint(hint: str) -> str:
     for pattern, words in HINT_WORDS:
         hint = re.sub(pattern, words, hint)
@@ -138,6 +152,8 @@ def failure(code: str, *details: Any) -> Error:
     """Returns the exception for an error code, or a plain `Error` if the code has no subclass."""
     if code == "session_expired":
         return SessionExpired(*details)
+    if code == "condition_failed" and details and MAY_BE_DEPLOYING in details[0]:
+        return Deploying(*details)
     kinds = {kind.code: kind for kind in Error.__subclasses__()}
     error = kinds.get(code, Error)(*details)
     error.code = code

@@ -8,20 +8,22 @@ import socket
 import sys
 import threading
 import time
-from typing import Callable, Sequence
+from typing import Callable, Sequence, TypeVar
 
 from ._calls import Calls
 from ._cluster import RENEWALS, BaseClient
-from ._errors import (Closed, Denied, Error, LocalError, Lost, NoQuorum, NotAcquired, NotFound,
-                      UnknownOutcome)
+from ._errors import (Closed, Denied, Deploying, Error, LocalError, Lost, NoQuorum, NotAcquired,
+                      NotFound, SshError, UnknownOutcome)
 from ._process import ProcessBound
 from ._requests import RETRIED, Failover, Request
 from ._txn import Compare
 from ._values import Fields, HasLeaseId, Text, as_bytes, field
-from ._waiting import BLOCKING, Flag, check_cancel, run_blocking, start_thread
+from ._waiting import BLOCKING, DeploymentWait, Flag, check_cancel, run_blocking, start_thread
+
+AnyLease = TypeVar("AnyLease", bound="BaseLease")
 
 NOTE_BYTES_MAX = 200
-# The client picks a random id for a lock's lease. These ids start far above the ids that the
+# The client picks a random id for each lease. These ids start far above the ids that the
 # cluster assigns.
 OWN_IDS_FROM = 1 << 62
 RETRY_SECONDS = 0.2
@@ -44,6 +46,15 @@ def holder_note() -> str:
     name = "".join(letter if letter.isprintable() else "?" for letter in program)
     note = name.encode()[:room] + place.encode(errors="replace")
     return note[:NOTE_BYTES_MAX].decode(errors="ignore")
+
+
+def random_lease_id() -> str:
+    """Chooses the id of a new lease.
+
+    A cluster that is deployed again assigns the same ids as its predecessor, so the holder of an
+    assigned id could renew or revoke another client's lease.
+    """
+    return f"{int.from_bytes(os.urandom(8), 'big') >> 2 | OWN_IDS_FROM:016x}"
 
 
 def closed_in_wait() -> Closed:
@@ -122,14 +133,15 @@ class BaseLease(HasLeaseId, ProcessBound):
         self._changed.set()
 
     async def _grant(self, calls: Calls, ttl: float) -> None:
-        operands = ["grant", str(ttl)]
-        try:
-            granted = await calls.write("lease", operands, None, [f"--note={holder_note()}"])
-        except Error as error:
-            if error.code != "usage":
-                raise
-            granted = await calls.write("lease", operands, None)  # Older nodes reject --note.
-        self._start(granted)
+        flags = [f"--note={holder_note()}", f"--id={random_lease_id()}"]
+        while True:
+            try:
+                return self._start(await calls.write("lease", ["grant", str(ttl)], None, flags))
+            except Error as error:
+                is_refused = error.code in ("usage", "condition_failed")
+                if not flags or not is_refused or isinstance(error, Deploying):
+                    raise
+                flags.pop()  # Older nodes reject --id, and still older ones also reject --note.
 
     async def _contend(self, calls: Calls, ttl: float, operands: Sequence[Text],
                        holders: int | None) -> Fields | None:
@@ -137,7 +149,7 @@ class BaseLease(HasLeaseId, ProcessBound):
 
         Returns None if the cluster does not support this, which is the case before version 6.
         """
-        self.id = f"{int.from_bytes(os.urandom(8), 'big') >> 2 | OWN_IDS_FROM:016x}"
+        self.id = random_lease_id()
         flags: list[Text] = [f"--id={self.id}", f"--note={holder_note()}"]
         flags += [flag + as_bytes(it) for flag, it in zip([b"--lock=", b"--value="], operands)]
         flags += [] if holders is None else [f"--holders={holders}"]
@@ -291,6 +303,41 @@ class BaseLease(HasLeaseId, ProcessBound):
             self._end()
         except Error:
             pass
+
+
+async def acquire_lock(new_lease: Callable[[], AnyLease], calls: Calls, verb: str,
+                       operands: Sequence[Text], holders: int | None, ttl: float,
+                       wait: float | None, cancel: Flag | None) -> AnyLease:
+    """Waits for a lock. If the waiter loses its lease or key, it queues again with a new lease."""
+    deadline = None if wait is None else time.monotonic() + wait
+    deployment, was_queued = DeploymentWait(), False
+
+    def is_late() -> bool:
+        return deadline is not None and time.monotonic() >= deadline
+
+    while True:
+        lease = new_lease()
+        try:
+            await lease._hold(calls, verb, operands, holders, ttl, deadline, cancel)
+            return lease
+        except (NotFound, Lost) as error:
+            if is_late() and isinstance(error, Lost):
+                raise
+            if is_late():
+                raise NotAcquired("the lock was not acquired: the lease expired during the wait",
+                                  "wait longer with wait=") from None
+            was_queued = True
+            deployment.reset()
+        except Deploying as error:
+            if is_late():
+                raise
+            await deployment.retry_after(calls.waiting, error)
+        except RETRIED as error:
+            if is_late() or not was_queued or isinstance(error, SshError):
+                raise
+        await calls.waiting.sleep(RETRY_SECONDS)
+        if calls.client._closing:
+            raise closed_in_wait()
 
 
 async def take_free_lock(calls: Calls, verb: str, operands: Sequence[Text], flags: Sequence[str],

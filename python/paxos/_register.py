@@ -12,12 +12,14 @@ from typing import Callable
 
 from ._calls import Calls
 from ._cluster import BaseClient
-from ._errors import Busy, Closed, Denied, Error, NoListener, NoQuorum, NotFound, UnknownOutcome
+from ._errors import (Busy, Closed, Denied, Deploying, Error, NoListener, NoQuorum, NotFound,
+                      UnknownOutcome)
 from ._lease import RETRY_SECONDS, BaseLease
 from ._process import ProcessBound
 from ._txn import Compare, Op
 from ._values import Event, Text, as_bytes
-from ._waiting import BLOCKING, FLAG_SECONDS, Waiters, Waiting, run_blocking, start_thread
+from ._waiting import (BLOCKING, FLAG_SECONDS, Waiters, Waiting, run_blocking, run_callback,
+                       start_thread)
 from ._watch import BaseWatch, EventCursor
 
 # The maximum delay between retries, and thus roughly the time to restore the key after an outage.
@@ -26,7 +28,7 @@ BACKOFF_SECONDS_MAX = 2
 DENIED_SECONDS = 10
 
 # Transient errors. `register` does not raise them, so that a service can start during an outage.
-PASSING = (NoQuorum, Busy, UnknownOutcome, NoListener, NotFound)
+PASSING = (NoQuorum, Busy, UnknownOutcome, NoListener, NotFound, Deploying)
 
 
 class BaseRegistration(ProcessBound):
@@ -38,7 +40,7 @@ class BaseRegistration(ProcessBound):
 
     def __init__(self, client: BaseClient, key: Text, value: Text, ttl: float) -> None:
         client._first_node()
-        self.error: Exception | None = None
+        self.error: BaseException | None = None
         self._client, self._ttl = client, ttl
         self._key, self._value = as_bytes(key), as_bytes(value)
         self._lease: BaseLease | None = None
@@ -95,8 +97,8 @@ class BaseRegistration(ProcessBound):
     def _run_checks(self, check: Callable[[], object], interval: float) -> None:
         while not self._is_over():
             try:
-                passed = bool(check())
-            except Exception as error:
+                passed = bool(run_callback(check, self._ttl))
+            except BaseException as error:
                 passed, self.error = False, error
             self._healthy_until = time.monotonic() + interval + self._ttl if passed else -math.inf
             self._pause(interval)

@@ -6,6 +6,7 @@ All changes of one revision become visible together.
 from __future__ import annotations
 
 import contextlib
+import threading
 import time
 import types
 from typing import Mapping, NamedTuple
@@ -131,13 +132,22 @@ class ViewCursor(Cursor[None]):
         self._held, self.reached = {}, revision
 
 
+class ViewReader:
+    """The position of one thread or task in a view: the last snapshot that it has received."""
+
+    given: Snapshot | None = None
+
+
+class ThreadViewReader(ViewReader, threading.local):
+    """A position that has a separate value in each thread."""
+
+
 class BaseView(ProcessBound):
     """The base class of the blocking view and the asyncio view."""
 
     def __init__(self, client: BaseClient, prefix: Text) -> None:
         client._first_node()
         self._client, self._prefix, self._state = client, as_bytes(prefix), ViewState()
-        self._given: Snapshot | None = None
         self._error: Exception | None = None
         self._cursor: ViewCursor | None = None
         self._watch: BaseWatch[None] | None = None
@@ -172,14 +182,15 @@ class BaseView(ProcessBound):
             self._watch.close()
         self._state.cut_off()
 
-    async def _changed(self, waiting: Waiting, timeout: float | None) -> Snapshot | None:
+    async def _changed(self, waiting: Waiting, reader: ViewReader,
+                       timeout: float | None) -> Snapshot | None:
         is_new = await self._state.waiters.until(
-            waiting, lambda: self.closed or self.snapshot() is not self._given, timeout)
+            waiting, lambda: self.closed or self.snapshot() is not reader.given, timeout)
         if self._error:
             raise self._error
         if self.closed or not is_new:
             return None
-        given = self._given = self.snapshot()
+        given = reader.given = self.snapshot()
         return given
 
     def _after_fork(self) -> None:
@@ -214,7 +225,7 @@ class BaseView(ProcessBound):
                 if self.closed or cursor is not self._cursor:
                     break
                 if isinstance(error, Error) and error.code in ("compacted", "future_revision"):
-                    cursor.reached = None
+                    cursor.reached = cursor.cluster_id = None
                 elif not (isinstance(error, LocalError) and self.is_loaded()):
                     self._error, self._ended = error, True
                 cursor.disconnected()

@@ -14,14 +14,19 @@ import select
 import socket
 import threading
 import time
-from typing import Any, Callable, Coroutine, Protocol, TypeVar
+from typing import Any, Awaitable, Callable, Coroutine, Protocol, TypeVar
 
-from ._errors import Cancelled, local_error
+from ._errors import Cancelled, Deploying, local_error
 
 T = TypeVar("T")
 
 # The polling interval for cancellation events, which cannot be waited on together with a socket.
 FLAG_SECONDS = 0.1
+
+# How long a watch or lock waits for a deployment to raise the cluster version, and the delay
+# between its attempts. The wait is limited because an old cluster returns the same error.
+DEPLOYMENT_SECONDS_MAX = 30
+DEPLOYMENT_RETRY_SECONDS = 0.5
 
 
 class Flag(Protocol):
@@ -64,6 +69,23 @@ class Waiting:
 
 
 BLOCKING = Waiting()
+
+
+class DeploymentWait:
+    """A limited wait for a deployment to finish. It starts at the first refused request."""
+
+    def __init__(self) -> None:
+        self._deadline = math.inf
+
+    def reset(self) -> None:
+        self._deadline = math.inf
+
+    async def retry_after(self, waiting: Waiting, error: Deploying) -> None:
+        """Sleeps until the next attempt is due, or raises `error` if the wait is over."""
+        self._deadline = min(self._deadline, time.monotonic() + DEPLOYMENT_SECONDS_MAX)
+        if time.monotonic() >= self._deadline:
+            raise error
+        await waiting.sleep(DEPLOYMENT_RETRY_SECONDS)
 
 
 class Waiters:
@@ -146,6 +168,15 @@ def run_blocking(call: Coroutine[Any, Any, T]) -> T:
         result: T = done.value
         return result
     raise AssertionError("a blocking call was suspended")
+
+
+def run_callback(callback: Callable[[], object], seconds: float | None = None) -> object:
+    """Calls a user's callback. An async one runs in a new event loop, for up to `seconds`."""
+    result = callback()
+    if not isinstance(result, Awaitable):
+        return result
+    import asyncio  # Imported here because it is slow to load, and few programs need it.
+    return asyncio.run(asyncio.wait_for(result, seconds))
 
 
 def start_thread(name: str, target: Callable[..., object], *args: object) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import math
 import threading
 import time
@@ -9,12 +10,12 @@ from typing import Generic, Optional
 
 from ._channel import Channel
 from ._cluster import BaseClient
-from ._errors import Closed, Error, NoQuorum
+from ._errors import Closed, Compacted, Deploying, Error, NoQuorum, cluster_replaced
 from ._probe import PROBE_POLL_SECONDS
 from ._process import ProcessBound
-from ._requests import RETRIED, Failover, Request
+from ._requests import RETRIED, Failover, Request, Requests
 from ._values import Entry, Event, Fields, Text, field, parse_answer
-from ._waiting import T, Waiting
+from ._waiting import DeploymentWait, T, Waiting
 
 RECONNECT_SECONDS = 0.2
 
@@ -23,6 +24,15 @@ class Cursor(Generic[T]):
     """Tracks the position in a stream, so that the stream can resume on a new connection."""
 
     gives_none = False
+    # The cluster that the position belongs to, once a node has reported its ID.
+    cluster_id: str | None = None
+
+    def check_cluster(self, line: Fields, oldest: int | None = None) -> None:
+        """Raises `Compacted` if `line` is from another cluster than the earlier lines."""
+        if reported := line.get("cluster_id"):
+            if self.cluster_id not in (None, reported):
+                raise cluster_replaced(oldest) from None
+            self.cluster_id = reported
 
     def request(self) -> Request:
         raise NotImplementedError
@@ -84,6 +94,8 @@ class BaseWatch(ProcessBound, Generic[T]):
     def __init__(self, client: BaseClient, cursor: Cursor[T]) -> None:
         self._client, self._cursor = client, cursor
         self._failover = Failover(client)
+        self._deployment = DeploymentWait()
+        self._has_started = False
         self._channel: Channel | None = None
         self._reading = threading.Lock()
         self._cancelled = False
@@ -163,7 +175,11 @@ class BaseWatch(ProcessBound, Generic[T]):
                 return None
             line = await channel.next_line(waiting, deadline)
             if line is not None:
-                return self._cursor.advance(parse_answer(line))
+                fields = parse_answer(line)
+                self._cursor.check_cluster(fields)
+                self._deployment.reset()
+                self._has_started = True
+                return self._cursor.advance(fields)
             if channel.ended and not self.closed:
                 await channel.succeeded(waiting)
                 raise channel.failure(NoQuorum)
@@ -173,4 +189,24 @@ class BaseWatch(ProcessBound, Generic[T]):
             if not self._failover.leave(node, error):
                 raise
             await waiting.sleep(RECONNECT_SECONDS)
+        except Deploying as error:
+            self._hang_up()
+            self._cursor.disconnected()
+            await self._deployment.retry_after(waiting, error)
+        except Error as error:
+            await self._check_replacement(waiting, error)
+            raise
         return None
+
+    async def _check_replacement(self, waiting: Waiting, error: Error) -> None:
+        """Raises a more specific error if a replacement of the cluster has caused `error`."""
+        if error.code == "future_revision" and self._has_started:
+            raise cluster_replaced() from None
+        if isinstance(error, Compacted) and self._cursor.cluster_id:
+            status: Fields = {}
+            # Close the stream first, so that no later line is delivered if this wait is cancelled.
+            self._hang_up()
+            with contextlib.suppress(Error):
+                requests = Requests(self._client, waiting)
+                status = await requests.call(Request("status", []), lane=None)
+            self._cursor.check_cluster(status, error.revision)

@@ -10,16 +10,16 @@ import asyncio
 import contextlib
 import inspect
 import socket
-import time
+import weakref
 from typing import (Any, AsyncContextManager, AsyncIterator, Callable, Coroutine, Generator, List,
                     Sequence, TypeVar, overload)
 
 from ._calls import Calls
 from ._cluster import BaseClient
-from ._lease import BaseLease, close_client
+from ._lease import BaseLease, acquire_lock, close_client
 from ._register import BaseRegistration
 from ._values import Entry, Event, Fields, History, LeaseOrId, LockInfo, Text, entry
-from ._view import BaseView, Snapshot
+from ._view import BaseView, Snapshot, ViewReader
 from ._waiting import Flag, T, Waiting, Wakeup
 from ._watch import BaseWatch, EventCursor, LeaderCursor
 
@@ -38,11 +38,24 @@ def _call_soon(loop: asyncio.AbstractEventLoop, callback: Callable[[], object]) 
 
 def _for_thread(check: Callable[[], object], seconds: float) -> Callable[[], object]:
     """Wraps `check` so that another thread can run it in the current event loop."""
-    async def run() -> object:
-        result = check()
-        return await asyncio.wait_for(result, seconds) if inspect.isawaitable(result) else result
+    async def in_loop() -> bool | BaseException:
+        try:
+            result = check()
+            return bool(await result if inspect.isawaitable(result) else result)
+        except (SystemExit, KeyboardInterrupt) as error:
+            return error  # A task that raises one of these stops the whole event loop.
+
+    def in_thread() -> bool:
+        if loop.is_closed():
+            return False
+        limited = asyncio.wait_for(in_loop(), seconds)
+        outcome = asyncio.run_coroutine_threadsafe(limited, loop).result()
+        if isinstance(outcome, BaseException):
+            raise outcome
+        return outcome
+
     loop = asyncio.get_running_loop()
-    return lambda: not loop.is_closed() and asyncio.run_coroutine_threadsafe(run(), loop).result()
+    return in_thread
 
 
 class _LoopWakeup(Wakeup):
@@ -280,11 +293,11 @@ class Client(BaseClient):
     async def _hold(self, verb: str | None, operands: Sequence[Text], holders: int | None,
                     ttl: float, wait: float | None,
                     on_lost: Callable[[Lease], object] | None, cancel: Flag | None = None) -> Lease:
-        deadline = None if wait is None else time.monotonic() + wait
-        lease = Lease(self)
         if verb:
-            await lease._hold(self._calls, verb, operands, holders, ttl, deadline, cancel)
+            lease = await acquire_lock(lambda: Lease(self), self._calls, verb, operands, holders,
+                                       ttl, wait, cancel)
         else:
+            lease = Lease(self)
             await lease._grant(self._calls, ttl)
         if on_lost:
             lease.on_lost(on_lost)
@@ -322,12 +335,38 @@ class Watch(BaseWatch[T], AsyncIterator[T]):
 class View(BaseView, AsyncIterator[Snapshot]):
     """A live copy of the keys under a prefix. Iterating yields the latest state after changes."""
 
+    def __init__(self, client: BaseClient, prefix: Text) -> None:
+        self._readers: weakref.WeakKeyDictionary[asyncio.Task[Any], ViewReader]
+        self._readers = weakref.WeakKeyDictionary()
+        # The task that received a snapshot most recently.
+        self._last_task: asyncio.Task[Any] | None = None
+        super().__init__(client, prefix)
+
+    def _reader(self, start: Snapshot | None) -> ViewReader:
+        """Returns the current task's position, which is `start` if the task is new."""
+        task = asyncio.current_task()
+        assert task
+        if task not in self._readers:
+            reader = self._readers[task] = ViewReader()
+            reader.given = start
+        return self._readers[task]
+
+    def __aiter__(self) -> View:
+        self._reader(None)
+        return self
+
     async def changed(self, timeout: float | None = None) -> Snapshot | None:
-        """Waits until the view has changed since the last call, and returns the latest snapshot.
+        """Waits for a change since this task's last call, and returns the latest snapshot.
 
         Returns None if `timeout` seconds pass or the view is closed.
         """
-        return await self._changed(_IN_LOOP, timeout)
+        # A new task continues where a finished task stopped, because `asyncio.wait_for` may run
+        # each call of a loop in a task of its own.
+        last = self._last_task
+        reader = self._reader(self._readers[last].given if last and last.done() else None)
+        if found := await self._changed(_IN_LOOP, reader, timeout):
+            self._last_task = asyncio.current_task()
+        return found
 
     async def __anext__(self) -> Snapshot:
         found = await self.changed()

@@ -28,11 +28,12 @@ def shows(view: View, entries: list[paxos.Entry]) -> bool:
 
 
 def test_an_empty_prefix_is_loaded(either: Client, key: str) -> None:
-    with ThreadPoolExecutor() as pool, either.view(key) as view:
+    with ThreadPoolExecutor(1) as pool, either.view(key) as view:
         empty = next(view)
         assert view.is_loaded() and not view.is_cut_off() and view.changed(0.1) is None
         answer = either.txn([], [Op.put(key.encode() + b"\xff", ""), Op.put(key, b"\xfe")])
         assert next(view).revision == answer["revision"] and shows(view, either.list(key))
+        assert pool.submit(view.changed).result(PATIENCE) is view.snapshot()
         rest = pool.submit(lambda: list(view))
         either.close()
         assert rest.result(PATIENCE) == [] and not empty.items
@@ -44,6 +45,34 @@ def test_a_change_needs_no_list(either: Client, key: str, monkeypatch: pytest.Mo
         next(view)
         either.txn([], [Op.put(key + name, "v") for name in "ab"])
         assert len(next(view).items) == 2 and view._cursor and view._cursor._has_marks
+
+
+def test_each_thread_gets_every_update(client: Client, key: str) -> None:
+    with ThreadPoolExecutor(1) as one, ThreadPoolExecutor(1) as other, client.view(key) as view:
+        for count in range(3):
+            for thread in one, other:
+                state = thread.submit(view.changed, PATIENCE).result()
+                assert state and len(state.items) == count
+            client.put(f"{key}/{count}", "")
+
+
+def test_each_task_gets_every_update(cluster: Cluster, key: str) -> None:
+    async def follow(view: aio.View, sizes: asyncio.Queue[int]) -> None:
+        async for state in view:
+            sizes.put_nowait(len(state.items))
+
+    async def main() -> None:
+        sizes: asyncio.Queue[int] = asyncio.Queue()
+        async with aio.Client(cluster.config, 20) as client, client.view(key) as view:
+            assert await asyncio.create_task(view.changed())
+            assert not await asyncio.create_task(view.changed(0.01))
+            tasks = [asyncio.create_task(follow(view, sizes)) for _ in range(2)]
+            for count in range(3):
+                for _ in tasks:
+                    assert await asyncio.wait_for(sizes.get(), PATIENCE) == count
+                await client.put(f"{key}/{count}", "")
+        await asyncio.gather(*tasks)
+    asyncio.run(main())
 
 
 def test_a_refusal_ends_it(client: Client) -> None:

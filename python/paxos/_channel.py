@@ -192,12 +192,12 @@ class SshChannel(Channel):
         # An sshd would penalise each retry after a failed verification of its host key.
         is_local = re.search(SSH_LOCAL, reason) or (
             self._is_logging_in and "Host key verification failed" in reason)
-        if not is_local and re.search(NOT_SENT, reason):
-            return super().failure(NoQuorum)
         if not is_local and re.search(r"Permission denied \(|Too many authentication", reason):
             faults = filter(None, map(certificate_fault, self._certificates))
             return Denied(f"the login for {self.node} was refused: {reason}",
                           next(faults, "check the key and the certificate in the ssh_config"))
+        if not is_local and re.search(NOT_SENT, reason):
+            return super().failure(NoQuorum)
         status = self._ssh.returncode
         if status in SSH_BROKEN and (unsent or lost is NoQuorum):
             return SshError(f"ssh ended with status {status}: {reason or 'no message'}",

@@ -161,7 +161,7 @@ fn answer_of(mut getent: Child, port: u16, limit: Duration) -> io::Result<Vec<So
     if answer.is_err() {
         let _ended_already = getent.kill();
     }
-    // Ignore the exit status: `paxos lock` reaps all its children, and may already have taken it.
+    // Ignore the exit status: when `paxos` runs a command, its reaper may already have taken it.
     let _status = getent.wait();
     let answer = answer?;
     let addresses = addresses(&String::from_utf8_lossy(&answer), port);

@@ -9,15 +9,16 @@ use super::gate::GATE;
 use super::guard::{Guard, KILLED_WAIT_MAX, LOOK_EVERY, Orders};
 use super::terminal::{Terminal, WANTED};
 use super::{leftovers, nesting, spawn};
-use crate::cli::paxos::signals::{ENDING, RELOADING, STOPPING, Sender, Signals};
+use crate::cli::output;
+use crate::cli::paxos::child::{Child, Reaper};
+use crate::cli::paxos::signals::{ENDING, STOPPING, Sender, Signals};
 use crate::cli::process_group::is_gone;
-use crate::cli::{exit, output};
 use crate::recipes::clock::Moment;
 use crate::recipes::lease::{Tenure, lost};
 use crate::recipes::lock::HeldLock;
 use crate::wire::error::{Code, Failure};
 use crate::wire::words::recipe::HoldPlan;
-use rustix::process::{Pid, Signal, WaitOptions, kill_process, kill_process_group, wait, waitpid};
+use rustix::process::{Pid, Signal, WaitOptions, kill_process_group, waitpid};
 use std::ffi::OsStr;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
@@ -37,6 +38,8 @@ const TERMINAL_EVERY: Duration = Duration::from_millis(200);
 
 /// The command, its process group and its helpers.
 pub(super) struct Job {
+    command: Child,
+    reaper: Reaper,
     group: Pid,
     guard: Guard,
     tenure: Arc<Tenure>,
@@ -46,7 +49,6 @@ pub(super) struct Job {
     signals_group: bool,
     /// Whether SIGTERM or SIGINT has already been forwarded to the command.
     was_asked_to_end: bool,
-    exit: Option<u8>,
     has_group_gone: bool,
     terminal: Option<Terminal>,
     ear: Option<Ear>,
@@ -56,18 +58,22 @@ impl Job {
     pub(super) async fn start(
         holder: &HeldLock,
         plan: &HoldPlan,
+        reaper: Reaper,
         signals: Signals,
     ) -> Result<Job, Failure> {
-        let more = [Signal::CHILD, Signal::TSTP, Signal::WINCH, WANTED];
-        let uncaught = if plan.ignores_reload { &[] } else { &RELOADING[..] };
-        let signals = signals.and(Signals::of(&[&more[..], uncaught].concat())?);
-        Job::spawn(holder, plan, signals).await.map_err(|error| {
+        let signals = signals.and(Signals::of(&[Signal::CHILD, Signal::TSTP, WANTED])?);
+        Job::spawn(holder, plan, reaper, signals).await.map_err(|error| {
             let message = format!("cannot start the command: {error}");
             Failure::new(Code::Internal, message, "check the limits on open files and processes")
         })
     }
 
-    async fn spawn(holder: &HeldLock, plan: &HoldPlan, signals: Signals) -> io::Result<Job> {
+    async fn spawn(
+        holder: &HeldLock,
+        plan: &HoldPlan,
+        reaper: Reaper,
+        signals: Signals,
+    ) -> io::Result<Job> {
         // Reap orphans in this process. A container's PID 1 may not reap them, and their zombies
         // would keep the group alive forever.
         #[cfg(target_os = "linux")]
@@ -80,11 +86,14 @@ impl Job {
         gate.env("PAXOS_LOCK_LEASE", holder.tenure.id.to_string());
         gate.env(nesting::VARIABLE, &guard.name);
         gate.env(crate::ctrl_c::LOCK_PID, std::process::id().to_string());
-        let group = Pid::from_child(&gate.spawn()?);
+        let command = reaper.spawn(&mut gate)?;
+        let group = command.pid;
         if !waitpid(Some(group), WaitOptions::UNTRACED)?.is_some_and(|(_, it)| it.stopped()) {
             return Err(io::Error::other("its process ended before it began"));
         }
         let mut job = Job {
+            command,
+            reaper,
             group,
             guard,
             tenure: Arc::clone(&holder.tenure),
@@ -92,7 +101,6 @@ impl Job {
             signals,
             signals_group: plan.signals_group,
             was_asked_to_end: false,
-            exit: None,
             has_group_gone: false,
             terminal: Terminal::open(),
             ear: None,
@@ -146,16 +154,11 @@ impl Job {
         self.terminal.iter().for_each(|terminal| terminal.take_back(self.group));
     }
 
-    /// Reaps all exited children, including adopted orphans. Records the command's exit status and
-    /// whether its group has exited.
+    /// Reaps all exited children, including adopted orphans. Records whether the command's group
+    /// has exited.
     fn reap(&mut self) {
-        while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
-            if pid == self.group && self.exit.is_none() {
-                let by_exit = status.exit_status().and_then(|exit| u8::try_from(exit).ok());
-                self.exit = by_exit.or(status.terminating_signal().map(exit::by_signal));
-            }
-        }
-        if self.exit.is_some() && !self.has_group_gone && is_gone(self.group) {
+        self.reaper.reap();
+        if self.command.status().is_some() && !self.has_group_gone && is_gone(self.group) {
             self.has_group_gone = true;
             self.guard.tell_gone();
         }
@@ -172,7 +175,7 @@ impl Job {
     pub(super) async fn wait(&mut self) -> Result<u8, Failure> {
         let exit = loop {
             self.reap();
-            if let Some(exit) = self.exit {
+            if let Some(exit) = self.command.status() {
                 break exit;
             }
             self.offer_terminal();
@@ -227,9 +230,7 @@ impl Job {
             // meant for the command.
             _ if is_of_terminal && STOPPING.contains(&signal) => {}
             _ if self.signals_group || is_of_terminal || is_second => self.signal(signal),
-            // The command's PID cannot be reused until the command is reaped.
-            _ if self.exit.is_none() => _ = kill_process(self.group, signal),
-            _ => {}
+            _ => self.command.signal(signal),
         }
         // A command that is waiting for the terminal is suspended, and must be resumed to handle
         // the signal.

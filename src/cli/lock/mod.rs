@@ -22,7 +22,8 @@ mod nesting;
 mod spawn;
 mod terminal;
 
-use super::paxos::signals::{RELOADING, STOPPING, Sender, Signals};
+use super::paxos::child::Reaper;
+use super::paxos::signals::{ENDING, RELOADING, Sender, Signals};
 use super::{exit, output};
 use crate::recipes::Ask;
 use crate::recipes::lease::own_note;
@@ -37,14 +38,13 @@ use std::time::Duration;
 
 /// Waits for the lock, runs the command, and returns its exit status.
 pub(super) async fn run(client: &impl Ask, plan: &HoldPlan) -> Result<u8, Failure> {
-    let reloading = if plan.ignores_reload { &RELOADING[..] } else { &[] };
-    let mut signals = Signals::ending()?.and(Signals::of(&[reloading, &STOPPING].concat())?);
+    let (reaper, mut signals) = (Reaper::start()?, Signals::forwarded()?);
     let mut status = 0;
     let stop = async { status = exit::by_signal(ends_the_wait(&mut signals, plan).await.as_raw()) };
     let note = plan.note.clone().unwrap_or_else(|| own_note(OsStr::from_bytes(&plan.command[0])));
     let acquired = HeldLock::acquire(client, &plan.lock, plan.ttl_seconds, &note, stop).await?;
     let Some(mut holder) = acquired else { return Ok(status) };
-    let (ended, at_least) = match Job::start(&holder, plan, signals).await {
+    let (ended, at_least) = match Job::start(&holder, plan, reaper, signals).await {
         Ok(mut job) => {
             let ended = supervise(client, &mut holder, &mut job).await;
             if !job.stop().await {
@@ -72,8 +72,9 @@ async fn ends_the_wait(signals: &mut Signals, plan: &HoldPlan) -> Signal {
     loop {
         match signals.next_with_sender().await {
             (Signal::HUP, sender) if plan.ignores_reload && sender != Sender::Terminal => {}
-            (signal, _) if RELOADING.contains(&signal) || STOPPING.contains(&signal) => {}
-            (signal, _) => return signal,
+            (signal, _) if RELOADING.contains(&signal) && !plan.ignores_reload => return signal,
+            (signal, _) if ENDING.contains(&signal) => return signal,
+            _ => {}
         }
     }
 }

@@ -1,14 +1,98 @@
-//! Runs a child process in the same process group as `paxos`, and forwards signals to it.
+//! Supervises the child processes of `lock`, `elect`, `register` and `watch`: starts them, forwards
+//! signals to them, and collects their exit statuses.
+//!
+//! This code must run on a single-threaded runtime. A child then cannot be reaped, and its PID
+//! reused, between the check that the child exists and the delivery of a signal.
 
-use super::signals::{STOPPING, Sender, Signals};
+use super::signals::{ENDING, STOPPING, Sender, Signals};
 use crate::cli::{exit, output};
+use crate::wire::error::{Code, Failure};
 use crate::wire::show::escape::printable;
-use rustix::process::{Pid, Signal, getpid, kill_process};
+use nix::sys::signal::{SIGCHLD, SigSet};
+use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, getpid, kill_process, wait};
+use std::collections::HashMap;
 use std::ffi::OsStr;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::process::ExitStatusExt;
-use tokio::process::{Child, Command};
+use std::process::Command;
+use std::sync::{Arc, Mutex, PoisonError};
+use tokio::sync::watch;
+
+/// Reaps every child of this process, including the orphans that it inherits as a container's first
+/// process. A process needs exactly one reaper, and only children that were started with
+/// [`Reaper::spawn`] have a reliable exit status.
+#[derive(Clone)]
+pub(in crate::cli) struct Reaper {
+    running: Arc<Mutex<HashMap<Pid, watch::Sender<Option<u8>>>>>,
+}
+
+impl Reaper {
+    /// Starts a task that reaps children until the runtime shuts down.
+    pub(in crate::cli) fn start() -> Result<Reaper, Failure> {
+        let mut exits = Signals::of(&[Signal::CHILD])?;
+        // The signal mask is inherited, and the parent process may have blocked SIGCHLD.
+        let _never_fails = SigSet::from(SIGCHLD).thread_unblock();
+        let reaper = Reaper { running: Arc::default() };
+        let in_task = reaper.clone();
+        tokio::spawn(async move {
+            loop {
+                in_task.reap();
+                exits.next().await;
+            }
+        });
+        Ok(reaper)
+    }
+
+    pub(in crate::cli) fn spawn(&self, command: &mut Command) -> io::Result<Child> {
+        let pid = Pid::from_child(&command.spawn()?);
+        let (sender, status) = watch::channel(None);
+        self.running.lock().unwrap_or_else(PoisonError::into_inner).insert(pid, sender);
+        Ok(Child { pid, status })
+    }
+
+    /// Reaps the children that have already exited, without blocking.
+    pub(in crate::cli) fn reap(&self) {
+        let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
+            if let Some(sender) = running.remove(&pid) {
+                sender.send_replace(Some(shell_status(status)));
+            }
+        }
+    }
+}
+
+/// Returns the exit code, or 128 plus the signal number if the process was killed.
+fn shell_status(status: WaitStatus) -> u8 {
+    let by_exit = status.exit_status().and_then(|code| u8::try_from(code).ok());
+    by_exit.or(status.terminating_signal().map(exit::by_signal)).unwrap_or(Code::Internal.exit())
+}
+
+/// A handle to a child process. Dropping the handle does not affect the process.
+#[derive(Clone)]
+pub(in crate::cli) struct Child {
+    pub(in crate::cli) pid: Pid,
+    status: watch::Receiver<Option<u8>>,
+}
+
+impl Child {
+    /// Returns the exit status as a shell reports it, or `None` until the child has been reaped.
+    pub(in crate::cli) fn status(&self) -> Option<u8> {
+        *self.status.borrow()
+    }
+
+    /// Waits for the child to exit, and returns its status. Cancel safe.
+    pub(super) async fn wait(&self) -> u8 {
+        let _reaper_is_alive = self.status.clone().wait_for(Option::is_some).await.is_ok();
+        self.status().unwrap_or(Code::Internal.exit())
+    }
+
+    /// Sends a signal, unless the child has been reaped and its PID may have been reused.
+    pub(in crate::cli) fn signal(&self, signal: Signal) {
+        if self.status().is_none() {
+            let _may_have_exited = kill_process(self.pid, signal);
+        }
+    }
+}
 
 /// Builds a command from a program name and its arguments. `words` must not be empty.
 pub(super) fn command(words: &[Vec<u8>]) -> Command {
@@ -23,39 +107,46 @@ pub(in crate::cli) fn cannot_run(program: &[u8], error: &io::Error) -> u8 {
     if error.kind() == io::ErrorKind::NotFound { exit::NOT_FOUND } else { exit::NOT_RUNNABLE }
 }
 
-/// Waits for the child, and returns its exit code, or 128 plus the signal number if it was killed.
-/// Cancel safe.
-pub(super) async fn ended(child: &mut Child) -> u8 {
-    let status = child.wait().await.ok();
-    let by_exit = status.and_then(|it| u8::try_from(it.code()?).ok());
-    by_exit.or_else(|| status?.signal().map(exit::by_signal)).unwrap_or(1)
-}
-
-/// Returns the child's PID, or `None` if the child has been reaped.
-pub(super) fn pid(child: &Child) -> Option<Pid> {
-    Pid::from_raw(child.id()?.cast_signed())
-}
-
-/// Forwards a signal unless the child has already received it. The terminal sends signals to the
-/// whole process group, except that a hangup goes only to the session leader.
-pub(super) fn pass_on(child: &Child, (signal, sender): (Signal, Sender)) {
+/// Forwards a signal to a child in the process group of `paxos`, unless the child has already
+/// received it. The terminal sends signals to the whole process group, except that a hangup goes
+/// only to the session leader.
+pub(super) fn forward(child: Option<&Child>, (signal, sender): (Signal, Sender)) {
     let is_shared = sender == Sender::Terminal
         && !(signal == Signal::HUP && nix::unistd::getsid(None) == Ok(nix::unistd::getpid()));
     if is_shared && STOPPING.contains(&signal) {
-        // The signal suspended the child. Suspend this process too, so that the shell sees a
-        // stopped job and can resume it.
+        // The signal suspended the rest of the group. Suspend this process too, so that the shell
+        // sees a stopped job and can resume it.
         let _is_alive = kill_process(getpid(), Signal::STOP);
-    } else if let Some(pid) = pid(child).filter(|_| !is_shared) {
-        let _may_have_ended = kill_process(pid, signal);
+    }
+    let Some(child) = child else { return };
+    if !is_shared {
+        child.signal(signal);
+    }
+    // A suspended child must be resumed to handle the signal.
+    if ENDING.contains(&signal) {
+        child.signal(Signal::CONT);
     }
 }
 
-/// Forwards signals until the child exits, and returns its exit status.
-pub(super) async fn attend(child: &mut Child, signals: &mut Signals) -> u8 {
+/// Forwards signals until one of `wanted` arrives, and returns that signal without forwarding it.
+/// Cancel safe.
+pub(super) async fn forward_until(
+    child: Option<&Child>,
+    signals: &mut Signals,
+    wanted: &[Signal],
+) -> (Signal, Sender) {
     loop {
-        tokio::select! {
-            status = ended(child) => return status,
-            signal = signals.next_with_sender() => pass_on(child, signal),
+        match signals.next_with_sender().await {
+            received if wanted.contains(&received.0) => return received,
+            received => forward(child, received),
         }
+    }
+}
+
+/// Forwards signals until the child exits.
+pub(super) async fn forward_until_exit(child: &Child, signals: &mut Signals) {
+    tokio::select! {
+        _ = child.wait() => {}
+        _ = forward_until(Some(child), signals, &[]) => {}
     }
 }

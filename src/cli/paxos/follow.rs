@@ -3,8 +3,8 @@
 //!
 //! The command never receives partial input, and values are never passed as command-line arguments.
 
-use super::child;
-use super::signals::Signals;
+use super::child::{self, Child, Reaper};
+use super::signals::{ENDING, Signals};
 use crate::cli::exit;
 use crate::recipes::Ask;
 use crate::recipes::mirror::Mirror;
@@ -13,11 +13,10 @@ use crate::wire::client_request::KeyRange;
 use crate::wire::error::Failure;
 use crate::wire::words::recipe::FollowPlan;
 use futures::future::OptionFuture;
-use rustix::process::Signal;
+use std::cell::RefCell;
 use std::fs::File;
 use std::io::{self, Seek, Write};
 use std::time::Duration;
-use tokio::process::Child;
 use tokio::time::{Instant, sleep_until};
 
 /// The initial and maximum delay before a failed command is retried. The delay doubles after each
@@ -37,7 +36,7 @@ fn input(bytes: &[u8]) -> io::Result<File> {
 }
 
 /// Starts the command. Returns `None` if the key does not exist and `plan.runs_if_absent` is false.
-fn start(plan: &FollowPlan, mirror: &Mirror) -> io::Result<Option<Child>> {
+fn start(reaper: &Reaper, plan: &FollowPlan, mirror: &Mirror) -> io::Result<Option<Child>> {
     let mut command = child::command(&plan.command);
     command.env("PAXOS_WATCH_REVISION", mirror.revision.unwrap_or_default().to_string());
     command.env_remove("PAXOS_WATCH_ABSENT");
@@ -50,23 +49,30 @@ fn start(plan: &FollowPlan, mirror: &Mirror) -> io::Result<Option<Child>> {
         }
         _ => input(&export_lines(mirror.items.values())),
     };
-    command.stdin(state?).spawn().map(Some)
+    reaper.spawn(command.stdin(state?)).map(Some)
 }
 
-/// Watches until a signal arrives or the command has succeeded `plan.limit` times. Waits for a
-/// running command to exit, then returns the exit status for `paxos`.
+/// Watches until a termination signal arrives or the command has succeeded `plan.limit` times.
+/// Waits for a running command to exit, then returns the exit status for `paxos`.
 pub(super) async fn run(cluster: &impl Ask, plan: &FollowPlan) -> Result<u8, Failure> {
-    let (mut signals, _to_wait) = (Signals::ending()?, Signals::of(&[Signal::CHILD])?);
-    let mut running = None;
-    let ended = tokio::select! {
-        ended = follow(cluster, plan, &mut running) => ended,
-        signal = signals.next_with_sender() => {
-            running.iter().for_each(|run| child::pass_on(run, signal));
-            Ok(exit::by_signal(signal.0.as_raw()))
+    let (reaper, mut signals) = (Reaper::start()?, Signals::forwarded()?);
+    let running = RefCell::new(None);
+    let terminated = async {
+        loop {
+            let (signal, sender) = signals.next_with_sender().await;
+            child::forward(running.borrow().as_ref(), (signal, sender));
+            if ENDING.contains(&signal) {
+                return exit::by_signal(signal.as_raw());
+            }
         }
     };
-    if let Some(run) = &mut running {
-        child::attend(run, &mut signals).await;
+    let ended = tokio::select! {
+        biased;
+        status = terminated => Ok(status),
+        ended = follow(cluster, plan, &reaper, &running) => ended,
+    };
+    if let Some(run) = running.into_inner() {
+        child::forward_until_exit(&run, &mut signals).await;
     }
     ended
 }
@@ -74,12 +80,14 @@ pub(super) async fn run(cluster: &impl Ask, plan: &FollowPlan) -> Result<u8, Fai
 async fn follow(
     cluster: &impl Ask,
     plan: &FollowPlan,
-    running: &mut Option<Child>,
+    reaper: &Reaper,
+    running: &RefCell<Option<Child>>,
 ) -> Result<u8, Failure> {
     let (mut mirror, mut left) = (Mirror::new(plan.keys.clone()), plan.limit.unwrap_or(u64::MAX));
     let (mut due, mut pause, mut has_run) = (None, PAUSES.0, false);
     while left > 0 {
-        let turn = OptionFuture::from(due.filter(|_| running.is_none()).map(sleep_until));
+        let current = running.borrow().clone();
+        let turn = OptionFuture::from(due.filter(|_| current.is_none()).map(sleep_until));
         let status = tokio::select! {
             has_changed = mirror.next(cluster) => {
                 if has_changed? {
@@ -87,12 +95,13 @@ async fn follow(
                 }
                 continue;
             }
-            Some(status) = OptionFuture::from(running.as_mut().map(child::ended)) => status,
+            Some(status) = OptionFuture::from(current.as_ref().map(Child::wait)) => status,
             Some(()) = turn => {
                 due = None;
-                match start(plan, &mirror).map_err(|it| child::cannot_run(&plan.command[0], &it)) {
+                let started = start(reaper, plan, &mirror);
+                match started.map_err(|it| child::cannot_run(&plan.command[0], &it)) {
                     Ok(run) => {
-                        *running = run;
+                        running.replace(run);
                         continue;
                     }
                     // If the command has never started, its name is probably mistyped, so do not
@@ -102,7 +111,8 @@ async fn follow(
                 }
             }
         };
-        (*running, has_run) = (None, true);
+        running.replace(None);
+        has_run = true;
         if status == 0 {
             (left, pause) = (left - 1, PAUSES.0);
         } else {

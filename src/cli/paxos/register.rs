@@ -3,8 +3,9 @@
 //!
 //! The command is never stopped because of a cluster failure.
 
-use super::child;
-use super::signals::{RELOADING, STOPPING, Signals};
+use super::child::{self, Child, Reaper};
+use super::signals::{ENDING, Signals};
+use crate::cli::exit;
 use crate::recipes::Ask;
 use crate::recipes::lease::own_note;
 use crate::recipes::register::Registrar;
@@ -14,9 +15,9 @@ use rustix::process::{Signal, kill_process_group};
 use std::convert::Infallible;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
-use std::process::Stdio;
+use std::os::unix::process::CommandExt;
+use std::process::{Command, Stdio};
 use std::time::Duration;
-use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 
 /// The timeout for a health check. If the check interval is longer, the interval is used instead.
@@ -28,17 +29,19 @@ struct Check(Child);
 
 impl Drop for Check {
     fn drop(&mut self) {
-        let _may_be_gone = child::pid(&self.0).map(|it| kill_process_group(it, Signal::KILL));
+        if self.0.status().is_none() {
+            let _may_be_gone = kill_process_group(self.0.pid, Signal::KILL);
+        }
     }
 }
 
 /// Runs the health check once. The error describes how the check failed.
-async fn check((line, pause): &(Vec<u8>, Duration)) -> Result<(), String> {
+async fn check(reaper: &Reaper, (line, pause): &(Vec<u8>, Duration)) -> Result<(), String> {
     let (mut shell, limit) = (Command::new("/bin/sh"), CHECK_TIME.max(*pause));
     shell.arg("-c").arg(OsStr::from_bytes(line)).process_group(0);
-    let spawned = shell.stdin(Stdio::null()).stdout(Stdio::null()).spawn();
-    let mut run = Check(spawned.map_err(|error| format!("cannot be run ({error})"))?);
-    match timeout(limit, child::ended(&mut run.0)).await {
+    let spawned = reaper.spawn(shell.stdin(Stdio::null()).stdout(Stdio::null()));
+    let run = Check(spawned.map_err(|error| format!("cannot be run ({error})"))?);
+    match timeout(limit, run.0.wait()).await {
         Ok(0) => Ok(()),
         Ok(status) => Err(format!("failed with {status}")),
         Err(_) => Err(format!("took longer than {limit:?}")),
@@ -50,16 +53,21 @@ pub(super) async fn run(cluster: &impl Ask, plan: &RegisterPlan) -> Result<u8, F
     let note = own_note(OsStr::from_bytes(&plan.command[0]));
     let mut registrar =
         Registrar::new(plan.key.clone(), plan.value.clone(), plan.ttl_seconds, note);
-    registrar.try_rights(cluster).await?;
-    let more = Signals::of(&[&RELOADING[..], &STOPPING, &[Signal::WINCH]].concat())?;
-    let (mut signals, _to_wait) = (Signals::ending()?.and(more), Signals::of(&[Signal::CHILD])?);
-    let mut command = match child::command(&plan.command).spawn() {
+    let (reaper, mut signals) = (Reaper::start()?, Signals::forwarded()?);
+    tokio::select! {
+        biased;
+        (signal, _) = child::forward_until(None, &mut signals, &ENDING) => {
+            return Ok(exit::by_signal(signal.as_raw()));
+        }
+        allowed = registrar.try_rights(cluster) => allowed?,
+    }
+    let command = match reaper.spawn(&mut child::command(&plan.command)) {
         Ok(command) => command,
         Err(error) => return Ok(child::cannot_run(&plan.command[0], &error)),
     };
     let status = tokio::select! {
-        status = child::attend(&mut command, &mut signals) => status,
-        never = keep(cluster, plan, &mut registrar) => match never {},
+        () = child::forward_until_exit(&command, &mut signals) => command.wait().await,
+        never = keep(cluster, plan, &reaper, &mut registrar) => match never {},
     };
     withdraw(cluster, &mut registrar).await;
     Ok(status)
@@ -71,11 +79,16 @@ async fn withdraw(cluster: &impl Ask, registrar: &mut Registrar) {
     }
 }
 
-async fn keep(cluster: &impl Ask, plan: &RegisterPlan, registrar: &mut Registrar) -> Infallible {
+async fn keep(
+    cluster: &impl Ask,
+    plan: &RegisterPlan,
+    reaper: &Reaper,
+    registrar: &mut Registrar,
+) -> Infallible {
     let Some(wanted) = &plan.check else { return registrar.keep(cluster).await };
-    let (mut result, next) = (check(wanted).await, async || {
+    let (mut result, next) = (check(reaper, wanted).await, async || {
         sleep(wanted.1).await;
-        check(wanted).await
+        check(reaper, wanted).await
     });
     loop {
         if let Err(why) = &result {

@@ -45,6 +45,11 @@ impl Signals {
         Signals::of(&ENDING)
     }
 
+    /// Installs handlers for all signals that `paxos` forwards to a command that it runs.
+    pub(crate) fn forwarded() -> Result<Signals, Failure> {
+        Signals::of(&[&ENDING[..], &RELOADING, &STOPPING, &[Signal::WINCH]].concat())
+    }
+
     /// Installs handlers for `signals`. Skips signals that are already ignored, such as SIGHUP
     /// under `nohup`.
     pub(crate) fn of(signals: &[Signal]) -> Result<Signals, Failure> {

@@ -78,9 +78,12 @@ impl Registrar {
             let found = Pages::new(KeyRange::Key(self.key.clone()), None).next(cluster).await?;
             self.replaces = found.into_iter().flatten().next().map(|item| item.revision);
         }
+        // If this future is cancelled, the put may still be applied.
+        let had_put = std::mem::replace(&mut self.has_put, true);
         let result = txn(cluster, put).await;
         self.replaces.take_if(|_| result.is_ok());
-        self.has_put |= result.as_ref().err().is_none_or(|it| it.code == Code::UnknownOutcome);
+        self.has_put =
+            had_put || result.as_ref().err().is_none_or(|it| it.code == Code::UnknownOutcome);
         self.reported.take_if(|_| result.is_ok());
         Ok(result?.revision)
     }

@@ -1,27 +1,40 @@
 //! `paxos register KEY VALUE -- COMMAND`: keeps a key registered while a command is running and its
 //! optional health check succeeds.
 //!
-//! The command is never stopped because of a cluster failure.
+//! The key is removed as soon as the command is asked to shut down, so that no new requests are
+//! sent to a service that is draining. The command is never stopped because of a cluster failure.
 
 use super::child::{self, Child, Reaper};
-use super::signals::{ENDING, Signals};
+use super::signals::{ENDING, Sender, Signals};
 use crate::cli::exit;
 use crate::recipes::Ask;
 use crate::recipes::lease::own_note;
 use crate::recipes::register::Registrar;
 use crate::wire::error::Failure;
 use crate::wire::words::recipe::RegisterPlan;
+use futures::FutureExt;
 use rustix::process::{Signal, kill_process_group};
 use std::convert::Infallible;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::CommandExt;
+use std::pin::pin;
 use std::process::{Command, Stdio};
 use std::time::Duration;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 /// The timeout for a health check. If the check interval is longer, the interval is used instead.
 const CHECK_TIME: Duration = Duration::from_secs(5);
+
+/// The signals that ask a service to shut down.
+const SHUTDOWN: [Signal; 2] = [Signal::TERM, Signal::INT];
+
+/// How long a shutdown signal is held back while the key is being removed. With a margin for
+/// scheduling, the command receives the signal within a second.
+const SIGNAL_DELAY_MAX: Duration = Duration::from_millis(900);
+
+/// The delay between attempts to remove the key while the service drains.
+const WITHDRAW_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// A running health check. Dropping it kills the check's process group, unless the check has
 /// finished.
@@ -65,12 +78,60 @@ pub(super) async fn run(cluster: &impl Ask, plan: &RegisterPlan) -> Result<u8, F
         Ok(command) => command,
         Err(error) => return Ok(child::cannot_run(&plan.command[0], &error)),
     };
+    let supervise = async {
+        let shutdown = if plan.keeps_until_exit { &[] } else { &SHUTDOWN[..] };
+        loop {
+            let signal = tokio::select! {
+                signal = child::forward_until(Some(&command), &mut signals, shutdown) => signal,
+                never = keep(cluster, plan, &reaper, &mut registrar) => return never,
+            };
+            drain(cluster, plan, &mut registrar, &command, &mut signals, signal).await;
+        }
+    };
     let status = tokio::select! {
-        () = child::forward_until_exit(&command, &mut signals) => command.wait().await,
-        never = keep(cluster, plan, &reaper, &mut registrar) => match never {},
+        biased;
+        status = command.wait() => status,
+        never = supervise => match never {},
     };
     withdraw(cluster, &mut registrar).await;
     Ok(status)
+}
+
+/// Removes the key and forwards the shutdown signal `first`. Returns when `plan.drain_time` has
+/// passed since the last shutdown signal.
+async fn drain(
+    cluster: &impl Ask,
+    plan: &RegisterPlan,
+    registrar: &mut Registrar,
+    command: &Child,
+    signals: &mut Signals,
+    first: (Signal, Sender),
+) {
+    let removal = async {
+        withdraw(cluster, registrar).await;
+        while registrar.withdraw(cluster).await.is_err() {
+            sleep(WITHDRAW_RETRY_DELAY).await;
+        }
+    };
+    let mut removal = pin!(removal.fuse());
+    let _continues_below = timeout(SIGNAL_DELAY_MAX, &mut removal).await;
+    child::forward(Some(command), first);
+    let mut deadline = Instant::now() + plan.drain_time;
+    loop {
+        tokio::select! {
+            () = &mut removal => {}
+            signal = child::forward_until(Some(command), signals, &SHUTDOWN) => {
+                child::forward(Some(command), signal);
+                deadline = Instant::now() + plan.drain_time;
+            }
+            () = sleep_until(deadline) => break,
+        }
+    }
+    let message = format!(
+        "the command is still running {:?} after the signal to stop; resuming its registration",
+        plan.drain_time
+    );
+    cluster.tell(&message).await;
 }
 
 async fn withdraw(cluster: &impl Ask, registrar: &mut Registrar) {

@@ -189,6 +189,10 @@ pub(crate) struct RegisterPlan {
     pub(crate) ttl_seconds: u64,
     /// A shell command that serves as a health check, and the pause between its runs.
     pub(crate) check: Option<(Vec<u8>, Duration)>,
+    /// Whether the key stays registered after SIGTERM or SIGINT.
+    pub(crate) keeps_until_exit: bool,
+    /// How long after SIGTERM or SIGINT a command that is still running is registered again.
+    pub(crate) drain_time: Duration,
     pub(crate) command: Vec<Vec<u8>>,
 }
 

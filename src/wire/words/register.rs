@@ -1,7 +1,7 @@
 //! The syntax, help text and argument parsing of the subcommand `register`.
 
 use super::coordination::{LOCK_TTL_SECONDS, command_after};
-use super::grammar::{VerbSpec, forms, option};
+use super::grammar::{VerbSpec, forms, option, switch};
 use super::operands::{Arguments, operand, parse_key, parse_ttl, parse_value};
 use super::recipe::{Meaning, Recipe, RegisterPlan};
 use crate::wire::error::Failure;
@@ -12,6 +12,9 @@ const CHECK_EVERY: Duration = Duration::from_secs(2);
 /// The minimum of `--check-every`. More frequent checks would keep a CPU busy.
 const CHECK_EVERY_MIN: Duration = Duration::from_millis(100);
 
+/// The default of `--drain-time`. By default, systemd kills a stopping service after this time.
+const DRAIN_TIME: Duration = Duration::from_secs(90);
+
 pub(super) const REGISTER: VerbSpec = VerbSpec {
     name: "register",
     forms: &["KEY VALUE -- COMMAND..."],
@@ -20,11 +23,18 @@ pub(super) const REGISTER: VerbSpec = VerbSpec {
         option("--ttl", "DURATION", "the key outlasts a lost host by this long (default: 15s)"),
         option("--check", "LINE", "keep the key only while this line succeeds in sh"),
         option("--check-every", "DURATION", "the pause between two checks (default: 2s)"),
+        option(
+            "--drain-time",
+            "DURATION",
+            "register again this long after SIGTERM or SIGINT (default: 90s)",
+        ),
+        switch("--keep-until-exit", "keep the key after SIGTERM or SIGINT, until COMMAND exits"),
     ],
     operands: (2, usize::MAX),
-    details: "The local program runs COMMAND, passes signals on, and never stops it. It takes\n\
-              the key over once, and puts it back whenever it is absent. At the end it\n\
-              removes the key, unless another has taken it over. Exit status: that of COMMAND.",
+    details: "The local paxos command runs COMMAND, forwards signals, and never stops it.\n\
+              It overwrites the key at startup, and recreates the key if it is deleted.\n\
+              It removes the key before it forwards SIGTERM or SIGINT, and when COMMAND exits,\n\
+              unless another instance has overwritten the key. Exit status: that of COMMAND.",
 };
 
 pub(super) fn parse(given: &Arguments<'_>) -> Result<Meaning, Failure> {
@@ -41,12 +51,23 @@ pub(super) fn parse(given: &Arguments<'_>) -> Result<Meaning, Failure> {
             format!("give at least {CHECK_EVERY_MIN:?}"),
         ));
     }
+    let (drain_time, keeps_until_exit) =
+        (given.duration("--drain-time")?, given.has("--keep-until-exit"));
+    if keeps_until_exit && drain_time.is_some() {
+        let message = "--drain-time has no effect with --keep-until-exit";
+        return Err(Failure::usage(message, "use only one of the two flags"));
+    } else if drain_time == Some(Duration::ZERO) {
+        let hint = "to keep the key while the command shuts down, use --keep-until-exit instead";
+        return Err(Failure::usage("--drain-time must be greater than zero", hint));
+    }
     let ttl = given.value("--ttl").map(|word| parse_ttl(word, "--ttl")).transpose()?;
     let plan = RegisterPlan {
         key: parse_key(operand(given, 0))?,
         value: parse_value(operand(given, 1))?,
         ttl_seconds: ttl.unwrap_or(LOCK_TTL_SECONDS),
         check: line.map(|line| (line.to_vec(), every.unwrap_or(CHECK_EVERY))),
+        keeps_until_exit,
+        drain_time: drain_time.unwrap_or(DRAIN_TIME),
         command,
     };
     Ok(Recipe::Register(Box::new(plan)).into())

@@ -85,9 +85,11 @@ async fn follow(
 ) -> Result<u8, Failure> {
     let (mut mirror, mut left) = (Mirror::new(plan.keys.clone()), plan.limit.unwrap_or(u64::MAX));
     let (mut due, mut pause, mut has_run) = (None, PAUSES.0, false);
+    let mut not_before = Instant::now();
     while left > 0 {
         let current = running.borrow().clone();
-        let turn = OptionFuture::from(due.filter(|_| current.is_none()).map(sleep_until));
+        let next_run = due.filter(|_| current.is_none()).map(|due| not_before.max(due));
+        let turn = OptionFuture::from(next_run.map(sleep_until));
         let status = tokio::select! {
             has_changed = mirror.next(cluster) => {
                 if has_changed? {
@@ -112,12 +114,13 @@ async fn follow(
             }
         };
         running.replace(None);
-        has_run = true;
+        (has_run, not_before) = (true, Instant::now() + plan.min_interval);
         if status == 0 {
             (left, pause) = (left - 1, PAUSES.0);
         } else {
+            let delay = pause.max(plan.min_interval);
             cluster
-                .warn(&format!("the command failed with {status}; it runs again within {pause:?}"))
+                .warn(&format!("the command failed with {status}; it runs again within {delay:?}"))
                 .await;
             (due, pause) = (due.or(Some(Instant::now() + pause)), PAUSES.1.min(pause * 2));
         }

@@ -83,6 +83,11 @@ pub(super) const WATCH: VerbSpec = VerbSpec {
         switch("--progress", "show the revision reached, at the start and while nothing changes"),
         option("--limit", "N", "end after N events, or after N successful runs of COMMAND"),
         switch("--absent", "run COMMAND for a missing KEY too, with PAXOS_WATCH_ABSENT=1"),
+        option(
+            "--min-interval",
+            "DURATION",
+            "wait at least this long between runs of COMMAND (default: 0s)",
+        ),
     ],
     operands: (1, usize::MAX),
     details: "Rows are put or delete, the revision, the key and the value, with tabs between\n\
@@ -241,7 +246,12 @@ pub(super) fn parse_watch(given: &Arguments<'_>) -> Result<Meaning, Failure> {
             return Err(Failure::usage(message, "leave it out"));
         }
         let limit = given.number("--limit", 1, u64::MAX)?;
-        return Ok(Recipe::Follow(FollowPlan { keys, runs_if_absent, limit, command }).into());
+        let min_interval = given.duration("--min-interval")?.unwrap_or_default();
+        let plan = FollowPlan { keys, runs_if_absent, limit, min_interval, command };
+        return Ok(Recipe::Follow(plan).into());
+    } else if given.has("--min-interval") {
+        let hint = "add a command after --, or remove the flag";
+        return Err(Failure::usage("--min-interval applies only to a watch with a command", hint));
     }
     let plan = WatchPlan {
         keys,

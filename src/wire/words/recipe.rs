@@ -178,6 +178,8 @@ pub(crate) struct FollowPlan {
     pub(crate) runs_if_absent: bool,
     /// The number of successful runs after which the watch exits.
     pub(crate) limit: Option<u64>,
+    /// The minimum time from the end of one run to the start of the next.
+    pub(crate) min_interval: Duration,
     pub(crate) command: Vec<Vec<u8>>,
 }
 

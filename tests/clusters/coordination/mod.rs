@@ -11,6 +11,7 @@ mod round_trips;
 mod services;
 mod undo;
 mod words;
+mod wrappers;
 
 use crate::harness::{ALL_ROLES, Cluster, Guarded, PATIENCE, Quorums, Ran, poll_until, run};
 use rustix::process::{Pid, Signal, kill_process};

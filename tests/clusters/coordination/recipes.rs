@@ -7,7 +7,7 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use std::fs;
 use std::os::unix::process::CommandExt;
 
-const PAGE: &str = include_str!("../../../docs/use/coordination.md");
+pub(super) const PAGE: &str = include_str!("../../../docs/use/coordination.md");
 
 /// The code blocks under a heading.
 fn blocks<const N: usize>(heading: &str) -> [&'static str; N] {

@@ -2,6 +2,7 @@
 
 mod contention;
 mod flock;
+mod haproxy;
 mod holders;
 mod locks;
 mod processes;

@@ -10,7 +10,7 @@ use std::os::unix::process::CommandExt;
 pub(super) const PAGE: &str = include_str!("../../../docs/use/coordination.md");
 
 /// The code blocks under a heading.
-fn blocks<const N: usize>(heading: &str) -> [&'static str; N] {
+pub(super) fn blocks<const N: usize>(heading: &str) -> [&'static str; N] {
     let section =
         PAGE.split_once(&format!("# {heading}\n")).unwrap().1.split("\n##").next().unwrap();
     let blocks = section.split("```").skip(1).step_by(2).map(|it| it.split_once('\n').unwrap().1);

@@ -59,6 +59,7 @@ pub(super) async fn dial(node: &Node, settings: &Settings) -> Result<Connection,
     if let Some((_, reason)) = way.and_then(|way| recent_refusals().get(way).cloned()) {
         return Err(AskError::Denied(reason));
     }
+    node.revoked.reload();
     let keys =
         DialKeys { identity: &node.identity, others: &node.others, revoked: Some(&node.revoked) };
     let mut said = LastWords::default();

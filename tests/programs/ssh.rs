@@ -448,6 +448,9 @@ fn revoked_host_keys_are_refused_in_every_format() {
     let refusal = world.runtime.block_on(node.open(Duration::from_secs(60))).err().unwrap();
     assert!(refusal.contains("RevokedHostKeys"), "a running client missed the change: {refusal}");
     assert_eq!(code(&world.run(&["put", "k", "v"], b"")), 0, "the other node serves");
+    std::fs::remove_file(&list).unwrap();
+    let refusal = world.runtime.block_on(node.open(Duration::from_secs(60))).err().unwrap();
+    assert!(refusal.contains("RevokedHostKeys"), "a running client forgot the change: {refusal}");
 }
 
 #[test]

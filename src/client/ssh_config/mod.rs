@@ -107,7 +107,6 @@ impl Node {
     pub fn reread(&self) -> Node {
         let mut node = self.clone();
         if let Some(files) = &self.files {
-            node.revoked.reload();
             let alias = &self.endpoint.host_principal;
             if let (Ok(check), Ok(identities)) = (files.host_check(alias), files.identities()) {
                 node.endpoint.check = check;

@@ -5,6 +5,7 @@
 //! that is missing or only partly understood is an error, because it may revoke any host.
 
 use crate::files::{bounded, encoding};
+use arc_swap::ArcSwap;
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA256, digest};
 use russh::keys::ssh_key::public::KeyData;
 use russh::keys::ssh_key::{Certificate, PublicKey};
@@ -31,9 +32,9 @@ const SERIAL_BITMAP: u8 = 0x22;
 const KEY_IDS: u8 = 0x23;
 const CERTIFICATE_EXTENSION: u8 = 0x39;
 
-/// The contents of a host's revocation files. The default value revokes nothing.
+/// The contents of a host's revocation files, which clones share. The default revokes nothing.
 #[derive(Clone, Default)]
-pub(crate) struct RevokedHosts(Vec<(PathBuf, Arc<Revocations>)>);
+pub(crate) struct RevokedHosts(Vec<(PathBuf, Arc<ArcSwap<Revocations>>)>);
 
 /// Why a revocation file cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -50,15 +51,15 @@ impl RevokedHosts {
     /// Adds the revocations in the file at `path`.
     pub(crate) fn add(&mut self, path: PathBuf) -> Result<(), RevocationFileError> {
         let revocations = Revocations::load(&path)?;
-        self.0.push((path, Arc::new(revocations)));
+        self.0.push((path, Arc::new(ArcSwap::from_pointee(revocations))));
         Ok(())
     }
 
     /// Reads the files again. If a file has become unusable, its previous contents stay in force.
-    pub(crate) fn reload(&mut self) {
-        for (path, revocations) in &mut self.0 {
+    pub(crate) fn reload(&self) {
+        for (path, revocations) in &self.0 {
             if let Ok(current) = Revocations::load(path) {
-                *revocations = Arc::new(current);
+                revocations.store(Arc::new(current));
             }
         }
     }
@@ -69,7 +70,7 @@ impl RevokedHosts {
 
     /// Returns the file that revokes `certificate`, its key or its CA, if there is one.
     pub(super) fn revoked_by(&self, certificate: &Certificate) -> Option<&Path> {
-        let found = self.0.iter().find(|(_, revocations)| revocations.cover(certificate));
+        let found = self.0.iter().find(|(_, revocations)| revocations.load().cover(certificate));
         found.map(|(path, _)| path.as_path())
     }
 }

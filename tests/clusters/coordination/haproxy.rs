@@ -68,8 +68,9 @@ fn no_request_fails_during_a_rolling_restart() {
 
     // A value that is not an address must not break the configuration.
     sh(cluster, "paxos put services/web/typo 'not an address'").expect(0);
+    sh(cluster, "paxos put services/web/port 127.0.0.1:80000").expect(0);
     let mut instances = ports.map(|port| start(port, &format!("old{port}")));
-    until_count(cluster, "services/web/", ports.len() + 1);
+    until_count(cluster, "services/web/", ports.len() + 2);
     let _balancer = Balancer(cluster, Running::sh(cluster, watch));
     poll_until("HAProxy serves requests", || request(front).ok());
     for port in ports {

@@ -9,7 +9,7 @@ use crate::store::leases::holders::Insight;
 use crate::store::leases::scope::{LoginName, Scope};
 use crate::store::range::KeyRange;
 use crate::store::request::{Part, Request};
-use crate::store::tenant::{LOCAL, Tenant};
+use crate::store::tenant::{LOCAL, Tenant, person_name};
 use crate::transport::pki::delegation::Delegation;
 use crate::transport::pki::identity::{Principal, is_person_name};
 use crate::transport::pki::logins::Allowance;
@@ -81,12 +81,9 @@ impl Access {
         let (name, grant) = match principal {
             Principal::Local => (LOCAL.to_owned(), Grant::Everything),
             Principal::Node { id } => (format!("node:{}", id.0), Grant::Nothing),
-            // Add a prefix to distinguish this user from the built-in local identity. The result is
-            // unique, because user names cannot contain a colon.
-            Principal::Person { name, rights, .. } if name == LOCAL => {
-                (format!("person:{name}"), Grant::Rights(rights.clone()))
+            Principal::Person { name, rights, .. } => {
+                (person_name(name).to_owned(), Grant::Rights(rights.clone()))
             }
-            Principal::Person { name, rights, .. } => (name.clone(), Grant::Rights(rights.clone())),
         };
         let reader =
             |readable: Option<Vec<KeyRange>>| Insight::Reader(readable.as_ref().map(Scope::of));

@@ -155,7 +155,10 @@ impl<B: Backend> Executor<B> {
                 let response = self.ask(access, request.clone().into(), deadline).await?;
                 Ok(Answer::of(request, response, false))
             }
-            Verb::Users => self.users(access, usize::MAX, deadline).await.map(Answer::Users),
+            Verb::Users => {
+                let report = self.users(access, usize::MAX, deadline).await?;
+                Ok(Answer::Users(report, access.tenant().to_string()))
+            }
             Verb::Leader => self.leader(),
             Verb::Transfer { to } => self.transfer(access, to, deadline).await,
             Verb::ChangeMembers(change) => self.change_members(access, change, deadline).await,

@@ -2,7 +2,9 @@
 //! rate limits per tenant). A tenant is a client identity, or a user behind a sidecar.
 
 use super::kind::{number, single, size, size_text};
+use super::tenant_name;
 use crate::files::yaml::{self, Entry, Node, Value};
+use crate::wire::client_request::Tenant;
 use serde_json::json;
 use std::collections::BTreeMap;
 
@@ -29,10 +31,16 @@ pub(crate) struct Rate {
 }
 
 impl Rate {
-    /// Splits a tenant name of the form `via:CERTIFICATE/NAME` into the certificate and the user.
-    pub(crate) fn user_in(tenant: &str) -> Option<(&str, &str)> {
-        let parts = tenant.strip_prefix("via:")?.split_once('/');
-        parts.filter(|(certificate, user)| !certificate.is_empty() && !user.is_empty())
+    /// Resolves the names of the setting `limits` to tenants. If a tenant is listed under both its
+    /// escaped and its unescaped name, the entry with the unescaped name applies.
+    pub(crate) fn by_tenant(rates: &BTreeMap<String, Rate>) -> BTreeMap<Tenant, Rate> {
+        let mut found = BTreeMap::new();
+        for resolve in [tenant_name::shown_as, tenant_name::exactly] {
+            for (name, rate) in rates {
+                found.extend(resolve(name).into_iter().map(|tenant| (tenant, *rate)));
+            }
+        }
+        found
     }
 }
 
@@ -90,10 +98,11 @@ pub(super) fn quotas(node: &Node, misfit: Misfit<'_>) -> Result<BTreeMap<String,
 
 pub(super) fn rates(node: &Node, misfit: Misfit<'_>) -> Result<BTreeMap<String, Rate>, String> {
     mapping(node, misfit, |Entry { key: tenant, node, .. }| {
-        let is_plain =
-            !tenant.is_empty() && !tenant.starts_with("via:") && !tenant.contains(['/', '*']);
-        if !is_plain && Rate::user_in(tenant).is_none() {
-            return Err(format!("has the tenant {tenant:?}; write NAME or via:CERTIFICATE/NAME"));
+        if !tenant_name::is_valid(tenant) {
+            return Err(format!(
+                "has the invalid tenant name {tenant:?}; write NAME, ca:CA/KEY_ID, unix:UID@NODE \
+                 or via:CERTIFICATE/NAME"
+            ));
         }
         let parts = mapping(node, misfit, |Entry { key, node, .. }| {
             let text = single(node, misfit)?;

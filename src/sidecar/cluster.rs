@@ -22,7 +22,7 @@ use crate::client::members::Member;
 use crate::client::ssh_config::Node;
 use crate::store::versions::HISTORY_VERSION;
 use crate::tenants::pool::Pool;
-use crate::tenants::{Resource, Tenant};
+use crate::tenants::{Resource, Tenant, activity};
 use crate::transport::pki::certify::Certificate;
 use crate::wire::client_request::{ClientRequest, Response};
 use crate::wire::error::{Code, Failure};
@@ -91,6 +91,8 @@ struct Login {
     /// Whether a node has reported cluster version 4 or later to this client.
     is_known: AtomicBool,
     nodes: Arc<[Node]>,
+    /// Whether [`Login::learn_name`] has succeeded.
+    is_named: AtomicBool,
     credentials: Credentials,
     /// The connections opened since the permissions last changed, including those of etcd users.
     connections: Arc<ConnectionGroup>,
@@ -168,12 +170,32 @@ impl Login {
             client,
             is_known,
             nodes: nodes.into(),
+            is_named: AtomicBool::new(false),
             credentials,
             connections,
             files,
             dates,
             serial,
         })
+    }
+
+    /// Determines the tenant name of these credentials, for the log.
+    async fn learn_name(&self, is_connected: bool) {
+        if self.is_named.load(Ordering::Relaxed) {
+            return;
+        }
+        let name = match credentials::tenant_name(&self.nodes) {
+            None if is_connected => match ask_node(&self.client, Verb::Users, LOOK_MAX).await {
+                Ok(told) => told.json["caller"].as_str().map(str::to_owned),
+                Err(failure) if matches!(failure.code, Code::NoQuorum | Code::Busy) => return,
+                // The node is too old for this command.
+                Err(_) => None,
+            },
+            None => return,
+            name => name,
+        };
+        activity::set_sidecar_name(name);
+        self.is_named.store(true, Ordering::Relaxed);
     }
 
     /// Returns whether the certificate, if there is one, is valid by this machine's clock.
@@ -348,6 +370,7 @@ impl Cluster {
             if is_due && self.state().trouble.is_none() && self.learn_cluster().await {
                 asked = Some(Instant::now());
             }
+            self.login.load_full().learn_name(self.state().trouble.is_none()).await;
             is_forced = tokio::time::timeout(LOOK_EVERY, self.reload.notified()).await.is_ok();
         }
     }

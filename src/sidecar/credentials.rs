@@ -2,8 +2,10 @@
 //! change of permissions.
 
 use crate::client::ssh_config::Node;
+use crate::tenants::person_name;
 use crate::transport::client::ClientIdentity;
 use crate::transport::pki::certify::{self, Certificate};
+use crate::transport::pki::logins::is_company_user;
 use std::collections::BTreeSet;
 
 /// The parts of the credentials that an ordinary renewal leaves unchanged.
@@ -57,4 +59,13 @@ pub(super) fn certificate(identity: &ClientIdentity) -> Option<&Certificate> {
         | ClientIdentity::Agent { certificate: Some(certificate), .. } => Some(certificate),
         _ => None,
     }
+}
+
+/// Returns the sidecar's tenant name if the cluster has issued its certificate. For a plain key or
+/// a certificate from a company CA, only the nodes know the name.
+pub(super) fn tenant_name(nodes: &[Node]) -> Option<String> {
+    let own = certificate(&nodes.first()?.identity).filter(|it| !is_company_user(it))?;
+    let mut principals = own.valid_principals().iter();
+    let (_cluster, name) = principals.find_map(|it| it.strip_prefix("person:")?.split_once(':'))?;
+    Some(person_name(name).to_owned())
 }

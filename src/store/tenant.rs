@@ -10,6 +10,12 @@ pub(crate) const LOCAL: &str = "local";
 /// The prefix of the user names for other Unix accounts on a node's host.
 const ACCOUNT: &str = "unix:";
 
+/// Returns the tenant name of a person. A person called `local` gets a prefix, to differ from the
+/// built-in local identity. The result is unique, because a person's name cannot contain a colon.
+pub(crate) fn person_name(name: &str) -> &str {
+    if name == LOCAL { "person:local" } else { name }
+}
+
 /// An authenticated user, or a user on whose behalf a sidecar sends requests. A sidecar's user is
 /// displayed as `via:CERTIFICATE/NAME`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]

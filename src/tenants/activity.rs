@@ -41,6 +41,24 @@ static RECORDS: LazyLock<Mutex<Records>> = LazyLock::new(Mutex::default);
 /// The start of the current `LOG_EVERY` interval, and the number of log lines attempted in it.
 static LINES: Mutex<Option<(Instant, u32)>> = Mutex::new(None);
 
+/// In a sidecar, the name under which the sidecar logs in to the nodes. `None` in a node.
+static SIDECAR_NAME: Mutex<Option<String>> = Mutex::new(None);
+
+/// Sets the name under which this sidecar logs in. A sidecar tracks its users by their bare names,
+/// and needs its own name to log them as `paxos users` shows them.
+pub(crate) fn set_sidecar_name(name: Option<String>) {
+    *lock(&SIDECAR_NAME) = name;
+}
+
+/// Returns the name of a tenant for the log, or `None` for an anonymous client.
+fn logged_name(tenant: &Tenant) -> Option<String> {
+    let mut name = Some(tenant.to_string()).filter(|name| !name.is_empty())?;
+    if let Some(sidecar) = lock(&SIDECAR_NAME).as_deref() {
+        name = format!("via:{sidecar}/{name}");
+    }
+    Some(visible(name.as_bytes()))
+}
+
 #[derive(Default)]
 struct Records {
     tenants: BTreeMap<Tenant, Arc<Activity>>,
@@ -234,7 +252,7 @@ impl Activity {
     /// user-supplied text in `why`.
     pub(crate) fn refused_by(&self, cause: &'static str, why: &dyn Display) {
         let Some(count) = lock(&self.recent).refuse(cause, Instant::now()) else { return };
-        let tenant = Some(visible(self.tenant.to_string().as_bytes())).filter(|it| !it.is_empty());
+        let tenant = logged_name(&self.tenant);
         tracing::warn!(tenant, cause, count, "{why}");
     }
 

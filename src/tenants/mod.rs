@@ -24,7 +24,7 @@ pub(crate) mod pool;
 pub(crate) mod shares;
 pub(crate) mod turns;
 
-pub(crate) use crate::store::tenant::Tenant;
+pub(crate) use crate::store::tenant::{Tenant, person_name};
 pub(crate) use crate::telemetry::resources::Resource;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

@@ -18,7 +18,8 @@ static MARK: &str =
 
 /// The capability marker, with the name of each [`Capability`]. Readers ignore unknown names.
 static CAPABILITIES: &str = "paxos-supports/1 live-settings store-limit autopilot history \
-                             log-file history-keep leader limits dials-out probes;";
+                             log-file history-keep leader limits dials-out probes \
+                             tenant-names;";
 
 /// The length of the capability marker's prefix, including the trailing space.
 const CAPABILITIES_PREFIX_BYTES: usize = 17;
@@ -70,10 +71,12 @@ pub(crate) enum Capability {
     DialsOut,
     /// Accepts the setting `probe_slow_after`.
     Probes,
+    /// Accepts the users of a company CA, such as `ca:company/bob`, in the setting `limits`.
+    TenantNames,
 }
 
 impl Capability {
-    const ALL: [Capability; 10] = [
+    const ALL: [Capability; 11] = [
         Self::LiveSettings,
         Self::StoreLimit,
         Self::Autopilot,
@@ -84,6 +87,7 @@ impl Capability {
         Self::Limits,
         Self::DialsOut,
         Self::Probes,
+        Self::TenantNames,
     ];
 
     /// Returns the name used in the capability marker. A released name must never change.
@@ -99,6 +103,7 @@ impl Capability {
             Self::Limits => "limits",
             Self::DialsOut => "dials-out",
             Self::Probes => "probes",
+            Self::TenantNames => "tenant-names",
         }
     }
 
@@ -113,7 +118,8 @@ impl Capability {
             | Self::Leader
             | Self::Limits
             | Self::DialsOut
-            | Self::Probes => None,
+            | Self::Probes
+            | Self::TenantNames => None,
         })
     }
 }

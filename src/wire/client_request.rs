@@ -29,6 +29,7 @@ pub use crate::store::range::{Detail, Item, Items, KeyRange, LeaseId, RangeRead,
 pub(crate) use crate::store::request::{At, Consistency, Effect, Kind, Request, Response, Scan};
 use crate::store::request::{Part, TXN_BYTES_MAX};
 pub(crate) use crate::store::sessions::ClientSequence;
+pub(crate) use crate::store::tenant::{LOCAL, Tenant, person_name};
 pub(crate) use crate::store::txn::TXN_OPERATIONS_MAX;
 pub use crate::store::txn::{Attach, Compare, Op, OpResult, Relation, Target, Txn, TxnResult};
 use crate::store::txn::{TXN_DEPTH_MAX, TxnError};

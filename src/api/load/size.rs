@@ -64,7 +64,7 @@ impl Size {
             }
             Answer::Text { text, .. } => own(text.len()),
             Answer::Lines(lines) => own(lines.iter().map(String::len).sum()),
-            Answer::Users(report) => own(report.users.len() * 2 * ITEM_BYTES),
+            Answer::Users(report, _) => own(report.users.len() * 2 * ITEM_BYTES),
             Answer::Events(events) => own(events.len() * ITEM_BYTES),
             Answer::Response(both) => Size::of(&both.1),
             _ => own(REPORT_BYTES),

@@ -78,6 +78,11 @@ pub fn put(tuning: &Tuning, tree: &mut serde_json::Value) {
     }
 }
 
+/// Returns the entries of the setting `quotas` or `limits`.
+pub(crate) fn entries(tuning: &Tuning, key: &str) -> serde_json::Map<String, serde_json::Value> {
+    tuning.get(key).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
+}
+
 /// Returns a node's zone, with commas replaced so that it can appear in a comma-separated list.
 fn zone_of(node: &NodeSpec) -> Option<String> {
     Some(node.zone.as_ref()?.replace(',', " ").trim().to_owned()).filter(|zone| !zone.is_empty())

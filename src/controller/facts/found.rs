@@ -157,6 +157,9 @@ pub(crate) struct Facts {
     pub down: Vec<String>,
     /// The members with a fault. They are restarted first, and are the last choice as voters.
     pub faulty: BTreeSet<String>,
+    /// The users that this keys directory has issued certificates for. The list is read only if
+    /// the inventory has rate limits.
+    pub issued_names: BTreeSet<String>,
     /// The keys of the cluster's own CAs.
     pub own_cas: Vec<PublicKey>,
     /// The acceptors that currently cannot vote, as reported by the nodes.

@@ -5,7 +5,7 @@ use super::access::{Lists, look_up};
 use super::cluster::Cluster;
 use super::found::{Facts, MemberOptions, NodeFacts};
 use super::node_settings::{
-    has_fixed_values, knows_settings, lacks_call_backs, settings, settings_wait,
+    has_fixed_values, knows_settings, lacks_call_backs, settings, without_deferred,
 };
 use super::observe::client::{ASK_LIMIT, NodeClient, leader};
 use super::observe::faults::ClusterFaults;
@@ -63,6 +63,11 @@ pub(crate) fn gather(
         let found = facts.nodes.entry(node.name.clone()).or_default();
         (found.accounts, found.unresolved) = looked;
     }
+    if nodes.iter().any(|node| node.tuning.contains_key("limits")) {
+        // These names only suppress warnings, so an unreadable list must not stop a deployment.
+        let issued = cluster.open_keys()?.and_then(|keys| keys.issued().ok());
+        facts.issued_names = issued.into_iter().flatten().filter_map(|it| it.person).collect();
+    }
     facts.sidecars = inspect(cluster, &desired.sidecars, sidecars);
     Ok(facts)
 }
@@ -108,12 +113,12 @@ pub(crate) fn of_nodes(cluster: &Cluster, options: MemberOptions) -> Result<Fact
     for (node, found) in cluster.topology.nodes.iter().zip(looked) {
         let found = match found {
             Ok(found) => {
-                let wait = settings_wait(cluster, facts.state.as_ref(), node, &found);
-                let settings = settings(cluster, facts.state.as_ref(), node, wait)?;
+                let accepted = without_deferred(cluster, facts.state.as_ref(), node, &found);
+                let settings = settings(cluster, facts.state.as_ref(), &accepted)?;
                 must_be_accepted(node, &settings)?;
                 must_leave_ports(node, &cluster.topology.nodes)?;
                 let mut of_node = with_keys(keys.as_ref(), node, &found)?;
-                of_node.settings_wait = wait;
+                of_node.settings_wait = accepted != *node;
                 let there = found.files.last().and_then(Option::as_deref);
                 of_node.occupant = SettingsOwner::other_than(&node.name, there);
                 of_node.installed_settings = there.map(|it| String::from_utf8_lossy(it).into());

@@ -6,8 +6,8 @@
 use super::cluster::Cluster;
 use super::settings_file::settings_text;
 use super::state::ClusterState;
-use crate::config::{Environment, Loaded};
-use crate::controller::desired::NodeSpec;
+use crate::config::{Environment, Loaded, tenant_name};
+use crate::controller::desired::{NodeSpec, tuning};
 use crate::controller::host::HostState;
 use crate::controller::host::found::FileState;
 use crate::wire::build::{Capabilities, Capability};
@@ -46,7 +46,30 @@ fn with_known_keys(node: &NodeSpec, program: &Capabilities) -> NodeSpec {
         key if key.starts_with("autopilot.") => program.has(Capability::Autopilot),
         _ => true,
     });
+    if program.has(Capability::TenantNames) { node } else { with_old_tenant_names(node) }
+}
+
+/// Removes the rate limits whose names need [`Capability::TenantNames`], and keeps the others.
+fn with_old_tenant_names(mut node: NodeSpec) -> NodeSpec {
+    let mut limits = tuning::entries(&node.tuning, "limits");
+    if limits.keys().any(|name| tenant_name::needs_capability(name)) {
+        limits.retain(|name, _| !tenant_name::needs_capability(name));
+        node.tuning.insert("limits", serde_json::Value::Object(limits).to_string());
+    }
     node
+}
+
+/// Returns whether the running process, if any, is known to accept all tenant names that the
+/// desired binary accepts. A process that awaits its restart would reload the file and reject it.
+fn runs_with_new_tenant_names(found: &HostState) -> bool {
+    let has_such_name = || {
+        let file = found.files.last().and_then(Option::as_deref).unwrap_or_default();
+        Loaded::parse(file, &Environment::default()).is_ok_and(|loaded| {
+            loaded.settings.tenants.rates.keys().any(|name| tenant_name::needs_capability(name))
+        })
+    };
+    let is_current = found.executable == FileState::Same;
+    found.running.is_none() || is_current || has_such_name()
 }
 
 /// Returns the capabilities of an executable. An unreadable file has no capabilities.
@@ -59,17 +82,39 @@ fn capabilities(cluster: &Cluster, executable: &Path) -> Capabilities {
         .unwrap_or_default()
 }
 
-/// Returns whether some of a node's settings must be deferred. That is the case if either the
-/// desired binary or the binary that is still running might reject them.
-pub(crate) fn settings_wait(
+/// Returns a copy of `node` without the settings that must be deferred, because either the desired
+/// binary or the binary that is still running might reject them.
+pub(crate) fn without_deferred(
     cluster: &Cluster,
     state: Option<&ClusterState>,
     node: &NodeSpec,
     found: &HostState,
-) -> bool {
-    let program = || capabilities(cluster, &cluster.executable(state, node));
-    let knows = || with_known_keys(node, &program()) == *node;
-    with_first_keys(node) != *node && !(runs_with_new_keys(found) && knows())
+) -> NodeSpec {
+    let first = with_first_keys(node);
+    if first == *node {
+        return first;
+    }
+    let known = with_known_keys(node, &capabilities(cluster, &cluster.executable(state, node)));
+    if known == *node && !runs_with_new_keys(found) {
+        // Assume that the running binary supports only the first release's settings.
+        first
+    } else if runs_with_new_tenant_names(found) {
+        known
+    } else {
+        with_old_tenant_names(known)
+    }
+}
+
+/// Generates the settings file of a stopped node during a recovery. If the controller cannot read
+/// the node's binary, the file has all settings.
+pub(crate) fn settings_for_recovery(
+    cluster: &Cluster,
+    state: &ClusterState,
+    node: &NodeSpec,
+) -> Result<String, Failure> {
+    let program = capabilities(cluster, &cluster.executable(Some(state), node));
+    let known = (program != Capabilities::default()).then(|| with_known_keys(node, &program));
+    settings(cluster, Some(state), known.as_ref().unwrap_or(node))
 }
 
 /// Returns whether an executable supports live reloading, and more settings than the first release.
@@ -112,21 +157,13 @@ fn runs_with_new_keys(found: &HostState) -> bool {
     keys.any(is_new) || found.running.is_none() || found.executable == FileState::Same
 }
 
-/// Generates a node's settings file. If `some_wait` is true, the deferred settings are omitted.
+/// Generates a node's settings file.
 pub(crate) fn settings(
     cluster: &Cluster,
     state: Option<&ClusterState>,
     node: &NodeSpec,
-    some_wait: bool,
 ) -> Result<String, Failure> {
-    let known = some_wait.then(|| {
-        let known = with_known_keys(node, &capabilities(cluster, &cluster.executable(state, node)));
-        // If the desired binary supports all the settings, they are deferred because of the running
-        // binary. Assume that it supports only the first release's settings.
-        if known == *node { with_first_keys(node) } else { known }
-    });
-    let written = known.as_ref().unwrap_or(node);
-    settings_text(&cluster.topology, state, written).map_err(|error| {
+    settings_text(&cluster.topology, state, node).map_err(|error| {
         let message = format!("the settings of {} cannot be written down: {error}", node.name);
         let hint = "use a data directory whose path is plain text";
         Failure::new(Code::BadSettings, message, hint)

@@ -6,12 +6,14 @@
 //! permissions, `member_plan` plans membership changes, and `sidecars` plans sidecars. `drift`
 //! finds differences that a deployment cannot fix. `scale` chooses the voters, and `first_raise`
 //! chooses a new cluster's version. `rehearsal` finds steps that the running cluster would refuse.
-//! `settings` lists the settings that the steps change.
+//! `settings` lists the settings that the steps change, and `limits` warns about limits that
+//! cannot match.
 
 pub(crate) mod access;
 pub(crate) mod blocker;
 mod drift;
 pub(crate) mod first_raise;
+mod limits;
 pub(crate) mod member_plan;
 pub(crate) mod planner;
 pub(crate) mod rehearsal;

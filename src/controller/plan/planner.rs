@@ -5,6 +5,7 @@ use super::access::{self, Access};
 use super::blocker::{Blocker, blocker, tell_lost_logs_together};
 use super::drift::{drift, other_quorums};
 use super::first_raise::first_raise;
+use super::limits;
 use super::member_plan::{is_moving, member_blockers, member_steps, notes_on_members};
 use super::scale::scaled;
 use super::settings::changed_settings;
@@ -28,6 +29,7 @@ pub(crate) fn plan(desired: &Desired, facts: &Facts) -> Plan {
     }
     let mut plan = with_access(&desired.topology, facts, &access);
     plan.blockers.extend(skipped);
+    plan.notes.extend(limits::warnings(desired, facts));
     if plan.stopper().is_none() {
         add_sidecars(&desired.sidecars, facts, &mut plan);
     }

@@ -5,7 +5,6 @@
 //! `cost / rate`. No write is therefore too large to pass the limit.
 
 use crate::config::tenants::Rate;
-use crate::store::leases::scope::LoginName;
 use crate::store::request::{Part, Request};
 use crate::tenants::Tenant;
 use std::collections::BTreeMap;
@@ -36,18 +35,11 @@ fn certificate_of(tenant: &Tenant) -> Option<Tenant> {
 impl Rates {
     /// Replaces the rate limits. If a tenant's limit changes, its accumulated delay is cleared.
     pub(super) fn set(&mut self, rates: &BTreeMap<String, Rate>) {
-        let account = |(name, &rate): (&String, &Rate)| {
-            let tenant = match Rate::user_in(name) {
-                Some((certificate, user)) => Tenant {
-                    user: Some(LoginName::new(user.as_bytes())?),
-                    ..Tenant::named(certificate)
-                },
-                None => Tenant::named(name),
-            };
+        let account = |(tenant, rate): (Tenant, Rate)| {
             let same = self.0.get(&tenant).filter(|account| account.rate == rate);
-            Some((tenant, Account { rate, paid: same.map_or(Duration::ZERO, |it| it.paid) }))
+            (tenant, Account { rate, paid: same.map_or(Duration::ZERO, |it| it.paid) })
         };
-        self.0 = rates.iter().filter_map(account).collect();
+        self.0 = Rate::by_tenant(rates).into_iter().map(account).collect();
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -78,6 +78,11 @@ impl Principal {
             Principal::Local => "local:".to_owned(),
         }
     }
+
+    /// Returns the name of an SSH client as `paxos users` shows it.
+    pub(crate) fn tenant_name(&self) -> String {
+        crate::tenants::person_name(&self.label()).to_owned()
+    }
 }
 
 /// How to treat a current member whose certificate has expired but is not revoked.

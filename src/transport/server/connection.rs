@@ -20,6 +20,7 @@ use super::terminal::{Terminal, to_screen};
 use super::window_reserve::{WindowReserve, is_needed_for};
 use crate::paxos::ballot::NodeId;
 use crate::telemetry::throttle::throttled;
+use crate::tenants::person_name;
 use crate::transport::peers::gossip::GOSSIP_SUBSYSTEM;
 use crate::transport::peers::inbound::{Link, shown};
 use crate::transport::pki::delegation::Delegation;
@@ -116,8 +117,8 @@ impl Guest {
     /// Counts and logs a rejected request.
     fn not_offered(&self, what: &str) {
         self.context.counters.refused_requests.increment();
-        let principal = self.principal.as_ref();
-        throttled!(info, source = %self.source, ?principal, "refused: {what}");
+        let principal = self.principal.as_ref().map(Principal::tenant_name);
+        throttled!(info, source = %self.source, principal, "refused: {what}");
     }
 
     /// Accepts an exec, shell or subsystem request, and passes it to the node's session handler.
@@ -301,7 +302,7 @@ impl Handler for Guest {
 
     async fn auth_succeeded(&mut self, session: &mut Session) -> Result<(), russh::Error> {
         let user = match &self.principal {
-            Some(Principal::Person { name, .. }) => Some(name.as_str()),
+            Some(Principal::Person { name, .. }) => Some(person_name(name)),
             _ => None,
         };
         if let Err(reason) = self.place.authenticated(user, &self.control) {

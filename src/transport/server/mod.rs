@@ -592,5 +592,5 @@ async fn disowned(context: &GuestContext, visitor: &SetOnce<Visitor>, changes: C
         why = context.trust.until_disowned(changes, visitor) => why,
         why = visitor.until_expired() => why,
     };
-    format!("{}: {why}", visitor.principal.label())
+    format!("{}: {why}", visitor.principal.tenant_name())
 }

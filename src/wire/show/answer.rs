@@ -38,8 +38,8 @@ pub(crate) enum Answer {
         /// The name of the relay, if the node uses one.
         Option<String>,
     ),
-    /// The result of `users`.
-    Users(UsersReport),
+    /// The result of `users`, and the tenant name of the client that requested it.
+    Users(UsersReport, String),
     /// The result of `health`.
     Health(HealthReport),
     /// The result of `health` with `--live`, `--ready` or `--startup`.
@@ -167,7 +167,7 @@ impl Answer {
                 report.table_with(rows.chain(margin.as_ref().and_then(|it| it.row())).collect())
             }
             Answer::Response(both) => return coordination::table(&both.0, &both.1).into(),
-            Answer::Users(report) => report.to_table(),
+            Answer::Users(report, _) => report.to_table(),
             Answer::Short(_, line) => format!("{line}\n"),
             Answer::Health(report) => format!("{}\n", report.health),
             Answer::Probed(report) => report.lines(),
@@ -299,7 +299,7 @@ fn write_answer<M: SerializeMap>(
             more.iter().try_for_each(|more| map.serialize_entry("coordination", more))
         }
         Answer::Response(both) => coordination::fields(&both.0, &both.1).write(map),
-        Answer::Users(report) => report.write_fields(map),
+        Answer::Users(report, caller) => report.write_fields(caller, map),
         Answer::Short(fields, _) => fields.write(map),
         Answer::Health(report) => {
             map.serialize_entry("health", &report.health)?;

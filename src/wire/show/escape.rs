@@ -13,6 +13,25 @@ pub fn visible(bytes: &[u8]) -> String {
     shown(bytes, |character| is_plain(character) || character.escape_debug().len() == 1)
 }
 
+/// Returns the text that [`visible`] shows as `shown`, or `None` if there is no such text.
+pub(crate) fn from_visible(shown: &str) -> Option<String> {
+    let (mut bytes, mut rest) = (Vec::new(), shown);
+    while let Some((plain, escaped)) = rest.split_once('\\') {
+        let (byte, length) = match escaped.bytes().next()? {
+            b'n' => (b'\n', 1),
+            b'r' => (b'\r', 1),
+            b't' => (b'\t', 1),
+            b'\\' => (b'\\', 1),
+            b'x' => (u8::from_str_radix(escaped.get(1..3)?, 16).ok()?, 3),
+            _ => return None,
+        };
+        bytes.extend(plain.bytes().chain([byte]));
+        rest = &escaped[length..];
+    }
+    bytes.extend(rest.bytes());
+    String::from_utf8(bytes).ok().filter(|text| visible(text.as_bytes()) == shown)
+}
+
 /// Escapes a value. Combining accents and vowel signs are not escaped.
 pub fn visible_value(bytes: &[u8]) -> String {
     shown(bytes, |character| is_plain(character) || shows_behind_another(character))
@@ -185,6 +204,7 @@ mod tests {
         #[test]
         fn text_comes_back(text in ".{0,20}") {
             prop_assert_eq!(undone(&visible(text.as_bytes())), text.as_bytes());
+            prop_assert_eq!(from_visible(&visible(text.as_bytes())), Some(text.clone()));
         }
     }
 }

@@ -67,9 +67,14 @@ impl UsersReport {
         self.notes().fold(rows, |text, note| text + &note + "\n")
     }
 
-    pub(super) fn write_fields<M: SerializeMap>(&self, map: &mut M) -> Result<(), M::Error> {
+    pub(super) fn write_fields<M: SerializeMap>(
+        &self,
+        caller: &str,
+        map: &mut M,
+    ) -> Result<(), M::Error> {
         map.serialize_entry("users", &self.users)?;
         map.serialize_entry("more", &self.more)?;
-        map.serialize_entry("silent", &self.silent)
+        map.serialize_entry("silent", &self.silent)?;
+        map.serialize_entry("caller", caller)
     }
 }

@@ -30,7 +30,7 @@ use super::nodes::exclusive::Exclusive;
 use super::rotation::commands::{KeyManager, Signing};
 use crate::controller::desired::NodeSpec;
 use crate::controller::facts::cluster::{Cluster, Say};
-use crate::controller::facts::node_settings::settings;
+use crate::controller::facts::node_settings::settings_for_recovery;
 use crate::controller::facts::observe::client::ASK_LIMIT;
 use crate::controller::facts::observe::membership::Membership;
 use crate::controller::facts::state::{ClusterState, RecoveryRecord};
@@ -261,7 +261,7 @@ impl<'a> Recovery<'a> {
             send_addresses(cluster, &[node]);
         }
         if moves(node) {
-            install_settings(cluster, node, &settings(cluster, Some(&self.state), node, false)?)?;
+            install_settings(cluster, node, &settings_for_recovery(cluster, &self.state, node)?)?;
         }
         cluster.host.start(&NodePaths::of(node))?;
         Ok(())

@@ -28,7 +28,8 @@ const SMALL_IMPORT_BYTES: usize = 256 << 10;
 /// The approximate ratio of an import's memory use to the size of its input.
 const IMPORT_GROWTH: usize = 4;
 
-/// How long an import waits for a permit. Even the largest import finishes well within this time.
+/// How long an import waits for a permit. Even the largest import finishes well within this time,
+/// unless a rate limit slows it down.
 const IMPORT_WAIT_MAX: Duration = Duration::from_secs(120);
 
 /// Sends requests to this node with one client's permissions.

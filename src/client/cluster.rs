@@ -335,7 +335,12 @@ impl<N: Opens> Cluster<N> {
                 Err(NoChannel::Failed(reason)) => last = Some(Refusal::Unserved(reason)),
             }
             let wait = backoff.next_wait();
-            if Instant::now() + wait >= deadline {
+            // A throttled write that is admitted just before its deadline has no time to complete,
+            // and would end with an unknown outcome instead of `busy`.
+            let is_throttled = matches!(&last, Some(Refusal::Busy(it)) if it.is_rate_limited());
+            let reserve =
+                if is_throttled && !may_be_applied { timeout / 4 } else { Duration::ZERO };
+            if Instant::now() + wait + reserve >= deadline {
                 return Err(given_up(last, may_be_applied));
             }
             tokio::time::sleep(wait).await;

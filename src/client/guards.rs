@@ -5,6 +5,7 @@ use super::error::Error;
 use super::kv::{Client, copy, mismatch};
 use crate::recipes::lease::{Tenure, lost, note_of_this_program};
 use crate::recipes::lock::HeldLock;
+use crate::recipes::paced::Paced;
 use crate::recipes::register::Registrar;
 use crate::wire::client_request::{Compare, LeaseId, LeaseInfo, Request, Response};
 use crate::wire::error::Failure;
@@ -186,7 +187,7 @@ impl Client {
         let key = crate::wire::words::operands::parse_key(key.as_ref())?;
         let mut registrar =
             Registrar::new(key, copy(value), whole_seconds(ttl), note_of_this_program());
-        registrar.put(self).await?;
+        registrar.put(&Paced::new(self)).await?;
         let (client, stopped) = (self.clone(), CancellationToken::new());
         let stop = stopped.clone().drop_guard();
         let task = tokio::spawn(async move {

@@ -165,7 +165,7 @@ impl Client {
     }
 
     /// Writes the keys from an export, skipping those that had a lease. Returns the number of keys
-    /// written.
+    /// written. Under a rate limit, the import slows down and may take longer than the timeout.
     ///
     /// # Errors
     /// After [`Error::Invalid`] or [`Error::Denied`], nothing was written. After other errors, some

@@ -123,6 +123,22 @@ impl QueueEntry {
         Answer::Short(fields.with("lease", self.lease.to_string()), self.token.to_string())
     }
 
+    /// Adds the contender's key to the queue. A rate limit may delay this until `until`.
+    async fn join(&self, cluster: &impl Ask, until: Option<Moment>) -> Result<TxnResult, Failure> {
+        loop {
+            let joined = match until {
+                Some(_) => txn(cluster, self.contender.join()).await,
+                None => insist_on(cluster, self.contender.join()).await,
+            };
+            match joined {
+                Err(failure) if failure.is_rate_limited() => {
+                    retry_after(cluster, failure, until).await?
+                }
+                joined => return joined,
+            }
+        }
+    }
+
     /// Joins the queue and waits for the lock, with `until` as the deadline. Returns false if the
     /// contender's key was deleted.
     async fn wait(
@@ -137,10 +153,9 @@ impl QueueEntry {
                 None => std::future::pending().await,
             }
         };
-        let mut result = match (self.joined.take(), until) {
-            (Some(result), _) => result,
-            (None, Some(_)) => txn(cluster, self.contender.join()).await?,
-            (None, None) => insist_on(cluster, self.contender.join()).await?,
+        let mut result = match self.joined.take() {
+            Some(result) => result,
+            None => self.join(cluster, until).await?,
         };
         let mut before = Follower::new(KeyRange::Key(self.key().clone()), 0, false);
         // A short wait needs no warning about a blocking key, because the error message will soon
@@ -292,9 +307,11 @@ async fn retry_after(
         return Err(failure);
     }
     let is_late = until.is_some_and(|until| until.left().is_zero());
-    if is_late && failure.code == Code::Busy && !cluster.is_one_node() {
+    // A client that is tied to one node should try another node, unless it is merely throttled.
+    let should_fail_over = cluster.is_one_node() && !failure.is_rate_limited();
+    if is_late && failure.code == Code::Busy && !should_fail_over {
         return Err(failure);
-    } else if is_late || cluster.is_one_node() {
+    } else if is_late || should_fail_over {
         let message = format!("the cluster did not serve the lock: {}", failure.message);
         let hint = paxos_hint!("\"{}\" shows what is missing", "status");
         return Err(Failure::new(Code::NoQuorum, message, hint));

@@ -14,6 +14,7 @@
 //!   shows how to undo the deletion.
 //! * [`prune`] revokes leases that have no keys or that belong to a given user.
 //! * [`transfer`] implements `export` and `import`, and [`from_etcd`] copies from and to etcd.
+//! * [`paced`] lets a recipe with several writes wait for a rate limit.
 //! * [`command`] connects a recipe to a command's standard input and output.
 
 mod arrival;
@@ -25,6 +26,7 @@ pub(crate) mod history;
 pub(crate) mod lease;
 pub(crate) mod lock;
 pub(crate) mod mirror;
+pub(crate) mod paced;
 mod prune;
 pub(crate) mod queue;
 pub(crate) mod register;

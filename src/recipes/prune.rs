@@ -2,6 +2,7 @@
 //! without keys accumulate, for example, when `put --ttl` is used below cluster version 5.
 
 use super::Ask;
+use super::paced::Paced;
 use crate::wire::client_request::{LeaseFilter, LeaseId, Request, Response};
 use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::mismatch;
@@ -19,6 +20,7 @@ pub(super) async fn prune(
     filter: &LeaseFilter,
     is_confirmed: bool,
 ) -> Result<Answer, Failure> {
+    let cluster = &Paced::new(cluster);
     let (mut count, mut after) = (0, None);
     loop {
         let request = match *filter {

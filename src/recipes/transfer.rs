@@ -1,10 +1,9 @@
 //! Produces the output of `export`, which is one JSON object per line, and validates and applies
 //! such data for `import`.
 
+use super::paced::Paced;
 use super::{Ask, txn};
-use crate::wire::client_request::{
-    Attach, Compare, Item, KeyRange, Op, Relation, TXN_OPERATIONS_MAX, Target, Txn,
-};
+use crate::wire::client_request::{Attach, Item, Op, TXN_OPERATIONS_MAX, Txn};
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::Answer;
 use crate::wire::show::coordination::item_fields;
@@ -91,6 +90,7 @@ impl Import {
 
     /// Checks the write permission for all keys, then writes them.
     pub(crate) async fn write(&self, cluster: &impl Ask) -> Result<Answer, Failure> {
+        let cluster = &Paced::new(cluster);
         let put = |key: &Bytes, value| Op::Put {
             key: key.clone(),
             value: Some(value),
@@ -98,12 +98,8 @@ impl Import {
             previous: false,
         };
         for batch in self.batches() {
-            // This transaction only checks permissions. Its condition (version < 0) is never true,
-            // but permissions are checked for both branches.
-            let keys = KeyRange::Key(batch[0].0.clone());
-            let never = Compare { keys, relation: Relation::Less, target: Target::Version(0) };
             let puts = batch.iter().map(|(key, _)| put(key, Bytes::new())).collect();
-            let tried = txn(cluster, Txn { compares: vec![never], ..Txn::of(puts) }).await;
+            let tried = txn(cluster, Txn::permission_check(batch[0].0.clone(), puts)).await;
             tried.map_err(|failure| self.stopped(0, failure))?;
         }
         let (mut written, mut revision) = (0, None);

@@ -3,11 +3,10 @@
 
 use super::command::Console;
 use super::history::page;
+use super::paced::Paced;
 use super::transfer::export_lines;
 use super::{Ask, txn};
-use crate::wire::client_request::{
-    Compare, Goal, KeyRange, Op, Relation, Step, Target, Txn, Undo, UndoPart as Part, Verdict,
-};
+use crate::wire::client_request::{Goal, Op, Step, Txn, Undo, UndoPart as Part, Verdict};
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::Answer;
 use crate::wire::show::escape::{one_line, printable};
@@ -59,6 +58,7 @@ pub(super) async fn run(
     plan: &UndoPlan,
     console: &impl Console,
 ) -> Result<Answer, Failure> {
+    let cluster = &Paced::new(cluster);
     let undo = read(cluster, plan, console).await?;
     let with = |verdict| undo.steps().iter().filter(move |(_, step)| step.verdict == verdict);
     let changed: Vec<Bytes> = with(Verdict::Changed).map(|(key, _)| key.clone()).collect();
@@ -147,13 +147,10 @@ fn unread(failure: Failure, plan: &UndoPlan) -> Failure {
     }
 }
 
-/// Checks the write permission for a part without writing. The condition (version < 0) is never
-/// true, but permissions are checked for both branches of a transaction.
+/// Checks the write permission for a part without writing.
 async fn try_rights(cluster: &impl Ask, part: &Part) -> Result<(), Failure> {
-    let keys = KeyRange::Key(part.0[0].0.clone());
-    let never = Compare { keys, relation: Relation::Less, target: Target::Version(0) };
     let writes = part.0.iter().map(|(key, _)| Op::delete(key)).collect();
-    txn(cluster, Txn { compares: vec![never], ..Txn::of(writes) }).await.map(drop)
+    txn(cluster, Txn::permission_check(part.0[0].0.clone(), writes)).await.map(drop)
 }
 
 /// Writes one part. With `skips_changed`, retries without the keys that were modified concurrently.

@@ -22,6 +22,7 @@ use crate::store::sessions::REQUEST_ID_PROPOSED_MAX;
 use crate::tenants::Resource;
 use crate::tenants::shares::Shares;
 use crate::tenants::turns::Turns;
+use crate::wire::error::RATE_EXCEEDED;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -192,9 +193,9 @@ impl Gate {
                 continue;
             }
             caller.activity().refused(Resource::Rate);
-            let why = "this user writes more than its rate allows (paxos_limits); nothing was \
-                       written: write less, or raise --timeout";
-            reply(Err(RequestError::Busy(why.to_owned())));
+            let why =
+                format!("{RATE_EXCEEDED}; nothing was written: write less, or raise --timeout");
+            reply(Err(RequestError::Busy(why)));
         }
     }
 }

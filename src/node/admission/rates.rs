@@ -65,7 +65,9 @@ impl Rates {
 
     pub(super) fn charge(&mut self, tenant: &Tenant, request: &Request, work: u64, now: Duration) {
         let mut keys = 0;
-        request.parts(&mut |part| keys += u64::from(matches!(part, Part::Writes(_))));
+        if !matches!(request, Request::Txn { txn, .. } if txn.is_permission_check()) {
+            request.parts(&mut |part| keys += u64::from(matches!(part, Part::Writes(_))));
+        }
         let (writes, bytes) = (keys.max(1) + work / WORK_PER_WRITE, request.bytes() as u64);
         let time = |amount: u64, rate: Option<u64>| {
             Duration::from_nanos(rate.map_or(0, |rate| amount.saturating_mul(1_000_000_000) / rate))

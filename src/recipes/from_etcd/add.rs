@@ -94,6 +94,23 @@ impl<A: Ask> Addition<'_, A> {
             alive.extend(new.iter().map(|(id, _)| id));
             self.adopt(new).await?;
         }
+        // A lease can expire while the write waits for a rate limit. The loop terminates because
+        // each retry has fewer leases.
+        loop {
+            let failure = match self.put(&items, &alive).await {
+                Err(failure) if failure.code == Code::NoLease => failure,
+                result => return result,
+            };
+            let renewed = living(self.cluster, &alive, Request::RenewLease).await?;
+            if renewed.len() == alive.len() {
+                return Err(failure);
+            }
+            alive = renewed.iter().map(|lease| lease.id).collect();
+        }
+    }
+
+    /// Writes the items that have no lease, or a lease in `alive`.
+    async fn put(&mut self, items: &[Item], alive: &BTreeSet<LeaseId>) -> Result<(), Failure> {
         let mut puts = Txn::default();
         for item in items.iter().filter(|item| item.lease.is_none_or(|id| alive.contains(&id))) {
             let lease = item.lease.map_or(Attach::None, Attach::Lease);

@@ -25,6 +25,7 @@ mod users;
 
 pub(crate) use back::export;
 
+use super::paced::Paced;
 use super::{Ask, txn};
 use crate::wire::client_request::{
     ClientRequest, Detail, IMPORT_SOURCES_VERSION, IMPORT_STEPS_VERSION, ImportSize, ImportStep,
@@ -187,6 +188,7 @@ async fn record(cluster: &impl Ask, source: &Source<'_>, version: u16) -> Result
 }
 
 pub(crate) async fn import(cluster: &impl Ask, plan: &EtcdSource) -> Result<Answer, Failure> {
+    let cluster = &Paced::new(cluster);
     check_empty(cluster, plan).await?;
     let mut source = Source::open(cluster, plan).await?;
     let Survey { revision: at, size, leases } = survey(&source).await?;

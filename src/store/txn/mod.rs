@@ -270,6 +270,23 @@ impl<'a> Writes<'a> {
 }
 
 impl Txn {
+    /// Builds a transaction that checks the permissions for `writes` without executing them. Its
+    /// condition on `key` (version < 0) is never true, but nodes authorize both branches.
+    pub(crate) fn permission_check(key: Bytes, writes: Vec<Op>) -> Txn {
+        let keys = KeyRange::Key(key);
+        let never = Compare { keys, relation: Relation::Less, target: Target::Version(0) };
+        Txn { compares: vec![never], ..Txn::of(writes) }
+    }
+
+    /// Returns whether this is a [`Txn::permission_check`], which cannot change any key.
+    pub(crate) fn is_permission_check(&self) -> bool {
+        let [Compare { keys: KeyRange::Key(_), relation, target }] = &self.compares[..] else {
+            return false;
+        };
+        matches!((relation, target), (Relation::Less, Target::Version(0)))
+            && self.otherwise.is_empty()
+    }
+
     /// Creates a transaction that executes `operations` unconditionally.
     pub fn of(operations: Vec<Op>) -> Txn {
         Txn { then: operations, ..Txn::default() }

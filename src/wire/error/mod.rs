@@ -206,7 +206,16 @@ const START: &str = "paxos: ";
 /// The prefix of the hint line in text output.
 const HINT: &str = "hint: ";
 
+/// The start of the `busy` message for a write that exceeded a rate limit. Clients recognize the
+/// refusal by this text, so it must not change.
+pub(crate) const RATE_EXCEEDED: &str = "this user writes more than its rate allows (paxos_limits)";
+
 impl Failure {
+    /// Returns whether a rate limit refused the write. In that case, nothing was written.
+    pub(crate) fn is_rate_limited(&self) -> bool {
+        self.code == Code::Busy && self.message.starts_with(RATE_EXCEEDED)
+    }
+
     /// Creates a failure. Any private key in the message or the hint is redacted.
     pub fn new(code: Code, message: impl Into<String>, hint: impl Into<String>) -> Failure {
         let hint = hint.into();

@@ -1,0 +1,71 @@
+//! Slows down a command that makes several writes, so that it finishes under a rate limit.
+//!
+//! A node charges a write after admitting it, so a large transaction can delay the tenant's next
+//! write for longer than any request timeout. A write that is refused for this reason has changed
+//! nothing, and is safe to send again.
+
+use super::{Ask, pause};
+use crate::wire::client_request::{Request, Response};
+use crate::wire::error::Failure;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+/// How long one write may wait for a rate limit. This covers the delay after the largest request
+/// at one write or 100 bytes per second.
+const RATE_WAIT_MAX: Duration = Duration::from_hours(6);
+
+/// The minimum request timeout after the first refusal. With a long timeout, a write keeps its
+/// position in the node's queue, and has several seconds to complete once it is admitted.
+const THROTTLED_TIMEOUT_MIN: Duration = Duration::from_secs(30);
+
+/// A client that retries the writes that a rate limit refuses. It returns all other errors.
+pub(crate) struct Paced<'a, A> {
+    cluster: &'a A,
+    is_throttled: AtomicBool,
+}
+
+impl<'a, A: Ask> Paced<'a, A> {
+    pub(crate) fn new(cluster: &'a A) -> Paced<'a, A> {
+        Paced { cluster, is_throttled: AtomicBool::new(false) }
+    }
+}
+
+impl<A: Ask> Ask for Paced<'_, A> {
+    async fn ask(&self, request: Request, mut timeout: Duration) -> Result<Response, Failure> {
+        let started = Instant::now();
+        loop {
+            if self.is_throttled.load(Relaxed) {
+                timeout = timeout.max(THROTTLED_TIMEOUT_MIN);
+            }
+            match self.cluster.ask(request.clone(), timeout).await {
+                Err(failure) if failure.is_rate_limited() && started.elapsed() < RATE_WAIT_MAX => {}
+                result => return result,
+            }
+            if !self.is_throttled.swap(true, Relaxed) {
+                self.tell("slowing down to stay within this user's rate limit (paxos_limits)")
+                    .await;
+            }
+            pause().await;
+        }
+    }
+
+    fn timeout(&self) -> Duration {
+        self.cluster.timeout()
+    }
+
+    fn is_one_node(&self) -> bool {
+        self.cluster.is_one_node()
+    }
+
+    fn tries_again(&self, failure: &Failure) {
+        self.cluster.tries_again(failure);
+    }
+
+    async fn tell(&self, text: &str) {
+        self.cluster.tell(text).await;
+    }
+
+    async fn holder_answers(&self) {
+        self.cluster.holder_answers().await;
+    }
+}

@@ -5,14 +5,17 @@ use super::access::Access;
 use super::executor::Executor;
 use super::load::size::{self, INLINE_REQUEST_BYTES_MAX, Size};
 use super::node::Backend;
+use super::recipes::ForClient;
 use super::{answer_failure, fail, status};
 use super::{batch, complain, data, finish, list, logs, recipes, rpc, send, snapshot, top};
+use crate::recipes::key_leases;
 use crate::tenants::holdings::{ConnectionBudget, Reservation};
 use crate::tenants::memory::{Account, Charge, Intake};
 use crate::transport::pki::delegation::Delegation;
 use crate::transport::pki::identity::Principal;
 use crate::transport::server::session::{ExecRequest, ExecSession, Gone, Output, Pty, Stdin};
 use crate::transport::{RPC_SUBSYSTEM, SAMPLE_SUBSYSTEM, SECOND_RPC_SUBSYSTEM};
+use crate::wire::client_request::{ClientRequest, Request};
 use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::Dialect;
 use crate::wire::show::answer::Answer;
@@ -195,6 +198,13 @@ async fn serve_one<B: Backend>(
     drop(stdin);
     let started = Instant::now();
     let deadline = started + timeout;
+    let node = ForClient { executor, access, timeout, output: None };
+    if let Verb::Data(DataWords { asked, .. }) = &verb
+        && matches!((&asked.request, format), (Request::Get { .. }, Format::Json))
+    {
+        let result = Box::pin(get_with_lease(&node, asked)).await;
+        return answer(executor, access, result, format, output).await;
+    }
     if let Verb::Data(words) = &verb
         && let Some(scan) = words.listing()
     {
@@ -204,7 +214,7 @@ async fn serve_one<B: Backend>(
         };
         executor.count(data::name(&words.asked), started, opened.as_ref().err());
         return match opened {
-            Ok(listing) => match listing.stream(format, output).await? {
+            Ok(listing) => match listing.stream(&node, format, output).await? {
                 Ok(()) => Ok(0),
                 // Report the error on standard error even in JSON mode, because standard output
                 // holds an incomplete list.
@@ -230,6 +240,18 @@ async fn serve_one<B: Backend>(
         };
     }
     answer(executor, access, executor.run(access, verb, deadline).await, format, output).await
+}
+
+/// Runs `get -o json`. The permission check and the metrics are those of a plain `get`.
+async fn get_with_lease<B: Backend>(
+    node: &ForClient<'_, B>,
+    asked: &ClientRequest,
+) -> Result<Answer, Failure> {
+    let started = Instant::now();
+    node.executor.admit_counted(node.access, asked)?;
+    let result = key_leases::get(node, &asked.request).await;
+    node.executor.count(data::name(asked), started, result.as_ref().err());
+    result
 }
 
 /// Sends the response of a non-streaming command, and returns the exit status.

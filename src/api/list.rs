@@ -8,6 +8,8 @@ use super::load::size::{INLINE_ANSWER_BYTES_MAX, ITEM_BYTES};
 use super::node::{Backend, Reads};
 use super::send;
 use crate::node::runtime::handle::{OldView, VIEW_ENDED};
+use crate::recipes::Ask;
+use crate::recipes::key_leases::{self, KeyLeases};
 use crate::store::range::Detail;
 use crate::store::request::{At, Consistency, Request, Response, Scan};
 use crate::tenants::holdings::{ConnectionBudget, Reservation};
@@ -15,7 +17,7 @@ use crate::transport::server::session::{Gone, Output};
 use crate::wire::error::{Code, Failure};
 use crate::wire::peer::store_call::{Found, LISTED_MAX};
 use crate::wire::rpc::mismatch;
-use crate::wire::show::answer::{Page, Record, write_record, write_row};
+use crate::wire::show::answer::{Page, Record, write_record_with_lease, write_row};
 use crate::wire::words::request::{Format, LIST_ANSWER_BYTES_MAX};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -42,6 +44,8 @@ pub(super) struct Listing<'a, B: Backend> {
     access: &'a Access,
     prefix: Bytes,
     after: Option<Bytes>,
+    /// The value that `after` had before the latest page was read.
+    before_page: Option<Bytes>,
     /// How many more keys may be returned, or `None` if there is no limit.
     left: Option<u64>,
     keys_only: bool,
@@ -99,7 +103,9 @@ impl<B: Backend> Listing<'_, B> {
         };
         self.more = !found.ended;
         self.revision = found.revision;
-        self.after = found.records.last().map(|record| record.key.clone()).or(self.after.take());
+        if let Some(last) = found.records.last() {
+            self.before_page = self.after.replace(last.key.clone());
+        }
         self.left = self.left.map(|left| left.saturating_sub(found.records.len() as u64));
         self.ready = Some(found);
         Ok(())
@@ -122,6 +128,28 @@ impl<B: Backend> Listing<'_, B> {
             page.iter_mut().for_each(|record| record.value = None);
         }
         Ok(Some(page))
+    }
+
+    /// Returns the next page, with the leases of its keys if `format` shows them.
+    async fn next_page_in(
+        &mut self,
+        node: &impl Ask,
+        format: Format,
+    ) -> Result<Option<(Vec<Record>, KeyLeases)>, Failure> {
+        let Some(page) = self.next_page().await? else { return Ok(None) };
+        let store = match &self.source {
+            _ if format == Format::Table => return Ok(Some((page, KeyLeases::new()))),
+            Source::View(view) => view.with(|view| view.here()).flatten(),
+            Source::History(..) => None,
+        };
+        let leases = if let Some(store) = store {
+            let leased = |it: &Record| store.lease_of(&it.key).map(|id| (it.key.clone(), id));
+            page.iter().filter_map(leased).collect()
+        } else {
+            let start = (&self.prefix, self.before_page.take());
+            Box::pin(key_leases::of_page(node, start, self.revision, &page)).await?
+        };
+        Ok(Some((page, leases)))
     }
 
     /// Collects the list into a single response, and sets `more` if it does not fit.
@@ -159,6 +187,7 @@ impl<B: Backend> Listing<'_, B> {
     /// output is flushed and the error is returned.
     pub(super) async fn stream(
         mut self,
+        node: &impl Ask,
         format: Format,
         output: &Output,
     ) -> Result<Result<(), Failure>, Gone> {
@@ -170,7 +199,7 @@ impl<B: Backend> Listing<'_, B> {
         }
         let mut first = true;
         loop {
-            let page = match self.next_page().await {
+            let (page, leases) = match self.next_page_in(node, format).await {
                 Ok(Some(page)) => page,
                 Ok(None) => break,
                 Err(failure) => {
@@ -190,7 +219,7 @@ impl<B: Backend> Listing<'_, B> {
                     if !first {
                         out.push(b',');
                     }
-                    write_record(&mut out, &record);
+                    write_record_with_lease(&mut out, &record, leases.get(&record.key).copied());
                 }
                 first = false;
                 if out.len() >= OUTPUT_BYTES {
@@ -240,8 +269,18 @@ pub(super) async fn open<'a, B: Backend>(
         )
     };
     let (left, keys_only, ready, more, revision) = (limit, detail == Detail::Keys, None, true, 0);
-    let mut listing =
-        Listing { source, access, prefix, after, left, keys_only, ready, more, revision };
+    let mut listing = Listing {
+        source,
+        access,
+        prefix,
+        after,
+        before_page: None,
+        left,
+        keys_only,
+        ready,
+        more,
+        revision,
+    };
     listing.read().await?;
     Ok(listing)
 }

@@ -14,6 +14,7 @@
 //!   shows how to undo the deletion.
 //! * [`prune`] revokes leases that have no keys or that belong to a given user.
 //! * [`transfer`] implements `export` and `import`, and [`from_etcd`] copies from and to etcd.
+//! * [`key_leases`] adds the leases of keys to the JSON output of `get` and `list`.
 //! * [`paced`] lets a recipe with several writes wait for a rate limit.
 //! * [`command`] connects a recipe to a command's standard input and output.
 
@@ -23,6 +24,7 @@ pub(crate) mod command;
 mod deletion;
 pub(crate) mod from_etcd;
 pub(crate) mod history;
+pub(crate) mod key_leases;
 pub(crate) mod lease;
 pub(crate) mod lock;
 pub(crate) mod mirror;

@@ -8,6 +8,7 @@
 use super::cluster::Cluster;
 use super::keys;
 use crate::api::http::Accounts;
+use crate::recipes::Ask;
 use crate::store::answer::ANSWER_BYTES_MAX;
 use crate::store::command::{KEY_BYTES_MAX, LARGE_VALUE_BYTES_MAX};
 use crate::tenants::memory::{Account, Charge, Outflow, SMALL_BYTES};
@@ -18,6 +19,7 @@ use crate::wire::words::request::Format;
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tokio::sync::Mutex;
 
 /// The total memory limit for request bodies and responses.
 ///
@@ -64,7 +66,7 @@ pub(super) struct Budget {
 /// The time limits of a request, and the growth factor of its response.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Terms {
-    timeout: Duration,
+    pub(super) timeout: Duration,
     /// How long the request may wait for memory.
     patience: Duration,
     /// The factor by which the response can grow when rendered: [`AS_TEXT`] or [`AS_BYTES`].
@@ -144,6 +146,49 @@ impl Budget {
         let response = Box::pin(keys::ask(cluster, asked, after_wait())).await?;
         let charge = self.answers.charge(response.bytes() * growth);
         Ok((response, Some(charge)))
+    }
+}
+
+/// A client whose requests go through [`Budget::ask`]. It holds the memory of its latest response.
+pub(super) struct Budgeted<'a> {
+    budget: &'a Budget,
+    cluster: &'a Cluster,
+    terms: Terms,
+    reserved: Mutex<Option<Charge>>,
+}
+
+impl<'a> Budgeted<'a> {
+    pub(super) fn new(budget: &'a Budget, cluster: &'a Cluster, terms: Terms) -> Budgeted<'a> {
+        Budgeted { budget, cluster, terms, reserved: Mutex::default() }
+    }
+}
+
+impl Ask for Budgeted<'_> {
+    async fn ask(&self, request: Request, timeout: Duration) -> Result<Response, Failure> {
+        let mut reserved = self.reserved.lock().await;
+        *reserved = None;
+        let terms = Terms { timeout, ..self.terms };
+        let (response, charge) = self.budget.ask(self.cluster, &mut request.into(), terms).await?;
+        *reserved = charge;
+        Ok(response)
+    }
+
+    fn timeout(&self) -> Duration {
+        self.terms.timeout
+    }
+}
+
+/// A client for a request whose memory is covered by a reservation that the caller already holds.
+/// Waiting for a second reservation could deadlock with other callers.
+pub(super) struct Prepaid<'a>(pub(super) &'a Cluster, pub(super) Duration);
+
+impl Ask for Prepaid<'_> {
+    async fn ask(&self, request: Request, timeout: Duration) -> Result<Response, Failure> {
+        keys::ask(self.0, &mut request.into(), timeout).await
+    }
+
+    fn timeout(&self) -> Duration {
+        self.1
     }
 }
 

@@ -4,16 +4,17 @@
 //! client has read the previous one. Forwarding the command would provide no backpressure, because
 //! the node would send the whole list regardless of how fast the client reads.
 
-use super::budget::{AS_TEXT, Budget, Terms};
+use super::budget::{AS_TEXT, Budget, Prepaid, Terms};
 use super::cluster::Cluster;
 use crate::api::answer_failure;
 use crate::api::send_all;
+use crate::recipes::key_leases::{self, KeyLeases};
 use crate::tenants::memory::{Account, Outflow};
 use crate::transport::server::session::{Gone, Output};
 use crate::wire::client_request::{At, Consistency, Request, Response, Scan};
 use crate::wire::error::Failure;
 use crate::wire::rpc::mismatch;
-use crate::wire::show::answer::{Page, write_record, write_row};
+use crate::wire::show::answer::{Page, write_record_with_lease, write_row};
 use crate::wire::words::request::Format;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -73,13 +74,20 @@ impl Listing<'_> {
         let Response::Listed(Page { revision, items, more }) = response else {
             return Err(mismatch());
         };
+        let is_json = self.format == Format::Json;
+        let leases = if is_json {
+            let cluster = Prepaid(self.cluster, terms.timeout);
+            let start = (&self.scan.prefix, self.scan.after.take());
+            Box::pin(key_leases::of_page(&cluster, start, revision, &items)).await?
+        } else {
+            KeyLeases::new()
+        };
         (self.scan.at, self.scan.consistency) = (At::Revision(revision), Consistency::Local);
         // Copy the key, so that it does not keep the page's buffer alive.
         self.scan.after = items.last().map(|last| Bytes::copy_from_slice(&last.key));
         self.scan.limit = self.scan.limit.map(|left| left.saturating_sub(items.len() as u64));
         let is_last = !more || items.is_empty() || self.scan.limit == Some(0);
         let (mut out, mut row) = (Outflow::new(self.unread), Vec::new());
-        let is_json = self.format == Format::Json;
         if is_json && is_first {
             out.push(format!("{{\"ok\":true,\"revision\":{revision},\"items\":[").as_bytes());
         }
@@ -87,7 +95,7 @@ impl Listing<'_> {
             row.clear();
             if is_json {
                 row.extend((at > 0 || !is_first).then_some(b','));
-                write_record(&mut row, record);
+                write_record_with_lease(&mut row, record, leases.get(&record.key).copied());
             } else {
                 write_row(&mut row, record);
             }

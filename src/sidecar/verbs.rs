@@ -9,7 +9,7 @@
 //! status, as it would if a local node crashed. The `paxos` command then retries if that is safe,
 //! or reports that the outcome is unknown.
 
-use super::budget::{self, AS_TEXT, Terms};
+use super::budget::{self, AS_TEXT, Budgeted, Terms};
 use super::cluster::{Cluster, not_taken};
 use super::lists::Listing;
 use super::metrics::{Interface, Metrics};
@@ -24,17 +24,19 @@ use crate::client::TIMEOUT_MAX;
 use crate::client::backoff::Backoff;
 use crate::client::command::Command;
 use crate::client::endpoint::{AskError, ChannelEvent};
+use crate::recipes::key_leases;
 use crate::tenants::Tenant;
 use crate::tenants::loans::Loan;
 use crate::tenants::memory::{Account, PIECE_BYTES, SMALL_BYTES};
 use crate::transport::client::{ChannelGone, ChannelReceiver, ChannelSender};
 use crate::transport::server::Sessions;
 use crate::transport::server::session::{ExecRequest, ExecSession, Gone, Output, Stdin};
+use crate::wire::client_request::Request;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::Answer;
 use crate::wire::words::data_words::DataWords;
 use crate::wire::words::line::{self, Line};
-use crate::wire::words::request::Verb;
+use crate::wire::words::request::{Format, Verb};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -187,6 +189,12 @@ impl Verbs {
                 unreachable!("only requests about keys are calls")
             };
             let terms = Terms::of_call(timeout, AS_TEXT);
+            if matches!((&asked.request, format), (Request::Get { .. }, Some(Format::Json))) {
+                self.cluster.floor().apply_to(&mut asked.request);
+                let cluster = Budgeted::new(budget, &self.cluster, terms);
+                let answer = Box::pin(key_leases::get(&cluster, &asked.request)).await?;
+                return Ok((budget::render(&answer, Format::Json, unread), answer.exit()));
+            }
             let (response, _reserved) = budget.ask(&self.cluster, &mut asked, terms).await?;
             let answer = Answer::of(asked.request, response, raw);
             let pieces = budget::render(&answer, format.unwrap_or_default(), unread);

@@ -8,7 +8,7 @@
 #![deny(clippy::wildcard_enum_match_arm)]
 
 use super::cost::{Meter, check_budgets, work_of_row};
-use super::engine::ReadEngine;
+use super::engine::{ReadEngine, Space};
 use super::history::lookback::Present;
 use super::history::{KeyChange, check_revision};
 use super::import::ImportStep;
@@ -21,6 +21,7 @@ use super::outcome::{Refusal, TxnOutcome};
 use super::past::Past;
 use super::range::{Detail, Item, Items, KeyRange, LeaseId, RangeRead};
 use super::request::{At, Page, Part, Record, Request, Response, Scan};
+use super::rows::split_key_value;
 use super::sessions;
 use super::txn::compares::Path;
 use super::txn::{Op, OpResult, Txn, TxnResult};
@@ -267,8 +268,7 @@ impl<S: ReadEngine> View<S> {
 
     /// Returns the lease to which `key` is attached.
     pub(crate) fn lease_of(&self, key: &[u8]) -> Option<LeaseId> {
-        let (read, mut room) = (RangeRead::new(KeyRange::key(key)), ANSWER_BYTES_MAX);
-        Past::at(self, self.revision(), &Meter::endless()).read(&read, &mut room).items.pop()?.lease
+        self.rows().peek(Space::Keys, key, |row| split_key_value(row).0.lease)?
     }
 
     /// Returns every lease with its keys.

@@ -57,6 +57,7 @@ impl Size {
             Answer::Value { record, .. } => {
                 Size { shared: record.value.as_ref().map_or(0, |value| value.len()), own: 0 }
             }
+            Answer::Item(item) => Size { shared: item.value.len(), own: 0 },
             Answer::Listed(Page { items, .. }) => {
                 let keys = items.iter().map(|item| item.key.len());
                 let values = items.iter().flat_map(|item| &item.value).map(|value| value.len());

@@ -16,6 +16,7 @@ use super::settings_report::{ChangesReport, SettingHelp, SettingsReport};
 use super::snapshot_file::SnapshotFileReport;
 use super::trace::TraceReport;
 use super::users::UsersReport;
+use crate::store::range::{Item, LeaseId};
 pub use crate::store::request::{Page, Record};
 use crate::store::request::{Request, Response};
 use crate::wire::error::{Code, Failure};
@@ -62,6 +63,8 @@ pub(crate) enum Answer {
         /// Whether to print the value without a trailing newline.
         raw: bool,
     },
+    /// The result of `get -o json`, which includes the lease.
+    Item(Box<Item>),
     /// The result of `list`.
     Listed(Page),
     /// Any other request about keys or leases, together with its response.
@@ -175,6 +178,7 @@ impl Answer {
             Answer::MembersChanged(changed) => changed.to_text(),
             Answer::Written { revision, .. } => format!("revision {revision}\n"),
             Answer::Value { record, raw } => return value_with_newline(record, *raw),
+            Answer::Item(item) => return [&item.value[..], b"\n"].concat().into(),
             Answer::Listed(page) => {
                 let mut out = Vec::new();
                 for record in &page.items {
@@ -250,6 +254,19 @@ pub fn write_record(out: &mut Vec<u8>, record: &Record) {
     serde_json::to_writer(out, record).expect("strings and numbers into memory cannot fail");
 }
 
+/// Like [`write_record`], and adds the field `lease` if the key has a lease.
+pub(crate) fn write_record_with_lease(out: &mut Vec<u8>, record: &Record, lease: Option<LeaseId>) {
+    #[derive(Serialize)]
+    struct Leased<'a> {
+        #[serde(flatten)]
+        record: &'a Record,
+        lease: String,
+    }
+    let Some(lease) = lease else { return write_record(out, record) };
+    serde_json::to_writer(out, &Leased { record, lease: lease.to_string() })
+        .expect("strings and numbers into memory cannot fail");
+}
+
 struct AnswerLine<'a> {
     id: Option<&'a LineId>,
     result: Result<&'a Answer, &'a Failure>,
@@ -320,6 +337,7 @@ fn write_answer<M: SerializeMap>(
             map.serialize_entry("revision", revision)
         }
         Answer::Value { record, .. } => write_record_fields(record, map),
+        Answer::Item(item) => coordination::item_fields(item, true).write(map),
         Answer::Listed(page) => {
             map.serialize_entry("revision", &page.revision)?;
             map.serialize_entry("items", &page.items)?;

@@ -1,0 +1,97 @@
+//! Finds the leases of keys for `get -o json` and `list -o json`.
+//!
+//! The released responses to `get` and `list` have no field for a lease, so these functions use
+//! read-only transactions. Other reads do not come here, and do not pay for the lookup.
+
+use super::Ask;
+use crate::wire::client_request::{
+    At, Consistency, Detail, Items, KeyRange, LeaseId, Op, OpResult, RangeRead, Request, Response,
+    Txn,
+};
+use crate::wire::error::{Code, Failure};
+use crate::wire::rpc::mismatch;
+use crate::wire::show::answer::{Answer, Record, not_found};
+use bytes::Bytes;
+use std::collections::BTreeMap;
+
+/// The leases of the keys that have one.
+pub(crate) type KeyLeases = BTreeMap<Bytes, LeaseId>;
+
+/// Returns the store's revision and the keys. Returns `None` if the cluster or the backend cannot
+/// run transactions, in which case it has no leases either.
+async fn read(
+    cluster: &impl Ask,
+    range: RangeRead,
+    consistency: Consistency,
+) -> Result<Option<(u64, Items)>, Failure> {
+    let request = Request::Txn { txn: Txn::of(vec![Op::Get(range)]).into(), consistency };
+    match cluster.ask(request, cluster.timeout()).await {
+        Ok(Response::Txn(result)) => match result.results.and_then(|mut all| all.pop()) {
+            Some(OpResult::Get(found)) => Ok(Some((result.revision, found))),
+            _ => Err(mismatch()),
+        },
+        Ok(_) => Err(mismatch()),
+        Err(failure) if matches!(failure.code, Code::ConditionFailed | Code::Internal) => Ok(None),
+        Err(failure) => Err(failure),
+    }
+}
+
+/// Runs a [`Request::Get`], and includes the key's lease in the result.
+pub(crate) async fn get(cluster: &impl Ask, request: &Request) -> Result<Answer, Failure> {
+    let Request::Get { key, consistency, at } = request else { return Err(mismatch()) };
+    let (revision, least) = match *at {
+        At::Newest => (None, 0),
+        At::AtLeast(least) => (None, least),
+        At::Revision(revision) => (Some(revision), 0),
+    };
+    let range = RangeRead { revision, ..RangeRead::new(KeyRange::Key(key.clone())) };
+    let is_recent = |(revision, _): &(u64, Items)| *revision >= least;
+    let mut found = read(cluster, range.clone(), *consistency).await?;
+    if !found.as_ref().is_some_and(is_recent) {
+        // A plain read works at every cluster version, and waits for the minimum revision.
+        let plain = cluster.ask(request.clone(), cluster.timeout()).await?;
+        if found.is_some() {
+            found = read(cluster, range, *consistency).await?.filter(is_recent);
+        }
+        if found.is_none() {
+            return Ok(Answer::of(request.clone(), plain, false));
+        }
+    }
+    let item = found.and_then(|(_, mut found)| found.items.pop()).ok_or_else(|| not_found(key))?;
+    Ok(Answer::Item(Box::new(item)))
+}
+
+/// Returns the leases of `page`, which holds consecutive keys under `prefix` at `revision`.
+/// `after` is the key that precedes the page.
+///
+/// If that revision has been compacted, only the keys that are still unchanged get their lease.
+pub(crate) async fn of_page(
+    cluster: &impl Ask,
+    (prefix, after): (&Bytes, Option<Bytes>),
+    revision: u64,
+    page: &[Record],
+) -> Result<KeyLeases, Failure> {
+    let mut leases = KeyLeases::new();
+    let Some(last) = page.last() else { return Ok(leases) };
+    let mut range = RangeRead {
+        after,
+        revision: Some(revision),
+        limit: Some(page.len() as u64),
+        detail: Detail::Keys,
+        ..RangeRead::new(KeyRange::Prefix(prefix.clone()))
+    };
+    // One read usually suffices. Each further read starts at a later key.
+    loop {
+        let found = match read(cluster, range.clone(), Consistency::Local).await {
+            Err(it) if it.code == Code::Compacted && range.revision.take().is_some() => continue,
+            found => found?,
+        };
+        let Some((_, Items { items, more, .. })) = found else { return Ok(leases) };
+        range.after = items.last().map(|item| item.key.clone()).filter(|key| *key < last.key);
+        let unchanged = items.into_iter().filter(|item| item.revision <= revision);
+        leases.extend(unchanged.filter_map(|item| Some((item.key, item.lease?))));
+        if !more || range.after.is_none() {
+            return Ok(leases);
+        }
+    }
+}

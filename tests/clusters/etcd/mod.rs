@@ -11,6 +11,7 @@ mod known_faults;
 mod limits;
 mod moving;
 mod ports;
+mod rates;
 mod renewals;
 mod services;
 mod states;

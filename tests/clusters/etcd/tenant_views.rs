@@ -91,6 +91,31 @@ fn a_lease_names_the_user_of_a_sidecar() {
 }
 
 #[test]
+fn get_and_list_show_the_same_leases_as_export() {
+    let _others = beside_others();
+    let (cluster, _sidecar) = with_sidecar();
+    let sh = |script: &str| crate::coordination::sh(&cluster, script).expect(0);
+    // The keys fill more than one page, and both the first and the last page have a leased key.
+    sh(r#"seq -f '{"key":"k/%g","value":"v"}' 1100 | paxos import; paxos put k/0 v --ttl 10m"#);
+    let revision = sh("paxos put k/z v --ttl 10m --json").json()["revision"].clone();
+    let parse = |line| serde_json::from_str::<serde_json::Value>(line).unwrap();
+    let exported = sh("paxos export k/").out();
+    let exported: Vec<_> = exported.lines().map(parse).collect();
+    assert!(exported[0]["lease"].is_string());
+    let minimum = format!("--consistency local --min-revision {revision}");
+    for route in ["--to node1", "--to edge", "--socket p.sock"] {
+        for flags in ["", &format!("--revision {revision}"), &minimum] {
+            let read = |words: &str| sh(&format!("paxos {route} {words} {flags} --json")).json();
+            assert!(read("list k/")["items"] == json!(exported), "{route} {flags}");
+            for (key, mut item) in ["k/0", "k/1"].into_iter().zip(exported.iter().cloned()) {
+                item["ok"] = true.into();
+                assert_eq!(read(&format!("get {key}")), item, "{route} {flags}");
+            }
+        }
+    }
+}
+
+#[test]
 fn the_leases_of_one_tenant_are_pruned() {
     let _others = beside_others();
     let (cluster, sidecar) = with_sidecar();

@@ -60,9 +60,13 @@ fn key_states(cluster: &Cluster, person: &str) -> Vec<Value> {
 
 /// Issues a certificate for the sidecar `app` that is valid for one day, and so is due for renewal.
 fn make_due(cluster: &Cluster, rights: &str) {
+    issue_for_app(cluster, rights, "1d");
+}
+
+fn issue_for_app(cluster: &Cluster, rights: &str, lifetime: &str) {
     let key = cluster.path("keys/people/sidecar@app.pub");
-    let short = ["issue", "sidecar@app", "--role", rights, "--valid", "1d", "--public-key"];
-    cluster.keys(&[&short[..], &[key.to_str().unwrap()]].concat()).expect(0);
+    let words = ["issue", "sidecar@app", "--role", rights, "--valid", lifetime, "--public-key"];
+    cluster.keys(&[&words[..], &[key.to_str().unwrap()]].concat()).expect(0);
 }
 
 #[test]
@@ -227,6 +231,26 @@ fn a_stale_copy_of_the_keys_signs_only_the_current_permissions() {
     let before = issued().len();
     assert!(cluster.keys(&["renew"]).expect(0).said().contains("no permission in common"));
     assert_eq!(issued().len(), before);
+}
+
+#[test]
+fn conflicting_permissions_fail_a_command_that_must_replace_the_certificate() {
+    let _beside_others = beside_others();
+    let cluster = deployed(&[APP]);
+    let installed = directory(&cluster, "app").join("key-cert.pub");
+    // In the first case the host's certificate expires soon, and in the second it loses its CA.
+    for (lifetime, command, exit) in
+        [("1d", &["renew"][..], 78), ("90d", &["rotate", "--ca", "operator"], 1)]
+    {
+        issue_for_app(&cluster, "write:b/", lifetime);
+        fs::copy(cluster.path("keys/people/sidecar@app-cert.pub"), &installed).unwrap();
+        make_due(&cluster, "write:c/");
+        let said = cluster.keys(command).expect(exit).said();
+        assert!(said.contains("must be replaced") && said.contains("--limit app"), "{said}");
+        cluster.ctl(&["deploy", "--yes", "--limit", "app"]).expect(0);
+        cluster.keys(&["renew"]).expect(0);
+        ask(&cluster, "app", "put /app/k v").expect(0);
+    }
 }
 
 #[test]

@@ -126,6 +126,22 @@ fn conflict_warning(sidecar: &Sidecar) -> String {
     )
 }
 
+/// Replaces [`conflict_warning`] once the certificate on the host is due for renewal.
+fn conflict_error(sidecar: &Sidecar) -> Failure {
+    let name = sidecar.name();
+    let message = format!(
+        "sidecar {name}: its certificate must be replaced, but has no permission in common with \
+         the one in this keys directory"
+    );
+    let hint = ctl_hint!("update your inventory, and run: {}", "deploy --limit {name}");
+    Failure::new(Code::BadSettings, message, hint)
+}
+
+/// Returns whether the certificate on a host is missing or due for renewal.
+fn needs_certificate(keys: &ClusterKeys, installed: &Files) -> bool {
+    certificate_in(installed).is_none_or(|on_host| is_due(keys, &on_host))
+}
+
 /// Returns the permissions for a sidecar's next certificate, given its `local` certificate in the
 /// keys directory and the files on its host. Returns `None` if no permission is safe to grant.
 ///
@@ -161,14 +177,19 @@ fn current_rights(
     })
 }
 
-/// Contacts each sidecar's host, and returns its [`current_rights`].
+/// Contacts each sidecar's host, and returns its [`current_rights`]. Having none is an error if the
+/// host needs a new certificate.
 fn read_rights(
     cluster: &Cluster,
     keys: &ClusterKeys,
     sidecars: &[(Sidecar, Certificate)],
 ) -> Vec<Result<Option<Rights>, Failure>> {
     in_parallel(sidecars, |(sidecar, local)| {
-        current_rights(keys, sidecar, local, &sidecar.read_installed(cluster, keys)?.files)
+        let installed = sidecar.read_installed(cluster, keys)?.files;
+        match current_rights(keys, sidecar, local, &installed)? {
+            None if needs_certificate(keys, &installed) => Err(conflict_error(sidecar)),
+            rights => Ok(rights),
+        }
     })
 }
 
@@ -232,8 +253,14 @@ pub(crate) fn deliver(
     let states = in_parallel(&outdated, |sidecar| sidecar.read_installed(cluster, keys));
     let mut ready: Vec<(&Sidecar, Files)> = Vec::new();
     for (sidecar, state) in outdated.iter().zip(states) {
+        let is_urgent = state.as_ref().is_ok_and(|state| needs_certificate(keys, &state.files));
         match state.and_then(|state| files_to_deliver(issuer, sidecar, &state.files, say)) {
-            Ok(files) => ready.push((sidecar, files)),
+            Ok(files) => {
+                if is_urgent && !files.contains_key(CERTIFICATE) {
+                    missed.push((sidecar.key_name(), conflict_error(sidecar)));
+                }
+                ready.push((sidecar, files));
+            }
             Err(failure) if failure.code == Code::Interrupted => return Err(failure),
             Err(failure) => missed.push((sidecar.key_name(), failure)),
         }
@@ -268,8 +295,8 @@ fn files_to_deliver(
     };
     let rights = current_rights(keys, sidecar, &local, installed)?;
     let can_wait = sidecar.rights_in(installed).is_some_and(|on_host| Some(on_host) != rights)
-        && certificate_in(installed).is_some_and(|on_host| !is_due(keys, &on_host));
-    if rights.is_none() {
+        && !needs_certificate(keys, installed);
+    if rights.is_none() && can_wait {
         say(&conflict_warning(sidecar))?;
     }
     match rights.filter(|_| !can_wait) {

@@ -254,6 +254,28 @@ fn conflicting_permissions_fail_a_command_that_must_replace_the_certificate() {
 }
 
 #[test]
+fn a_stale_copy_of_the_keys_does_not_renew_a_sidecar_that_it_cannot_read() {
+    let _beside_others = beside_others();
+    let cluster = deployed(&[APP]);
+    let [installed, owner] =
+        ["key-cert.pub", "owner"].map(|it| directory(&cluster, "app").join(it));
+    issue_for_app(&cluster, "write:/app/", "2m");
+    fs::write(installed, from_another_copy(&cluster, "write")).unwrap();
+    // A host with another owner refuses every request.
+    let ours = fs::read(&owner).unwrap();
+    fs::write(&owner, "host app of cluster 7\n").unwrap();
+    let before = key_states(&cluster, "sidecar@app").len();
+    for command in [&["rotate", "--operators"][..], &["renew", "--person", "sidecar@app"]] {
+        assert_ne!(cluster.keys(command).exit(), 0, "{command:?}");
+        assert_eq!(key_states(&cluster, "sidecar@app").len(), before, "{command:?}");
+    }
+    fs::write(&owner, ours).unwrap();
+    cluster.keys(&["renew"]).expect(0);
+    assert_eq!(key_states(&cluster, "sidecar@app").len(), before + 1);
+    ask(&cluster, "app", "put /other v").expect(0);
+}
+
+#[test]
 fn a_revoked_sidecar_stays_revoked_until_it_is_installed_again() {
     let _beside_others = beside_others();
     let cluster = deployed(&[APP]);

@@ -383,7 +383,7 @@ mod tests {
         assert_ne!(after.serial(), before.serial());
 
         let later = now + Duration::from_secs(600);
-        assert_eq!(issuer.renew_people(later).unwrap(), ["alice"], "nobody comes back to life");
+        assert_eq!(issuer.renew_people(&[], later).unwrap(), ["alice"], "only valid ones");
         let (_, renewed) = issuer.keys().person("alice").unwrap();
         assert_eq!(renewed.valid_principals(), after.valid_principals());
         let span =

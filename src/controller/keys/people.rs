@@ -242,9 +242,15 @@ impl Issuer {
     }
 
     /// Renews all people's certificates, keeping their permissions and lifetimes, and returns the
-    /// names. Revoked and expired certificates are skipped.
-    pub(crate) fn renew_people(&self, now: SystemTime) -> Result<Vec<String>, KeysError> {
-        self.sign_again(&self.keys.valid_people(now)?, |old| renewed(old, now))
+    /// names. Revoked and expired certificates are skipped, and so are the names in `except`.
+    pub(crate) fn renew_people(
+        &self,
+        except: &[String],
+        now: SystemTime,
+    ) -> Result<Vec<String>, KeysError> {
+        let mut people = self.keys.valid_people(now)?;
+        people.retain(|(name, _)| !except.contains(name));
+        self.sign_again(&people, |old| renewed(old, now))
     }
 
     fn sign_again(

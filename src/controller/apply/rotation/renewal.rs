@@ -18,7 +18,7 @@ use crate::controller::keys::{ClusterKeys, KeysError, OPERATOR};
 use crate::controller::plan::step::{CaAction, Step};
 use crate::transport::pki::bundle::CaRole;
 use crate::wire::error::Failure;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
 /// Whose certificates are to be renewed.
@@ -109,10 +109,14 @@ impl KeyManager<'_> {
         };
         let mut certified = self.certify_nodes(&nodes, |node| self.key_of(node), sign)?;
         let mut missed = certified.take_missed();
-        sidecars::adopt_permissions(self.cluster, &issuer, self.left_out, |sidecar, _| {
-            wanted.people().contains(sidecar.key_name().as_str())
-        });
-        for name in wanted.people() {
+        let mut people = wanted.people();
+        let unchecked =
+            sidecars::adopt_permissions(self.cluster, &issuer, self.left_out, |one, _| {
+                people.contains(one.key_name().as_str())
+            });
+        // If one of these sidecars is due, `sidecars::renew` tries again and reports the error.
+        people.retain(|name| !unchecked.names.iter().any(|skipped| skipped == name));
+        for name in people {
             match issuer.renew_person_if_due(name, now) {
                 Ok(true) => certified.people.push(name.to_owned()),
                 Ok(false) => {}
@@ -184,10 +188,13 @@ impl KeyManager<'_> {
         let _exclusive = Exclusive::of_all(self.cluster, "keys rotate")?;
         say(&format!("renew the {role} certificates"))?;
         let now = SystemTime::now();
+        let mut unchecked = sidecars::Unchecked::default();
         let mut certified = if role == CaRole::Operator {
-            sidecars::adopt_permissions(self.cluster, &issuer, self.left_out, |_, _| true);
+            unchecked =
+                sidecars::adopt_permissions(self.cluster, &issuer, self.left_out, |_, _| true);
             let mut certified = Certified::default();
-            certified.people = certified.signed(issuer.renew_people(now))?.unwrap_or_default();
+            let renewed = issuer.renew_people(&unchecked.names, now);
+            certified.people = certified.signed(renewed)?.unwrap_or_default();
             certified
         } else {
             let mut revoked = Vec::new();
@@ -208,6 +215,15 @@ impl KeyManager<'_> {
         certified.end_with_operator(&issuer, say)?;
         let delivered = self.deliver(issuer.keys(), say)?;
         certified.must_be_all()?;
+        if !unchecked.failures.is_empty() {
+            // The other sidecars still get their new certificates.
+            let undelivered = sidecars::deliver(self.cluster, &issuer, self.left_out, say)?;
+            let missed: BTreeMap<_, _> =
+                undelivered.into_iter().chain(unchecked.failures).collect();
+            let reasons = missed.into_values().map(|why| (why.message, why.hint)).collect();
+            let last = ctl_hint!("then renew again: {}", "keys rotate --operators");
+            return Err(unfinished("not every sidecar has a new certificate", reasons, last));
+        }
         Ok(Renewed { names: [certified.nodes, certified.people].concat(), delivered })
     }
 }

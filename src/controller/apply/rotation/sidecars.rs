@@ -204,28 +204,48 @@ fn sign_again(
     sidecar.certify(issuer, &key, rights)
 }
 
+/// The sidecars whose local certificates may have outdated permissions.
+#[derive(Default)]
+pub(super) struct Unchecked {
+    /// The names in these certificates. They must not be renewed, because the new date would make
+    /// [`current_rights`] prefer them to a certificate from another copy of the keys directory.
+    pub(super) names: Vec<String>,
+    /// The errors of the sidecars that the operator did not exclude.
+    pub(super) failures: Failures,
+}
+
 /// Updates the permissions in the local certificates of the selected sidecars. Call this before
 /// re-signing the certificates of people, which include those of sidecars.
 ///
-/// Errors are ignored, because [`deliver`] repeats the comparison and reports them.
+/// A caller that preserves the certificates' dates may ignore the result, because [`deliver`]
+/// repeats the comparison and reports its errors.
 pub(super) fn adopt_permissions(
     cluster: &Cluster,
     issuer: &Issuer,
     left_out: &[String],
     is_selected: impl Fn(&Sidecar, &Certificate) -> bool,
-) {
-    let mut selected = certified(cluster, issuer.keys(), &mut Vec::new());
-    selected.retain(|(sidecar, local)| {
-        is_selected(sidecar, local) && !left_out.iter().any(|name| name == sidecar.name())
-    });
+) -> Unchecked {
+    let (excluded, selected): (Vec<_>, Vec<_>) = certified(cluster, issuer.keys(), &mut Vec::new())
+        .into_iter()
+        .filter(|(sidecar, local)| is_selected(sidecar, local))
+        .partition(|(sidecar, _)| left_out.iter().any(|name| name == sidecar.name()));
+    let mut unchecked = Unchecked::default();
+    unchecked.names.extend(excluded.iter().map(|(sidecar, _)| sidecar.key_name()));
     let all_rights = read_rights(cluster, issuer.keys(), &selected);
     for ((sidecar, local), rights) in selected.iter().zip(all_rights) {
-        if let Ok(Some(rights)) = rights
-            && PersonGrant::of(local, &sidecar.paths.cluster).is_some_and(|it| it.rights != rights)
-        {
-            let _reported_later = sign_again(issuer, sidecar, local, rights);
+        let ours = PersonGrant::of(local, &sidecar.paths.cluster);
+        let adopted = rights.and_then(|rights| match rights {
+            Some(rights) if ours.is_some_and(|ours| ours.rights != rights) => {
+                sign_again(issuer, sidecar, local, rights)
+            }
+            _ => Ok(()),
+        });
+        if let Err(failure) = adopted {
+            unchecked.names.push(sidecar.key_name());
+            unchecked.failures.push((sidecar.key_name(), failure));
         }
     }
+    unchecked
 }
 
 /// Delivers the newest certificate and known_hosts to each outdated sidecar that is not in

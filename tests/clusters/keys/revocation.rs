@@ -197,10 +197,15 @@ fn an_undelivered_revocation_does_not_exempt_a_certificate_from_a_later_one() {
 
 /// Makes the newest run look as if it had been killed in its first step. Returns the run's name.
 fn cut_short(cluster: &Cluster) -> String {
+    truncate_journal(cluster, 2)
+}
+
+/// Keeps only the first `lines` of the newest run's journal. Returns the run's name.
+fn truncate_journal(cluster: &Cluster, lines: usize) -> String {
     let journals = fs::read_dir(cluster.path("keys/runs")).unwrap();
     let path = journals.map(|entry| entry.unwrap().path()).max().unwrap();
     let text = fs::read_to_string(&path).unwrap();
-    fs::write(&path, text.split_inclusive('\n').take(2).collect::<String>()).unwrap();
+    fs::write(&path, text.split_inclusive('\n').take(lines).collect::<String>()).unwrap();
     path.file_stem().unwrap().to_str().unwrap().to_owned()
 }
 
@@ -218,6 +223,27 @@ fn a_resumed_revocation_spares_a_later_certificate_and_a_repeated_one_does_not()
     }
     cluster.keys(&["revoke", "alice"]).expect(0);
     assert!(!is_accepted(&cluster, "keys", "alice"));
+}
+
+#[test]
+fn a_resumed_revocation_does_not_hide_a_later_one_of_the_same_name() {
+    let _share = beside_others();
+    let cluster = Cluster::found();
+    cluster.keys(&["revoke", "person:alice"]).expect(0);
+    let first = cut_short(&cluster);
+    cluster.keys(&["issue", "alice", "--role", "read"]).expect(0);
+    // Without the root key, the second run ends before it signs.
+    let (root, offline) = (cluster.path("keys/root"), cluster.path("offline"));
+    fs::rename(&root, &offline).unwrap();
+    cluster.keys(&["revoke", "person:alice"]).expect(78);
+    fs::rename(&offline, &root).unwrap();
+    let second = truncate_journal(&cluster, 1);
+
+    let said = cluster.ctl(&["resume", &first, "--yes"]).expect(0).said();
+    assert!(said.contains(&format!("warning: run {second}")), "{said}");
+    cluster.ctl(&["resume", "--yes"]).expect(0);
+    assert!(!is_accepted(&cluster, "keys", "alice"));
+    cluster.ctl(&["resume", "--yes"]).expect(3);
 }
 
 #[test]

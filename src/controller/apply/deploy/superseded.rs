@@ -59,17 +59,24 @@ impl Work {
 /// are sorted newest first.
 pub(super) fn unfinished_runs(runs: &[Run], left: &Leftovers) -> Vec<Run> {
     let begun: Vec<_> = runs.iter().filter_map(|run| Some((run, Work::of(run)?))).collect();
+    // A resumed run is as old as the first run with the same work.
+    let ages: Vec<_> =
+        begun.iter().map(|(_, work)| begun.iter().rposition(|(_, first)| first == work)).collect();
     let unfinished = begun.iter().enumerate().filter(|(at, earlier)| {
-        !earlier.0.is_done() && !begun[..*at].iter().any(|later| supersedes(later, earlier, left))
+        let mut later_runs = begun[..*at].iter().zip(&ages);
+        !earlier.0.is_done()
+            && !later_runs.any(|(later, age)| supersedes(later, earlier, *age < ages[*at], left))
     });
     unfinished.map(|(_, (run, _))| (*run).clone()).collect()
 }
 
 /// Returns whether the later run has done the remaining work of the earlier run, or will do that
-/// work when it is resumed.
+/// work when it is resumed. `is_newer_request` is false if the later run continues work that was
+/// first requested before that of the earlier run.
 fn supersedes(
     (later, later_work): &(&Run, Work),
     (earlier, earlier_work): &(&Run, Work),
+    is_newer_request: bool,
     left: &Leftovers,
 ) -> bool {
     use KeyOperation::{Resume, Revoke, RollBack, RotateCa, RotateNode};
@@ -99,7 +106,8 @@ fn supersedes(
             later.verb == earlier.verb || (deploys_all && later.is_done() && later.steps > 0)
         }
         (Work::Keys(Revoke { target, .. }), Work::Keys(Revoke { target: again, .. })) => {
-            target == again || is_delivered
+            // An older request does not cover the certificates that were issued after it signed.
+            (target == again && is_newer_request) || is_delivered
         }
         (Work::Keys(Revoke { .. }), _) => is_delivered,
         (Work::Keys(_), _) => is_delivered && left.rotations.is_empty(),

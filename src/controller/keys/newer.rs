@@ -10,8 +10,8 @@ use std::fmt;
 /// Evidence that a host has newer keys than the local keys directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Newer {
-    /// The host's trust bundle has a higher epoch (version number), or the same epoch with
-    /// different content.
+    /// The host's trust bundle has a higher epoch (version number), the same epoch with different
+    /// content, or a lower epoch with a revocation that the local bundle lacks.
     Bundle {
         /// The epoch of the host's bundle.
         there: u64,
@@ -29,6 +29,12 @@ impl fmt::Display for Newer {
                 f,
                 "there is another bundle of epoch {there} than here: two copies of the keys \
                  directory were used to sign"
+            ),
+            Newer::Bundle { there, here } if there < here => write!(
+                f,
+                "its bundle of epoch {there} has a revocation that the local bundle of epoch \
+                 {here} lacks: this keys directory is outdated, because another copy signed that \
+                 revocation"
             ),
             Newer::Bundle { there, here } => write!(
                 f,
@@ -63,8 +69,11 @@ pub(crate) fn newer(keys: &ClusterKeys, found: &HostState) -> Option<Newer> {
     let there = Bundle::verify_by_any(text(identity::BUNDLE)?, &ours.roots(keys.root())).ok()?;
     // Different bundles with the same epoch were signed from two copies of the keys directory.
     let is_other = there.epoch == ours.epoch && there != *ours;
+    // Revocations are never removed, so the local bundle cannot be a successor of such a bundle.
+    let revokes_more = there.epoch < ours.epoch
+        && there.revocations.iter().any(|line| !ours.revocations.contains(line));
     let (there, here) = (there.epoch, ours.epoch);
-    (there > here || is_other).then_some(Newer::Bundle { there, here })
+    (there > here || is_other || revokes_more).then_some(Newer::Bundle { there, here })
 }
 
 /// Ignores an unknown root key unless more than half of the nodes report one.

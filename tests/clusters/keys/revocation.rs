@@ -175,22 +175,28 @@ fn an_undelivered_revocation_does_not_exempt_a_certificate_from_a_later_one() {
     run(Command::new("cp").arg("-a").arg(cluster.path("keys")).arg(&copy), b"").expect(0);
     let in_copy = |inventory: &Path, words: &[&str]| {
         let mut command = Command::new(paxos_ctl());
-        command.env("XDG_STATE_HOME", cluster.path("state")).arg("keys").args(words);
-        run(command.arg("-i").arg(inventory).arg("--keys-dir").arg(&copy), b"").expect(0);
+        command.env("XDG_STATE_HOME", cluster.path("state")).args(words);
+        run(command.arg("-i").arg(inventory).arg("--keys-dir").arg(&copy), b"")
     };
     // With this inventory and no record of the members, the bundles reach none of the nodes.
     let host = "n9: {paxos_id: 9, paxos_port: 1, ansible_connection: local}";
     let text = format!("all:\n  vars: {{paxos_cluster: {CLUSTER}}}\n  hosts:\n    {host}\n");
     fs::write(&elsewhere, text).unwrap();
     fs::remove_file(copy.join("state.yaml")).unwrap();
-    in_copy(&elsewhere, &["revoke", "person:alice"]);
-    in_copy(&elsewhere, &["revoke", "person:alice"]);
-    in_copy(&cluster.path("inventory.yaml"), &["issue", "alice", "--role", "read"]);
+    in_copy(&elsewhere, &["keys", "revoke", "person:alice"]).expect(0);
+    in_copy(&elsewhere, &["keys", "revoke", "person:alice"]).expect(0);
+    let inventory = cluster.path("inventory.yaml");
+    in_copy(&inventory, &["keys", "issue", "alice", "--role", "read"]).expect(0);
     assert_eq!(epochs(&cluster), [2, 2, 2]);
     assert!(is_accepted(&cluster, "keys-copy", "alice"));
     // These bundles have a lower, the same, and a higher epoch than the copy's.
     for _ in 0..3 {
         cluster.keys(&["revoke", "person:alice"]).expect(0);
+        // The copy must not replace any of them with its own bundle.
+        in_copy(&inventory, &["keys", "revoke", "person:bob"]).expect(78);
+        for words in [&["keys", "renew"][..], &["keys", "resume", "--yes"]] {
+            assert_ne!(in_copy(&inventory, words).exit(), 0, "{words:?}");
+        }
         assert!(!is_accepted(&cluster, "keys-copy", "alice"));
     }
 }

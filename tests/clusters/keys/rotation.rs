@@ -383,7 +383,14 @@ fn set_refused_ca(cluster: &Cluster, file: Option<&str>) {
     let refused = ca.map(|ca| Revocation::Fingerprint(certify::print(ca.public_key())));
     bundle.revocations = refused.into_iter().collect();
     bundle.epoch += 1;
-    fs::write(keys.join("bundle"), bundle.sign(&root).expect("a bundle")).expect("it is writable");
+    let signed = bundle.sign(&root).expect("a bundle");
+    fs::write(keys.join("bundle"), &signed).expect("it is writable");
+    if file.is_none() {
+        // `paxos-ctl` refuses to install a bundle that withdraws a revocation.
+        for node in NODES {
+            fs::write(cluster.directory(node).join("keys/bundle"), &signed).unwrap();
+        }
+    }
 }
 
 #[test]

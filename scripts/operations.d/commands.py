@@ -17,6 +17,8 @@ from sequence import CERTIFIED_PEOPLE, FIRST_NODE, SIDECARS, Command
 # How long a certificate certainly stays valid, with a margin for the duration of a check.
 VALID_SECONDS = {"2m": 90.0, "30d": float("inf")}
 RUN_NAME = r"\d{8}T\d{6}\.\d+Z"
+RESUMED_RUN = re.compile(f"^resuming .*?({RUN_NAME})", re.M)
+UNFINISHED_RUN = re.compile(f"warning: run ({RUN_NAME}) .* is unfinished")
 
 
 def decode(key_or_certificate: str) -> bytes:
@@ -89,6 +91,7 @@ class Operation:
     """One execution of a command. By default, a command does not change any access."""
 
     has_journal = True
+    has_begun = False
 
     def __init__(self, world: World, keys: KeysDirectory, command: Command) -> None:
         self.world, self.model, self.keys, self.command = world, world.model, keys, command
@@ -295,7 +298,10 @@ class ShowPlan(Operation):
 
 
 class Resume(Operation):
-    """Must finish the run that was just interrupted, and the run that it says it resumes."""
+    """Must finish the run that it says it resumes, which is the newest unfinished run.
+
+    It must also finish the run that was just interrupted, or warn about it if a newer run began.
+    """
 
     has_journal = False
 
@@ -306,10 +312,10 @@ class Resume(Operation):
         if isinstance(self.keys.interrupted_run, Deploy):
             self.deployment.installed = self.keys.interrupted_run.installed
         self.resumed = [self.keys.interrupted_run]
-        return ["resume", *self.command.arguments]
+        return ["resume"]
 
     def operations(self, output: str) -> list[Operation]:
-        for name in re.findall(f"^resuming .*?({RUN_NAME})", output, re.M):
+        for name in RESUMED_RUN.findall(output):
             run = self.keys.runs[name]
             self.resumed += run.resumed if isinstance(run, Resume) else [run]
         return list(dict.fromkeys(self.deployment if isinstance(run, Deploy) else run
@@ -320,9 +326,16 @@ class Resume(Operation):
             operation.ran_partly(output)
 
     def succeeded(self, output: str) -> None:
+        interrupted, self.keys.interrupted_run = self.keys.interrupted_run, None
+        for chosen in RESUMED_RUN.findall(output):
+            for other in UNFINISHED_RUN.findall(output):
+                if other > chosen:
+                    self.report("resume", f"run {chosen} was resumed before the newer run {other}")
+                elif self.keys.runs[other] is interrupted and self.keys.runs[chosen].has_begun:
+                    self.resumed = [run for run in self.resumed if run is not interrupted]
+                    self.keys.interrupted_run = interrupted
         for operation in self.operations(output):
             operation.succeeded(output)
-        self.keys.interrupted_run = None
 
 
 OPERATIONS: dict[str, type[Operation]] = {

@@ -8,18 +8,16 @@ from __future__ import annotations
 import copy
 import json
 import os
-import re
 import shutil
 import signal
 import sys
 import time
 import traceback
 from collections import Counter
-from dataclasses import replace
 from pathlib import Path
 
 from cluster import Cluster, Controller
-from commands import OPERATIONS, RUN_NAME, KeysDirectory, Operation, World
+from commands import OPERATIONS, KeysDirectory, Operation, World
 from model import Plan, steps_begun
 from sequence import OPERATORS, Step, draw
 from users import Users
@@ -30,7 +28,6 @@ STEPS_WITHOUT_PLAN = 2
 FINAL_PAUSE_SECONDS = 1.5
 # Pending changes, nothing to resume or revoke, a conflict, and unusable or outdated keys.
 REFUSALS = (2, 3, 75, 78)
-USAGE_ERROR = 64
 
 
 class Run:
@@ -83,6 +80,7 @@ class Run:
 
     def record_progress(self, operation: Operation, output: str) -> None:
         self.world.collect_renewals(operation.keys)
+        operation.has_begun = True
         operation.ran_partly(output)
         if operation.has_journal:
             operation.keys.interrupted_run = operation
@@ -109,10 +107,6 @@ class Run:
             operation.succeeded(controller.output)
             if operation.has_journal:
                 keys.interrupted_run = None
-        elif status == USAGE_ERROR and command.verb == "resume" and not command.arguments:
-            # Several runs are unfinished, and the operator chooses the newest.
-            newest = max(re.findall(RUN_NAME, controller.output))
-            self.execute(Step(replace(command, arguments=(newest,))))
         elif status not in REFUSALS and not is_outdated and not (step.signal and was_disturbed):
             operation.report("failed command", f"exit code {status}: {controller.output[-300:]!r}")
         if status == 0 or (steps_begun(controller.output) and not step.signal):

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import unittest
+from pathlib import Path
+from unittest.mock import Mock
 
-from commands import OPERATIONS
+from commands import OPERATIONS, KeysDirectory, Resume, World
 from connections import Connection, Marker
 from model import (ABSENT, EVERYTHING, MAYBE, NO, NOTHING, YES, Actions, Bounds, Certificate, Model,
                    Plan, actions, narrows)
@@ -80,6 +82,25 @@ class ModelTest(unittest.TestCase):
         self.model.unrevoked_keys["key"] = NO
         certificate.trusted = MAYBE
         self.assertEqual(self.model.certified(certificate, 0), NO)
+
+
+class ResumeTest(unittest.TestCase):
+    OLDER, NEWER = "20260101T000000.1Z", "20260101T000000.2Z"
+
+    def resume(self, chosen: str, warned: str, has_newer_begun: bool = True) -> tuple[bool, int]:
+        """Returns whether the older run must now be finished, and the number of violations."""
+        older, world = Mock(), World(Mock())
+        runs = {self.OLDER: older, self.NEWER: Mock(has_begun=has_newer_begun)}
+        resume = Resume(world, KeysDirectory(Path(), {}, {**runs}, older), Mock())
+        resume.resumed = [older]
+        resume.succeeded(f"resuming run {chosen}\nwarning: run {warned} (deploy) is unfinished")
+        return older.succeeded.called, len(world.violations)
+
+    def test_an_interrupted_run_may_wait_only_for_a_newer_run_and_with_a_warning(self) -> None:
+        self.assertEqual(self.resume(self.NEWER, self.OLDER), (False, 0))
+        self.assertEqual(self.resume(self.NEWER, ""), (True, 0))
+        self.assertEqual(self.resume(self.NEWER, self.OLDER, has_newer_begun=False), (True, 0))
+        self.assertEqual(self.resume(self.OLDER, self.NEWER), (True, 1))
 
 
 class FakeConnection(Connection):

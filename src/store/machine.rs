@@ -8,6 +8,7 @@ use super::events::Event;
 use super::history::{CHUNKS_FREED_MAX, History, HistoryLoader, KeyChange};
 use super::leases::holders::{self, Use};
 use super::leases::scope::Requester;
+use super::leases::shares::LeaseShares;
 use super::leases::{self, LeaseInfo, LeaseTotals, Renewal};
 use super::operation::{Command, Operation};
 use super::order::{Order, Verdict};
@@ -77,6 +78,7 @@ pub struct Store<E> {
     /// The bytes used under each prefix that has a quota. Not replicated.
     totals: PrefixTotals,
     sessions: SessionCounts,
+    pub(crate) lease_shares: LeaseShares,
 }
 
 impl<E: Engine> Store<E> {
@@ -92,7 +94,7 @@ impl<E: Engine> Store<E> {
             engine.applied(),
             "the engine and its data are at different slots"
         );
-        let sessions = SessionCounts::of(&engine);
+        let (sessions, lease_shares) = (SessionCounts::of(&engine), holders::shares(&engine));
         let order = Order::of(engine.peek(Space::Meta, &LEADERSHIP_KEY, decode_leadership));
         let (leases, history) = (LeaseTotals::of(&engine), History::after(meta.revision));
         let (early_bundles, changed_keys) = Default::default();
@@ -109,6 +111,7 @@ impl<E: Engine> Store<E> {
             work: 0,
             totals: PrefixTotals::default(),
             sessions,
+            lease_shares,
         }
     }
 
@@ -165,9 +168,10 @@ impl<E: Engine> Store<E> {
     pub(crate) fn continue_at_revision(self, revision: u64) -> Store<E> {
         let Store { mut engine, mut meta, leases, mut early_bundles, mut changed_keys, .. } = self;
         meta.revision = meta.revision.max(revision);
-        let (sums, sessions) = ((meta, leases, 0), &mut SessionCounts::default());
+        let sums = (meta, leases, 0);
+        let counts = (&mut SessionCounts::default(), &mut LeaseShares::default());
         let mut writer =
-            Writer::new(&mut engine, sums, &mut early_bundles, &mut changed_keys, sessions);
+            Writer::new(&mut engine, sums, &mut early_bundles, &mut changed_keys, counts);
         if meta.cluster_version >= HISTORY_VERSION {
             writer.restart_leases();
         }
@@ -391,6 +395,7 @@ impl<E: Engine> Store<E> {
             changed_keys: Vec::new(),
             totals: self.totals.clone(),
             sessions: self.sessions.clone(),
+            lease_shares: self.lease_shares.clone(),
             ..*self
         }
     }
@@ -481,7 +486,7 @@ impl<E: Engine> Store<E> {
             sums,
             &mut self.early_bundles,
             &mut self.changed_keys,
-            &mut self.sessions,
+            (&mut self.sessions, &mut self.lease_shares),
         );
         writer.requester = command.and_then(|command| command.requester.as_ref());
         let before = self.order.latest();

@@ -8,6 +8,7 @@ use super::cost::BYTES_PER_UNIT;
 use super::digest::Digest;
 use super::engine::{Batch, Change, Engine, ReadEngine, Row, Space};
 use super::leases::scope::Requester;
+use super::leases::shares::LeaseShares;
 use super::leases::{LeaseTotals, TOTALS_KEY};
 use super::range::{KeyRange, LeaseId, is_before};
 use super::rows::SessionCounts;
@@ -50,6 +51,7 @@ pub(super) struct Writer<'a, E> {
     /// Trust bundles that are kept only in memory until the cluster version allows storing them.
     pub early_bundles: &'a mut EarlyBundles,
     pub sessions: &'a mut SessionCounts,
+    pub lease_shares: &'a mut LeaseShares,
 }
 
 /// The information, other than the changed keys, that is needed to update the history after a slot.
@@ -68,7 +70,7 @@ impl<'a, E: Engine> Writer<'a, E> {
         (meta, leases, oldest): (Meta, LeaseTotals, u64),
         early_bundles: &'a mut EarlyBundles,
         changed_keys: &'a mut Vec<ChangedKey>,
-        sessions: &'a mut SessionCounts,
+        (sessions, lease_shares): (&'a mut SessionCounts, &'a mut LeaseShares),
     ) -> Writer<'a, E> {
         Writer {
             engine,
@@ -91,6 +93,7 @@ impl<'a, E: Engine> Writer<'a, E> {
             edits: HistoryEdits::default(),
             early_bundles,
             sessions,
+            lease_shares,
         }
     }
 

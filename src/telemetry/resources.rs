@@ -36,6 +36,7 @@ resources! {
     Sessions "sessions" true false,
     Outcomes "outcomes" true false,
     Store "store" true false,
+    Leases "leases" true false,
     Quota "quota" true false,
     Rate "rate" true false,
     Requests "requests" false true,

@@ -19,6 +19,7 @@
 //!
 //! **Tenants.** `ledger` tracks how much of the shared space each tenant uses. `quotas` and `rates`
 //! enforce the limits that an operator sets, and `gate` queues the writes that must wait for them.
+//! `leases` refuses new leases to the tenants whose leases would otherwise fill the store.
 //!
 //! **Upgrades.** A cluster that already exceeds the default limit keeps working after an upgrade.
 //! If no limit is configured and the store was larger than the default when it was loaded, the
@@ -39,6 +40,7 @@
 
 pub(crate) mod gate;
 mod id_budget;
+mod leases;
 mod ledger;
 mod quotas;
 mod rates;
@@ -47,6 +49,7 @@ mod tenants;
 use crate::config::StoreLimit;
 use crate::disk::engine::MemoryEngine;
 use crate::node::requests::waiting::Requests;
+use crate::node::state::caller::Caller;
 use crate::node::state::events::{RequestError, Write};
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
@@ -77,6 +80,9 @@ use tracing::{info, warn};
 /// At this percentage of its limit, a node warns and notifies the other nodes. If data grows by ten
 /// percent a month, that is two months before the store is full.
 const LOW_PERCENT: u64 = 80;
+
+/// A store is not nearly full while more than `limit / AMPLE_PART` is free.
+const AMPLE_PART: u64 = 100 / (100 - LOW_PERCENT);
 
 /// How often a node that is low on space repeats its report. Peers may have missed the last report,
 /// or restarted since.
@@ -196,6 +202,12 @@ fn growth(request: &Request, client: &Requester, store: Option<&Store<MemoryEngi
     bytes
 }
 
+/// Counts a refusal against the client, and returns its error.
+fn record(caller: &Caller, (cause, error): (Resource, RequestError)) -> RequestError {
+    caller.activity().refused(cause);
+    error
+}
+
 fn is_nearly_full(bytes: u64, bytes_max: u64) -> bool {
     bytes.saturating_mul(100) / bytes_max.max(1) >= LOW_PERCENT
 }
@@ -308,7 +320,7 @@ impl Admission {
                     self.quotas.promise(request, write.deadline);
                     return Ok(0);
                 }
-                checked => checked.inspect_err(|_| caller.activity().refused(Resource::Store))?,
+                checked => checked.map_err(|refusal| record(caller, refusal))?,
             };
         let Some(store) = store else { return Ok(growth) };
         if write.request_id.is_some()
@@ -346,7 +358,7 @@ impl Admission {
         under_way: u64,
         node: &Node<impl World>,
         outlook: &PeerTable,
-    ) -> Result<u64, RequestError> {
+    ) -> Result<u64, (Resource, RequestError)> {
         let whole = growth(request, client, None);
         if whole == 0 {
             return Ok(0);
@@ -358,16 +370,21 @@ impl Admission {
             Err(RequestError::no_space(&what, &next))
         };
         if let Some(disks) = self.nearly_full_disks(node, outlook) {
-            return refused(Shortage::Disks(disks));
+            return refused(Shortage::Disks(disks)).map_err(|error| (Resource::Store, error));
         }
         let Some(tightest) = self.tightest(node, outlook) else { return Ok(whole) };
         let free = tightest.free();
-        if whole + under_way <= free {
+        if whole + under_way + tightest.bytes_max / AMPLE_PART <= free {
             // The common case, which needs no lookup in the store.
             return Ok(whole);
         }
         let store = node.applied.store();
-        match growth(request, client, store) {
+        self.check_leases((request, client), (whole, under_way), tightest, store)
+            .map_err(|error| (Resource::Leases, error))?;
+        if whole + under_way <= free {
+            return Ok(whole);
+        }
+        let checked = match growth(request, client, store) {
             0 => Ok(0),
             growth if self.lock_fits(request, client, growth + 2 * under_way, tightest, store) => {
                 Ok(growth)
@@ -388,7 +405,8 @@ impl Admission {
                 mebibytes(under_way)
             ))),
             growth => Ok(growth),
-        }
+        };
+        checked.map_err(|error| (Resource::Store, error))
     }
 
     /// Filters the commands that another node has forwarded.

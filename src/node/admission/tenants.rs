@@ -5,8 +5,9 @@
 //! behalf of nodes that have no store. The result of such a check is called a *verdict*.
 
 use super::id_budget::IdBudget;
+use super::leases::{is_certificate_at_limit, new_leases};
 use super::ledger::LockRow;
-use super::{Admission, EXCESS_PART, Tightest, growth, is_nearly_full};
+use super::{Admission, EXCESS_PART, Tightest, growth, is_nearly_full, record};
 use crate::disk::engine::MemoryEngine;
 use crate::node::requests::job::Job;
 use crate::node::state::events::RequestError;
@@ -21,7 +22,6 @@ use crate::store::operation::Command;
 use crate::store::outcome::Outcome;
 use crate::store::request::{Part, Request};
 use crate::store::sessions::ClientSequence;
-use crate::tenants::Resource;
 
 /// The lock reserve is the store limit divided by this number. It is in addition to the limit.
 const LOCKS_PART: u64 = 100;
@@ -50,6 +50,11 @@ fn contender(request: &Request) -> Option<&[u8]> {
 fn is_for_lock(request: &Request) -> bool {
     (matches!(request, Request::GrantLease { .. }) || contender(request).is_some())
         && request.bytes() as u64 <= LOCK_BYTES_MAX
+}
+
+/// Returns whether a nearly full store admits the request only from some tenants.
+fn depends_on_tenant(request: &Request) -> bool {
+    is_for_lock(request) || new_leases(request, None) > 0
 }
 
 impl Admission {
@@ -102,7 +107,12 @@ impl Admission {
             }
         }
         let Some(client) = &command.requester else { return };
-        if budget.is_some_and(|(it, limit)| it.counted() > limit) && is_for_lock(request) {
+        let uses_reserve = budget.is_some_and(|(it, limit)| {
+            it.counted() > limit
+                || (matches!(request, Request::GrantLease { .. } | Request::Contend { .. })
+                    && is_certificate_at_limit(client, store, (it.counted(), limit)))
+        });
+        if uses_reserve && is_for_lock(request) {
             let mut bytes = growth(request, client, None);
             if let Request::Contend { contender, ttl_seconds, note } = request {
                 let Outcome::Txn(_) = outcome else { return };
@@ -161,7 +171,7 @@ impl Admission {
     ) -> bool {
         let is_low = |it: Tightest| is_nearly_full(it.bytes, it.bytes_max);
         self.quotas.cover(request)
-            || (self.tightest(node, outlook).is_some_and(is_low) && is_for_lock(request))
+            || (self.tightest(node, outlook).is_some_and(is_low) && depends_on_tenant(request))
     }
 
     /// Checks a write on behalf of a node without a store. Returns `Ok` for any other kind of job.
@@ -181,9 +191,9 @@ impl Admission {
             return Ok(());
         }
         let (request, caller) = (&job.question.request, &job.caller);
-        if is_for_lock(request) {
+        if depends_on_tenant(request) {
             let checked = self.check_data(request, caller.requester(), 0, node, outlook);
-            checked.inspect_err(|_| caller.activity().refused(Resource::Store))?;
+            checked.map_err(|refusal| record(caller, refusal))?;
         }
         self.quotas.admit(request, caller, job.deadline, store)
     }

@@ -21,7 +21,8 @@
 //! is a sidecar, and is followed by the name of the sidecar's user.
 
 use super::scope::{LoginName, Requester, Scope};
-use super::{ATTACHED, HOLDER, NOTE, SECOND, key_count, lease, row_key};
+use super::shares::{Charge, LeaseShares};
+use super::{ATTACHED, BASE_MEMORY, HOLDER, NOTE, SECOND, key_count, lease, row_key, row_memory};
 use crate::paxos::ballot::ClusterTime;
 use crate::store::cost::LARGE_WORK;
 use crate::store::engine::{ReadEngine, Space};
@@ -31,6 +32,7 @@ use crate::store::request::{Part, Request};
 use crate::store::tenant::Tenant;
 use bytes::{BufMut, Bytes};
 use std::collections::BTreeSet;
+use std::ops::Bound;
 
 /// The memory that a holder's row uses in addition to its names and key ranges.
 const ROW_MEMORY: u64 = 170;
@@ -131,6 +133,27 @@ pub(super) fn has_layout(row: &[u8]) -> bool {
     HolderRow::decode(row).is_some()
 }
 
+/// Returns the charge for a lease with this holder row and note, or `None` if the row is malformed.
+pub(super) fn charge(row: &[u8], note: &[u8]) -> Option<Charge> {
+    let holder = HolderRow::decode(row)?;
+    let of_note = if note.is_empty() { 0 } else { row_memory(note.len()) };
+    Some(Charge::new(holder.user, holder.login, BASE_MEMORY + row_memory(row.len()) + of_note))
+}
+
+/// Computes each tenant's lease memory from the rows of a store.
+pub(in crate::store) fn shares(rows: &impl ReadEngine) -> LeaseShares {
+    let mut shares = LeaseShares::default();
+    rows.scan(Space::Meta, Bound::Included(&[HOLDER][..]), |key, row| {
+        let Some(id) = key.strip_prefix(&[HOLDER]) else { return false };
+        let note = rows.get(Space::Meta, &[&[NOTE][..], id].concat());
+        if let Some(charge) = charge(row, &note.unwrap_or_default()) {
+            shares.add(charge);
+        }
+        true
+    });
+    shares
+}
+
 pub(super) fn encode(
     holder: &Requester,
     login: Option<&LoginName>,
@@ -172,10 +195,6 @@ fn look_at<T>(
 pub(crate) fn is_carried_over(rows: &impl ReadEngine, id: LeaseId) -> bool {
     look_at(rows, id, |holder| holder.ends_when_empty) == Some(true)
         && rows.peek(Space::Meta, &row_key(NOTE, id, &[]), |_| ()).is_some()
-}
-
-pub(super) fn is_recorded(rows: &impl ReadEngine, id: LeaseId) -> bool {
-    look_at(rows, id, |_| ()).is_some()
 }
 
 pub(super) fn ends_when_empty(rows: &impl ReadEngine, id: LeaseId) -> bool {

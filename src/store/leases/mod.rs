@@ -22,6 +22,7 @@ pub(crate) mod filter;
 pub(crate) mod holders;
 mod ids;
 pub(crate) mod scope;
+pub(crate) mod shares;
 pub(crate) mod tenants;
 
 use super::cost::LARGE_WORK;
@@ -63,6 +64,16 @@ pub(super) const TOTALS_KEY: Bytes = Bytes::from_static(b"leases");
 /// The memory used by a lease's rows, and by each attachment in addition to the key's own bytes.
 pub(crate) const LEASE_MEMORY: u64 = 320;
 pub(crate) const ATTACHED_MEMORY: u64 = 150;
+
+/// Returns the memory of a row that holds `bytes` bytes in addition to its kind and lease ID.
+const fn row_memory(bytes: usize) -> u64 {
+    /// The in-memory engine's overhead per row, plus the kind and the ID.
+    const FIXED: u64 = 136 + 9;
+    FIXED + bytes as u64
+}
+
+/// The memory of the two rows that every lease has. [`LEASE_MEMORY`] rounds it up.
+const BASE_MEMORY: u64 = row_memory(8) + row_memory(16);
 
 /// Information about a lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -309,9 +320,12 @@ impl<E: Engine> Writer<'_, E> {
                 writer.delete(Space::Keys, key);
             }
         });
-        if holders::is_recorded(self, id) {
-            self.delete(Space::Meta, &row_key(HOLDER, id, &[]));
-            if holders::note(self, id).is_some() {
+        let (holder_key, note) = (row_key(HOLDER, id, &[]), holders::note(self, id));
+        let charge = |row: &[u8]| holders::charge(row, note.as_deref().unwrap_or_default());
+        if let Some(charge) = self.peek(Space::Meta, &holder_key, charge).flatten() {
+            self.lease_shares.remove(charge);
+            self.delete(Space::Meta, &holder_key);
+            if note.is_some() {
                 self.delete(Space::Meta, &row_key(NOTE, id, &[]));
             }
         }
@@ -374,6 +388,9 @@ impl<E: Engine> Writer<'_, E> {
         let login = holder.tenant().user.filter(|_| self.meta.cluster_version >= TENANTS_VERSION);
         let row = holders::encode(&holder, login.as_ref(), granted, for_key);
         self.put(Space::Meta, &row_key(HOLDER, id, &[]), &row);
+        if let Some(charge) = holders::charge(&row, note) {
+            self.lease_shares.add(charge);
+        }
         if !note.is_empty() {
             self.put(Space::Meta, &row_key(NOTE, id, &[]), note);
         }

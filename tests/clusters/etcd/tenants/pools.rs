@@ -55,6 +55,7 @@ const ROWS: &[(&str, &str, Setup, Load)] = &[
     ("node1", "sessions", Plain, Flood(1, BATCH, |n| named(format!("session-{n:032x}-0-0")))),
     ("node1", "outcomes", SMALL_STORE, Flood(1, BATCH, unacknowledged)),
     ("node1", "store", SMALL_STORE, Flood(1, IN_ORDER, ever_smaller)),
+    ("node1", "leases", SMALL_STORE, Flood(1, BATCH, |n| first(n, 70_000, "lease grant 1h"))),
     ("node1", "quota", With("paxos_quotas: {noisy/: 2MiB}"), Flood(1, IN_ORDER, ever_smaller)),
     ("node1", "rate", RATE, Flood(5, IMPATIENT, |n| named(n.to_string()))),
     ("sidecar", "connections", Plain, Calls(64, 1, Method::Range, whole_read)),

@@ -275,3 +275,97 @@ fn a_refused_contender_leaves_neither_lease_nor_key() {
         assert_eq!(node.keys(), keys);
     }
 }
+
+/// The store limit in the tests of leaked leases.
+const SMALL_LIMIT: u64 = 1 << 20;
+
+fn put_with_ttl(key: String) -> Request {
+    let (key, value) = (key.into(), Bytes::new());
+    Request::Put { key, value, condition: Condition::Always, lease: Attach::Ttl(600) }
+}
+
+/// Each kind of request that creates leases. The argument makes its keys unique.
+const GRANTS: [fn(i64) -> Request; 4] = [
+    |_| Request::grant(600),
+    |number| put_with_ttl(format!("job-{number}")),
+    |number| {
+        let (name, lease) = (format!("lock-{number}"), LeaseId(1_000_000 + number));
+        Request::contend(Contender::new(name.as_bytes(), lease, Bytes::new()), 600, "a note")
+    },
+    |number| {
+        let put = |at| Op::put_with(format!("job-{number}-{at}"), "", Attach::Ttl(600));
+        Request::txn(Txn::of((0..8).map(put).collect()))
+    },
+];
+
+impl Node {
+    /// Sends requests in large bursts, until a whole burst is refused.
+    fn leak(&mut self, caller: impl Fn(i64) -> Caller, grant: fn(i64) -> Request) {
+        const BURST: i64 = 700;
+        for first in (0..100).map(|round| round * BURST) {
+            let burst = (first..first + BURST).map(|at| self.begin(&caller(at), grant(at)));
+            let burst: Vec<_> = burst.collect();
+            if self.served(&burst) == 0 {
+                return;
+            }
+        }
+        panic!("the leases are never refused");
+    }
+
+    #[track_caller]
+    fn assert_too_many_leases(&mut self, caller: &Caller, request: Request) {
+        let error = self.write(caller, request, None).unwrap_err().to_string();
+        assert!(error.contains("noisy has too many leases"), "{error}");
+    }
+}
+
+#[test]
+fn a_tenant_that_leaks_leases_is_refused_while_others_can_still_write() {
+    for [noisy, quiet] in pairs() {
+        for (grant, data_bytes) in GRANTS.into_iter().flat_map(|it| [(it, 0), (it, 800_000)]) {
+            let mut node = Node::limited_to(SMALL_LIMIT);
+            node.ask(&quiet, put("data", data_bytes)).unwrap();
+            let lease = node.grant(&noisy, 600);
+            node.ask(&noisy, put_with_ttl("heartbeat".to_owned())).unwrap();
+            node.write(&noisy, Request::grant(600), Some("id")).unwrap().unwrap();
+            node.leak(|_| noisy.clone(), grant);
+            assert!(node.store().memory() > SMALL_LIMIT * 3 / 4);
+
+            node.ask(&quiet, put("more", 20_000)).unwrap();
+            node.ask(&quiet, grant(-1)).unwrap();
+            node.assert_too_many_leases(&noisy, grant(-2));
+            node.ask(&noisy, Request::RenewLease(lease)).unwrap();
+            node.ask(&noisy, put_with_ttl("heartbeat".to_owned())).unwrap();
+            node.put(&noisy, "attached", Attach::Lease(lease)).unwrap();
+            node.write(&noisy, Request::grant(600), Some("id")).expect("a retry").unwrap();
+        }
+    }
+}
+
+#[test]
+fn several_tenants_or_invented_users_do_not_fill_the_store_with_leases() {
+    let leakers: [fn(i64) -> Caller; 2] = [
+        |at| Caller::new(&format!("noisy{}", at % 3), None),
+        |at| Caller::claiming("sidecar", &format!("user{at}")),
+    ];
+    for caller in leakers {
+        let mut node = Node::limited_to(SMALL_LIMIT);
+        node.leak(caller, GRANTS[0]);
+        node.ask(&admin(), put("more", 50_000)).unwrap();
+        node.lock(&admin()).unwrap();
+    }
+}
+
+#[test]
+fn leaked_leases_count_only_against_their_holder_and_until_they_expire() {
+    for [noisy, quiet] in pairs() {
+        let mut node = Node::limited_to(SMALL_LIMIT);
+        node.leak(|_| noisy.clone(), |_| Request::grant(10));
+        node.fill_up(&quiet);
+        node.assert_too_many_leases(&noisy, Request::grant(10));
+        node.lock(&quiet).unwrap();
+        node.pass(12 * SECOND);
+        node.fill_up(&quiet);
+        node.lock(&noisy).unwrap();
+    }
+}

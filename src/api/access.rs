@@ -202,11 +202,18 @@ impl Access {
     /// Checks a usage query. The client must be allowed to read at least one possible key under
     /// `prefix`; the key need not exist.
     fn check_usage(&self, prefix: &[u8]) -> Result<(), Failure> {
+        if self.may_read_some(prefix) { Ok(()) } else { self.check_list(prefix) }
+    }
+
+    /// Returns whether the client may read at least one possible key under `prefix`.
+    pub(super) fn may_read_some(&self, prefix: &[u8]) -> bool {
         let is_under = |keys: &KeyRange| keys.start().starts_with(prefix);
-        if self.may(|rights| rights.readable().iter().flatten().any(is_under)) {
-            return Ok(());
-        }
-        self.check_list(prefix)
+        self.may_list(prefix) || self.may(|rights| rights.readable().iter().flatten().any(is_under))
+    }
+
+    /// Returns whether the client may read every key under `prefix`.
+    pub(super) fn may_list(&self, prefix: &[u8]) -> bool {
+        self.may(|rights| rights.may_list(prefix))
     }
 
     fn allow_part(&self, part: Part<'_>) -> Result<(), Failure> {
@@ -277,7 +284,7 @@ impl Access {
     /// # Errors
     /// `denied` if the permission is missing.
     pub(crate) fn check_list(&self, prefix: &[u8]) -> Result<(), Failure> {
-        if self.may(|rights| rights.may_list(prefix)) {
+        if self.may_list(prefix) {
             return Ok(());
         }
         let keys = match prefix {

@@ -18,7 +18,7 @@ use crate::store::command::VALUE_BYTES_MAX;
 use crate::store::leases::holders::Insight;
 use crate::store::operation::Operation;
 use crate::store::outcome::Outcome;
-use crate::store::request::{Request, Response};
+use crate::store::request::Response;
 use crate::telemetry::metrics;
 use crate::tenants::holdings::ConnectionBudget;
 use crate::transport::pki::keyring::SignedBundle;
@@ -150,11 +150,7 @@ impl<B: Backend> Executor<B> {
                 Ok(Answer::Probed(health::report(probe, &self.backend().status())))
             }
             Verb::Members => Ok(Answer::Members(status::members(&self.backend().status()))),
-            Verb::Usage(prefix) => {
-                let request = Request::Usage(prefix);
-                let response = self.ask(access, request.clone().into(), deadline).await?;
-                Ok(Answer::of(request, response, false))
-            }
+            Verb::Usage(prefix) => self.usage(access, prefix, deadline).await,
             Verb::Users => {
                 let report = self.users(access, usize::MAX, deadline).await?;
                 Ok(Answer::Users(report, access.tenant().to_string()))

@@ -49,6 +49,7 @@ pub mod socket;
 mod status;
 mod top;
 mod trace;
+mod usage;
 
 use crate::telemetry::metrics::{ApiMetrics, Metrics, VerbMetrics};
 use crate::transport::server::session::{Gone, Output};

@@ -22,7 +22,7 @@ use crate::store::locks::Contender;
 use crate::store::range::{Detail, Item, Items, KeyRange, LeaseId, RangeRead, SortBy};
 use crate::store::request::{At, Consistency, Page, Record, Request, Response, Scan};
 use crate::store::txn::{Attach, Compare, Op, OpResult, Relation, Target, Txn, TxnResult};
-use crate::store::usage::{Usage, UsagePart};
+use crate::store::usage::{LeaseUsage, QuotaUsage, Usage, UsagePart};
 use crate::store::view::KeyValue;
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -426,6 +426,8 @@ mirrors! {
         revision: u64,
         #[serde(with = "via")] total: UsagePart,
         #[serde(with = "via")] parts: Vec<UsagePart>,
+        #[serde(skip)] leases: Option<LeaseUsage>,
+        #[serde(skip)] quotas: Vec<QuotaUsage>,
     }
     struct UsagePartMirror for UsagePart = "UsagePart" { name: Bytes, keys: u64, bytes: u64 }
     struct LeaseHolderMirror for LeaseHolder = "LeaseHolder" {

@@ -207,6 +207,18 @@ pub(super) fn all(engine: &impl ReadEngine) -> impl Iterator<Item = LeaseId> {
     ids.map(|id| LeaseId(super::rows::decode_number(&id).cast_signed()))
 }
 
+/// Returns the approximate memory of all lease rows. Calls `continues` with the length of each
+/// scanned row's key, and stops early if it returns false.
+pub(super) fn memory(engine: &impl ReadEngine, continues: impl Fn(usize) -> bool) -> u64 {
+    let mut bytes = LeaseTotals::of(engine).count * BASE_MEMORY;
+    engine.scan(Space::Meta, Bound::Included(&[ATTACHED][..]), |key, row| {
+        let [ATTACHED | HOLDER | NOTE, rest @ ..] = key else { return false };
+        bytes += row_memory(rest.len().saturating_sub(size_of::<LeaseId>()) + row.len());
+        continues(key.len())
+    });
+    bytes
+}
+
 /// Samples the leases with the lowest IDs, and returns the most common TTL among those without
 /// keys.
 pub(super) fn common_empty_ttl(engine: &impl ReadEngine) -> Option<u64> {

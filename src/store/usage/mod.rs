@@ -19,6 +19,26 @@ pub struct Usage {
     pub(crate) total: UsagePart,
     /// The largest groups, by size.
     pub(crate) parts: Vec<UsagePart>,
+    /// The leases. Only an admin's report of the whole store has them.
+    pub(crate) leases: Option<LeaseUsage>,
+    /// The quotas that affect the prefix. The client's node adds them from its settings.
+    pub(crate) quotas: Vec<QuotaUsage>,
+}
+
+/// The number of leases, and their approximate memory without the attached keys' own rows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct LeaseUsage {
+    pub(crate) count: u64,
+    pub(crate) bytes: u64,
+}
+
+/// A quota, and how much of it is used.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct QuotaUsage {
+    pub(crate) prefix: Bytes,
+    pub(crate) bytes_max: u64,
+    /// `None` if the client may not read all keys under the prefix, or if counting them failed.
+    pub(crate) bytes: Option<u64>,
 }
 
 /// The usage of one group: all keys under `name` if it ends with a slash, or else a single key.
@@ -33,7 +53,8 @@ pub(crate) struct UsagePart {
 impl Usage {
     /// Returns the approximate size of this report in a response.
     pub(super) fn bytes(&self) -> usize {
-        self.parts.iter().map(|part| size_of::<UsagePart>() + part.name.len()).sum()
+        let quotas = self.quotas.iter().map(|it| size_of::<QuotaUsage>() + it.prefix.len());
+        self.parts.iter().map(|part| size_of::<UsagePart>() + part.name.len()).chain(quotas).sum()
     }
 
     /// Adds a key to its group. Keys must be added in order, so that each group's keys are

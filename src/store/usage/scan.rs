@@ -1,8 +1,9 @@
 //! Computes a usage report by scanning the keys that the client may read.
 
-use super::{Usage, UsagePart};
+use super::{LeaseUsage, Usage, UsagePart};
 use crate::store::cost::{Meter, work_of_row};
 use crate::store::engine::{ReadEngine, Space};
+use crate::store::leases;
 use crate::store::leases::holders::Insight;
 use crate::store::leases::scope::Scope;
 use crate::store::range::is_before;
@@ -25,7 +26,7 @@ impl<S: ReadEngine> View<S> {
             Insight::Reader(None) | Insight::Admin => Scope::new(vec![Default::default()]),
         };
         let total = UsagePart { name: prefix.clone(), keys: 0, bytes: 0 };
-        let mut usage = Usage { revision: self.revision(), total, parts: Vec::new() };
+        let mut usage = Usage { revision: self.revision(), total, ..Usage::default() };
         for (start, end) in readable.spans().iter().take_while(|_| meter.allows(1)) {
             self.rows().scan(Space::Keys, Bound::Included(&start.max(prefix)[..]), |key, row| {
                 let is_wanted = key.starts_with(prefix) && is_before(key, end.as_deref());
@@ -36,6 +37,10 @@ impl<S: ReadEngine> View<S> {
             });
         }
         usage.keep_largest();
+        if prefix.is_empty() && *insight == Insight::Admin {
+            let bytes = leases::memory(self.rows(), |bytes| meter.allows(work_of_row(bytes)));
+            usage.leases = Some(LeaseUsage { count: self.leases().count, bytes });
+        }
         usage
     }
 }

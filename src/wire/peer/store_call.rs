@@ -337,7 +337,7 @@ pub(crate) fn encode_answer(answer: &StoreAnswer, protocol: u16, out: &mut Vec<u
             encode_answer(&StoreAnswer::Found { token, page: 0, found }, protocol, out);
         }
         StoreAnswer::Answered { token, answer } => {
-            encode(VERSION, ANSWERED, &(token, WireAnswer::from(answer)), out);
+            encode(VERSION, ANSWERED, &(token, WireAnswer::new(answer, protocol)), out);
         }
         StoreAnswer::Unreadable { token, page, busy, why } => {
             encode(VERSION, UNREADABLE, &(token, page, busy, why), out);

@@ -17,7 +17,8 @@ use crate::store::leases::scope::{LoginName, Requester, Scope, Span};
 use crate::store::outcome::{Refusal, TxnOutcome};
 use crate::store::request::{Record, Request, Response};
 use crate::store::txn::Txn;
-use crate::wire::frame::TENANTS_PROTOCOL;
+use crate::store::usage::LeaseUsage;
+use crate::wire::frame::{HEALTH_PROTOCOL, TENANTS_PROTOCOL};
 use crate::wire::mirrors::{RequestMirror, ResponseMirror};
 use crate::wire::{DecodeError, decode, encode, split};
 use bytes::Bytes;
@@ -103,13 +104,25 @@ impl From<WireQuestion> for Question {
 #[derive(Serialize, Deserialize)]
 pub(super) enum WireAnswer {
     Response(#[serde(with = "ResponseMirror")] Response),
-    Refused { kind: u8, number: u64 },
-    Passed { cluster_version: u16 },
+    Refused {
+        kind: u8,
+        number: u64,
+    },
+    Passed {
+        cluster_version: u16,
+    },
     NoSpace(String),
+    /// A usage report with the number and the memory of the leases. Needs [`HEALTH_PROTOCOL`].
+    WithLeases(#[serde(with = "ResponseMirror")] Response, u64, u64),
 }
 
-impl From<&Answer> for WireAnswer {
-    fn from(answer: &Answer) -> WireAnswer {
+impl WireAnswer {
+    pub(super) fn new(answer: &Answer, protocol: u16) -> WireAnswer {
+        if let Answer::Response(response @ Response::Usage(usage)) = answer
+            && let Some(leases) = usage.leases.filter(|_| protocol >= HEALTH_PROTOCOL)
+        {
+            return WireAnswer::WithLeases(response.clone(), leases.count, leases.bytes);
+        }
         match answer.clone() {
             Answer::Response(response) => WireAnswer::Response(response),
             Answer::Refused(refusal) => {
@@ -120,9 +133,7 @@ impl From<&Answer> for WireAnswer {
             Answer::NoSpace(why) => WireAnswer::NoSpace(why),
         }
     }
-}
 
-impl WireAnswer {
     pub(super) fn check(self) -> Result<Answer, DecodeError> {
         match self {
             WireAnswer::Response(response) => Ok(Answer::Response(response)),
@@ -131,6 +142,12 @@ impl WireAnswer {
                 .ok_or(DecodeError::Kind { what: "refusal", found: kind }),
             WireAnswer::Passed { cluster_version } => Ok(Answer::Passed { cluster_version }),
             WireAnswer::NoSpace(why) => Ok(Answer::NoSpace(why)),
+            WireAnswer::WithLeases(mut response, count, bytes) => {
+                if let Response::Usage(usage) = &mut response {
+                    usage.leases = Some(LeaseUsage { count, bytes });
+                }
+                Ok(Answer::Response(response))
+            }
         }
     }
 }
@@ -189,5 +206,22 @@ pub(super) fn in_record(found: &Found) -> Option<Answer> {
         }
         (REFUSED, fields) => Refusal::unpacked(decode(QUESTION, fields).ok()?).map(Answer::Refused),
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::usage::Usage;
+
+    #[test]
+    fn an_older_peer_gets_a_usage_report_without_the_leases() {
+        let sent = |leases: Option<LeaseUsage>, protocol: u16| {
+            let usage = Box::new(Usage { leases, ..Usage::default() });
+            encoded(ANSWERED, &WireAnswer::new(&Answer::Response(Response::Usage(usage)), protocol))
+        };
+        let leases = Some(LeaseUsage { count: 1, bytes: 500 });
+        assert_eq!(sent(leases, HEALTH_PROTOCOL - 1), sent(None, HEALTH_PROTOCOL - 1));
+        assert_ne!(sent(leases, HEALTH_PROTOCOL), sent(None, HEALTH_PROTOCOL));
     }
 }

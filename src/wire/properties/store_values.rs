@@ -133,7 +133,7 @@ generators! {
     struct Events { events, next }
     struct Changes { changes, next, last, first, first_age_millis, room, store_room }
     struct Change { key, revision, age_millis, user, login, item, previous }
-    struct Usage { revision, total, parts }
+    struct Usage { revision, total, parts, leases = not_encoded, quotas = not_encoded }
     struct UsagePart { name, keys, bytes }
     struct LeaseInfo { id, ttl_seconds, remaining_seconds, keys, more_keys, holder }
     struct LeaseHolder { age_seconds, user, note, login }
@@ -203,4 +203,9 @@ impl Generate for Event {
         let (item, previous) = (with_key(source.any()), with_key(source.any()));
         Event { key, revision: source.any(), item, previous, user: source.any() }
     }
+}
+
+/// Generates a field that the type's encoding omits.
+fn not_encoded<T: Default>(_: &mut Source) -> T {
+    T::default()
 }

@@ -3,7 +3,7 @@
 use super::escape::visible;
 use super::fields::Fields;
 use super::table::{mebibytes, table};
-use crate::store::usage::{Usage, UsagePart};
+use crate::store::usage::{QuotaUsage, Usage, UsagePart};
 
 /// Returns one row that sums up all unlisted prefixes, or `None` if every prefix is listed.
 fn rest(Usage { total, parts, .. }: &Usage) -> Option<UsagePart> {
@@ -20,16 +20,45 @@ pub(super) fn fields(usage: &Usage) -> Fields {
             .with("keys", part.keys)
             .with("bytes", part.bytes)
     };
+    let quota = |quota: &QuotaUsage| {
+        Fields::default()
+            .with("prefix", quota.prefix.clone())
+            .with_some("bytes", quota.bytes)
+            .with("bytes_max", quota.bytes_max)
+    };
+    let leases =
+        usage.leases.map(|it| Fields::default().with("count", it.count).with("bytes", it.bytes));
     of(&usage.total)
         .with("revision", usage.revision)
         .with("parts", usage.parts.iter().map(of).collect::<Vec<_>>())
         .with("more", rest(usage).is_some())
+        .with_some("leases", leases)
+        .with("quotas", usage.quotas.iter().map(quota).collect::<Vec<_>>())
 }
 
 pub(super) fn text(usage: &Usage) -> String {
     let (rest, total) = (rest(usage), UsagePart { name: "(total)".into(), ..usage.total });
     let row = |it: &UsagePart| [size(it.bytes), it.keys.to_string(), visible(&it.name)];
-    table(["SIZE", "KEYS", "PREFIX"], usage.parts.iter().chain(&rest).chain([&total]).map(row))
+    let leases = usage.leases.filter(|it| it.count > 0);
+    let leases =
+        leases.map(|it| [size(it.bytes), "-".to_owned(), format!("(leases: {})", it.count)]);
+    let rows = usage.parts.iter().chain(&rest).chain([&total]).map(row).chain(leases);
+    let keys = table(["SIZE", "KEYS", "PREFIX"], rows);
+    if usage.quotas.is_empty() {
+        return keys;
+    }
+    let quotas = table(["USED", "QUOTA", "USE%", "PREFIX"], usage.quotas.iter().map(quota_row));
+    format!("{keys}\n{quotas}")
+}
+
+fn quota_row(quota: &QuotaUsage) -> [String; 4] {
+    let percent = quota.bytes.and_then(|it| it.saturating_mul(100).checked_div(quota.bytes_max));
+    [
+        quota.bytes.map_or("-".to_owned(), size),
+        size(quota.bytes_max),
+        percent.map_or("-".to_owned(), |percent| format!("{percent}%")),
+        if quota.prefix.is_empty() { "(all keys)".to_owned() } else { visible(&quota.prefix) },
+    ]
 }
 
 /// Formats a size in B, KiB or MiB, depending on its magnitude.

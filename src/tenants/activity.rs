@@ -82,7 +82,8 @@ struct Recent {
     current: Counts,
     /// The counts of the previous period, or `None` if the tenant was idle then.
     previous: Option<Counts>,
-    refusals: u64,
+    /// The number of rejections for each cause.
+    refusals: BTreeMap<&'static str, u64>,
     last_refused_by: Option<&'static str>,
     /// For each cause of rejection, the time of its last log line and the number of rejections
     /// since then.
@@ -120,8 +121,8 @@ pub(crate) struct Figures {
     /// The rate of rows scanned or changed, excluding the single row of a simple put or get.
     pub(crate) work_per_second: f64,
     pub(crate) refusals_per_second: f64,
-    /// The number of rejections since the tenant's record was created.
-    pub(crate) refusals: u64,
+    /// The number of rejections since the tenant's record was created, by cause.
+    pub(crate) refusals: BTreeMap<&'static str, u64>,
     /// The cause of the last rejection: the name of a resource pool, or `denied`.
     pub(crate) last_refused_by: Option<&'static str>,
 }
@@ -188,7 +189,8 @@ impl Recent {
     /// line.
     fn refuse(&mut self, cause: &'static str, now: Instant) -> Option<u64> {
         self.at(now).refusals += 1;
-        (self.refusals, self.last_refused_by) = (self.refusals + 1, Some(cause));
+        *self.refusals.entry(cause).or_default() += 1;
+        self.last_refused_by = Some(cause);
         let (logged, count) = self.unlogged.entry(cause).or_default();
         *count += 1;
         (logged.is_none_or(|when| now >= when + LOG_EVERY) && log_has_room(now)).then(|| {
@@ -272,7 +274,7 @@ impl Activity {
             bytes_per_second: rate(|it| it.bytes),
             work_per_second: rate(|it| it.work),
             refusals_per_second: rate(|it| it.refusals),
-            refusals: recent.refusals,
+            refusals: recent.refusals.clone(),
             last_refused_by: recent.last_refused_by,
         }
     }

@@ -2,10 +2,11 @@
 //! is a certificate, or a user on whose behalf a certificate acts. Each node reports its statistics
 //! in a JSON message called a sample, and a census sums the samples.
 
+use crate::config::tenants::Rate;
 use crate::store::leases::filter::LeaseCount;
 use crate::tenants::Tenant;
 use crate::tenants::activity::Figures;
-use crate::wire::show::users::{UserRow, UsersReport};
+use crate::wire::show::users::{RateLimit, UserRow, UsersReport};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -27,11 +28,17 @@ type Numbers = [u64; 7];
 #[derive(Serialize, Deserialize)]
 struct Entry(String, Option<String>, Numbers, Option<String>);
 
+/// A tenant's number of rejected requests for each cause.
+type Causes = BTreeMap<String, u64>;
+
 /// The tenant statistics that one node sends to a peer.
 #[derive(Serialize, Deserialize)]
 pub(super) struct NodeTenants {
     tenants: Vec<Entry>,
     more_tenants: bool,
+    /// The causes for each entry of `tenants`. Older nodes neither send nor read this field.
+    #[serde(default)]
+    refusal_causes: Vec<Causes>,
 }
 
 /// The cluster-wide totals for each tenant, in descending order of load.
@@ -80,13 +87,15 @@ impl NodeTenants {
                 it.refusals_per_second,
             ];
             let [requests, bytes, rows, refusals] = rates.map(|rate| rate.ceil() as u64);
-            let numbers =
-                [it.connections, it.watches, requests, bytes, rows, refusals, it.refusals];
+            let refused = it.refusals.values().sum();
+            let numbers = [it.connections, it.watches, requests, bytes, rows, refusals, refused];
             let (certificate, user) = it.tenant.names();
-            Entry(certificate, user, numbers, it.last_refused_by.map(str::to_owned))
+            let causes: Causes =
+                it.refusals.into_iter().map(|(cause, count)| (cause.to_owned(), count)).collect();
+            (Entry(certificate, user, numbers, it.last_refused_by.map(str::to_owned)), causes)
         };
-        let mut tenants: Vec<Entry> = figures.into_iter().map(entry).collect();
-        tenants.sort_by_cached_key(|Entry(_, _, numbers, _)| {
+        let mut tenants: Vec<(Entry, Causes)> = figures.into_iter().map(entry).collect();
+        tenants.sort_by_cached_key(|(Entry(_, _, numbers, _), _)| {
             let mut row = UserRow::default();
             add(&mut row, *numbers);
             Reverse(load(&row))
@@ -96,34 +105,51 @@ impl NodeTenants {
             bytes += serde_json::to_vec(entry).map_or(0, |text| text.len() + 1);
             bytes <= SAMPLE_BYTES_MAX
         });
-        NodeTenants { tenants, more_tenants: bytes > SAMPLE_BYTES_MAX }
+        let (tenants, refusal_causes) = tenants.into_iter().unzip();
+        NodeTenants { tenants, more_tenants: bytes > SAMPLE_BYTES_MAX, refusal_causes }
     }
 }
 
 impl Census {
     /// Sums the statistics of all nodes. `nodes` yields each node's name and its statistics, or
-    /// `None` if it did not respond.
+    /// `None` if it did not respond. Each tenant in `rates` gets a row, even if it is idle.
     pub(super) fn new(
         nodes: impl Iterator<Item = (String, Option<NodeTenants>)>,
         leases: Option<Vec<LeaseCount>>,
+        rates: &BTreeMap<Tenant, Rate>,
     ) -> Census {
         let (mut rows, mut more, mut silent) = (BTreeMap::new(), false, Vec::new());
         let no_leases = leases.as_ref().map(|_| 0);
+        let limit = |tenant: &Tenant| {
+            let rate = rates.get(tenant)?;
+            Some(RateLimit { writes_per_second: rate.writes, bytes_per_second: rate.bytes })
+        };
         let empty = |tenant: &Tenant| UserRow {
             user: tenant.to_string(),
             leases: no_leases,
+            limit: limit(tenant),
+            certificate_limit: tenant
+                .user
+                .as_ref()
+                .and_then(|_| limit(&Tenant::named(&tenant.certificate))),
             ..UserRow::default()
         };
+        rows.extend(rates.keys().map(|tenant| (tenant.clone(), empty(tenant))));
         for (name, told) in nodes {
             let Some(told) = told else {
                 silent.push(name);
                 continue;
             };
             more |= told.more_tenants;
+            let mut causes = told.refusal_causes.into_iter();
             for Entry(certificate, user, numbers, cause) in told.tenants {
                 let tenant = Tenant::from_names(&certificate, user.as_deref());
                 let row = rows.entry(tenant).or_insert_with_key(empty);
                 add(row, numbers);
+                for (cause, count) in causes.next().unwrap_or_default() {
+                    let sum = row.refusals_by_cause.entry(cause).or_default();
+                    *sum = sum.saturating_add(count);
+                }
                 row.refused_by = cause.or(row.refused_by.take());
             }
         }
@@ -159,9 +185,24 @@ mod tests {
             bytes_per_second: 100.0 * requests_per_second,
             work_per_second,
             refusals_per_second: 0.0,
-            refusals: 0,
+            refusals: BTreeMap::new(),
             last_refused_by: None,
         }
+    }
+
+    #[test]
+    fn refusals_at_an_older_node_count_only_in_the_total() {
+        let old = r#"{"tenants":[["sidecar","a",[0,0,0,0,0,0,5],"rate"]],"more_tenants":false}"#;
+        let new = || {
+            let refused =
+                Figures { refusals: BTreeMap::from([("quota", 2)]), ..figures("a", 9.0, 0.0) };
+            NodeTenants::new(vec![figures("b", 0.0, 0.0), refused])
+        };
+        let nodes = [new(), new(), serde_json::from_str::<NodeTenants>(old).unwrap()];
+        let nodes = nodes.into_iter().map(|node| (String::new(), Some(node)));
+        let report = Census::new(nodes, None, &BTreeMap::new()).report(None, 1);
+        assert_eq!(report.users[0].refusals, 9);
+        assert_eq!(report.users[0].refusals_by_cause, Causes::from([("quota".to_owned(), 4)]));
     }
 
     #[test]
@@ -173,8 +214,8 @@ mod tests {
                 let all = plain.chain([figures("z\x1b[2J\n", 2.0, 100_000.0)]).collect();
                 (name.to_owned(), Some(NodeTenants::new(all)))
             };
-            let report =
-                Census::new(["n1", "n2"].into_iter().map(node), None).report(None, usize::MAX);
+            let report = Census::new(["n1", "n2"].into_iter().map(node), None, &BTreeMap::new())
+                .report(None, usize::MAX);
             assert_eq!((report.more, report.users.len() <= count), (is_cut, is_cut));
             assert_eq!(
                 report.users[0].cells()[..5],

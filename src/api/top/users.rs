@@ -8,6 +8,7 @@ use super::samples::{SHARED_FOR, Samples};
 use crate::api::access::Access;
 use crate::api::executor::{Executor, in_time};
 use crate::api::node::Backend;
+use crate::config::tenants::Rate;
 use crate::node::state::caller::Caller;
 use crate::store::leases::filter::LeaseCount;
 use crate::store::leases::holders::Insight;
@@ -74,10 +75,16 @@ async fn shared_census(samples: &Samples, backend: &impl Backend) -> Option<Arc<
     }
     let (peers, leases) = tokio::join!(samples.of_all_peers(backend), count_leases(backend));
     let own = backend.status().node.clone();
+    let standing = backend.settings().map(|live| live.standing());
     let summing = spawn_blocking(move || {
+        let rates = standing.map(|it| Rate::by_tenant(&it.loaded.settings.tenants.rates));
         let peers =
             peers.into_iter().map(|(name, text)| (name, serde_json::from_slice(&text).ok()));
-        Census::new(peers.chain([(own, Some(NodeTenants::new(figures())))]), leases)
+        Census::new(
+            peers.chain([(own, Some(NodeTenants::new(figures())))]),
+            leases,
+            &rates.unwrap_or_default(),
+        )
     });
     let census = Arc::new(summing.await.ok()?);
     *last = Some((Instant::now(), Arc::clone(&census)));

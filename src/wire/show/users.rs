@@ -6,6 +6,7 @@ use super::table::table;
 use super::usage::size;
 use serde::ser::SerializeMap;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 pub(crate) const HEAD: [&str; 8] =
     ["USER", "CONNS", "WATCHES", "LEASES", "REQ/S", "BYTES/S", "ROWS/S", "REFUSALS"];
@@ -36,9 +37,42 @@ pub(crate) struct UserRow {
     pub(crate) refusals: u64,
     /// The reason for the user's most recent rejected request, as reported by one of the nodes.
     pub(crate) refused_by: Option<String>,
+    /// The rejected requests by cause. Older nodes contribute only to `refusals`.
+    #[serde(default)]
+    pub(crate) refusals_by_cause: BTreeMap<String, u64>,
+    /// The user's own rate limit.
+    pub(crate) limit: Option<RateLimit>,
+    /// For a user of a sidecar, the rate limit that all users of its certificate share.
+    pub(crate) certificate_limit: Option<RateLimit>,
+}
+
+/// A limit on writes, which applies separately at each node. `None` means unlimited.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub(crate) struct RateLimit {
+    pub(crate) writes_per_second: Option<u64>,
+    pub(crate) bytes_per_second: Option<u64>,
+}
+
+impl RateLimit {
+    fn text(self) -> String {
+        let writes = self.writes_per_second.map(|writes| format!("{writes} writes/s"));
+        let bytes = self.bytes_per_second.map(|bytes| format!("{}/s", size(bytes)));
+        writes.into_iter().chain(bytes).collect::<Vec<_>>().join(", ")
+    }
+}
+
+/// Appends the cell of the column `LIMIT` to a line of the table.
+fn with_limit<T: Clone>(cells: &[T; HEAD.len()], limit: &T) -> [T; HEAD.len() + 1] {
+    std::array::from_fn(|column| cells.get(column).unwrap_or(limit).clone())
 }
 
 impl UserRow {
+    fn limits_text(&self) -> Option<String> {
+        let shared = self.certificate_limit.map(|limit| format!("{} (shared)", limit.text()));
+        let limits = self.limit.map(RateLimit::text).into_iter().chain(shared);
+        limits.reduce(|own, shared| format!("{own}; {shared}"))
+    }
+
     pub(crate) fn cells(&self) -> [String; HEAD.len()] {
         let cause = self.refused_by.as_ref().map(|it| format!(" ({it})")).unwrap_or_default();
         [
@@ -63,7 +97,14 @@ impl UsersReport {
     }
 
     pub(super) fn to_table(&self) -> String {
-        let rows = table(HEAD, self.users.iter().map(UserRow::cells));
+        let rows = if self.users.iter().any(|row| row.limits_text().is_some()) {
+            let cells = |row: &UserRow| {
+                with_limit(&row.cells(), &row.limits_text().unwrap_or_else(|| "-".to_owned()))
+            };
+            table(with_limit(&HEAD, &"LIMIT"), self.users.iter().map(cells))
+        } else {
+            table(HEAD, self.users.iter().map(UserRow::cells))
+        };
         self.notes().fold(rows, |text, note| text + &note + "\n")
     }
 

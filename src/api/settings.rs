@@ -3,6 +3,7 @@
 use super::access::Access;
 use crate::config::live::{Change, LiveSettings};
 use crate::config::{SettingsError, report};
+use crate::store::leases::holders::Insight;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::answer::Answer;
 use crate::wire::words::verb::ConfigVerb;
@@ -23,8 +24,9 @@ pub(super) async fn answer(
         let message = "this node has no settings file";
         Failure::new(Code::NotFound, message, "ask a node that was started with --config")
     })?;
+    let is_admin = *access.caller().insight() == Insight::Admin;
     let taken_up = match verb {
-        ConfigVerb::Show => return Ok(Answer::Settings(Box::new(report::show(&live)))),
+        ConfigVerb::Show => return Ok(Answer::Settings(Box::new(report::show(&live, is_admin)))),
         ConfigVerb::Explain { key } => {
             return Ok(Answer::SettingHelp(Box::new(report::explain(&key)?)));
         }
@@ -46,8 +48,11 @@ pub(super) async fn answer(
     // unknown.
     let overdue = if taken_up { Code::UnknownOutcome } else { Code::Busy };
     let changes = alone(turn, deadline, overdue, read).await?;
-    let changes = changes.map_err(|error| Failure::from(&error))?;
-    let report = report::changes(&live, &changes, taken_up);
+    let changes = changes.map_err(|error| match error.without_tenants() {
+        Some(hidden) if !is_admin => Failure::from(&hidden),
+        _ => Failure::from(&error),
+    })?;
+    let report = report::changes(&live, &changes, taken_up, is_admin);
     Ok(Answer::SettingChanges { report, taken_up })
 }
 

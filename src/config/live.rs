@@ -226,7 +226,8 @@ impl LiveSettings {
             Ok(new) => new,
             Err(error) => {
                 error!("settings refused, the values before stay in force: {error}");
-                let refused = Some(error.in_short());
+                // Every client can read this text, in the status and in `config show`.
+                let refused = Some(error.without_tenants().as_ref().unwrap_or(&error).in_short());
                 self.standing.store(Arc::new(Standing { refused, ..Standing::clone(&before) }));
                 return Err(error);
             }
@@ -398,7 +399,7 @@ mod tests {
         fs::write(&path, format!("{NEEDED}quorum: {{phase1: 3, phase2: 1}}\n")).unwrap();
         let changes = live.reload_after(|| ()).unwrap();
         for taken_up in [false, true] {
-            let report = crate::config::report::changes(&live, &changes, taken_up);
+            let report = crate::config::report::changes(&live, &changes, taken_up, true);
             let said: Vec<&str> = report.changes.iter().map(|one| one.in_force.as_str()).collect();
             assert_eq!(said, ["never: the log decides"; 2]);
         }

@@ -357,6 +357,17 @@ impl std::error::Error for SettingsError {
 }
 
 impl SettingsError {
+    /// Returns a copy without the details of mistakes in `limits`, which may quote tenant names.
+    /// Returns `None` if the error is not about the file's contents.
+    pub(crate) fn without_tenants(&self) -> Option<SettingsError> {
+        let SettingsError::Mistakes { path, problems } = self else { return None };
+        let mut problems = problems.clone();
+        for problem in problems.iter_mut().filter(|it| it.what.starts_with("limits ")) {
+            "limits is invalid; the details are shown only to admins".clone_into(&mut problem.what);
+        }
+        Some(SettingsError::Mistakes { path: path.clone(), problems })
+    }
+
     /// Returns a one-line summary for status output: the first problem and the number of others.
     pub fn in_short(&self) -> String {
         match self {

@@ -2,6 +2,7 @@
 
 use super::definitions::{DEFINITIONS, Definition, Otherwise, named};
 use super::given::meant;
+use super::kind::Kind;
 use super::live::{Change, LiveSettings};
 use super::{Environment, Loaded, SettingsError};
 use crate::wire::error::{Code, Failure};
@@ -10,14 +11,20 @@ use crate::wire::show::settings_report::{
 };
 use std::path::Path;
 
+/// Returns a setting's value as a client may see it. Only admins see which tenants have a limit.
+fn shown(definition: &Definition, value: String, is_admin: bool) -> String {
+    let lists_tenants = matches!(definition.kind, Kind::Rates) && value != "{}";
+    if lists_tenants && !is_admin { "(shown only to admins)".to_owned() } else { value }
+}
+
 /// Lists the value in effect for each setting, and any new value that is waiting for a restart.
-pub(crate) fn show(live: &LiveSettings) -> SettingsReport {
+pub(crate) fn show(live: &LiveSettings, is_admin: bool) -> SettingsReport {
     let standing = live.standing();
     let setting = |definition: &Definition| {
         let waiting = standing.waiting.iter().find(|c| c.definition.key == definition.key);
         SettingReport {
             key: definition.key.to_owned(),
-            value: standing.loaded.value(definition),
+            value: shown(definition, standing.loaded.value(definition), is_admin),
             source: standing.loaded.source(definition).name().to_owned(),
             next_start: waiting.map(|change| change.after.clone()),
         }
@@ -31,11 +38,16 @@ pub(crate) fn show(live: &LiveSettings) -> SettingsReport {
 
 /// Lists `changes`, with when each takes effect. `taken_up` is true if the file has been reloaded,
 /// and false if it was only compared with the settings in effect.
-pub(crate) fn changes(live: &LiveSettings, changes: &[Change], taken_up: bool) -> ChangesReport {
+pub(crate) fn changes(
+    live: &LiveSettings,
+    changes: &[Change],
+    taken_up: bool,
+    is_admin: bool,
+) -> ChangesReport {
     let change = |change: &Change| ChangeReport {
         key: change.definition.key.to_owned(),
-        before: change.before.clone(),
-        after: change.after.clone(),
+        before: shown(change.definition, change.before.clone(), is_admin),
+        after: shown(change.definition, change.after.clone(), is_admin),
         in_force: match (change.definition.reloads, taken_up) {
             _ if change.definition.is_only_compared() => "never: the log decides",
             (true, true) if change.definition.is_for_new_connections() => "for new connections",

@@ -10,12 +10,12 @@ use std::path::Path;
 
 /// Reports the settings in effect, and any values in the settings file that differ from them.
 pub fn show(live: &LiveSettings) -> SettingsReport {
-    report::show(&live.today())
+    report::show(&live.today(), true)
 }
 
 /// Reports the changes in the settings file. `taken_up` is true if the changes have been applied.
 pub fn changes(live: &LiveSettings, changes: &[Change], taken_up: bool) -> ChangesReport {
-    report::changes(&live.today(), &today(changes), taken_up)
+    report::changes(&live.today(), &today(changes), taken_up, true)
 }
 
 /// Returns the help for one setting.

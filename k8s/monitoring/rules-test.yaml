@@ -297,6 +297,21 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="PaxosStoreNearlyFull",alertstate="firing",cluster="c",severity="warning"}', value: 1}
 
+  - name: PaxosQuotaNearlyFull fires above 80 %, with or without a prefix
+    interval: 15s
+    input_series:
+      - {series: 'paxos_quota_used_ratio{cluster="c",node="node1"}', values: '0.8x10 0.9x50'}
+      - {series: 'paxos_quota_used_ratio{cluster="c",node="node2"}', values: '0x60'}
+      - {series: 'paxos_quota_used_ratio{cluster="d",node="node1",prefix="a/"}', values: '0.8x10 0.9x50'}
+      - {series: 'paxos_quota_used_ratio{cluster="d",node="node1",prefix="b/"}', values: '0.8x60'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 7m, exp_samples: []}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 8m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="PaxosQuotaNearlyFull",alertstate="firing",cluster="c",severity="warning"}', value: 1}
+          - {labels: 'ALERTS{alertname="PaxosQuotaNearlyFull",alertstate="firing",cluster="d",prefix="a/",severity="warning"}', value: 1}
+
   - name: PaxosDiskFull fires when the disk has no space
     interval: 15s
     input_series:

@@ -104,6 +104,15 @@ groups:
           summary: The data of Paxos cluster {{ $labels.cluster }} reaches its limit
           description: "The store takes {{ $value | humanizePercentage }} of the memory that it may take on one of the nodes of {{ $labels.cluster }}. At 100 % writes that add data fail."
           runbook_url: docs/runbooks.md#paxosstorenearlyfull
+      # The label prefix is empty unless the nodes have the setting quota_metrics_by_prefix.
+      - alert: PaxosQuotaNearlyFull
+        expr: max by (cluster, prefix) (paxos_quota_used_ratio) > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A quota of Paxos cluster {{ $labels.cluster }} is nearly full
+          description: "The keys under {{ or $labels.prefix `a prefix` }} use {{ $value | humanizePercentage }} of their quota. At 100 % writes that add data there fail."
+          runbook_url: docs/runbooks.md#paxosquotanearlyfull
       - alert: PaxosHistoryShort
         expr: max by (cluster) (paxos_history_short) == 1
         for: 15m

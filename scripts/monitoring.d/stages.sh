@@ -256,13 +256,14 @@ fault_slow_watcher() {
 
 # The smallest limit counts, so one node is enough.
 fault_full_store() {
-    say "a store that takes nearly all the memory that it may"
+    say "a store and a quota that are nearly full"
     local file
     file=$(directory node2)/config.yaml
     cp "$file" "$place/config.yaml"
-    printf 'store_bytes_max: 8MiB\n' >>"$file"
+    printf 'store_bytes_max: 8MiB\nquotas: {bulk/: 8MiB}\n' >>"$file"
     write 100 72000
     fires PaxosStoreNearlyFull
+    fires PaxosQuotaNearlyFull
     cp "$place/config.yaml" "$file"
     query quiet
 }

@@ -351,6 +351,14 @@ pub static DEFINITIONS: &[Definition] = &[
                   this node refuses writes that add data there.",
     },
     Definition {
+        key: "quota_metrics_by_prefix",
+        kind: Kind::Switch(|s| &mut s.tenants.metrics_by_prefix),
+        otherwise: Otherwise::Is("false"),
+        reloads: true,
+        meaning: "Whether the metrics show each quota with its prefix; reading metrics needs no \
+                  permission.",
+    },
+    Definition {
         key: "limits",
         kind: Kind::Rates,
         otherwise: Otherwise::Follows("none"),

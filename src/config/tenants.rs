@@ -19,6 +19,8 @@ type Misfit<'a> = &'a dyn Fn(&str) -> String;
 pub struct TenantLimits {
     /// The quota of each key prefix, in bytes.
     pub(crate) quotas: BTreeMap<String, u64>,
+    /// Whether metrics may reveal the prefixes of quotas.
+    pub(crate) metrics_by_prefix: bool,
     /// The rate limit of each tenant, by tenant name.
     pub(crate) rates: BTreeMap<String, Rate>,
 }

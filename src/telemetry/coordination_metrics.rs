@@ -1,12 +1,42 @@
-//! Metrics for the store's change history, watches and leases. All are 0 on a node that stores no
-//! data.
+//! Metrics for the store's change history, watches, leases and quotas. All are 0 on a node that
+//! stores no data.
 
+use super::labelled::Labelled;
 use super::metrics::register;
 use arc_swap::ArcSwapOption;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+/// The maximum number of quotas that get their own series.
+const QUOTA_SERIES_MAX: usize = 100;
+
+/// The used fraction of the quotas. Unless prefixes may be shown, there is a single series for the
+/// fullest quota. Its label is empty, which Prometheus treats as no label.
+#[derive(Debug, Clone)]
+pub(crate) struct QuotaRatios(Labelled<Gauge<f64, AtomicU64>>);
+
+impl Default for QuotaRatios {
+    fn default() -> QuotaRatios {
+        QuotaRatios(Labelled::new("prefix", [""]))
+    }
+}
+
+impl QuotaRatios {
+    pub(crate) fn set(&self, mut ratios: Vec<(&str, f64)>, by_prefix: bool) {
+        if !by_prefix || ratios.is_empty() {
+            ratios = vec![("", ratios.iter().map(|(_, ratio)| *ratio).fold(0.0, f64::max))];
+        }
+        ratios.sort_by(|(_, one), (_, other)| other.total_cmp(one));
+        ratios.truncate(QUOTA_SERIES_MAX);
+        self.0.show(ratios.iter().map(|(prefix, _)| *prefix));
+        for (prefix, ratio) in ratios {
+            self.0.of(prefix).set(ratio);
+        }
+    }
+}
 
 /// The node's event loop updates these metrics. They are also shown by `paxos status`.
 #[derive(Debug, Clone, Default)]
@@ -23,6 +53,7 @@ pub(crate) struct CoordinationMetrics {
     pub(crate) watchers_lagging: Gauge,
     pub(crate) leases: Gauge,
     pub(crate) leases_expired: Counter,
+    pub(crate) quotas: QuotaRatios,
 }
 
 impl CoordinationMetrics {
@@ -44,5 +75,11 @@ impl CoordinationMetrics {
             register(r, name, help, gauge);
         }
         register(r, "leases_expired", "leases that ran out", &self.leases_expired);
+        register(
+            r,
+            "quota_used_ratio",
+            "used fraction of the fullest quota, or of each",
+            &self.quotas.0,
+        );
     }
 }

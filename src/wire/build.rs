@@ -19,7 +19,7 @@ static MARK: &str =
 /// The capability marker, with the name of each [`Capability`]. Readers ignore unknown names.
 static CAPABILITIES: &str = "paxos-supports/1 live-settings store-limit autopilot history \
                              log-file history-keep leader limits dials-out probes \
-                             tenant-names;";
+                             tenant-names quota-metrics;";
 
 /// The length of the capability marker's prefix, including the trailing space.
 const CAPABILITIES_PREFIX_BYTES: usize = 17;
@@ -73,10 +73,12 @@ pub(crate) enum Capability {
     Probes,
     /// Accepts the users of a company CA, such as `ca:company/bob`, in the setting `limits`.
     TenantNames,
+    /// Accepts the setting `quota_metrics_by_prefix`.
+    QuotaMetrics,
 }
 
 impl Capability {
-    const ALL: [Capability; 11] = [
+    const ALL: [Capability; 12] = [
         Self::LiveSettings,
         Self::StoreLimit,
         Self::Autopilot,
@@ -88,6 +90,7 @@ impl Capability {
         Self::DialsOut,
         Self::Probes,
         Self::TenantNames,
+        Self::QuotaMetrics,
     ];
 
     /// Returns the name used in the capability marker. A released name must never change.
@@ -104,6 +107,7 @@ impl Capability {
             Self::DialsOut => "dials-out",
             Self::Probes => "probes",
             Self::TenantNames => "tenant-names",
+            Self::QuotaMetrics => "quota-metrics",
         }
     }
 
@@ -119,7 +123,8 @@ impl Capability {
             | Self::Limits
             | Self::DialsOut
             | Self::Probes
-            | Self::TenantNames => None,
+            | Self::TenantNames
+            | Self::QuotaMetrics => None,
         })
     }
 }

@@ -40,6 +40,7 @@ fn with_known_keys(node: &NodeSpec, program: &Capabilities) -> NodeSpec {
         "history_keep" => program.has(Capability::HistoryKeep),
         "quotas" | "limits" => program.has(Capability::Limits),
         "probe_slow_after" => program.has(Capability::Probes),
+        "quota_metrics_by_prefix" => program.has(Capability::QuotaMetrics),
         "dials_out" => program.has(Capability::DialsOut),
         "log_file_bytes_max" => program.has(Capability::LogFile),
         key if key.starts_with("leader.") => program.has(Capability::Leader),

@@ -11,6 +11,7 @@ use crate::node::state::events::RequestError;
 use crate::store::Store;
 use crate::store::prefixes::Prefixes;
 use crate::store::request::{Part, Request};
+use crate::telemetry::coordination_metrics::QuotaRatios;
 use crate::tenants::Resource;
 use crate::wire::show::escape::visible;
 use std::collections::BTreeMap;
@@ -65,6 +66,8 @@ pub(crate) struct Quotas {
     /// The quota of each prefix, in the order of `prefixes`.
     quotas: Vec<Quota>,
     promises: BTreeMap<Vec<u8>, Promise>,
+    /// Whether metrics may reveal the prefixes.
+    pub(crate) metrics_by_prefix: bool,
 }
 
 impl Quotas {
@@ -79,6 +82,16 @@ impl Quotas {
 
     pub(crate) fn prefixes(&self) -> &Arc<Prefixes> {
         &self.prefixes
+    }
+
+    /// Updates the metric. A quota of 0 is left out, because it closes its prefix on purpose.
+    pub(crate) fn measure(&self, store: Option<&Store<MemoryEngine>>, metric: &QuotaRatios) {
+        let ratios = self.quotas.iter().enumerate().filter_map(|(at, quota)| {
+            let prefix = self.prefixes.get(at);
+            let used = store?.totals().bytes(prefix).filter(|_| quota.bytes_max > 0)?;
+            Some((str::from_utf8(prefix).ok()?, used as f64 / quota.bytes_max as f64))
+        });
+        metric.set(ratios.collect(), self.metrics_by_prefix);
     }
 
     /// Returns whether the request puts a key that is subject to a quota.

@@ -109,7 +109,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         }
     }
 
-    /// Updates the metrics for the history, watches and leases.
+    /// Updates the metrics for the history, watches, leases and quotas.
     pub(crate) fn measure(&self, metrics: &CoordinationMetrics) {
         let count = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
         let has_history = self.store().is_some_and(|s| s.cluster_version() >= HISTORY_VERSION);
@@ -126,6 +126,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         }
         let store = self.store();
         metrics.history_oldest_revision.set(count(store.map_or(0, |s| s.history().oldest())));
+        self.admission.quotas.measure(store, &metrics.quotas);
         let (watchers, lagging) = self.questions.watches.counts();
         metrics.watchers.set(count(watchers as u64));
         metrics.watchers_lagging.set(count(lagging as u64));

@@ -36,6 +36,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
 
     pub(super) fn set_tenant_limits(&mut self, limits: &TenantLimits) {
         self.admission.quotas.set(&limits.quotas);
+        self.admission.quotas.metrics_by_prefix = limits.metrics_by_prefix;
         self.gate.set_rates(&limits.rates);
         self.tick_limits(self.now());
     }

@@ -10,6 +10,7 @@ const MAY_REST: &[(&str, &str)] = &[
     ("paxos_log_queued_bytes", "zero whenever nothing is being written"),
     ("paxos_log_disk_full", "a full disk"),
     ("paxos_pool_full", "a tenant that fills a pool"),
+    ("paxos_quota_used_ratio", "a quota"),
     ("paxos_fenced", "an old copy of a directory"),
     ("paxos_ssh_disowned", "somebody who is connected and believed no more"),
     ("paxos_trust_bundle_revocations", "somebody whose key was taken away"),

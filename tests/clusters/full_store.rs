@@ -2,7 +2,8 @@
 
 use crate::beside_others;
 use crate::coordination::{sh, with_edge};
-use crate::harness::{Cluster, Ran, poll_until};
+use crate::harness::{ALL_ROLES, Cluster, Quorums, Ran, poll_until};
+use serde_json::json;
 use std::fs;
 
 /// The smallest allowed `store_bytes_max`.
@@ -139,4 +140,101 @@ fn another_user_locks_at_a_node_without_a_store_when_one_has_filled_everything()
     poll_until("an admin is told", || status("").contains("wrote most of it").then_some(()));
     let told = status("-F quiet");
     assert!(told.contains("warning: less than") && !told.contains("wrote most"), "{told}");
+}
+
+/// Creates a cluster with these inventory variables, in which `edge` has no store, and the user
+/// `app` may write under `a/x/`.
+fn with_app(variables: &[&str]) -> Cluster {
+    let cluster = Cluster::found_with(&[("node1", ALL_ROLES), ("edge", "")], Quorums::Majority);
+    cluster.keys(&["issue", "app", "--role", "write:a/x/"]).expect(0);
+    deploy_with(&cluster, &variables.join("\n    "));
+    cluster
+}
+
+const AS_APP: &str = "paxos -F keys/people/app.ssh_config";
+
+#[test]
+fn leaked_leases_are_refused_and_shown_at_every_node() {
+    let _beside = beside_others();
+    let cluster = with_app(&["paxos_settings: {store_bytes_max: 1MiB}"]);
+    cluster.ssh_input("node1", "paxos put data -", &vec![b'v'; 700_000]).expect(0);
+    poll_until("the leases are refused", || {
+        let leak = format!("yes 'lease grant 1h' | head -n 600 | {AS_APP} --to node1 batch");
+        sh(&cluster, &leak).out().contains("app has too many leases").then_some(())
+    });
+    cluster.ssh_input("node1", "paxos put more -", &vec![b'v'; 50_000]).expect(0);
+    for node in ["node1", "edge"] {
+        for words in ["lease grant 1h", "put a/x/$$ v --ttl 1h"] {
+            // A node without a store learns a moment later that the store is nearly full.
+            poll_until("the request is refused", || {
+                let said = sh(&cluster, &format!("{AS_APP} --to {node} {words}")).said();
+                said.contains("lease prune --user app").then_some(())
+            });
+        }
+        let usage = cluster.ssh(node, "paxos usage --json").expect(0).json();
+        let [count, bytes] = ["count", "bytes"].map(|it| usage["leases"][it].as_u64().unwrap());
+        assert!(count > 300 && (450..600).contains(&(bytes / count)), "{usage}");
+        let own = sh(&cluster, &format!("{AS_APP} --to {node} usage --json")).expect(0).json();
+        assert!(own["leases"].is_null(), "{own}");
+    }
+    cluster.ssh("edge", "paxos lease grant 1h").expect(0);
+    assert!(cluster.ssh("edge", "paxos usage").out().contains("(leases: "));
+}
+
+#[test]
+fn quotas_and_rates_are_shown_within_the_permissions_of_the_client() {
+    let _beside = beside_others();
+    let cluster = with_app(&[
+        "paxos_quotas: {a/: 1000, a/x/: 10, b: 100, closed/: 0}",
+        "paxos_limits: {app: {writes_per_second: 500}, via:app/idle: {bytes_per_second: 1KiB}}",
+    ]);
+    let as_app = |words: &str| sh(&cluster, &format!("{AS_APP} {words}"));
+    cluster.ssh_input("node1", "paxos batch", b"put a/x/k 1234\nput b 1\nput bb 1\n").expect(0);
+    as_app("--to node1 put a/x/more v").expect(75);
+    let all = [("a/", 9, 1000), ("a/x/", 9, 10), ("b", 5, 100), ("closed/", 0, 0)]
+        .map(|(prefix, bytes, max)| json!({"prefix": prefix, "bytes": bytes, "bytes_max": max}));
+    for node in ["node1", "edge"] {
+        for (prefix, expected) in [("", &all[..]), ("a/", &all[..2]), ("a/y", &all[..1])] {
+            let usage = cluster.ssh(node, &format!("paxos usage {prefix} --json --timeout 30s"));
+            assert_eq!(usage.expect(0).json()["quotas"], json!(expected));
+        }
+        let own = as_app(&format!("--to {node} usage --timeout 30s")).expect(0).out();
+        assert!(
+            own.ends_with("PREFIX\n-     1000 B  -     a/\n9 B   10 B    90%   a/x/\n"),
+            "{own}"
+        );
+        as_app(&format!("--to {node} get b")).expect(77);
+    }
+
+    poll_until("the refusals of both nodes are counted", || {
+        let row = &as_app("users --json").json()["users"][0];
+        (row["refusals_by_cause"] == json!({"denied": 2, "quota": 1})).then_some(())
+    });
+    let users = as_app("users").expect(0).out();
+    for limit in ["  500 writes/s\n", "  1.0 KiB/s; 500 writes/s (shared)\n"] {
+        assert!(users.contains(limit), "{users}");
+    }
+
+    let metrics_with = |series: &str| {
+        let page = || cluster.ssh("node1", "paxos metrics").out();
+        poll_until(series, || Some(page()).filter(|page| page.contains(series)))
+    };
+    assert!(!metrics_with("paxos_quota_used_ratio{prefix=\"\"} 0.9\n").contains("a/x/"));
+    deploy_with(&cluster, "paxos_settings: {quota_metrics_by_prefix: true}");
+    assert!(!metrics_with("paxos_quota_used_ratio{prefix=\"a/x/\"} 0.9\n").contains("closed/"));
+
+    // The error for an invalid limit must not reveal the tenant either.
+    let file = cluster.directory("node1").join("config.yaml");
+    fs::write(&file, fs::read_to_string(&file).unwrap().replace("bytes_per_second", "typo"))
+        .unwrap();
+    poll_until("the file is rejected", || {
+        as_app("--to node1 config show --json").json()["problem"].is_string().then_some(())
+    });
+    for words in ["config show", "config diff", "status"] {
+        let said = as_app(&format!("--to node1 {words}")).said();
+        assert!(said.contains("only to admins") && !said.contains("app/idle"), "{said}");
+    }
+    for words in ["paxos config show", "paxos config diff"] {
+        assert!(cluster.ssh("node1", words).said().contains("app/idle"), "{words}");
+    }
 }

@@ -62,6 +62,13 @@ these programs never do.
 |---|---|---|
 ";
 
+const LEASE_FIELD: &str = "
+If a key has a lease, `get -o json` and `list -o json` add the field `lease`, as `export` does. \
+The lines of a `batch` and the sidecar's HTTP API omit this field; read the key in a transaction \
+there. If a compaction overtakes a running `list`, keys that have changed since it started can \
+lack the field.
+";
+
 /// The whole page.
 pub fn page(controller: &Command) -> String {
     let mut page = String::from(INTRODUCTION);
@@ -269,6 +276,7 @@ fn json(page: &mut String) {
     let refused = check_words(&[b"get".to_vec()]).expect_err("get wants a key");
     let refused = render_failure(&refused, Format::Json);
     let _ = write!(page, "$ paxos get -o json\n{}```\n", utf8(&refused));
+    page.push_str(LEASE_FIELD);
     for (title, file, name) in [
         ("paxos status", "src/wire/show/report.rs", "StatusReport"),
         ("paxos health", "src/wire/show/report.rs", "HealthReport"),

@@ -22,12 +22,12 @@ pub(super) mod signals;
 mod sockets;
 
 use super::output;
-use crate::advice::with_invocation;
+use crate::advice::{Advise, with_invocation};
 use crate::cli::backups::write::private_stdout;
 use crate::cli::daemon::supervise;
 use crate::client::Client;
 use crate::client::endpoint::NodeEndpoint;
-use crate::client::ssh_config::SshConfig;
+use crate::client::ssh_config::{ConfigError, SshConfig};
 use crate::config::report as settings;
 use crate::controller::host::process::SUPERVISED;
 use crate::transport::client::config_text::ANY_NODE;
@@ -278,12 +278,12 @@ fn endpoints(route: &Route) -> Result<Vec<NodeEndpoint>, Failure> {
 }
 
 fn nodes(path: &Path, to: Option<&str>) -> Result<Vec<NodeEndpoint>, Failure> {
-    let bad = |error: crate::client::ssh_config::ConfigError| {
-        Failure::new(
-            Code::BadSettings,
-            error.to_string(),
-            ctl_hint!("{} prints a good one", "ssh-config"),
-        )
+    let bad = |error: ConfigError| {
+        let hint = match &error {
+            ConfigError::Expansion { option: "RevokedHostKeys", .. } => error.hint(),
+            _ => ctl_hint!("{} prints a good one", "ssh-config"),
+        };
+        Failure::new(Code::BadSettings, error.to_string(), hint)
     };
     let config = SshConfig::load(path).map_err(bad)?;
     output::warn(&config.warnings);

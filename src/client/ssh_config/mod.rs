@@ -236,6 +236,9 @@ impl Advise for ConfigError {
             Self::Unusable { path, name, .. } => {
                 format!("use: ssh -F {} {name} paxos", path.display())
             }
+            Self::Expansion { option: "RevokedHostKeys", .. } => {
+                "RevokedHostKeys must name a readable list of public keys or a KRL".to_owned()
+            }
             Self::Expansion { .. } => ctl_hint!("print a new ssh_config with {}", "ssh-config"),
             Self::Credentials { source, .. } => source.hint(),
         }

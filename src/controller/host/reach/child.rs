@@ -8,8 +8,10 @@
 //! reads from the terminal. The `ssh` that we start never prompts (see [`login`](super::login)),
 //! but the `ssh` for a jump host may, and a security key may need its PIN.
 //!
-//! A child must never outlive this process. Each child exits when its standard input closes, and
-//! [`end_all`] kills all children immediately.
+//! A child normally does not outlive this process. It exits when its standard input closes, and
+//! [`end_all`] kills all registered children immediately. The exception is the `ssh` that tests
+//! whether a host allows forwarding. It may take up to 20 seconds to finish its login, even after
+//! this process has exited, because sshd penalises a client that disconnects before logging in.
 
 use crate::controller::host::wait::poll_until;
 use rustix::process::{Pid, Signal, kill_process};

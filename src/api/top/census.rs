@@ -2,6 +2,7 @@
 //! is a certificate, or a user on whose behalf a certificate acts. Each node reports its statistics
 //! in a JSON message called a sample, and a census sums the samples.
 
+use crate::config::tenant_name;
 use crate::config::tenants::Rate;
 use crate::store::leases::filter::LeaseCount;
 use crate::tenants::Tenant;
@@ -112,12 +113,13 @@ impl NodeTenants {
 
 impl Census {
     /// Sums the statistics of all nodes. `nodes` yields each node's name and its statistics, or
-    /// `None` if it did not respond. Each tenant in `rates` gets a row, even if it is idle.
+    /// `None` if it did not respond. Each name in `limits` gets a row, even if its tenant is idle.
     pub(super) fn new(
         nodes: impl Iterator<Item = (String, Option<NodeTenants>)>,
         leases: Option<Vec<LeaseCount>>,
-        rates: &BTreeMap<Tenant, Rate>,
+        limits: &BTreeMap<String, Rate>,
     ) -> Census {
+        let rates = Rate::by_tenant(limits);
         let (mut rows, mut more, mut silent) = (BTreeMap::new(), false, Vec::new());
         let no_leases = leases.as_ref().map(|_| 0);
         let limit = |tenant: &Tenant| {
@@ -134,7 +136,6 @@ impl Census {
                 .and_then(|_| limit(&Tenant::named(&tenant.certificate))),
             ..UserRow::default()
         };
-        rows.extend(rates.keys().map(|tenant| (tenant.clone(), empty(tenant))));
         for (name, told) in nodes {
             let Some(told) = told else {
                 silent.push(name);
@@ -156,6 +157,14 @@ impl Census {
         for (certificate, user, count) in leases.into_iter().flatten() {
             let tenant = Tenant::from_names(&certificate, user.as_deref());
             rows.entry(tenant).or_insert_with_key(empty).leases = Some(count);
+        }
+        for name in limits.keys() {
+            // An escaped or ambiguous name matches several tenants, but needs only one row.
+            let tenants = [tenant_name::shown_as(name), tenant_name::exactly(name)].concat();
+            let has_row = tenants.iter().any(|tenant| rows.contains_key(tenant));
+            if !has_row && let Some(tenant) = tenants.first() {
+                rows.insert(tenant.clone(), empty(tenant));
+            }
         }
         let mut rows: Vec<_> = rows.into_iter().collect();
         rows.sort_by_cached_key(|(_, row)| Reverse(load(row)));
@@ -203,6 +212,26 @@ mod tests {
         let report = Census::new(nodes, None, &BTreeMap::new()).report(None, 1);
         assert_eq!(report.users[0].refusals, 9);
         assert_eq!(report.users[0].refusals_by_cause, Causes::from([("quota".to_owned(), 4)]));
+    }
+
+    #[test]
+    fn a_limit_has_one_row_however_many_tenants_its_name_matches() {
+        for (name, certificate, user) in [
+            ("via:sidecar/a", "sidecar", "a"),
+            (r"via:sidecar/a\\b", "sidecar", r"a\b"),
+            ("via:ca:company/a/b/c", "ca:company/a", "b/c"),
+            ("via:ca:company/a/b/c", "ca:company/a/b", "c"),
+        ] {
+            let limits = BTreeMap::from([(name.to_owned(), Rate { writes: Some(1), bytes: None })]);
+            let tenant = Tenant::via(certificate, user);
+            for active in [Vec::new(), vec![Figures { tenant, ..figures(user, 1.0, 0.0) }]] {
+                let nodes = std::iter::once((String::new(), Some(NodeTenants::new(active))));
+                let users = Census::new(nodes, None, &limits).report(None, usize::MAX).users;
+                assert_eq!(users.len(), 1, "{name}");
+                assert_eq!(users[0].cells()[0], name);
+                assert!(users[0].limit.is_some(), "{name}");
+            }
+        }
     }
 
     #[test]

@@ -8,7 +8,6 @@ use super::samples::{SHARED_FOR, Samples};
 use crate::api::access::Access;
 use crate::api::executor::{Executor, in_time};
 use crate::api::node::Backend;
-use crate::config::tenants::Rate;
 use crate::node::state::caller::Caller;
 use crate::store::leases::filter::LeaseCount;
 use crate::store::leases::holders::Insight;
@@ -77,7 +76,7 @@ async fn shared_census(samples: &Samples, backend: &impl Backend) -> Option<Arc<
     let own = backend.status().node.clone();
     let standing = backend.settings().map(|live| live.standing());
     let summing = spawn_blocking(move || {
-        let rates = standing.map(|it| Rate::by_tenant(&it.loaded.settings.tenants.rates));
+        let rates = standing.map(|it| it.loaded.settings.tenants.rates.clone());
         let peers =
             peers.into_iter().map(|(name, text)| (name, serde_json::from_slice(&text).ok()));
         Census::new(

@@ -9,13 +9,13 @@
 //! * A batch is *stuck*: it has waited for a long time, and cannot reach a quorum without acceptors
 //!   whose lanes are stalled. A large value that is still moving over a slow link is not stuck.
 //!   Neither is a value that has arrived and is waiting for disks.
-//! * A batch is *blocked*: the leader reaches enough acceptors, and enough have working disks, but
-//!   too few have both. Another node may reach those that the leader does not.
+//! * A batch is *blocked*: stalled lanes make the leader's own vote necessary, and its disk hangs
+//!   or is full. Another node may reach the acceptors that the leader does not.
 //! * The leader is *outpaced*: its links delay requests, and another node has measured much higher
 //!   bandwidth to a quorum that excludes the leader.
 
 use super::ballot::NodeId;
-use super::message::Value;
+use super::message::{DiskHealth, Value};
 use super::proposer::{Phase, Proposer};
 use super::replica::Replica;
 use super::timing::IdleWaits;
@@ -245,19 +245,19 @@ impl<V: Value> Replica<V> {
 
     /// Returns whether this node is the leader and its oldest batch is stuck.
     pub(crate) fn is_stuck(&self) -> bool {
-        self.old_batch_lacks_votes(|is_reached, _| is_reached)
+        self.old_batch_lacks_votes(None)
     }
 
     /// Returns whether this node is the leader and its oldest batch is blocked.
-    pub(super) fn is_blocked_by_disks_and_links(&self) -> bool {
-        self.old_batch_lacks_votes(|is_reached, has_disk| is_reached && has_disk)
-            && !self.old_batch_lacks_votes(|_, has_disk| has_disk)
-            && !self.is_stuck()
+    pub(super) fn is_blocked_by_disk_and_links(&self) -> bool {
+        self.disk != DiskHealth::Healthy
+            && !self.lacks_quorum(|id| id != self.id)
+            && self.old_batch_lacks_votes(Some(self.id))
     }
 
-    /// Returns whether the oldest batch has waited for a long time, and cannot get a quorum.
-    /// `can_vote` is told whether an acceptor's lanes work, and whether its disk does.
-    fn old_batch_lacks_votes(&self, can_vote: fn(bool, bool) -> bool) -> bool {
+    /// Returns whether the oldest batch has waited for a long time, and cannot get a quorum from
+    /// the acceptors with working lanes, apart from `without`.
+    fn old_batch_lacks_votes(&self, without: Option<NodeId>) -> bool {
         let Some(proposer) = &self.proposer else { return false };
         let Phase::Leading(leading) = &proposer.phase else { return false };
         let Some(batch) = leading.batches.front() else { return false };
@@ -267,8 +267,7 @@ impl<V: Value> Replica<V> {
         }
         let governing = self.configurations.governing(batch.last());
         let may_vote = |id: &NodeId| {
-            let has_disk = leading.followers.get(id).is_none_or(|follower| follower.fit);
-            !batch.awaits(*id) || can_vote(self.lanes.waited(*id) < bound, has_disk)
+            !batch.awaits(*id) || (self.lanes.waited(*id) < bound && Some(*id) != without)
         };
         governing.acceptors().filter(may_vote).count() < governing.quorums().phase2()
     }
@@ -338,9 +337,7 @@ impl<V: Value> Replica<V> {
     pub(super) fn is_in_the_way(&self) -> bool {
         let is_outpaced = || self.successor().is_some_and(|peer| self.is_outpaced_by(peer));
         let may_be_outpaced = !self.lanes.reported.rates.is_empty() && !planted!(StuckLeaderStays);
-        self.is_stuck()
-            || self.is_blocked_by_disks_and_links()
-            || (may_be_outpaced && is_outpaced())
+        self.is_stuck() || self.is_blocked_by_disk_and_links() || (may_be_outpaced && is_outpaced())
     }
 
     /// Records the step-down that is about to happen, if this node's lanes are the reason for it.

@@ -22,7 +22,7 @@
 //! which takes seconds on a saturated link. Any successor that reports its bandwidth also performs
 //! the pre-vote check.
 //!
-//! A leader that is blocked by a combination of failed disks and failed links has nothing to lose,
+//! A leader that is blocked by its own disk together with failed links has nothing to lose,
 //! and cannot know which acceptors its successor reaches. It relies on the pre-vote alone.
 
 use super::ballot::{NodeId, Slot};
@@ -131,7 +131,7 @@ impl<V: Value> Replica<V> {
         }
         let can_promise = |follower: &Follower| follower.fit || planted!(TransfersInVain);
         if let Some((heard, needed)) = self.elections_lack(can_promise)
-            && !self.is_blocked_by_disks_and_links()
+            && !self.is_blocked_by_disk_and_links()
         {
             return Err(Stays::Unelectable { heard, needed });
         }
@@ -167,7 +167,7 @@ impl<V: Value> Replica<V> {
             self.relief.tries += 1;
             self.relief.counts_for = RELIEF_COUNTS;
             let is_outpaced = self.is_outpaced_by(successor);
-            let is_blocked = self.is_blocked_by_disks_and_links();
+            let is_blocked = self.is_blocked_by_disk_and_links();
             let idle_election = self.idle_waits().election;
             let leading = self.proposer.as_mut().and_then(Proposer::leading_mut);
             if let Some(transfer) = leading.and_then(|leading| leading.transfer.as_mut()) {

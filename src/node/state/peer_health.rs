@@ -38,6 +38,9 @@ const HIGH_ESTIMATE_COUNTS: Duration = Duration::from_secs(10);
 /// A lower estimate never expires, because it does not lengthen the default timeouts.
 const HIGH_ESTIMATE_MIN: Duration = Duration::from_millis(25);
 
+/// A longer round trip is taken for a fault. A link by geostationary satellite takes about 600 ms.
+const DISTANCE_MAX: Duration = Duration::from_millis(800);
+
 /// How long a peer's report that it is low on space stays valid. The peer repeats the report every
 /// five seconds, so one report may be lost.
 ///
@@ -71,6 +74,9 @@ pub(crate) struct Peer {
     distance: Distance,
     /// The shortest round trip since this node became leader.
     quickest: Option<Duration>,
+    /// The shortest round trip ever measured, unless that exceeds [`DISTANCE_MAX`]. It stands in
+    /// for the distance, which is not measured below cluster version 6.
+    shortest: Option<Duration>,
     /// When the latest burst of acknowledgements began, and its shortest round trip.
     burst: Option<(Duration, Duration)>,
     pub(crate) chosen: Option<Slot>,
@@ -140,6 +146,9 @@ impl Peer {
     fn answered(&mut self, asked: Duration, now: Duration) {
         let took = now.saturating_sub(asked);
         self.latest = took;
+        if took <= self.shortest.unwrap_or(DISTANCE_MAX) {
+            self.shortest = Some(took);
+        }
         self.distance.add(took, now);
         match &mut self.burst {
             Some((began, quickest)) if now.saturating_sub(*began) < BURST => {
@@ -431,10 +440,10 @@ impl PeerTable {
         for id in peers {
             if let Some(peer) = self.peers.get_mut(&id)
                 && peer.burst.is_some_and(|(sampled, _)| now >= sampled + HIGH_ESTIMATE_COUNTS)
-                && let usual = peer.distance.get(now).unwrap_or_default()
+                && let usual = peer.distance.get(now).or(peer.shortest).unwrap_or_default()
                 && peer.round_trip.bound() > HIGH_ESTIMATE_MIN.max(usual * LOAD_FACTOR_MAX)
             {
-                peer.round_trip = Smoothed::default();
+                peer.round_trip = Smoothed::steady(usual);
                 (peer.quickest, peer.burst) = (None, None);
             }
         }
@@ -527,7 +536,7 @@ mod tests {
             table.peer(PEER).unwrap().round_trip.bound()
         };
         assert!(bound_after(HIGH_ESTIMATE_COUNTS / 2) > Duration::from_secs(1));
-        assert_eq!(bound_after(HIGH_ESTIMATE_COUNTS), Duration::ZERO);
+        assert_eq!(bound_after(HIGH_ESTIMATE_COUNTS), Duration::from_millis(2));
     }
 
     const LIMIT: Duration = Duration::from_secs(1);

@@ -11,7 +11,7 @@ use crate::node::runtime::handle::{NodeHandle, Sight, SnapshotStream, Stored, Vi
 use crate::node::state::applied::StoreView;
 use crate::node::state::caller::Caller;
 use crate::node::state::events::{Answered, RequestError};
-use crate::paxos::ballot::{NodeId, Slot};
+use crate::paxos::ballot::{ClusterId, NodeId, Slot};
 use crate::paxos::members::change::MemberChange;
 use crate::store::operation::Operation;
 use crate::store::outcome::Outcome;
@@ -88,6 +88,11 @@ pub trait Backend: Clone + Send + Sync + 'static {
 
     /// Returns the node's status, including its view of the other members.
     fn status(&self) -> Arc<NodeStatus>;
+
+    /// Returns the ID of the node's cluster, if it is known. This is much cheaper than `status`.
+    fn cluster_id(&self) -> Option<ClusterId> {
+        None
+    }
 
     /// Transfers leadership to `to`, or to the best candidate if `to` is `None`. Returns the new
     /// leader.
@@ -224,6 +229,10 @@ impl Backend for NodeHandle {
 
     fn status(&self) -> Arc<NodeStatus> {
         NodeHandle::requested_status(self)
+    }
+
+    fn cluster_id(&self) -> Option<ClusterId> {
+        NodeHandle::cluster_id(self)
     }
 
     fn transfer(

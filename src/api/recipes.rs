@@ -15,6 +15,7 @@ use crate::tenants::holdings::Reservation;
 use crate::tenants::pool::{Place, Pool};
 use crate::transport::server::session::{Output, Stdin};
 use crate::wire::error::{Code, Failure};
+use crate::wire::rpc::ClusterId;
 use crate::wire::words::recipe::Recipe;
 use crate::wire::words::verb::Format;
 use bytes::Bytes;
@@ -55,6 +56,10 @@ impl<B: Backend> Ask for ForClient<'_, B> {
             drop(output.holder().reserve(size.total()).await);
         }
         Ok(response)
+    }
+
+    fn cluster_id(&self) -> Option<ClusterId> {
+        self.executor.backend().cluster_id()
     }
 
     fn timeout(&self) -> Duration {

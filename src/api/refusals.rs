@@ -1,5 +1,6 @@
 //! Builds the error messages and hints for requests that the store rejects.
 
+use crate::recipes::deployment::MAY_BE_DEPLOYING;
 use crate::store::command::VALUE_BYTES_MAX;
 use crate::store::cost::{COMPARED_BYTES_MAX, COMPARED_ROWS_MAX, KEPT_BYTES_MAX};
 use crate::store::outcome::Outcome;
@@ -128,6 +129,15 @@ impl Subject {
                      store that runs this release"
                 );
                 Failure::new(Code::ConditionFailed, message, format!("upgrade, and {RAISE}"))
+            }
+            _ if version < HISTORY_VERSION => {
+                let message = format!(
+                    "this request needs cluster version {}, and the cluster is at {version}: \
+                     {MAY_BE_DEPLOYING}; nothing was written",
+                    self.needs_version
+                );
+                let hint = format!("let the deployment finish; after an upgrade, {RAISE}");
+                Failure::new(Code::ConditionFailed, message, hint)
             }
             _ => {
                 let message = format!(

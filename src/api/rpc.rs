@@ -526,7 +526,7 @@ pub(super) async fn serve<B: Backend>(
     stdin: Stdin,
     output: Output,
 ) {
-    if let Some(greeting) = dialect.greeting() {
+    if let Some(greeting) = dialect.greeting(executor.backend().cluster_id()) {
         let _gone = send(&output, greeting).await;
     }
     let state = Mutex::new(State { held: output.holder().hold(0), ..State::default() });

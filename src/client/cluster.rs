@@ -20,7 +20,7 @@ use crate::transport::client::{self, Connection};
 use crate::transport::settings::Settings;
 use crate::wire::client_request::{ClientRequest, ClientSequence, Request, Response};
 use crate::wire::error::{Code, Failure};
-use crate::wire::rpc;
+use crate::wire::rpc::{self, ClusterId};
 use arc_swap::ArcSwap;
 use futures::future::{BoxFuture, FutureExt, Shared};
 use std::future::Future;
@@ -158,6 +158,8 @@ struct Current {
     /// Incremented whenever the connection is replaced, so that several failures on the same
     /// connection cause only one failover.
     generation: u64,
+    /// See [`Cluster::id`].
+    cluster_id: Option<ClusterId>,
 }
 
 impl Link {
@@ -254,6 +256,11 @@ impl<N: Opens> Cluster<N> {
         Cluster { nodes, given, link: Arc::default() }
     }
 
+    /// Returns the ID of the cluster that sent the latest response, if its node has reported one.
+    pub(super) fn id(&self) -> Option<ClusterId> {
+        self.link.current().cluster_id
+    }
+
     pub(super) fn given(&self) -> Vec<Arc<N>> {
         self.nodes.load()[..self.given].to_vec()
     }
@@ -318,7 +325,11 @@ impl<N: Opens> Cluster<N> {
                         let (client, call) = (own.unwrap_or(client), call.clone());
                         slow.attempt(client, connection, call, until, deadline).await
                     } else {
-                        client.ask(call, limit).await
+                        let answer = client.ask(call, limit).await;
+                        if matches!(answer, Ok(_) | Err(RpcError::Failed(_))) {
+                            self.link.current().cluster_id = client.cluster_id();
+                        }
+                        answer
                     };
                     match answer {
                         Ok(reply) => return Ok(reply),

@@ -3,6 +3,7 @@
 
 use super::error::Error;
 use super::kv::{Client, copy, mismatch};
+use crate::recipes::deployment::DeploymentWait;
 use crate::recipes::lease::{Tenure, lost, note_of_this_program};
 use crate::recipes::lock::HeldLock;
 use crate::recipes::paced::Paced;
@@ -187,7 +188,10 @@ impl Client {
         let key = crate::wire::words::operands::parse_key(key.as_ref())?;
         let mut registrar =
             Registrar::new(key, copy(value), whole_seconds(ttl), note_of_this_program());
-        registrar.put(&Paced::new(self)).await?;
+        let mut deployment = DeploymentWait::default();
+        while let Err(failure) = registrar.put(&Paced::new(self)).await {
+            deployment.retry_after(self, failure).await?;
+        }
         let (client, stopped) = (self.clone(), CancellationToken::new());
         let stop = stopped.clone().drop_guard();
         let task = tokio::spawn(async move {

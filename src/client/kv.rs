@@ -17,7 +17,7 @@ use crate::wire::client_request::{
     At, Attach, ClientRequest, Condition, Consistency, Detail, Request, Response, Scan,
 };
 use crate::wire::error::{Code, Failure};
-use crate::wire::rpc;
+use crate::wire::rpc::{self, ClusterId};
 use crate::wire::show::answer::Record;
 use crate::wire::words::request::{TIMEOUT_DEFAULT, parse_id};
 use bytes::Bytes;
@@ -32,6 +32,10 @@ use tokio_util::sync::DropGuard;
 /// remembers a request id for two minutes, and a node may take up to one minute to propose a retry
 /// that it has received.
 pub const TIMEOUT_MAX: Duration = Duration::from_secs(60);
+
+/// How long watches and lock waits retry while no node's host key is trusted. This leaves time for
+/// new credential files to arrive.
+const UNTRUSTED_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// An async client for a cluster.
 ///
@@ -341,11 +345,27 @@ impl Client {
     pub(crate) fn is_refused(&self) -> bool {
         self.cluster.is_refused()
     }
+
+    /// Returns for how long the host keys of all configured nodes have failed verification.
+    pub(crate) fn untrusted_for(&self) -> Option<Duration> {
+        self.cluster.given().iter().map(|login| login.untrusted_for()).min().flatten()
+    }
 }
 
 impl Ask for Client {
     async fn ask(&self, request: Request, timeout: Duration) -> Result<Response, Failure> {
-        Client::ask(self, &mut request.into(), timeout).await
+        Client::ask(self, &mut request.into(), timeout).await.map_err(|failure| {
+            if failure.code != Code::NoQuorum || self.untrusted_for() < Some(UNTRUSTED_WAIT_MAX) {
+                return failure;
+            }
+            // Recipes would retry `no_quorum` forever, and a library has no other way to report it.
+            let hint = "if the cluster was restored or deployed again, install its new credentials";
+            Failure::new(Code::BadSettings, failure.message, hint)
+        })
+    }
+
+    fn cluster_id(&self) -> Option<ClusterId> {
+        self.cluster.id()
     }
 
     fn timeout(&self) -> Duration {

@@ -9,15 +9,20 @@ use super::rpc::RpcClient;
 use super::ssh_config::Node;
 use crate::transport::{RPC_SUBSYSTEM, SECOND_RPC_SUBSYSTEM};
 use crate::wire::error::Code;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+/// Part of the message of `DialError::Host`.
+const NOT_TRUSTED: &str = " is not trusted: ";
 
 /// A node's endpoint and the result of the last login there.
 pub(super) struct Login {
     endpoint: NodeEndpoint,
     name: String,
     refused_key: AtomicBool,
+    /// Since when every connection attempt has failed to verify the node's host key.
+    untrusted_since: Mutex<Option<Instant>>,
     /// If the client acts on behalf of a sidecar's user: the SSH subsystem name that identifies
     /// that user.
     delegation: Option<Arc<str>>,
@@ -28,8 +33,15 @@ pub(super) struct Login {
 impl Login {
     /// Creates the state for `endpoint`, without connecting.
     pub(super) fn new(endpoint: NodeEndpoint) -> Login {
-        let refused_key = AtomicBool::new(false);
-        Login { name: endpoint.name(), endpoint, refused_key, delegation: None, group: None }
+        let (refused_key, untrusted_since) = (AtomicBool::new(false), Mutex::default());
+        Login {
+            name: endpoint.name(),
+            endpoint,
+            refused_key,
+            untrusted_since,
+            delegation: None,
+            group: None,
+        }
     }
 
     /// Creates the state for an SSH node, optionally acting on behalf of a user.
@@ -55,6 +67,11 @@ impl Login {
             group.add(connection)?;
         }
         Ok(open)
+    }
+
+    /// Returns for how long the node's host key has failed verification, or `None` if it has not.
+    pub(super) fn untrusted_for(&self) -> Option<Duration> {
+        self.untrusted_since.lock().unwrap_or_else(PoisonError::into_inner).map(|it| it.elapsed())
     }
 
     pub(super) fn endpoint(&self) -> &NodeEndpoint {
@@ -96,7 +113,11 @@ impl Opens for Login {
         };
         let refused = matches!(opened, Err(AskError::Denied(_)));
         self.refused_key.store(refused, Ordering::Relaxed);
-        opened.map_err(|error| error.to_string())
+        let opened = opened.map_err(|error| error.to_string());
+        let is_untrusted = opened.as_ref().is_err_and(|why| why.contains(NOT_TRUSTED));
+        let mut since = self.untrusted_since.lock().unwrap_or_else(PoisonError::into_inner);
+        *since = is_untrusted.then(|| since.unwrap_or_else(Instant::now));
+        opened
     }
 
     fn name(&self) -> &str {

@@ -18,7 +18,7 @@ use crate::wire::client_request::{ClientRequest, Request, Response};
 use crate::wire::error::{Code, Failure};
 use crate::wire::frame::{FrameDecoder, FrameKind};
 use crate::wire::rpc::Dialect;
-use crate::wire::rpc::{self, Framed};
+use crate::wire::rpc::{self, ClusterId, Framed};
 use crate::wire::words::request::TIMEOUT_MAX;
 use bytes::Bytes;
 use std::borrow::Cow;
@@ -124,6 +124,8 @@ struct RpcState {
     alarm: Option<Instant>,
     /// The reason why the channel is broken, or `None` while it works.
     broken: Option<String>,
+    /// The cluster ID in the server's latest greeting.
+    cluster_id: Option<ClusterId>,
 }
 
 #[derive(Debug, Default)]
@@ -330,6 +332,11 @@ impl RpcClient {
         )
     }
 
+    /// Returns the ID of the cluster that the server has announced, if any.
+    pub(super) fn cluster_id(&self) -> Option<ClusterId> {
+        self.shared.lock().cluster_id
+    }
+
     /// Returns whether the channel can still be used.
     pub fn is_open(&self) -> bool {
         !self.shared.over.is_cancelled()
@@ -500,6 +507,7 @@ fn answer(decoder: &mut FrameDecoder, bytes: &Bytes, shared: &Shared) -> Result<
         match frame.kind {
             FrameKind::Answer => {}
             FrameKind::Hello => {
+                shared.lock().cluster_id = rpc::greeted_cluster(&frame.body);
                 shared.greeted.send_replace(Some(rpc::greeted_version(&frame.body)));
                 continue;
             }

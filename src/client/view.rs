@@ -15,7 +15,7 @@ const SILENCE_MAX: Duration = POLL_WAIT.saturating_mul(4);
 
 /// A local copy of the keys under a prefix. It always reflects a single revision, so it never shows
 /// part of a transaction. It is updated only during [`View::changed`], and recovers automatically
-/// from outages and compactions.
+/// from outages, compactions, restores and new deployments.
 #[derive(Debug)]
 pub struct View {
     client: Client,

@@ -85,7 +85,8 @@ impl Client {
     ///
     /// # Errors
     /// Both this call and the stream can fail with [`Error::Denied`], or with [`Error::Compacted`]
-    /// if the watch has fallen behind the oldest revision in the history.
+    /// if the watch has fallen behind the oldest revision in the history, or if the cluster was
+    /// replaced by a restore or a new deployment.
     pub async fn watch(&self, keys: KeyRange, options: WatchOptions) -> Result<Watch, Error> {
         let WatchOptions { from, initial, previous } = options;
         let plan = WatchPlan { keys, from, initial, previous, limit: None, progress: false };

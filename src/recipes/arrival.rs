@@ -3,16 +3,11 @@
 //! queue.
 
 use super::Ask;
-use super::lease::Tenure;
+use super::lease::{Tenure, random_id};
 use crate::wire::client_request::{LeaseId, Request, TxnResult};
 use crate::wire::error::{Code, Failure};
 use crate::wire::words::recipe::LockPlan;
-use std::ops::RangeInclusive;
 use std::time::Duration;
-
-/// The range for client-chosen lease IDs. It is far above the IDs that the cluster assigns, which
-/// are derived from revisions.
-const LEASE_IDS: RangeInclusive<i64> = 1 << 62..=i64::MAX;
 
 /// When a contender gives up, it waits this long for its in-flight command, and this long again for
 /// the revocation of its lease. The time allows for an intercontinental write. After a timeout, the
@@ -41,7 +36,7 @@ impl<'a> Arrival<'a> {
         cluster: &impl Ask,
     ) -> Result<(Tenure, Option<TxnResult>), Failure> {
         let earlier = self.doubtful;
-        let id = *self.doubtful.get_or_insert_with(|| LeaseId(rand::random_range(LEASE_IDS)));
+        let id = *self.doubtful.get_or_insert_with(random_id);
         let contender = self.plan.contender(id);
         let arrived = match Tenure::contend(cluster, contender, self.ttl_seconds, self.note).await {
             Ok((tenure, joined)) => (tenure, Some(joined)),

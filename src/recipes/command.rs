@@ -224,6 +224,8 @@ async fn watch(
 ) -> Result<(), Failure> {
     let mut watching = Watching::open(cluster, plan).await?;
     let (mut left, mut is_initial) = (plan.limit.unwrap_or(u64::MAX), plan.initial);
+    // The first line identifies the cluster, so that a client that resumes can detect a new one.
+    let mut cluster_id = cluster.cluster_id().filter(|_| plan.progress).map(|id| id.to_string());
     while left > 0 {
         let Batch { events, reached } = watching.next(cluster).await?;
         let mut out = Vec::new();
@@ -239,6 +241,7 @@ async fn watch(
                 || {
                     event_fields(event)
                         .with_some("whole", (plan.progress && id.is_some()).then_some(true))
+                        .with_some("cluster_id", cluster_id.take())
                 },
                 || event_row(event),
             );
@@ -246,7 +249,12 @@ async fn watch(
         left = left.saturating_sub(events.len() as u64);
         let is_news = events.is_empty() || is_initial;
         if let Some(revision) = reached.filter(|_| plan.progress && is_news && left > 0) {
-            let fields = || Fields::default().with("type", "progress").with("revision", revision);
+            let fields = || {
+                Fields::default()
+                    .with("type", "progress")
+                    .with("revision", revision)
+                    .with_some("cluster_id", cluster_id.take())
+            };
             style
                 .write(&mut out, "progress", reached, fields, || format!("progress\t{revision}\n"));
         }

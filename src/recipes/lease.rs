@@ -5,6 +5,7 @@
 //! and stops its work before the TTL runs out.
 
 use super::clock::Moment;
+use super::deployment::may_be_deploying;
 use super::{Ask, is_passing, pause};
 use crate::wire::client_request::{
     Contender, LeaseId, LeaseInfo, NOTE_BYTES_MAX, Request, Response, TxnResult, trusted_millis,
@@ -12,6 +13,7 @@ use crate::wire::client_request::{
 use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::mismatch;
 use std::ffi::OsStr;
+use std::ops::RangeInclusive;
 use std::path::Path;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -29,6 +31,16 @@ const EARLY_MAX: Duration = Duration::from_millis(500);
 /// the TTL.
 const STOP_TIME_MAX: Duration = Duration::from_secs(5);
 
+/// The range for client-chosen lease IDs. It is far above the IDs that the cluster assigns, which
+/// are derived from revisions.
+const LEASE_IDS: RangeInclusive<i64> = 1 << 62..=i64::MAX;
+
+/// Chooses the ID of a new lease. A cluster that is deployed again assigns the same IDs as its
+/// predecessor, so the holder of an assigned ID could renew or revoke another client's lease.
+pub(super) fn random_id() -> LeaseId {
+    LeaseId(rand::random_range(LEASE_IDS))
+}
+
 /// A held lease and the time of its last renewal.
 #[derive(Debug)]
 pub(crate) struct Tenure {
@@ -44,8 +56,8 @@ impl Tenure {
         ttl_seconds: u64,
         note: &str,
     ) -> Result<Tenure, Failure> {
-        let note = note.to_owned();
-        Tenure::begin(cluster, Request::GrantLease { id: None, ttl_seconds, note }).await
+        let (id, note) = (Some(random_id()), note.to_owned());
+        Tenure::begin(cluster, Request::GrantLease { id, ttl_seconds, note }).await
     }
 
     /// Creates a lease and joins a lock's queue in a single request.
@@ -129,7 +141,7 @@ impl Tenure {
             let patience = cluster.timeout().min(every.max(self.stops().left()));
             match cluster.ask(Request::RenewLease(self.id), patience).await {
                 Ok(_) => _ = self.sent.send_replace(sent),
-                Err(failure) if is_passing(&failure) => pause().await,
+                Err(failure) if is_passing(&failure) || may_be_deploying(&failure) => pause().await,
                 Err(failure) => return failure,
             }
         }

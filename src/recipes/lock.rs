@@ -6,10 +6,11 @@
 
 use super::arrival::{Arrival, PARTING_MAX};
 use super::clock::Moment;
+use super::deployment::{DeploymentWait, Origin, REPLACED};
 use super::lease::{Tenure, lost};
 use super::queue::{explained, intrusion};
 use super::watch::Follower;
-use super::{Ask, insist, is_passing, pause, txn};
+use super::{Ask, first_txn, insist, is_passing, pause, txn};
 use crate::wire::client_request::{
     Contender, Item, KeyRange, LeaseId, Op, OpResult, Request, Response, Standing, Txn, TxnResult,
     first_of, lock_prefix,
@@ -47,6 +48,8 @@ pub(crate) struct QueueEntry {
     lease: LeaseId,
     /// A watch on the contender's own key.
     own: Follower,
+    /// The cluster in which the contender joined the queue.
+    origin: Origin,
     /// The result of the join transaction, if that transaction has already run.
     joined: Option<TxnResult>,
     /// The fencing token, once the lock is held.
@@ -60,8 +63,8 @@ async fn insist_on(cluster: &impl Ask, txn: Txn) -> Result<TxnResult, Failure> {
     }
 }
 
-/// Waits until a key that satisfies `matters` changes. Also returns after a compaction, which may
-/// have hidden a change.
+/// Waits until a key that satisfies `matters` changes. Also returns after a compaction or a
+/// replacement of the cluster, which may have hidden a change.
 pub(super) async fn changed(
     cluster: &impl Ask,
     follower: &mut Follower,
@@ -109,8 +112,8 @@ fn not_acquired(plan: &LockPlan) -> Failure {
 impl QueueEntry {
     pub(crate) fn new(plan: &LockPlan, lease: LeaseId) -> QueueEntry {
         let contender = plan.contender(lease);
-        let own = Follower::new(KeyRange::Key(contender.key().clone()), 0, false);
-        QueueEntry { contender, lease, own, joined: None, token: 0 }
+        let own = Follower::new(KeyRange::Key(contender.key().clone()), false);
+        QueueEntry { contender, lease, own, origin: Origin::default(), joined: None, token: 0 }
     }
 
     pub(crate) fn key(&self) -> &Bytes {
@@ -157,15 +160,17 @@ impl QueueEntry {
             Some(result) => result,
             None => self.join(cluster, until).await?,
         };
-        let mut before = Follower::new(KeyRange::Key(self.key().clone()), 0, false);
+        self.origin = Origin::of(cluster);
+        let mut before = Follower::new(KeyRange::Key(self.key().clone()), false);
         // A short wait needs no warning about a blocking key, because the error message will soon
         // report that key.
         let is_silent = |wait| wait <= SILENT_WAIT_MAX || plan.conflict.is_quiet;
         let mut explains_wait = plan.explains_wait;
         let mut may_warn = !plan.wait.is_some_and(is_silent);
         loop {
-            let next = result.revision + 1;
-            self.own.skip_to(next);
+            let (next, origin) = (result.revision + 1, Origin::of(cluster));
+            self.own.skip_to(next, origin);
+            before.skip_to(next, origin);
             let keys = match self.contender.judge(&result) {
                 Standing::Holds(token) => {
                     self.token = token;
@@ -182,7 +187,7 @@ impl QueueEntry {
                 cluster.tell(NO_LIMIT).await;
             }
             let looked = async {
-                before.turn_to(keys, next);
+                before.turn_to(keys);
                 let in_sight = in_sight(&result);
                 let intrusion = in_sight.iter().find_map(|item| intrusion(&plan.name, item));
                 if let Some(text) = intrusion.filter(|_| may_warn) {
@@ -213,7 +218,7 @@ impl QueueEntry {
     ) -> Result<(), Failure> {
         match self.wait(cluster, plan, plan.wait.map(|wait| Moment::now().plus(wait))).await {
             Ok(true) => Ok(()),
-            Ok(false) => Err(self.removed()),
+            Ok(false) => Err(self.removed(cluster)),
             Err(failure) if failure.code == Code::NotAcquired && self.leave(cluster).await? => {
                 Ok(())
             }
@@ -265,7 +270,10 @@ impl QueueEntry {
         }
     }
 
-    fn removed(&self) -> Failure {
+    fn removed(&self, cluster: &impl Ask) -> Failure {
+        if self.origin.is_replaced(cluster) == Some(true) {
+            return lost(REPLACED);
+        }
         lost(&format!("its key \"{}\" was removed", printable(self.key())))
     }
 
@@ -278,9 +286,9 @@ impl QueueEntry {
             };
             match looked {
                 Ok(result) if self.contender.judge(&result) == Standing::Gone => {
-                    return self.removed();
+                    return self.removed(cluster);
                 }
-                Ok(result) => self.own.skip_to(result.revision + 1),
+                Ok(result) => self.own.skip_to(result.revision + 1, Origin::of(cluster)),
                 Err(failure) if is_passing(&failure) => {}
                 Err(failure) => return lost(&failure.message),
             }
@@ -347,6 +355,8 @@ impl HeldLock {
     ) -> Result<Option<HeldLock>, Failure> {
         let until = plan.wait.map(|wait| Moment::now().plus(wait));
         let mut stop = std::pin::pin!(stop);
+        let mut deployment = DeploymentWait::default();
+        let is_late = || until.is_some_and(|until| until.left().is_zero());
         loop {
             if stop.as_mut().now_or_never().is_some() {
                 return Ok(None);
@@ -366,11 +376,16 @@ impl HeldLock {
             };
             let (tenure, joined) = match arrived {
                 Ok(arrived) => arrived,
+                Err(failure) if !is_passing(&failure) && !is_late() => {
+                    deployment.retry_after(cluster, failure).await?;
+                    continue;
+                }
                 Err(failure) => {
                     retry_after(cluster, failure, until).await?;
                     continue;
                 }
             };
+            deployment = DeploymentWait::default();
             let mut place = QueueEntry { joined, ..QueueEntry::new(plan, tenure.id) };
             let waiting = async {
                 let holds = place.wait(cluster, plan, until).await?;
@@ -394,9 +409,7 @@ impl HeldLock {
                 Some(Err(failure)) if failure.code != Code::NoLease => {
                     retry_after(cluster, failure, until).await?;
                 }
-                _ if until.is_some_and(|until| until.left().is_zero()) => {
-                    return Err(not_acquired(plan));
-                }
+                _ if is_late() => return Err(not_acquired(plan)),
                 // The lease has expired, so join the queue again.
                 _ => pause().await,
             }
@@ -459,7 +472,7 @@ impl Observer {
         let is_first = self.changes.is_none();
         let first = Txn::of(vec![Op::Get(first_of(&self.name))]);
         let result = match &mut self.changes {
-            None => txn(cluster, first).await?,
+            None => first_txn(cluster, first).await?,
             Some(changes) => {
                 let mut ahead = changes.clone();
                 // No key can overtake the current leader, so only changes to the leader's key
@@ -469,8 +482,8 @@ impl Observer {
                 insist_on(cluster, first).await?
             }
         };
-        let all = || Follower::new(KeyRange::Prefix(lock_prefix(&self.name)), 0, false);
-        self.changes.get_or_insert_with(all).skip_to(result.revision + 1);
+        let all = || Follower::new(KeyRange::Prefix(lock_prefix(&self.name)), false);
+        self.changes.get_or_insert_with(all).skip_to(result.revision + 1, Origin::of(cluster));
         let Some(OpResult::Get(mut found)) = result.results.and_then(|mut all| all.pop()) else {
             return Err(mismatch());
         };

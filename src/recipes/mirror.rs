@@ -1,6 +1,7 @@
 //! Maintains a local copy of a key range by watching the store. The copy always reflects a single
 //! revision.
 
+use super::deployment::{DeploymentWait, REPLACED};
 use super::watch::{Follower, Pages};
 use super::{Ask, is_passing, pause};
 use crate::wire::client_request::{Event, Item, KeyRange};
@@ -22,6 +23,7 @@ pub(crate) struct Mirror {
     /// The long-poll duration for the next request.
     pub(crate) wait: Duration,
     source: Source,
+    deployment: DeploymentWait,
 }
 
 #[derive(Debug)]
@@ -53,6 +55,7 @@ impl Mirror {
             items: BTreeMap::new(),
             revision: None,
             wait: POLL_WAIT,
+            deployment: DeploymentWait::default(),
         }
     }
 
@@ -66,11 +69,21 @@ impl Mirror {
     pub(crate) async fn next(&mut self, cluster: &impl Ask) -> Result<bool, Failure> {
         loop {
             match self.step(cluster).await {
-                Err(failure) if failure.code == Code::Compacted => {
-                    self.source = Source::loading(&self.range)
+                Err(failure) if matches!(failure.code, Code::Compacted | Code::FutureRevision) => {
+                    self.source = Source::loading(&self.range);
+                    if failure.message.starts_with(REPLACED) {
+                        cluster.warn(&format!("{REPLACED}; reading the keys again")).await;
+                    }
                 }
-                Err(failure) if is_passing(&failure) => cluster.tries_again(&failure),
-                result => return result,
+                // Keep the last contents until outdated credentials have been replaced.
+                Err(failure) if is_passing(&failure) || failure.code == Code::BadSettings => {
+                    cluster.tries_again(&failure);
+                }
+                Err(failure) => self.deployment.retry_after(cluster, failure).await?,
+                Ok(has_changed) => {
+                    self.deployment = DeploymentWait::default();
+                    return Ok(has_changed);
+                }
             }
             pause().await;
         }
@@ -86,7 +99,8 @@ impl Mirror {
                 let is_new =
                     self.revision.replace(pages.revision).is_none() || self.items != *loaded;
                 self.items = std::mem::take(loaded);
-                let follower = Follower::new(self.range.clone(), pages.revision + 1, false);
+                let mut follower = Follower::new(self.range.clone(), false);
+                follower.skip_to(pages.revision + 1, pages.origin);
                 self.source = Source::Following(follower, Vec::new());
                 Ok(is_new)
             }

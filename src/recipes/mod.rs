@@ -16,12 +16,14 @@
 //! * [`transfer`] implements `export` and `import`, and [`from_etcd`] copies from and to etcd.
 //! * [`key_leases`] adds the leases of keys to the JSON output of `get` and `list`.
 //! * [`paced`] lets a recipe with several writes wait for a rate limit.
+//! * [`deployment`] detects a replaced cluster, and waits for one that is being deployed.
 //! * [`command`] connects a recipe to a command's standard input and output.
 
 mod arrival;
 pub(crate) mod clock;
 pub(crate) mod command;
 mod deletion;
+pub(crate) mod deployment;
 pub(crate) mod from_etcd;
 pub(crate) mod history;
 pub(crate) mod key_leases;
@@ -38,7 +40,8 @@ pub(crate) mod watch;
 
 use crate::wire::client_request::{Request, Response, Txn, TxnResult};
 use crate::wire::error::{Code, Failure};
-use crate::wire::rpc::mismatch;
+use crate::wire::rpc::{ClusterId, mismatch};
+use deployment::DeploymentWait;
 use std::time::{Duration, Instant};
 
 /// The maximum delay before a retry. Each delay is chosen randomly between 50% and 100% of this
@@ -56,6 +59,11 @@ pub(crate) trait Ask: Sync {
 
     /// Returns the default request timeout.
     fn timeout(&self) -> Duration;
+
+    /// Returns the ID of the cluster that sent the latest response, if it is known.
+    fn cluster_id(&self) -> Option<ClusterId> {
+        None
+    }
 
     /// Returns whether this client is tied to a single node. If so, recipes stop retrying after
     /// [`Ask::timeout`], so that the user can fail over to another node.
@@ -89,6 +97,17 @@ pub(crate) async fn txn(cluster: &impl Ask, txn: Txn) -> Result<TxnResult, Failu
     }
 }
 
+/// Runs the first transaction of a long-running recipe, which waits for a deployment to finish.
+async fn first_txn(cluster: &impl Ask, first: Txn) -> Result<TxnResult, Failure> {
+    let mut deployment = DeploymentWait::default();
+    loop {
+        match txn(cluster, first.clone()).await {
+            Err(failure) => deployment.retry_after(cluster, failure).await?,
+            result => return result,
+        }
+    }
+}
+
 /// Returns whether the failure is transient, so that a retry may succeed.
 fn is_passing(failure: &Failure) -> bool {
     matches!(
@@ -107,7 +126,7 @@ pub(crate) async fn insist(
     request: Request,
     each: Duration,
 ) -> Result<Response, Failure> {
-    let started = Instant::now();
+    let (started, mut deployment) = (Instant::now(), DeploymentWait::default());
     loop {
         match cluster.ask(request.clone(), each).await {
             Err(failure) if is_passing(&failure) => {
@@ -117,6 +136,7 @@ pub(crate) async fn insist(
                 cluster.tries_again(&failure);
                 pause().await;
             }
+            Err(failure) => deployment.retry_after(cluster, failure).await?,
             answer => return answer,
         }
     }

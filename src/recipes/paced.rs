@@ -7,6 +7,7 @@
 use super::{Ask, pause};
 use crate::wire::client_request::{Request, Response};
 use crate::wire::error::Failure;
+use crate::wire::rpc::ClusterId;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
@@ -51,6 +52,10 @@ impl<A: Ask> Ask for Paced<'_, A> {
 
     fn timeout(&self) -> Duration {
         self.cluster.timeout()
+    }
+
+    fn cluster_id(&self) -> Option<ClusterId> {
+        self.cluster.cluster_id()
     }
 
     fn is_one_node(&self) -> bool {

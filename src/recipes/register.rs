@@ -4,6 +4,7 @@
 //! missing. The key is never deleted directly or overwritten again, because it may by then belong
 //! to a newer instance of the service.
 
+use super::deployment::{Origin, may_be_deploying};
 use super::lease::Tenure;
 use super::lock::changed;
 use super::watch::{Follower, Pages};
@@ -47,11 +48,12 @@ impl Registrar {
         }
     }
 
-    /// Checks, without writing, that the put would be allowed. Ignores transient errors and a full
-    /// store.
+    /// Checks, without writing, that the put would be allowed. Ignores transient errors, a full
+    /// store and an unfinished deployment.
     pub(crate) async fn try_rights(&self, cluster: &impl Ask) -> Result<(), Failure> {
         let untaken = Txn { otherwise: vec![Op::put(&self.key, &self.value)], ..Txn::default() };
         match txn(cluster, untaken).await {
+            Err(failure) if may_be_deploying(&failure) => Ok(()),
             Err(failure) if !is_passing(&failure) && failure.code != Code::NoSpace => Err(failure),
             _ => Ok(()),
         }
@@ -89,9 +91,10 @@ impl Registrar {
     }
 
     async fn put_after_each_change(&mut self, cluster: &impl Ask) -> Result<Infallible, Failure> {
-        let mut changes = Follower::new(KeyRange::Key(self.key.clone()), 0, false);
+        let mut changes = Follower::new(KeyRange::Key(self.key.clone()), false);
         loop {
-            changes.skip_to(self.put(cluster).await? + 1);
+            let revision = self.put(cluster).await?;
+            changes.skip_to(revision + 1, Origin::of(cluster));
             changed(cluster, &mut changes, |_| true).await?;
             pause().await;
         }
@@ -109,7 +112,7 @@ impl Registrar {
             };
             if failure.code == Code::NoLease {
                 self.tenure = None;
-            } else if is_passing(&failure) {
+            } else if is_passing(&failure) || may_be_deploying(&failure) {
                 cluster.tries_again(&failure);
             } else {
                 if self.reported.replace(failure.code) != Some(failure.code) {

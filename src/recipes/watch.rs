@@ -3,7 +3,8 @@
 //! A watch is a series of long polls. Its only state is a position in the change history, which is
 //! the same on every node, so the watch can continue on any node.
 
-use super::{Ask, insist, is_passing, pause, txn};
+use super::deployment::{Origin, replaced};
+use super::{Ask, first_txn, insist, is_passing, pause, txn};
 use crate::wire::client_request::{
     ClientRequest, Event, Item, KeyRange, Op, OpResult, Poll, Position, RangeRead, Request,
     Response, Txn,
@@ -12,7 +13,7 @@ use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::mismatch;
 use crate::wire::words::recipe::WatchPlan;
 use bytes::Bytes;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// How long a poll waits for an event. The client fails over from a hung node after about this
 /// time.
@@ -22,48 +23,81 @@ const POLL_WAIT: Duration = Duration::from_secs(10);
 /// request's timeout.
 const POLL_TIMEOUT_IN_WAITS: u32 = 3;
 
+/// How often an idle watch checks the cluster's revision if the nodes report no cluster ID.
+const VERIFY_EVERY: Duration = Duration::from_secs(8);
+
 /// The number of keys per page. A node can read this many without offloading the work to another
 /// thread.
 const PAGE_KEYS: u64 = 1024;
 
 /// A cursor over the changes to a key range.
 #[derive(Debug, Clone)]
-pub(crate) struct Follower(Poll);
+pub(crate) struct Follower {
+    poll: Poll,
+    origin: Origin,
+    /// When the position was last known not to be ahead of the cluster's revision.
+    verified: Instant,
+}
 
 impl Follower {
-    pub(crate) fn new(keys: KeyRange, from: u64, previous: bool) -> Follower {
-        let (watcher, from) = (rand::random(), Position::at(from));
-        Follower(Poll { watcher, keys, from, previous, wait_millis: 0 })
+    /// Creates a cursor without a position. Call [`Follower::skip_to`] before polling it.
+    pub(crate) fn new(keys: KeyRange, previous: bool) -> Follower {
+        let (watcher, from) = (rand::random(), Position::at(0));
+        let poll = Poll { watcher, keys, from, previous, wait_millis: 0 };
+        Follower { poll, origin: Origin::default(), verified: Instant::now() }
     }
 
     /// Switches to another key range. The watcher ID stays the same, so the node reuses its cursor.
-    pub(crate) fn turn_to(&mut self, keys: KeyRange, from: u64) {
-        (self.0.keys, self.0.from) = (keys, Position::at(from));
+    pub(crate) fn turn_to(&mut self, keys: KeyRange) {
+        self.poll.keys = keys;
     }
 
-    /// Skips all events before `revision`.
-    pub(crate) fn skip_to(&mut self, revision: u64) {
-        self.0.from = Position::at(revision);
+    /// Continues at `revision` of the cluster `origin`.
+    pub(crate) fn skip_to(&mut self, revision: u64, origin: Origin) {
+        self.poll.from = Position::at(revision);
+        (self.origin, self.verified) = (origin, Instant::now());
     }
 
     /// Returns the revision up to which all events have been delivered.
     pub(crate) fn reached(&self) -> u64 {
-        self.0.from.revision.saturating_sub(1)
+        self.poll.from.revision.saturating_sub(1)
     }
 
-    /// Returns the next events, or an empty list if none occur within `wait`. Cancel safe.
+    /// Returns the next events, or an empty list if none occur within `wait`. Fails with
+    /// `compacted` if the cluster was replaced. Cancel safe.
     pub(crate) async fn next(
         &mut self,
         cluster: &impl Ask,
         wait: Duration,
     ) -> Result<Vec<Event>, Failure> {
-        let poll = Poll { wait_millis: wait.as_millis() as u64, ..self.0.clone() };
+        let poll = Poll { wait_millis: wait.as_millis() as u64, ..self.poll.clone() };
         let timeout = cluster.timeout().max(wait * POLL_TIMEOUT_IN_WAITS);
-        let Response::Events(page) = insist(cluster, Request::Watch(poll), timeout).await? else {
+        let response = insist(cluster, Request::Watch(poll), timeout).await;
+        let Response::Events(page) = self.origin.check(cluster, response)? else {
             return Err(mismatch());
         };
-        self.0.from = page.next;
+        if page.events.is_empty()
+            && self.origin.is_replaced(cluster).is_none()
+            && self.verified.elapsed() >= VERIFY_EVERY
+        {
+            Box::pin(self.verify_position(cluster)).await?;
+        }
+        self.poll.from = page.next;
         Ok(page.events)
+    }
+
+    /// Detects a replaced cluster without its ID: a linearizable read in the same cluster never
+    /// returns an earlier revision. If the read fails, a later check repeats it.
+    async fn verify_position(&mut self, cluster: &impl Ask) -> Result<(), Failure> {
+        self.verified = Instant::now();
+        let result = txn(cluster, Txn::default()).await;
+        if let Some(result) = self.origin.check(cluster, Ok(result.ok()))? {
+            if result.revision < self.reached() {
+                return Err(replaced(None));
+            }
+            self.origin = Origin::of(cluster);
+        }
+        Ok(())
     }
 }
 
@@ -74,6 +108,8 @@ pub(crate) struct Pages {
     read: Option<RangeRead>,
     /// The revision at which all pages are read. It is known once the first page has arrived.
     pub(crate) revision: u64,
+    /// The cluster that `revision` belongs to.
+    pub(super) origin: Origin,
 }
 
 impl Pages {
@@ -81,13 +117,19 @@ impl Pages {
     pub(crate) fn new(keys: KeyRange, revision: Option<u64>) -> Pages {
         let mut read = RangeRead::new(keys);
         (read.revision, read.limit) = (revision, Some(PAGE_KEYS));
-        Pages { read: Some(read), revision: revision.unwrap_or_default() }
+        Pages {
+            read: Some(read),
+            revision: revision.unwrap_or_default(),
+            origin: Origin::default(),
+        }
     }
 
     /// Returns the next page, or `None` after the last page. Cancel safe.
     pub(crate) async fn next(&mut self, cluster: &impl Ask) -> Result<Option<Vec<Item>>, Failure> {
         let Some(read) = &mut self.read else { return Ok(None) };
-        let result = txn(cluster, Txn::of(vec![Op::Get(read.clone())])).await?;
+        let result = txn(cluster, Txn::of(vec![Op::Get(read.clone())])).await;
+        let result = self.origin.check(cluster, result)?;
+        self.origin = Origin::of(cluster);
         let Some(OpResult::Get(found)) = result.results.and_then(|mut all| all.pop()) else {
             return Err(mismatch());
         };
@@ -120,9 +162,9 @@ pub(crate) struct Watching {
 impl Watching {
     /// Opens a watch and determines its start revision.
     pub(crate) async fn open(cluster: &impl Ask, plan: &WatchPlan) -> Result<Watching, Failure> {
-        let mut follower = Follower::new(plan.keys.clone(), 0, plan.previous);
-        ClientRequest::from(Request::Watch(follower.0.clone())).check()?;
-        let next = txn(cluster, Txn::default()).await?.revision + 1;
+        let mut follower = Follower::new(plan.keys.clone(), plan.previous);
+        ClientRequest::from(Request::Watch(follower.poll.clone())).check()?;
+        let next = first_txn(cluster, Txn::default()).await?.revision + 1;
         let from = plan.from.unwrap_or(next);
         if from > next {
             let why = format!(
@@ -136,9 +178,10 @@ impl Watching {
                 format!("begin at {next} or before"),
             ));
         }
-        let before = Some(from.saturating_sub(1));
-        let initial = plan.initial.then(|| Pages::new(plan.keys.clone(), before));
-        follower.skip_to(from);
+        let (before, origin) = (Some(from.saturating_sub(1)), Origin::of(cluster));
+        let initial =
+            plan.initial.then(|| Pages { origin, ..Pages::new(plan.keys.clone(), before) });
+        follower.skip_to(from, origin);
         Ok(Watching { initial, follower, wait: Duration::ZERO })
     }
 

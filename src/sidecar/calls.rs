@@ -78,12 +78,13 @@ pub(super) async fn serve(
     output: &Output,
     unread: &Arc<Account>,
 ) -> u8 {
-    if let Some(greeting) = dialect.greeting() {
+    let announced = cluster.id();
+    if let Some(greeting) = dialect.greeting(announced) {
         let _gone = send_all(output, unread.hold_in_pieces(&greeting)).await;
     }
     // Responses are written one at a time under the `turn` lock. A response stays charged to the
-    // memory account while it waits for the lock.
-    let (turn, budget) = (&Mutex::new(()), &room.budget);
+    // memory account while it waits for the lock. The lock guards the last announced cluster ID.
+    let (turn, budget) = (&Mutex::new(announced), &room.budget);
     let refusal = place.as_ref().err();
     let answer = |(Framed { id, timeout, mut asked }, body): (Framed, Option<Charge>)| async move {
         let started = Instant::now();
@@ -103,11 +104,16 @@ pub(super) async fn serve(
         if !is_poll {
             metrics.count_answer(Interface::Socket, result.as_ref().err(), started.elapsed());
         }
-        let mut out = Vec::new();
+        let (origin, mut out) = (cluster.id(), Vec::new());
         rpc::put_response(id, result.as_ref().map(|(response, _)| response), dialect, &mut out);
         let pieces = unread.hold_in_pieces(&out.into());
         drop((result, asked, body));
-        let _turn = turn.lock().await;
+        let mut announced = turn.lock().await;
+        if std::mem::replace(&mut *announced, origin) != origin
+            && let Some(greeting) = dialect.greeting(origin)
+        {
+            let _gone = send_all(output, unread.hold_in_pieces(&greeting)).await;
+        }
         send_all(output, pieces).await.map_err(|_gone| Code::Interrupted.exit())
     };
     let (decoder, memory) = (FrameDecoder::new(), &budget.requests);

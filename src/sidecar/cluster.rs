@@ -20,12 +20,14 @@ use crate::client::endpoint::{AskError, ChannelEvent};
 use crate::client::group::ConnectionGroup;
 use crate::client::members::Member;
 use crate::client::ssh_config::Node;
+use crate::recipes::Ask;
 use crate::store::versions::HISTORY_VERSION;
 use crate::tenants::pool::Pool;
 use crate::tenants::{Resource, Tenant, activity};
 use crate::transport::pki::certify::Certificate;
 use crate::wire::client_request::{ClientRequest, Response};
 use crate::wire::error::{Code, Failure};
+use crate::wire::rpc::ClusterId;
 use crate::wire::show::probe::{Check, Probe, ProbeReport};
 use crate::wire::words::line::Line;
 use crate::wire::words::request::{Format, Verb};
@@ -77,6 +79,8 @@ pub struct Cluster {
     ssh_config: PathBuf,
     login: ArcSwap<Login>,
     floor: ArcSwap<Floor>,
+    /// See [`Cluster::id`].
+    id: Mutex<Option<ClusterId>>,
     /// The member list that a node last reported. It is kept when the credentials change.
     members: ArcSwap<Vec<Member>>,
     state: Mutex<ClusterHealth>,
@@ -255,9 +259,9 @@ impl Cluster {
         let state = Mutex::new(ClusterHealth { has_connected: false, trouble });
         let ssh_config = ssh_config.to_owned();
         let (login, floor) = (ArcSwap::from_pointee(login), ArcSwap::default());
-        let (members, reload) = Default::default();
+        let (id, members, reload) = Default::default();
         let questions = Pool::new(Resource::Questions, QUESTIONS_MAX);
-        Ok(Cluster { ssh_config, login, floor, members, state, metrics, reload, questions })
+        Ok(Cluster { ssh_config, login, floor, id, members, state, metrics, reload, questions })
     }
 
     /// Makes [`Cluster::keep`] read the files at once, even if they look unchanged.
@@ -297,7 +301,13 @@ impl Cluster {
         let mut unknown = None;
         loop {
             let (login, had_id) = (self.login.load_full(), asked.request_id.is_some());
-            let failure = match self.client_of(&login, user).ask(asked, left).await {
+            let client = self.client_of(&login, user);
+            let outcome = client.ask(asked, left).await;
+            // Other errors may come from a client that has not reached the current cluster.
+            if outcome.as_ref().err().is_none_or(|it| it.code.general() == Code::ConditionFailed) {
+                *self.id.lock().unwrap_or_else(PoisonError::into_inner) = client.cluster_id();
+            }
+            let failure = match outcome {
                 Err(failure) if !matches!(failure.code, Code::ConditionFailed | Code::NotFound) => {
                     unknown.take().unwrap_or(failure)
                 }
@@ -342,6 +352,11 @@ impl Cluster {
             Failure::new(Code::Busy, message, "ask again in a second, and less often")
         })?;
         ask_node(&self.client(), verb, timeout.saturating_sub(started.elapsed())).await
+    }
+
+    /// Returns the ID of the cluster that sent the latest response, if its node has reported one.
+    pub(super) fn id(&self) -> Option<ClusterId> {
+        *self.id.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn floor(&self) -> Arc<Floor> {

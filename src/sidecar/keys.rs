@@ -9,6 +9,7 @@ use crate::tenants::Tenant;
 use crate::tenants::activity::Activity;
 use crate::wire::client_request::{ClientRequest, Consistency, Request, Response};
 use crate::wire::error::{Code, Failure};
+use crate::wire::rpc::ClusterId;
 use crate::wire::words::line::Line;
 use crate::wire::words::verb::Verb;
 use std::sync::Arc;
@@ -100,6 +101,10 @@ impl Ask for Through {
         let answer =
             ask_for(&self.cluster, self.user.as_deref(), &mut request.into(), timeout).await;
         answer.inspect_err(|failure| log_refusal(&self.tenant, failure))
+    }
+
+    fn cluster_id(&self) -> Option<ClusterId> {
+        self.cluster.id()
     }
 
     fn timeout(&self) -> Duration {

@@ -12,6 +12,7 @@ use crate::tenants::loans::Loan;
 use crate::tenants::memory::{Account, Charge};
 use crate::wire::client_request::{self, Request};
 use crate::wire::error::{Code, Failure};
+use crate::wire::rpc::ClusterId;
 use crate::wire::show::answer::render_failure;
 use crate::wire::words::recipe::Recipe;
 use crate::wire::words::verb::Format;
@@ -69,6 +70,10 @@ impl Ask for Running {
         let (response, reserved) = Box::pin(room.budget.ask(cluster, asked, terms)).await?;
         *lock(&self.unprinted) = reserved;
         Ok(response)
+    }
+
+    fn cluster_id(&self) -> Option<ClusterId> {
+        self.context.cluster.id()
     }
 
     fn timeout(&self) -> Duration {

@@ -19,6 +19,7 @@ use super::log::command::WireCondition;
 use super::mirrors::{RequestMirror, ResponseMirror};
 use super::words::request::TIMEOUT_MAX;
 use super::{DecodeError, decode, encode, share, split};
+pub(crate) use crate::paxos::ballot::ClusterId;
 use crate::store::request::{Page, Record};
 use crate::store::versions::NEWEST;
 use crate::store::view::KeyValue;
@@ -63,10 +64,16 @@ impl Dialect {
     /// Returns the greeting frame that the server sends first, if this dialect has one. It holds
     /// the newest cluster version whose requests the server can decode. The server closes the
     /// channel if it receives a newer request.
-    pub(crate) fn greeting(self) -> Option<Bytes> {
+    ///
+    /// The ID of the cluster follows if the server knows it. A sidecar repeats its greeting when
+    /// that ID changes. Older clients ignore both the ID and a repeated greeting.
+    pub(crate) fn greeting(self, cluster: Option<ClusterId>) -> Option<Bytes> {
         (self == Dialect::Second).then(|| {
             let mut out = Vec::new();
-            put_frame(FrameKind::Hello, &mut out, |out| out.extend(NEWEST.to_be_bytes()));
+            put_frame(FrameKind::Hello, &mut out, |out| {
+                out.extend(NEWEST.to_be_bytes());
+                out.extend(cluster.iter().flat_map(|id| id.0.to_be_bytes()));
+            });
             out.into()
         })
     }
@@ -78,6 +85,12 @@ pub(crate) const EMPTY_GREETING_VERSION: u16 = 5;
 /// Returns the cluster version that the body of a greeting announces.
 pub(crate) fn greeted_version(body: &[u8]) -> u16 {
     body.first_chunk().map_or(EMPTY_GREETING_VERSION, |bytes| u16::from_be_bytes(*bytes))
+}
+
+/// Returns the cluster ID in the body of a greeting, if there is one.
+pub(crate) fn greeted_cluster(body: &[u8]) -> Option<ClusterId> {
+    let bytes = body.get(size_of::<u16>()..)?.first_chunk()?;
+    Some(ClusterId(u128::from_be_bytes(*bytes)))
 }
 
 /// A decoded request frame.
@@ -411,7 +424,14 @@ mod tests {
     fn greetings_of_releases_are_understood() {
         let (header, body) = b"\0\0\0\x04\x01\x01\0\x06".split_at(HEADER_BYTES);
         assert_eq!((greeted_version(body), greeted_version(b"")), (6, 5));
-        assert_eq!(Dialect::Second.greeting().unwrap(), [header, &NEWEST.to_be_bytes()].concat());
+        assert_eq!(
+            Dialect::Second.greeting(None).unwrap(),
+            [header, &NEWEST.to_be_bytes()].concat()
+        );
+        for cluster in [None, Some(ClusterId(7))] {
+            let body = Dialect::Second.greeting(cluster).unwrap().slice(HEADER_BYTES..);
+            assert_eq!((greeted_version(&body), greeted_cluster(&body)), (NEWEST, cluster));
+        }
     }
 
     #[test]

@@ -13,6 +13,7 @@ use crate::recipes::lease::note_of_this_program;
 use crate::recipes::{Ask, from_etcd};
 use crate::wire::client_request::{Request, Response};
 use crate::wire::error::{Code, Failure};
+use crate::wire::rpc::ClusterId;
 use crate::wire::words::recipe::{Ending, Recipe};
 use crate::wire::words::request::Format;
 use bytes::Bytes;
@@ -27,15 +28,22 @@ use tokio::sync::{Mutex, mpsc};
 struct Patient {
     client: Client,
     is_waiting: AtomicBool,
+    /// Whether no node's host key was trusted at the last retry. That needs the user's attention,
+    /// so it is reported even in the middle of an outage.
+    is_untrusted: AtomicBool,
 }
 
 impl Ask for Patient {
     async fn ask(&self, request: Request, timeout: Duration) -> Result<Response, Failure> {
-        let answer = Ask::ask(&self.client, request, timeout).await;
+        let answer = self.client.ask(&mut request.into(), timeout).await;
         if answer.is_ok() && self.is_waiting.swap(false, Ordering::Relaxed) {
             output::stderr(b"paxos: the cluster answers again\n");
         }
         answer
+    }
+
+    fn cluster_id(&self) -> Option<ClusterId> {
+        self.client.cluster_id()
     }
 
     fn timeout(&self) -> Duration {
@@ -47,7 +55,9 @@ impl Ask for Patient {
     }
 
     fn tries_again(&self, failure: &Failure) {
-        if !self.is_waiting.swap(true, Ordering::Relaxed) {
+        let is_untrusted = self.client.untrusted_for().is_some();
+        let was_untrusted = self.is_untrusted.swap(is_untrusted, Ordering::Relaxed);
+        if !self.is_waiting.swap(true, Ordering::Relaxed) || (is_untrusted && !was_untrusted) {
             let note = format!("paxos: waiting for the cluster: {}\n", failure.message);
             output::stderr(note.as_bytes());
         }
@@ -124,7 +134,7 @@ pub(super) fn run(
 ) -> Result<u8, Failure> {
     let runtime = super::relay::runtime()?;
     let client = client.with_timeout(timeout);
-    let client = Patient { client, is_waiting: AtomicBool::new(false) };
+    let client = Patient { client, is_waiting: false.into(), is_untrusted: false.into() };
     let ended = runtime.block_on(async {
         match recipe {
             Recipe::Hold(plan) if !plan.command.is_empty() => {

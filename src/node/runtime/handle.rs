@@ -29,7 +29,7 @@ use crate::node::state::events::{
     Answered, Asked, ChangeMembers, Event, Lookup, Read, Recall, Reply, RequestError, TakeSnapshot,
     Trace, Transfer, Write,
 };
-use crate::paxos::ballot::{NodeId, Slot};
+use crate::paxos::ballot::{ClusterId, NodeId, Slot};
 use crate::paxos::members::change::MemberChange;
 use crate::store::operation::Operation;
 use crate::store::outcome::Outcome;
@@ -314,6 +314,10 @@ impl NodeHandle {
         self.push(Event::Read(Read { deadline: self.on_node_clock(deadline), reply }))?;
         // No timer here; see the module's documentation.
         answer.await.map_err(|_| RequestError::from(Unanswered::Stopped))?
+    }
+
+    pub(crate) fn cluster_id(&self) -> Option<ClusterId> {
+        self.status.latest().cluster_id
     }
 
     /// Returns the status for a client. A node that neither votes nor may lead starts probing.

@@ -19,6 +19,7 @@ use super::watcher::{POLL_WAIT, Polled, Watcher};
 use crate::etcd::frames::Format;
 use crate::etcd::messages::{Header, WatchCreate, WatchRequest, WatchResponse};
 use crate::etcd::status::{Status, UNAVAILABLE};
+use crate::recipes::deployment::Origin;
 use crate::store::events::{Events, Position};
 use crate::store::range::{Detail, KeyRange, RangeRead};
 use crate::store::request::{Consistency, Request};
@@ -197,7 +198,8 @@ impl Stream<'_> {
             return Ok(Err(Status::TOO_MANY_REQUESTS.message.into()));
         };
         let start = positive(plan.start_revision).unwrap_or(revision + 1);
-        self.watchers.insert(id, Watcher::new(keys, start, plan, (place, charge)));
+        let origin = Origin::of(&self.etcd.through());
+        self.watchers.insert(id, Watcher::new(keys, start, origin, plan, (place, charge)));
         self.poll(id, POLL_WAIT);
         if !matches!(self.progress, Progress::NotAsked) {
             self.aim();

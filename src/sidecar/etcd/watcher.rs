@@ -4,6 +4,7 @@
 use super::memory::Charge;
 use super::requests::key_value;
 use crate::etcd::messages::{self as etcd, KeyValue, WatchCreate};
+use crate::recipes::deployment::Origin;
 use crate::recipes::insist;
 use crate::sidecar::keys::Through;
 use crate::store::events::{Event, Events, Poll, Position};
@@ -44,6 +45,7 @@ pub(super) type Polled = (i64, Result<Events, Failure>, Option<Place>);
 
 pub(super) struct Watcher {
     poll: Poll,
+    origin: Origin,
     /// The revision at which the watch starts.
     pub(super) start: u64,
     plan: WatchCreate,
@@ -67,6 +69,7 @@ impl Watcher {
     pub(super) fn new(
         keys: KeyRange,
         start: u64,
+        origin: Origin,
         mut plan: WatchCreate,
         place: (Loan, Charge),
     ) -> Watcher {
@@ -77,6 +80,7 @@ impl Watcher {
         let (watcher, from, previous) = (rand::random(), Position::at(start), plan.prev_kv);
         Watcher {
             poll: Poll { watcher, keys, from, previous, wait_millis: 0 },
+            origin,
             start,
             plan,
             partial: Vec::new(),
@@ -116,6 +120,7 @@ impl Watcher {
     ) -> Abortable<BoxFuture<'static, Polled>> {
         let poll = Poll { wait_millis: wait.as_millis() as u64, ..self.poll.clone() };
         let turns = (self.needs_turn && self.turn.is_none()).then(|| Arc::clone(turns));
+        let origin = self.origin;
         let polling = async move {
             let turn = match turns {
                 Some(turns) => Some(turns.wait(&cluster.tenant).await),
@@ -125,7 +130,7 @@ impl Watcher {
                 Ok(Response::Events(page)) => Ok(page),
                 other => Err(other.err().unwrap_or_else(mismatch)),
             };
-            (id, page, turn)
+            (id, origin.check(&cluster, page), turn)
         };
         let (handle, registration) = AbortHandle::new_pair();
         self.stop_polling();

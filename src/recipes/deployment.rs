@@ -1,0 +1,85 @@
+//! Lets long-running recipes cope with a cluster that was replaced or is still being deployed.
+//!
+//! A revision has a meaning only in the cluster that assigned it. After a restore or a new
+//! deployment, a client may reconnect to another cluster at the same addresses, whose revision can
+//! be lower or higher. A recipe therefore remembers the [`Origin`] of the revision that it holds.
+
+use super::{Ask, pause};
+use crate::wire::error::{Code, Failure};
+use crate::wire::rpc::ClusterId;
+use std::time::{Duration, Instant};
+
+/// How long a recipe waits for a deployment to raise the cluster version. The wait is limited
+/// because an old cluster whose version was never raised returns the same error.
+const DEPLOYMENT_WAIT_MAX: Duration = Duration::from_secs(30);
+
+/// Part of the message for a request that is refused because the cluster version has no watches,
+/// transactions or leases yet. The Rust and Python clients match this text, so it must not change.
+pub(crate) const MAY_BE_DEPLOYING: &str = "it is still being deployed, or was not fully upgraded";
+
+pub(super) const REPLACED: &str = "the cluster was replaced by a restore or a new deployment";
+
+/// Returns whether the request may succeed once a running deployment has finished.
+pub(super) fn may_be_deploying(failure: &Failure) -> bool {
+    failure.code == Code::ConditionFailed && failure.message.contains(MAY_BE_DEPLOYING)
+}
+
+/// A limited wait for a deployment to finish. It starts at the first refused request.
+#[derive(Debug, Default)]
+pub(crate) struct DeploymentWait(Option<Instant>);
+
+impl DeploymentWait {
+    /// Sleeps and returns `Ok` if the caller should retry. Otherwise returns `failure`.
+    pub(crate) async fn retry_after(
+        &mut self,
+        cluster: &impl Ask,
+        failure: Failure,
+    ) -> Result<(), Failure> {
+        let limit = if cluster.is_one_node() { cluster.timeout() } else { DEPLOYMENT_WAIT_MAX };
+        if !may_be_deploying(&failure) || self.0.get_or_insert_with(Instant::now).elapsed() >= limit
+        {
+            self.0 = None;
+            return Err(failure);
+        }
+        cluster.tries_again(&failure);
+        pause().await;
+        Ok(())
+    }
+}
+
+/// The cluster that a revision belongs to. It is unknown if the nodes are too old to report it.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Origin(Option<ClusterId>);
+
+impl Origin {
+    /// Returns the origin of the response that has just arrived.
+    pub(crate) fn of(cluster: &impl Ask) -> Origin {
+        Origin(cluster.cluster_id())
+    }
+
+    /// Returns whether the latest response came from another cluster, or `None` if that is unknown.
+    pub(super) fn is_replaced(self, cluster: &impl Ask) -> Option<bool> {
+        Some(self.0? != cluster.cluster_id()?)
+    }
+
+    /// Returns the `response` that has just arrived, or an error if another cluster sent it.
+    pub(crate) fn check<T>(
+        self,
+        cluster: &impl Ask,
+        response: Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        if self.is_replaced(cluster) != Some(true) {
+            return response;
+        }
+        let compacted = response.err().filter(|failure| failure.code == Code::Compacted);
+        Err(replaced(compacted.and_then(|failure| failure.revision)))
+    }
+}
+
+/// Returns the error for a revision of a previous cluster. The code is `compacted`, because clients
+/// recover in the same way. `oldest` is the start of the new cluster's history, if it is known.
+pub(super) fn replaced(oldest: Option<u64>) -> Failure {
+    let message = format!("{REPLACED}, so the history of the previous cluster is gone");
+    let hint = paxos_hint!("read the keys again, for example with {}", "watch KEY --initial");
+    Failure { revision: oldest.or(Some(1)), ..Failure::new(Code::Compacted, message, hint) }
+}

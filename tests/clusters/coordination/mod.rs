@@ -5,6 +5,7 @@ mod flock;
 mod haproxy;
 mod holders;
 mod locks;
+mod long_lived;
 mod processes;
 mod programs;
 mod recipes;

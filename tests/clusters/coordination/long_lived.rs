@@ -1,0 +1,435 @@
+//! Crosses every client and long-running operation with the events in the life of a cluster. Each
+//! combination must recover, or fail with an error that names the cause. [`expected_error`] is the
+//! table "Outages, restores and new clusters" in `docs/use/coordination.md`.
+//!
+//! Each event has its own cluster, with all clients attached at once. To cut the clients off, the
+//! node is restarted on another port. The test itself uses the node's local socket.
+
+use super::{Running, sh, shell};
+use crate::beside_others;
+use crate::harness::{
+    ALL_ROLES, Cluster, Quorums, RUN_LIMIT, free_port, inventory, poll_until, poll_within,
+};
+use paxos_ssh::client::{Client, Error, KeyRange, LockOptions, WatchOptions};
+use rustix::process::Signal;
+use std::fs::{self, File};
+use std::io::Write;
+use std::time::Duration;
+use tokio::runtime::Runtime;
+
+const NODE: &str = "node1";
+const TTL_SECONDS: u64 = 4;
+const REPLACED: &str = "the cluster was replaced";
+const DEPLOYING: &str = "still being deployed";
+/// Advances the revision further than the clients do during a test.
+const MANY_WRITES: &str = "seq 200 | sed 's/^/put other /' | paxos batch --window 200";
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Kind {
+    Command,
+    Rust,
+    Python,
+    SidecarCommand,
+    SidecarPython,
+    SidecarHttp,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Operation {
+    Watch,
+    View,
+    Lock,
+    Observe,
+    Register,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Event {
+    Outage,
+    Compaction,
+    Restore,
+    NewCluster,
+    FirstDeployment,
+}
+
+use Kind::{Command, Python, Rust, SidecarCommand, SidecarHttp, SidecarPython};
+use Operation::{Lock, Observe, Register, View, Watch};
+
+const KINDS: [Kind; 6] = [Command, Rust, Python, SidecarCommand, SidecarPython, SidecarHttp];
+
+/// Returns all combinations. The HTTP API offers no views or registrations.
+fn cells() -> impl Iterator<Item = (Kind, Operation)> {
+    let of_kind = |kind| [Watch, View, Lock, Observe, Register].map(|operation| (kind, operation));
+    KINDS.into_iter().flat_map(of_kind).filter(|it| !matches!(it, (SidecarHttp, View | Register)))
+}
+
+/// Returns part of the error with which the operation must fail, or `None` if it must recover.
+fn expected_error(kind: Kind, operation: Operation, event: Event) -> Option<&'static str> {
+    match (kind, operation, event) {
+        (_, Watch, Event::Compaction) => Some("the history is compacted"),
+        (_, Watch, Event::Restore | Event::NewCluster) | (SidecarHttp, Lock, Event::NewCluster) => {
+            Some(REPLACED)
+        }
+        // An HTTP client manages its own lease, so the sidecar cannot queue again for it.
+        (SidecarHttp, Lock, Event::Outage) => Some("the lease or lock is lost"),
+        (SidecarHttp, Lock, Event::FirstDeployment) => Some(DEPLOYING),
+        _ => None,
+    }
+}
+
+async fn run_in_rust(client: Client, operation: Operation, mut log: &File) -> Result<(), Error> {
+    let ttl = Duration::from_secs(TTL_SECONDS);
+    match operation {
+        Watch => {
+            let options = WatchOptions::default().initial();
+            let mut events = client.watch(KeyRange::key("k"), options).await?;
+            while let Some(event) = events.next().await {
+                writeln!(log, "{:?}", event?).unwrap();
+            }
+        }
+        View => {
+            let mut view = client.view("k");
+            loop {
+                view.changed().await?;
+                writeln!(log, "{:?}", view.items()).unwrap();
+            }
+        }
+        Lock => {
+            let lock = client.lock("locks/Rust", LockOptions::default().ttl(ttl)).await?;
+            writeln!(log, "token {}", lock.token()).unwrap();
+        }
+        Observe => {
+            let mut leaders = client.observe("election");
+            while let Some(leader) = leaders.next().await {
+                writeln!(log, "{:?}", leader?).unwrap();
+            }
+        }
+        Register => {
+            let _registration = client.register("services/Rust", "up", ttl).await?;
+            std::future::pending::<()>().await;
+        }
+    }
+    Ok(())
+}
+
+fn command_line(kind: Kind, operation: Operation) -> String {
+    const CURL: &str = "curl -sSN --noproxy '*' --unix-socket http.sock http://localhost/v1";
+    let route = if kind == Command { "-F ssh_config" } else { "--socket sidecar.sock" };
+    let paxos = format!("env -u PAXOS_SSH_CONFIG paxos {route} --timeout 20s -o json");
+    match (kind, operation) {
+        (SidecarHttp, Watch) => format!("{CURL}/watch/k'?initial=true&timeout=20s'"),
+        (SidecarHttp, Lock) => format!(
+            "{CURL}/lease'?ttl=1h&id=b001' http://localhost/v1/lock/locks/{kind:?}'?lease=b001' \
+             -d ''"
+        ),
+        (SidecarHttp, Observe) => format!("{CURL}/election/election'?timeout=20s'"),
+        (_, Watch) => format!("{paxos} watch k --initial"),
+        (_, View) => format!("{paxos} watch k -- cat"),
+        (_, Lock) => format!("{paxos} lock locks/{kind:?} --ttl {TTL_SECONDS}s"),
+        (_, Observe) => format!("{paxos} elect election --observe"),
+        (_, Register) => {
+            format!("{paxos} register services/{kind:?} up --ttl {TTL_SECONDS}s -- cat")
+        }
+    }
+}
+
+/// A cluster and its clients. Each cell writes what it sees to its own log file.
+struct Table {
+    processes: Vec<Running>,
+    python_clients: Vec<Running>,
+    runtime: Runtime,
+    cluster: Cluster,
+    /// The port that the clients know.
+    port: u16,
+    hidden_port: u16,
+}
+
+fn inventory_at(port: u16) -> String {
+    inventory(&[(NODE, ALL_ROLES)], &[port], Quorums::Majority)
+}
+
+/// With `paxos_binary`, a deployment omits its last step, which raises the cluster version.
+fn unfinished_inventory_at(port: u16) -> String {
+    let binary = concat!("  vars:\n    paxos_binary: ", env!("CARGO_BIN_EXE_paxos"));
+    inventory_at(port).replacen("  vars:", binary, 1)
+}
+
+impl Table {
+    fn deploy(inventory_at: fn(u16) -> String) -> Table {
+        let (cluster, port, hidden_port) = (Cluster::planned(vec![NODE]), free_port(), free_port());
+        cluster.found_by(&inventory_at(port));
+        Table {
+            processes: Vec::new(),
+            python_clients: Vec::new(),
+            runtime: Runtime::new().unwrap(),
+            cluster,
+            port,
+            hidden_port,
+        }
+    }
+
+    /// Runs a script in which `paxos` uses the node's local socket, and returns its output.
+    #[track_caller]
+    fn admin(&self, script: &str) -> String {
+        let socket = self.cluster.directory(NODE).join("paxos.sock");
+        let paxos = format!("command paxos --socket {} --timeout 20s \"$@\"", socket.display());
+        let script = format!("set -e; unset PAXOS_SSH_CONFIG; paxos() {{ {paxos}; }}; {script}");
+        sh(&self.cluster, &script).expect(0).out()
+    }
+
+    #[track_caller]
+    fn wait_for_count(&self, prefix: &str, count: usize) {
+        poll_until(&format!("{prefix} has {count} keys"), || {
+            let counted = self.admin(&format!("paxos list {prefix} --count"));
+            (counted.trim() == count.to_string()).then_some(())
+        });
+    }
+
+    fn log(&self, kind: Kind, operation: Operation) -> Option<String> {
+        fs::read_to_string(self.cluster.path(&format!("{kind:?}.{operation:?}"))).ok()
+    }
+
+    #[track_caller]
+    fn wait_for_log(&self, kind: Kind, operation: Operation, text: &str) -> String {
+        poll_within(RUN_LIMIT / 2, &format!("{kind:?}.{operation:?} shows {text:?}"), || {
+            self.log(kind, operation).filter(|log| log.contains(text))
+        })
+    }
+
+    fn start_clients(&mut self) {
+        let cluster = &self.cluster;
+        let sidecar = "paxos sidecar --ssh-config ssh_config --socket $PWD/sidecar.sock \
+                       --api-socket $PWD/http.sock 2>sidecar.log";
+        self.processes.push(Running::sh(cluster, sidecar));
+        let ready = "env -u PAXOS_SSH_CONFIG paxos --socket sidecar.sock health --ready";
+        poll_until("the sidecar is ready", || (sh(cluster, ready).exit() == 0).then_some(()));
+        let client = Client::open(cluster.ssh_config()).unwrap();
+        for (kind, operation) in cells() {
+            let log = format!("{kind:?}.{operation:?}");
+            match kind {
+                Rust => {
+                    let client = client.with_timeout(Duration::from_secs(20));
+                    let mut log = File::create(cluster.path(&log)).unwrap();
+                    self.runtime.spawn(async move {
+                        if let Err(error) = Box::pin(run_in_rust(client, operation, &log)).await {
+                            writeln!(log, "error: {error}").unwrap();
+                        }
+                    });
+                }
+                Command | SidecarCommand | SidecarHttp => {
+                    let line = format!("{} >{log} 2>&1", command_line(kind, operation));
+                    self.processes.push(Running::sh(cluster, &line));
+                }
+                // One process runs all operations of a Python client.
+                Python | SidecarPython if operation == Watch => {
+                    let root = env!("CARGO_MANIFEST_DIR");
+                    let line = format!("exec python3 -B \"$0\" {kind:?} {TTL_SECONDS}");
+                    let mut python = shell(cluster, &line);
+                    python.arg(format!("{root}/tests/clusters/coordination/long_lived.py"));
+                    python.env("PYTHONPATH", format!("{root}/examples"));
+                    self.python_clients.push(Running::start(&mut python));
+                }
+                Python | SidecarPython => {}
+            }
+        }
+    }
+
+    /// Takes all locks with the lease `a001`, starts the clients, and waits until they are idle.
+    fn attach(mut self) -> Table {
+        self.admin("paxos lease grant 1h --id a001");
+        self.admin("paxos put k old-value; paxos elect election old-value --lease a001");
+        for kind in KINDS {
+            self.admin(&format!("paxos lock locks/{kind:?} --lease a001"));
+        }
+        self.start_clients();
+        for (kind, operation) in cells() {
+            match operation {
+                Watch | View | Observe => _ = self.wait_for_log(kind, operation, "old-value"),
+                Lock => self.wait_for_count(&format!("locks/{kind:?}/"), 2),
+                Register => self.wait_for_count(&format!("services/{kind:?}"), 1),
+            }
+        }
+        self
+    }
+
+    fn move_node(&self, from: u16, to: u16) {
+        self.cluster.kill(NODE);
+        let path = self.cluster.directory(NODE).join("config.yaml");
+        let settings = fs::read_to_string(&path).unwrap();
+        fs::write(path, settings.replace(&format!(":{from}"), &format!(":{to}"))).unwrap();
+        self.cluster.start(NODE);
+        self.admin("paxos list --limit 1");
+    }
+
+    /// Pauses or resumes the Python clients. They start an `ssh` process for every retry, which
+    /// would slow down the node's startup and other tests.
+    fn signal_python(&self, signal: Signal) {
+        for client in &self.python_clients {
+            client.signal(signal);
+        }
+    }
+
+    fn disconnect(&self) {
+        self.signal_python(Signal::STOP);
+        self.move_node(self.port, self.hidden_port);
+    }
+
+    fn reconnect(&self) {
+        self.signal_python(Signal::STOP);
+        self.move_node(self.hidden_port, self.port);
+        self.signal_python(Signal::CONT);
+    }
+
+    /// Destroys the cluster, and runs `paxos-ctl` to create one that the clients cannot reach yet.
+    fn replace(&self, inventory_at: fn(u16) -> String, arguments: &[&str]) {
+        self.signal_python(Signal::STOP);
+        self.cluster.ctl(&["destroy", "--confirm", crate::harness::CLUSTER]).expect(0);
+        self.cluster.edit_inventory(|_| inventory_at(self.hidden_port));
+        self.cluster.ctl(arguments).expect(0);
+    }
+
+    fn finish_deployment(&self) {
+        self.admin("for version in $(seq 2 7); do paxos version raise $version; done");
+    }
+
+    /// Makes the changes that the clients must notice: a new value, a new leader and free locks.
+    fn change(&self) {
+        self.admin("paxos put k new-value; paxos lease revoke a001 || true");
+        self.admin("paxos lease grant 1h --id a002; paxos elect election new-value --lease a002");
+    }
+
+    fn check(&self, event: Event) {
+        for (kind, operation) in cells() {
+            match (expected_error(kind, operation, event), operation) {
+                (Some(cause), _) => {
+                    let log = self.wait_for_log(kind, operation, cause);
+                    assert!(log.contains("error") && !log.contains("new-value"), "{log}");
+                }
+                (None, Watch | View | Observe) => {
+                    _ = self.wait_for_log(kind, operation, "new-value")
+                }
+                (None, Lock) => _ = self.wait_for_log(kind, operation, "token"),
+                (None, Register) => {
+                    // The key may have survived the event, so check that it is still maintained.
+                    let key = format!("services/{kind:?}");
+                    self.wait_for_count(&key, 1);
+                    self.admin(&format!("paxos delete {key} || true"));
+                    self.wait_for_count(&key, 1);
+                }
+            }
+        }
+    }
+}
+
+impl Drop for Table {
+    fn drop(&mut self) {
+        for (kind, operation) in cells().filter(|_| std::thread::panicking()) {
+            eprintln!("{kind:?}.{operation:?}: {}", self.log(kind, operation).unwrap_or_default());
+        }
+    }
+}
+
+#[test]
+fn an_outage_that_is_longer_than_the_ttl() {
+    let _machine = beside_others();
+    let table = Table::deploy(inventory_at).attach();
+    table.disconnect();
+    table.signal_python(Signal::CONT);
+    // Nothing renews the HTTP client's lease, so its TTL is long and its expiry is simulated.
+    table.admin("paxos lease revoke b001");
+    table.wait_for_count("services/", 0);
+    table.wait_for_count("locks/", KINDS.len());
+    table.change();
+    table.reconnect();
+    table.check(Event::Outage);
+}
+
+#[test]
+fn a_compaction() {
+    let _machine = beside_others();
+    let table = Table::deploy(inventory_at).attach();
+    table.disconnect();
+    table.change();
+    table.admin("paxos compact $(paxos put other v -o json | tr -dc 0-9)");
+    // A restarted node applies its last entry only after an election. Add more entries, so that no
+    // watch can catch up before the compaction is applied again.
+    table.admin("for n in 1 2 3; do paxos put other $n; done");
+    table.reconnect();
+    table.check(Event::Compaction);
+}
+
+#[test]
+fn a_restore() {
+    let _machine = beside_others();
+    let table = Table::deploy(inventory_at).attach();
+    let backup = table.cluster.path("backup").display().to_string();
+    table.cluster.ctl(&["backup", &backup]).expect(0);
+    table.replace(inventory_at, &["restore", &backup, "--yes"]);
+    table.change();
+    table.reconnect();
+    table.check(Event::Restore);
+}
+
+#[test]
+fn a_new_cluster_with_a_higher_revision() {
+    let _machine = beside_others();
+    let table = Table::deploy(inventory_at).attach();
+    table.replace(inventory_at, &["deploy", "--yes"]);
+    // These leases get the IDs that the old cluster assigned first. No client may adopt one.
+    table.admin("for n in $(seq 8); do paxos lease grant 1h; done >leases");
+    table.change();
+    table.admin(MANY_WRITES);
+    table.reconnect();
+    table.check(Event::NewCluster);
+    assert_eq!(table.admin("paxos export services/ | grep -f leases || true"), "");
+}
+
+#[test]
+fn a_new_cluster_with_a_lower_revision_that_is_still_being_deployed() {
+    let _machine = beside_others();
+    let table = Table::deploy(inventory_at);
+    table.admin(MANY_WRITES);
+    let table = table.attach();
+    table.replace(unfinished_inventory_at, &["deploy", "--yes"]);
+    table.reconnect();
+    // Give the clients time to meet the unfinished cluster. A slower client passes as well.
+    std::thread::sleep(Duration::from_secs(3));
+    table.finish_deployment();
+    table.change();
+    table.check(Event::NewCluster);
+}
+
+#[test]
+fn a_first_deployment() {
+    let _machine = beside_others();
+    let mut table = Table::deploy(unfinished_inventory_at);
+    table.start_clients();
+    for (kind, operation) in cells() {
+        let reports =
+            matches!((kind, operation), (Command | SidecarCommand, _) | (SidecarHttp, Lock));
+        table.wait_for_log(kind, operation, if reports { DEPLOYING } else { "" });
+    }
+    // The libraries wait silently. Give them time to send their first requests.
+    std::thread::sleep(Duration::from_secs(1));
+    table.finish_deployment();
+    table.change();
+    table.check(Event::FirstDeployment);
+}
+
+#[test]
+#[ignore = "long: the Rust client waits 30 s for new credentials"]
+fn clients_with_the_credentials_of_the_old_cluster_report_it() {
+    let _machine = beside_others();
+    let table = Table::deploy(inventory_at);
+    table.admin("cp -a keys copied; sed -i 's,/keys/,/copied/,' ssh_config");
+    let table = table.attach();
+    table.replace(inventory_at, &["deploy", "--yes"]);
+    table.reconnect();
+    for operation in [Watch, Lock, Observe] {
+        for kind in [Command, Rust] {
+            table.wait_for_log(kind, operation, "is not trusted");
+        }
+        table.wait_for_log(Python, operation, "verification failed");
+    }
+    table.admin("grep 'is not trusted' sidecar.log");
+}

@@ -176,7 +176,13 @@ def run_callback(callback: Callable[[], object], seconds: float | None = None) -
     if not isinstance(result, Awaitable):
         return result
     import asyncio  # Imported here because it is slow to load, and few programs need it.
-    return asyncio.run(asyncio.wait_for(result, seconds))
+
+    async def limited() -> object:
+        # `wait_for` would start a second task, and log a traceback if that raises `SystemExit`.
+        if seconds is not None and (task := asyncio.current_task()):
+            asyncio.get_running_loop().call_later(seconds, task.cancel)
+        return await result
+    return asyncio.run(limited())
 
 
 def start_thread(name: str, target: Callable[..., object], *args: object) -> None:

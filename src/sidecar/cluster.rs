@@ -25,7 +25,7 @@ use crate::store::versions::HISTORY_VERSION;
 use crate::tenants::pool::Pool;
 use crate::tenants::{Resource, Tenant, activity};
 use crate::transport::pki::certify::Certificate;
-use crate::wire::client_request::{ClientRequest, Response};
+use crate::wire::client_request::{ClientRequest, Request, Response};
 use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::ClusterId;
 use crate::wire::show::probe::{Check, Probe, ProbeReport};
@@ -304,7 +304,10 @@ impl Cluster {
             let client = self.client_of(&login, user);
             let outcome = client.ask(asked, left).await;
             // Other errors may come from a client that has not reached the current cluster.
-            if outcome.as_ref().err().is_none_or(|it| it.code.general() == Code::ConditionFailed) {
+            // A renewal does not update the client's cluster ID.
+            if outcome.as_ref().err().is_none_or(|it| it.code.general() == Code::ConditionFailed)
+                && !matches!(asked.request, Request::RenewLease(_))
+            {
                 *self.id.lock().unwrap_or_else(PoisonError::into_inner) = client.cluster_id();
             }
             let failure = match outcome {

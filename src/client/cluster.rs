@@ -261,6 +261,11 @@ impl<N: Opens> Cluster<N> {
         self.link.current().cluster_id
     }
 
+    /// Returns whether `holds` is true of a configured or discovered node.
+    pub(super) fn any_node(&self, holds: impl Fn(&N) -> bool) -> bool {
+        self.nodes.load().iter().any(|node| holds(node))
+    }
+
     pub(super) fn given(&self) -> Vec<Arc<N>> {
         self.nodes.load()[..self.given].to_vec()
     }

@@ -346,16 +346,25 @@ impl Client {
         self.cluster.is_refused()
     }
 
-    /// Returns for how long the host keys of all configured nodes have failed verification.
+    /// Returns for how long the host keys of all configured nodes have failed verification. Returns
+    /// `None` if a node that the client has discovered is still trusted.
     pub(crate) fn untrusted_for(&self) -> Option<Duration> {
+        if self.cluster.any_node(Login::has_logged_in) {
+            return None;
+        }
         self.cluster.given().iter().map(|login| login.untrusted_for()).min().flatten()
     }
 }
 
 impl Ask for Client {
     async fn ask(&self, request: Request, timeout: Duration) -> Result<Response, Failure> {
+        // A renewal is retried for as long as its lease may be alive.
+        let is_renewal = matches!(request, Request::RenewLease(_));
         Client::ask(self, &mut request.into(), timeout).await.map_err(|failure| {
-            if failure.code != Code::NoQuorum || self.untrusted_for() < Some(UNTRUSTED_WAIT_MAX) {
+            if is_renewal
+                || failure.code != Code::NoQuorum
+                || self.untrusted_for() < Some(UNTRUSTED_WAIT_MAX)
+            {
                 return failure;
             }
             // Recipes would retry `no_quorum` forever, and a library has no other way to report it.

@@ -21,6 +21,7 @@ pub(super) struct Login {
     endpoint: NodeEndpoint,
     name: String,
     refused_key: AtomicBool,
+    logged_in: AtomicBool,
     /// Since when every connection attempt has failed to verify the node's host key.
     untrusted_since: Mutex<Option<Instant>>,
     /// If the client acts on behalf of a sidecar's user: the SSH subsystem name that identifies
@@ -38,6 +39,7 @@ impl Login {
             name: endpoint.name(),
             endpoint,
             refused_key,
+            logged_in: AtomicBool::new(false),
             untrusted_since,
             delegation: None,
             group: None,
@@ -67,6 +69,11 @@ impl Login {
             group.add(connection)?;
         }
         Ok(open)
+    }
+
+    /// Returns whether the last login succeeded.
+    pub(super) fn has_logged_in(&self) -> bool {
+        self.logged_in.load(Ordering::Relaxed)
     }
 
     /// Returns for how long the node's host key has failed verification, or `None` if it has not.
@@ -113,6 +120,7 @@ impl Opens for Login {
         };
         let refused = matches!(opened, Err(AskError::Denied(_)));
         self.refused_key.store(refused, Ordering::Relaxed);
+        self.logged_in.store(opened.is_ok(), Ordering::Relaxed);
         let opened = opened.map_err(|error| error.to_string());
         let is_untrusted = opened.as_ref().is_err_and(|why| why.contains(NOT_TRUSTED));
         let mut since = self.untrusted_since.lock().unwrap_or_else(PoisonError::into_inner);

@@ -393,6 +393,7 @@ fn a_new_cluster_with_a_lower_revision_that_is_still_being_deployed() {
     table.replace(unfinished_inventory_at, &["deploy", "--yes"]);
     table.reconnect();
     // Give the clients time to meet the unfinished cluster. A slower client passes as well.
+    #[expect(clippy::disallowed_methods, reason = "the outcome does not depend on this wait")]
     std::thread::sleep(Duration::from_secs(3));
     table.finish_deployment();
     table.change();
@@ -410,6 +411,7 @@ fn a_first_deployment() {
         table.wait_for_log(kind, operation, if reports { DEPLOYING } else { "" });
     }
     // The libraries wait silently. Give them time to send their first requests.
+    #[expect(clippy::disallowed_methods, reason = "the outcome does not depend on this wait")]
     std::thread::sleep(Duration::from_secs(1));
     table.finish_deployment();
     table.change();

@@ -37,8 +37,8 @@ const BECOME_USER: [&str; 2] = ["ansible_become_user", "ansible_sudo_user"];
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Plugin {
     Local,
-    /// An SSH plugin. The value is the number of names in `HOST`, `PORT` and `USER` that apply to
-    /// it.
+    /// An SSH plugin. The value is how many of the names in `HOST`, `PORT` and `USER` the plugin
+    /// reads: all three for paramiko, and the first two otherwise.
     Ssh(usize),
     Kubectl,
 }
@@ -89,7 +89,8 @@ impl Checker {
         let own = || self.state_home.join("paxos").join(cluster).join(&host.name);
         let (default, layout) = match &connection {
             Connection::Local => (own(), Layout::Own),
-            // A custom data directory without root access selects a per-user installation.
+            // If the inventory sets a data directory and the login has no root access, the node is
+            // installed for the login user instead of system-wide.
             Connection::Ssh(login) if given.is_some() && !as_root(login) => (own(), Layout::Own),
             Connection::Ssh(_) => {
                 let layout = Layout::System { cluster: cluster.to_owned() };
@@ -118,8 +119,8 @@ impl Checker {
         let Some(Given { name, scalar, at }) = self.option(host, &CONNECTION) else {
             return Plugin::Ssh(SSH_NAMES);
         };
-        // Ansible accepts only lower-case plugin names, but other cases are unambiguous, so accept
-        // them too.
+        // Ansible accepts only lower-case plugin names. We also accept `Local` or `SSH`, because
+        // their meaning is clear.
         let text = scalar.text.trim().to_ascii_lowercase();
         let builtin = ["ansible.builtin.", "ansible.legacy."];
         let plugin = builtin.iter().find_map(|prefix| text.strip_prefix(prefix));

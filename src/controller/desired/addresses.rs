@@ -93,8 +93,8 @@ const HTTP_PORT: u16 = 7023;
 impl Checker {
     /// Returns the address of the node's health and metrics endpoint, if the inventory sets it.
     ///
-    /// An invalid value causes only a warning, because the first release accepted any text for
-    /// `paxos_http` and ignored it.
+    /// An invalid value causes only a warning. The first release ignored `paxos_http`, so existing
+    /// inventories may have any text there, and they must keep working.
     pub(super) fn http(&mut self, host: &Host) -> Option<String> {
         let (text, at) = self.text(host, "paxos_http")?;
         // In YAML 1.1, "off" means false, so accept the other spellings of false too.

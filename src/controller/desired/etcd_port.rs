@@ -72,7 +72,8 @@ pub(crate) struct EtcdPort {
     pub(crate) listen: Option<String>,
     /// A comma-separated list of the networks that may use a port without TLS.
     pub(crate) trusted: Option<String>,
-    /// Whether to ignore a client certificate's common name instead of using it as the user name.
+    /// Whether the common name in a client certificate is ignored. By default, the common name is
+    /// the client's user name.
     pub(crate) ignores_names: bool,
     pub(crate) advertised: Option<String>,
     /// The advertised URLs of all sidecars. Empty if this sidecar does not advertise a URL.

@@ -195,8 +195,8 @@ impl Reader {
         self.problem(node.line, fault);
     }
 
-    /// Reports duplicate keys for which `matters` is true, because the later value would silently
-    /// replace the earlier value.
+    /// Reports each duplicate key for which `matters` returns true. Without this check, the later
+    /// value would silently replace the earlier value.
     fn once(&mut self, entries: &[Entry], matters: impl Fn(&str) -> bool) {
         let mut seen = BTreeSet::new();
         for entry in entries {
@@ -249,8 +249,8 @@ impl Reader {
                         self.set(name, variable, setting);
                     }
                 }
-                // Report only likely mistakes. Ansible ignores unknown keys, and some inventories
-                // use them to hold YAML anchors.
+                // Ansible ignores unknown keys, and some inventories use such keys to hold YAML
+                // anchors. So report only a likely typo or a misplaced variable.
                 key if names::is_slip_of_section(key)
                     || has_sections && names::is_relevant(key) =>
                 {

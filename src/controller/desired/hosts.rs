@@ -6,8 +6,7 @@ use super::problem::Fault;
 /// a range.
 pub const HOSTS_MAX: usize = 10_000;
 
-/// The maximum length of a pattern that contains a range, which equals the maximum length of a host
-/// name.
+/// The maximum length of a pattern that contains a range. A DNS name has the same limit.
 ///
 /// The limit bounds the width of zero-padded numbers. It also bounds the recursion depth, which
 /// grows with each range.
@@ -50,7 +49,8 @@ fn split_port(pattern: &str) -> Option<(&str, Option<u64>)> {
     is_host_name(host).then_some((host, Some(port).filter(|port| *port != 0)))
 }
 
-/// Returns whether `text` is a valid host name when each range is replaced with one character.
+/// Returns whether `text` is a valid host name that may contain ranges. Each range counts as one
+/// digit, so `db[1:3]` is checked as `db0`.
 fn is_host_name(text: &str) -> bool {
     let mut plain = String::new();
     let mut rest = text;

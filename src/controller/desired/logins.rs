@@ -68,7 +68,8 @@ impl Who {
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Logins {
-    /// The account permissions, by node name. `None` represents the inventory value `none`.
+    /// The permissions of the Unix accounts on each node's host, by node name. `None` stands for
+    /// the inventory value `none`, which grants no permissions.
     pub(crate) accounts: BTreeMap<String, Vec<(Who, Option<Rights>)>>,
     pub(crate) user_cas: Vec<CaPrincipal>,
 }

@@ -255,7 +255,7 @@ pub fn state_directory() -> PathBuf {
     absolute("XDG_STATE_HOME").unwrap_or_else(|| home().join(".local/state"))
 }
 
-/// A node, with the source locations of the values that must be unique, for error messages.
+/// A node, with the file and line of each value that must be unique, to report duplicates.
 struct Placed {
     node: NodeSpec,
     id_at: At,
@@ -284,8 +284,8 @@ impl Checker {
     /// Reports unknown or misspelt variable names and group names.
     fn spelling(&mut self, tree: &Tree) {
         let ansibles: Vec<&str> = access::used().collect();
-        // Variant spellings of the sidecar names, such as `paxos-sidecars`, are not reported.
-        // Earlier releases accepted them as user-defined names.
+        // Do not report variant spellings of the sidecar names, such as `paxos-sidecars`. Earlier
+        // releases allowed them, so existing inventories may use them for other purposes.
         let variables = [&VARIABLES[..], &sidecars::VARIABLES, &etcd_port::VARIABLES].concat();
         let groups = [&GROUPS[..], &[SIDECARS]].concat();
         for (name, file, line) in &tree.given {
@@ -490,8 +490,8 @@ impl Checker {
                 let fault = Fault::AddressTwice { address, first, second: second.clone() };
                 self.problem(address_at.clone(), fault);
             }
-            // A host can have only one system-wide node of a cluster, even with different data
-            // directories, because the nodes would share a settings file.
+            // Two system-wide nodes of one cluster on the same host would share a settings file,
+            // even with different data directories. So compare that file's path for such nodes.
             let directory = match &node.layout {
                 Layout::Own | Layout::Image => node.data_dir.clone(),
                 Layout::System { cluster } => settings_path(cluster),
@@ -547,8 +547,8 @@ impl Checker {
             ("a learner", LEARNERS, has(|node| node.learner)),
         ];
         for (role, group, _) in roles.into_iter().filter(|(_, _, present)| !present) {
-            // Avoid a follow-up error: a proposer with an invalid ID has been reported already, and
-            // would also count as missing here.
+            // Report a missing role only if there is no other error. For example, a node with an
+            // invalid proposer ID does not count as a proposer, and has already been reported.
             if self.problems.is_empty() {
                 self.problem(start.clone(), Fault::NoRole { role, group });
             }
@@ -574,8 +574,8 @@ impl Checker {
 
 /// Returns whether a host is a node, meaning that it has a node variable or is in a role group.
 ///
-/// A sidecar host inherits node variables from `all`. So for such a host, the only variable that
-/// makes it a node is `paxos_id`.
+/// A host that runs only a sidecar still inherits node variables such as `paxos_cluster` from the
+/// group `all`. So on a sidecar host, `paxos_id` is the only variable that counts.
 fn is_ours(host: &Host) -> bool {
     let counting = if host.groups.contains(SIDECARS) { &["paxos_id"][..] } else { &VARIABLES };
     host.variables.keys().any(|name| counting.contains(&name.as_str()))

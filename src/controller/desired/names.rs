@@ -22,7 +22,8 @@ pub fn is_slip_of_section(key: &str) -> bool {
     SECTIONS.iter().any(|section| strsim::damerau_levenshtein(&folded, section) <= 1)
 }
 
-/// Returns the known name that `name` is a variant spelling of.
+/// If `name` is a variant spelling of a known name, returns the known name. For example,
+/// `Ansible-Host` gives `ansible_host`.
 ///
 /// A variant differs only in case, dashes, full-width letters, spaces or invisible characters. Such
 /// differences often come from text pasted from a word processor or a web page.

@@ -1,8 +1,9 @@
 //! Reads the inventory variables for a node that runs in a Kubernetes pod. They are the variables
 //! of Ansible's `kubernetes.core.kubectl` connection plugin.
 //!
-//! The plugin also has variables that override the API server or the credentials. These are
-//! rejected, because ignoring them could select a different pod than Ansible would.
+//! The plugin also has variables that override the API server or the credentials. The controller
+//! does not support those variables, and reports them as errors. If it ignored them, it might
+//! connect to a different Kubernetes cluster than Ansible does.
 
 use super::Checker;
 use super::groups::Host;

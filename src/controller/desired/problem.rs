@@ -85,8 +85,8 @@ pub enum Fault {
     /// A variable has an invalid value.
     #[error("{variable} is {value:?}, but must be {wanted}")]
     Value { variable: String, value: String, wanted: &'static str },
-    /// An invalid value is ignored. This is only a warning, because the first release accepted any
-    /// value for the variable.
+    /// An invalid value is ignored. This is only a warning, so that inventories written for the
+    /// first release, which accepted any value, keep working.
     #[error("{variable} is {value:?}, which has no effect; write {wanted}")]
     NoEffect { variable: &'static str, value: String, wanted: &'static str },
     /// A setting is invalid. The message starts with the name of the variable that contains it.

@@ -1,8 +1,9 @@
-//! Reads the sidecar settings of the hosts in the inventory group `paxos_sidecars`.
+//! Reads the sidecar settings of the hosts in the inventory group `paxos_sidecars`. A sidecar is a
+//! proxy that connects the applications on its host to the cluster.
 //!
-//! The names of the group and its variables start with `paxos_`, and earlier releases rejected
-//! unknown names with that prefix. So an inventory written for an earlier release cannot enable
-//! sidecars by accident.
+//! An inventory written before sidecars existed cannot enable them by accident. The names of the
+//! group and its variables start with `paxos_`, and earlier releases rejected unknown names with
+//! that prefix.
 
 use super::Checker;
 use super::access::Access;
@@ -36,7 +37,8 @@ const SETTINGS: &str = "paxos_sidecar_settings";
 pub(super) const VARIABLES: [&str; 7] =
     [RIGHTS, ETCD_PORT, ETCD_AUTH, GROUP, HTTP, DIRECTORY, SETTINGS];
 
-/// The lowest port that a sidecar can listen on, because it runs without Linux capabilities.
+/// The lowest port that a sidecar can listen on. Lower ports need `CAP_NET_BIND_SERVICE`, which a
+/// sidecar does not have.
 pub(super) const PORT_MIN: u16 = 1024;
 
 /// A host that should run a sidecar.

@@ -27,8 +27,8 @@ pub(super) const SETTINGS: &str = "paxos_settings";
 pub(super) const QUOTAS: &str = "paxos_quotas";
 pub(super) const LIMITS: &str = "paxos_limits";
 
-/// The settings whose values are mappings, each paired with an inventory variable that can set it
-/// instead.
+/// Pairs of a setting whose value is a mapping, and the inventory variable that is an alternative
+/// way to set it.
 const MAPPINGS: [(&str, &str); 2] = [("quotas", QUOTAS), ("limits", LIMITS)];
 
 /// A setting that can also be set with the variable `paxos_connections_max`.
@@ -107,9 +107,9 @@ pub(super) fn add_zones(nodes: &mut [NodeSpec]) {
 }
 
 impl Checker {
-    /// Checks that `leader.zone` is the zone of a proposer, and is the same for all proposers. If
-    /// they disagreed, leadership would move back and forth. `nodes` must be in the same order as
-    /// `hosts`.
+    /// Checks that `leader.zone`, the preferred zone for the leader, contains a proposer. Also
+    /// checks that all proposers prefer the same zone, because leadership would otherwise move back
+    /// and forth. `nodes` must be in the same order as `hosts`.
     pub(super) fn leader_zones(&mut self, hosts: &[&Host], nodes: &[NodeSpec]) {
         let proposers = || nodes.iter().filter(|node| node.proposer.is_some());
         let zones: BTreeSet<String> = proposers().filter_map(zone_of).collect();

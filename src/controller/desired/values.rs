@@ -1,8 +1,8 @@
 //! Reads inventory variables as typed values, and reports invalid values with their line numbers.
 //!
-//! Jinja templates and `ansible-vault` values cannot be evaluated here. They are harmless in
-//! variables that the controller does not read. In the other variables they are an error, because
-//! falling back to a default could select the wrong host.
+//! The controller cannot evaluate Jinja templates or `ansible-vault` values. Such a value is an
+//! error only in a variable that the controller reads. Using the variable's default instead would
+//! be unsafe: for `ansible_host`, it could select the wrong host.
 
 use super::Checker;
 use super::groups::{Host, Setting, VAULT_MARK};

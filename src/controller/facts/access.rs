@@ -24,8 +24,7 @@ pub(crate) struct Lists {
     pub user_cas: String,
 }
 
-/// Maps each user or group, identified by name, to the same user or group identified by its UID or
-/// GID.
+/// Maps user names to UIDs, and group names to GIDs.
 pub(crate) type Numbers = BTreeMap<Who, Who>;
 
 impl Lists {
@@ -55,8 +54,8 @@ pub(crate) fn look_up(
     if named.is_empty() && numbered.is_empty() {
         return Ok(Some(numbers));
     }
-    // Also look up UID 0, using `Who::All` as a placeholder. That lookup succeeds on every host, so
-    // a missing result means that the host's binary does not support lookups.
+    // To find out whether the host's binary supports lookups, also look up UID 0, which exists on
+    // every host. The result is stored under the key `Who::All`.
     let asked = numbered.iter().map(|who| (names::NAME_OF, who));
     let asked = asked.chain(named.iter().chain([&Who::All]).map(|who| (names::NUMBER_OF, who)));
     let files = Vec::from_iter(asked.clone().map(|(question, who)| match who {

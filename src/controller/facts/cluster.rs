@@ -145,8 +145,8 @@ impl Cluster {
     /// Returns the connection details of the inventory's nodes. If the inventory changes a node's
     /// address, both the new and the old address are included.
     pub(crate) fn contacts(&self) -> Vec<Contact> {
-        // For a `dials_out` node, the first `Contact::of` logs in to test port forwarding. Run
-        // those tests in parallel now; the results are cached.
+        // A `dials_out` node may be unreachable directly, so `Contact::of` logs in to its host to
+        // test SSH port forwarding. The result is cached, so run all these tests in parallel first.
         let marked = Vec::from_iter(self.topology.nodes.iter().filter(|node| node.dials_out()));
         in_parallel(&marked, |node| Contact::of(node));
         let mut contacts: Vec<Contact> = self.topology.nodes.iter().map(Contact::of).collect();

@@ -104,8 +104,8 @@ impl NodeFacts {
         self.running.is_some() && (!is_same || self.settings_outdated)
     }
 
-    /// Returns whether the running node's settings are changing, so that a change of its address
-    /// would involve a restart.
+    /// Returns whether the node is running and its settings file is changing. If such a node also
+    /// gets a new address, the move involves a restart.
     pub(crate) fn restarts_to_move(&self) -> bool {
         self.running.is_some() && self.settings != FileState::Same
     }
@@ -126,7 +126,7 @@ impl NodeFacts {
 /// Destructive changes, which an operator must request explicitly.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct MemberOptions {
-    /// The members to remove. They are no longer listed in the inventory.
+    /// The members to remove. The operator has already deleted them from the inventory.
     pub remove: Vec<String>,
     /// Whether to delete the data of the removed members.
     pub purge: bool,
@@ -155,7 +155,7 @@ pub(crate) struct Facts {
     pub told: Option<Membership>,
     /// The members that the leader reports as down.
     pub down: Vec<String>,
-    /// The members with a fault. They are restarted first, and are the last choice as voters.
+    /// The members with a fault. A plan restarts them first, and prefers other nodes as voters.
     pub faulty: BTreeSet<String>,
     /// The users that this keys directory has issued certificates for. The list is read only if
     /// the inventory has rate limits.
@@ -186,8 +186,9 @@ impl Facts {
 
     /// Returns whether `id`, which a new node requests, has already been used by another member.
     ///
-    /// The saved state may still list a member that the nodes no longer report. If the cluster has
-    /// a leader, the nodes' report is trusted and that member counts as removed.
+    /// The saved state may list a member that is missing from the nodes' reports. If the cluster
+    /// has a leader, the reports are trusted. That member then counts as removed, and its ID as
+    /// used.
     pub(crate) fn had_id(&self, id: NodeId) -> bool {
         self.state.as_ref().is_some_and(|state| {
             let is_noted = || state.known().members.iter().any(|member| member.id == id.0);
@@ -217,8 +218,8 @@ impl Facts {
     /// Returns whether a member has lost its log and needs the operator's approval to start with an
     /// empty log.
     ///
-    /// Approval is needed because an acceptor's log held its promises, and because a running node's
-    /// data now exists only in memory.
+    /// There are two reasons to require approval. An acceptor with an empty log has forgotten its
+    /// promises. And if the node is still running, a restart discards the data in its memory.
     pub(crate) fn has_lost_log(&self, node: &str, found: &NodeFacts) -> bool {
         let Some(members) = self.members() else { return false };
         let Some(member) = members.member(node) else { return false };

@@ -64,7 +64,8 @@ pub(crate) fn gather(
         (found.accounts, found.unresolved) = looked;
     }
     if nodes.iter().any(|node| node.tuning.contains_key("limits")) {
-        // These names only suppress warnings, so an unreadable list must not stop a deployment.
+        // The plan uses these names only to avoid warning about rate limits for unknown users. That
+        // is not worth failing a deployment for, so ignore read errors.
         let issued = cluster.open_keys()?.and_then(|keys| keys.issued().ok());
         facts.issued_names = issued.into_iter().flatten().filter_map(|it| it.person).collect();
     }
@@ -86,8 +87,8 @@ fn unresolved(node: &NodeSpec, members: &Membership) -> Option<String> {
 /// account lookups and address resolution.
 pub(crate) fn of_nodes(cluster: &Cluster, options: MemberOptions) -> Result<Facts, Failure> {
     let keys = cluster.open_keys().or_else(|failure| {
-        // Unreadable keys may mean that the command runs as the wrong user, with a different home
-        // directory. If so, report that instead.
+        // The keys may be unreadable because the command runs as the wrong user. If the nodes are
+        // found under another home directory, return that more helpful error.
         must_not_be_elsewhere(cluster, &cluster.named_nodes(&[])?).and(Err(failure))
     })?;
     let state = cluster.state()?;
@@ -201,9 +202,9 @@ fn must_not_run_elsewhere(cluster: &Cluster, replaced: &[String]) -> Result<(), 
     Err(Failure::new(Code::BadSettings, message, hint))
 }
 
-/// Refuses to use an existing cluster's keys for empty pods in a different namespace or context.
-/// Such pods are meant to form a second cluster, and must not be mistaken for members that lost
-/// their logs.
+/// Fails if the inventory lists different pods than the last deployment, and no node has a log. The
+/// operator then probably wants a second cluster, for example in another namespace. With the first
+/// cluster's keys, the new pods would be mistaken for members that have lost their logs.
 fn must_not_be_a_second_cluster(
     cluster: &Cluster,
     seen: &[(&NodeSpec, &HostState)],
@@ -306,8 +307,8 @@ fn ask_running_nodes(
     let down = seen.flat_map(|status| &status.members).filter(|member| member.state == "down");
     facts.down = down.map(|member| member.name.clone()).collect();
     facts.voteless = voteless(&answers, facts.leader.as_deref());
-    // If the leader is connected to a node that is stopped on its own host, the leader's report
-    // describes a clone, and says nothing about the real node's log.
+    // If a node is stopped but the leader reports it as connected, the leader must be talking to a
+    // clone of the node. Ignore the report that it cannot vote, which applies only to the clone.
     facts.voteless.retain(|name| {
         let is_stopped = |it: &NodeFacts| it.running.is_none() && it.out_of_reach.is_none();
         let is_connected = facts.leader.is_some() && !facts.down.contains(name);
@@ -352,8 +353,8 @@ fn find_unfit(cluster: &Cluster, facts: &mut Facts, version: u16) {
     }
 }
 
-/// If any node sets `paxos_dials_out`, marks the nodes whose desired binary does not support that
-/// feature. They could not connect to such a node.
+/// Marks the nodes whose desired binary does not support `paxos_dials_out`, if any node sets it.
+/// Peers reach a node with that setting by requesting a call-back, which older binaries cannot do.
 fn find_without_call_backs(cluster: &Cluster, facts: &mut Facts) {
     let mut known = BTreeMap::new();
     for node in cluster.topology.nodes.iter().filter(|node| node.layout != Layout::Image) {

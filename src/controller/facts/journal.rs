@@ -2,9 +2,9 @@
 //! one JSON line per event.
 //!
 //! A step is recorded durably before it starts, so the journal shows where a killed controller
-//! stopped. Resuming normally derives the remaining work from the state of the hosts, so losing a
-//! journal loses only history. The exception is a rolling restart: hosts do not record why a node
-//! was started, so only the journal shows which nodes have already been restarted.
+//! stopped. `paxos-ctl resume` normally derives the remaining steps from the state of the hosts, so
+//! losing a journal loses only history. The exception is a rolling restart. A restarted node looks
+//! like any other running node, so only the journal shows which nodes are done.
 
 use crate::controller::host::unless_missing;
 use crate::controller::host::wait::was_cut_short;
@@ -83,8 +83,8 @@ impl Journal {
     pub fn begin(keys_dir: &Path, verb: &str, words: &[String]) -> io::Result<Journal> {
         let directory = keys_dir.join(RUNS);
         DirBuilder::new().recursive(true).mode(0o700).create(&directory)?;
-        // Hide the directory from Git now, because a run that fails before creating any keys still
-        // leaves a journal.
+        // Make Git ignore the keys directory now. Waiting until keys are created would be too late,
+        // because a run that fails earlier would leave its journal visible to Git.
         ignored::hide(keys_dir).map_err(io::Error::other)?;
         let now = SystemTime::now();
         let id = id_of(now);
@@ -112,8 +112,9 @@ impl Journal {
 
     /// Records the end of the run, and its failure if there was one.
     ///
-    /// The current step is recorded as completed if the run succeeded. It is also recorded as
-    /// completed after a stop signal, unless the signal aborted a wait within that step.
+    /// If the run succeeded, the current step is recorded as completed. The same applies after a
+    /// signal such as Ctrl-C, which normally stops a run between two steps. But if the signal
+    /// aborted a wait inside the step, the step stays incomplete.
     pub fn end(mut self, failure: Option<&Failure>) -> io::Result<()> {
         let interrupted = failure.is_some_and(|failure| failure.code == Code::Interrupted);
         if failure.is_none() || (interrupted && !was_cut_short()) {

@@ -50,7 +50,8 @@ fn with_known_keys(node: &NodeSpec, program: &Capabilities) -> NodeSpec {
     if program.has(Capability::TenantNames) { node } else { with_old_tenant_names(node) }
 }
 
-/// Removes the rate limits whose names need [`Capability::TenantNames`], and keeps the others.
+/// Removes the rate limits for tenant (user) names that a binary without
+/// [`Capability::TenantNames`] would reject.
 fn with_old_tenant_names(mut node: NodeSpec) -> NodeSpec {
     let mut limits = tuning::entries(&node.tuning, "limits");
     if limits.keys().any(|name| tenant_name::needs_capability(name)) {
@@ -60,8 +61,10 @@ fn with_old_tenant_names(mut node: NodeSpec) -> NodeSpec {
     node
 }
 
-/// Returns whether the running process, if any, is known to accept all tenant names that the
-/// desired binary accepts. A process that awaits its restart would reload the file and reject it.
+/// Returns whether it is safe to write rate limits for tenant names that older binaries reject.
+///
+/// It is safe if the node is stopped, already runs the desired binary, or already has such a name
+/// in its file. Otherwise the old process might reload the file before its restart, and reject it.
 fn runs_with_new_tenant_names(found: &HostState) -> bool {
     let has_such_name = || {
         let file = found.files.last().and_then(Option::as_deref).unwrap_or_default();
@@ -118,15 +121,16 @@ pub(crate) fn settings_for_recovery(
     settings(cluster, Some(state), known.as_ref().unwrap_or(node))
 }
 
-/// Returns whether an executable supports live reloading, and more settings than the first release.
+/// Returns whether an executable can reload its settings while it runs. Such an executable also
+/// accepts more settings than the first release.
 pub(crate) fn knows_settings(cluster: &Cluster, executable: &Path) -> bool {
     capabilities(cluster, executable).has(Capability::LiveSettings)
 }
 
 /// Returns an error message if a node sets `paxos_dials_out` but `executable` does not support it.
 ///
-/// Unlike other settings, this setting cannot be deferred, because the node would be cut off from
-/// its peers.
+/// The setting marks a node that its peers cannot connect to, so the node must open the connections
+/// itself. It cannot be deferred like other settings, because the node would be cut off meanwhile.
 pub(crate) fn lacks_call_backs(cluster: &Cluster, executable: &Path) -> Option<String> {
     let marked = &cluster.topology.nodes.iter().find(|node| node.dials_out())?.name;
     let is_known = capabilities(cluster, executable).has(Capability::DialsOut);

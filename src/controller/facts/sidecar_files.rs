@@ -57,8 +57,9 @@ pub(crate) fn certificate_in(files: &Files) -> Option<Certificate> {
     Certificate::from_openssh(files.get(CERTIFICATE)?.trim()).ok()
 }
 
-/// Returns whether nodes accept a certificate. Another copy of the keys directory may have issued
-/// it, so this copy need not have a record of it.
+/// Returns whether nodes accept a certificate. This does not consult the local list of issued
+/// certificates, because the certificate may have been issued from another copy of the keys
+/// directory.
 pub(crate) fn is_accepted(keys: &ClusterKeys, certificate: &Certificate) -> bool {
     let trusted = keys.trust_bundle().ca_keys(CaRole::Operator);
     check_signature(certificate, trusted, CaRole::Operator.name(), &keys.trust_bundle().cluster)
@@ -236,9 +237,11 @@ pub(crate) struct SidecarFacts {
     pub needs_revocation: bool,
     /// Whether all the files from [`Sidecar::files`] are up to date on the host.
     pub has_files: bool,
-    /// The key IDs of the sidecar's valid certificates that allow more than the inventory does.
+    /// The key IDs of the sidecar's valid certificates that grant more permissions than the
+    /// inventory does.
     pub wider_certificates: BTreeSet<String>,
-    /// Whether there are such certificates, and the root key can revoke them without a prompt.
+    /// Whether `wider_certificates` has entries that can be revoked without prompting for the root
+    /// key's passphrase.
     pub can_revoke_wider: bool,
 }
 
@@ -252,8 +255,9 @@ fn wider_certificates(
 ) -> Result<BTreeSet<String>, Failure> {
     let (wanted, now) = (sidecar.grant(rights.clone()), SystemTime::now());
     let recorded = keys.wider_certificates(&wanted, now)?.into_iter().map(|issued| issued.key_id);
-    // The certificate on the host may come from another copy of the keys directory. Its key ID must
-    // name this sidecar, so that a host cannot have someone else's certificate revoked.
+    // Also check the certificate on the host, which is not recorded here if it was issued from
+    // another copy of the keys directory. Its key ID must contain this sidecar's name. Otherwise a
+    // malicious host could present another user's certificate to get it revoked.
     let on_host = certificate_in(installed);
     let cluster = &keys.trust_bundle().cluster;
     let in_use = on_host.into_iter().chain(sidecar.certificate(keys)?).filter(|one| {
@@ -274,8 +278,9 @@ fn has_root_key(cluster: &Cluster, keys: &ClusterKeys) -> bool {
         .all(|root| signers.find(CaRole::Root, root).is_ok())
 }
 
-/// Checks the client CA file of a host whose agent is too old to do so, which is the case before an
-/// upgrade. Only the certificates in the file leave the host, even if it also contains a key.
+/// Fetches a sidecar's client CA file and checks it on the controller. Normally the agent (the
+/// `paxos` helper process on the host) does this check, but older agents cannot. Only the
+/// certificates leave the host, even if the file also contains a private key.
 fn fetch_ca_warnings(sidecar: &Sidecar, found: &SidecarState) -> Option<Vec<CaWarning>> {
     const CERTIFICATES: &str = "/-----BEGIN CERTIFICATE-----/,/-----END CERTIFICATE-----/p";
     let (path, login) = (client_cas::source(found)?, sidecar.connection.login()?);

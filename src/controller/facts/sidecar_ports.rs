@@ -5,8 +5,8 @@ use crate::etcd::ports::Listen;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
-/// A binary that supports this cluster version also supports multiple etcd ports, and ports without
-/// TLS.
+/// Identifies the binaries that support multiple etcd ports and ports without TLS. A binary has
+/// these features if the newest cluster version that it supports is at least this number.
 const PORTS_VERSION: u16 = 6;
 
 /// Part of a sidecar's settings file. Each field has the name of its setting.

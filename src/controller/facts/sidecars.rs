@@ -2,7 +2,7 @@
 //!
 //! Each record is the file `sidecars/NAME.yaml` in the keys directory. It is written before
 //! anything is installed, and deleted only after the sidecar has been removed from its host. So the
-//! controller can still find a sidecar that is no longer in the inventory.
+//! controller can still find a sidecar that has been deleted from the inventory.
 
 use super::cluster::Cluster;
 use crate::controller::desired::sidecars::{SidecarHost, key_name};
@@ -80,8 +80,8 @@ fn records(cluster: &Cluster) -> Result<Vec<Record>, Failure> {
 }
 
 impl Sidecar {
-    /// Returns the inventory's sidecars in order, followed by installed sidecars that are no longer
-    /// in the inventory.
+    /// Returns the inventory's sidecars in order, followed by the installed sidecars that the
+    /// inventory does not list.
     pub(crate) fn all(cluster: &Cluster) -> Result<Vec<Sidecar>, Failure> {
         let mut records = Vec::from_iter(records(cluster)?.into_iter().map(Some));
         let mut places = BTreeMap::new();
@@ -160,8 +160,9 @@ impl Sidecar {
         if found.settings.is_some() || self.wanted.is_none() {
             return Ok(found);
         }
-        // Older agents report these only if the request includes a setup, which a plan sends for
-        // each sidecar in the inventory. That request is slower, because it hashes the binary.
+        // An older `paxos` binary on the host reports settings and users only if the request has a
+        // `Setup`, so retry with an empty `Setup`. This is only a fallback, because such a request
+        // also makes the host hash the sidecar's binary, which is slow.
         self.ask(cluster, Some(keys), Task::Look(Some(Setup::default())))
     }
 

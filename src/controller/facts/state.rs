@@ -29,13 +29,15 @@ use thiserror::Error;
 /// The name of the state file in the keys directory.
 pub const STATE: &str = "state.yaml";
 
-/// The file of removed member IDs, one per line. Older versions would reject them in [`STATE`].
+/// The file that lists the IDs of removed members, one per line. It is separate from [`STATE`],
+/// because older controllers reject unknown keys in that file.
 pub(crate) const REMOVED: &str = "removed-ids";
 
 /// A temporary copy of a compressed or piped backup, kept until the restore is complete.
 pub(crate) const UNPACKED_BACKUP: &str = "restore.snapshot";
 
-/// The prefix of lines in [`REMOVED`] that hold the name of a member removed by the last change.
+/// Marks a line in [`REMOVED`] that holds a name instead of an ID. These lines list the members
+/// that the latest membership change removed.
 const LAST_REMOVED: &str = "last ";
 
 /// The version of the file format.
@@ -194,7 +196,8 @@ pub struct ClusterState {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub recoveries: Vec<RecoveryRecord>,
     /// The last reported membership, if it has changed since the cluster was created or recovered.
-    /// Older versions reject this key, but they cannot run such a cluster anyway.
+    /// Older versions reject this key. That is acceptable, because they do not support clusters
+    /// with membership changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub changed: Option<KnownMembers>,
     /// The number of voters, if set with `paxos-ctl scale`. Older controllers reject this key.

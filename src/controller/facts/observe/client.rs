@@ -206,7 +206,8 @@ impl NodeClient {
 pub(crate) struct ClusterNotes {
     pub(crate) last_backup: Option<LastBackupReport>,
     pub(crate) placement: Option<PlacementReport>,
-    /// The margin as each node sees it, by node name.
+    /// Each node's view of the margin (how many more failures the cluster can tolerate), by node
+    /// name.
     pub(crate) margins: BTreeMap<String, MarginReport>,
 }
 

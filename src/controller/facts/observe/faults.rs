@@ -1,5 +1,5 @@
-//! Combines the status responses of all nodes into one list of faults, from which the controller
-//! decides whether the cluster can spare a node.
+//! Combines the status responses of all nodes into one list of faults. The controller uses the list
+//! to decide whether a node can be stopped without making the cluster unavailable.
 
 use super::client::{NodeAnswer, leader};
 use super::membership::Membership;
@@ -22,8 +22,11 @@ pub(crate) fn takes_part(status: &StatusReport) -> bool {
 }
 
 impl ClusterFaults {
-    /// Combines the responses. `may_run` returns whether a silent member's process may exist. It is
-    /// called only if no node knows a leader, because the silent members might then be serving.
+    /// Builds the list of faults from the nodes' responses.
+    ///
+    /// `may_run` returns whether a member that did not respond may still be running. It is called
+    /// only if no responding node knows a leader. In that case, the other members might have a
+    /// quorum on the far side of a network partition.
     pub(crate) fn reported(
         members: Membership,
         answers: &BTreeMap<String, NodeAnswer>,
@@ -47,7 +50,7 @@ impl ClusterFaults {
             if leader.is_some() && !takes_part(status) {
                 faults.insert(MemberFault::new(name, Cause::Unknown));
             }
-            // That one node cannot reach a peer shows only that the link between them is down.
+            // A peer that this node cannot reach may still be running, so record only a link fault.
             let lost = status.members.iter().filter(|it| matches!(&*it.state, "down" | "suspect"));
             let lost = lost.map(|it| Cause::LinkDown { peer: it.name.clone() });
             faults.extend(lost.map(|cause| MemberFault::new(name, cause)));
@@ -72,7 +75,7 @@ impl ClusterFaults {
         Availability { leader: self.leader.as_deref(), impairments, ..self.members.availability() }
     }
 
-    /// Returns false only if the cluster certainly serves no requests now.
+    /// Returns whether the cluster may be serving requests. If in doubt, returns true.
     pub(crate) fn may_serve(&self) -> bool {
         (self.leader.is_some() || self.faults.iter().any(|it| it.cause == Cause::Unknown))
             && self.availability().serves(Estimate::Optimistic)
@@ -89,8 +92,11 @@ impl ClusterFaults {
         })
     }
 
-    /// Returns the members that have a fault of their own. Broken links between the other members
-    /// are attributed to the followers that have the most of them.
+    /// Returns the members that count as faulty.
+    ///
+    /// These include every member with a local fault, such as a full disk. A broken link between
+    /// two otherwise healthy members could be the fault of either end. For such links, the
+    /// followers with the most broken links count as faulty.
     pub(crate) fn faulty_nodes(&self) -> BTreeSet<String> {
         let (mut faulty, mut links) = (BTreeSet::new(), BTreeSet::new());
         for fault in &self.faults {
@@ -120,8 +126,9 @@ pub(crate) fn rolling_order(
     [!faulty.contains(node), leader == Some(node)]
 }
 
-/// Extracts the faults from a status of version 0.4 or older, which describes them only as text. An
-/// upgrade from such a version depends on this. The phrases are those of the released binaries.
+/// Extracts the faults from the status of a node of version 0.4 or older, which reports faults only
+/// as text. The controller needs these faults to upgrade such a cluster safely. The phrases below
+/// must match the output of the released binaries.
 fn faults_of_older_version(status: &StatusReport, names: &[&str]) -> Vec<MemberFault> {
     let own = &status.node;
     let mut faults =
@@ -151,7 +158,8 @@ mod tests {
 
     const NAMES: [&str; 3] = ["node1", "node2", "node3"];
 
-    /// Returns the faults of a cluster of version 0.4 that node1 leads.
+    /// Returns the faults of a version 0.4 cluster whose leader is node1. `whys` holds the fault
+    /// text in each node's status.
     fn reported(whys: [&str; 3]) -> ClusterFaults {
         let mut status = StatusReport { leader: Some("node1".into()), ..sample() };
         for member in &mut status.members {

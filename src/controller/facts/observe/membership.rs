@@ -146,15 +146,17 @@ impl Membership {
         both.chain(more.map(|member| (None, Some(member)))).filter(|(a, b)| a != b).collect()
     }
 
-    /// Returns the input for margin calculations, with no leader and no faults.
+    /// Returns a model for calculating how many failures these members can tolerate. The model
+    /// starts with no leader and no faults.
     pub(crate) fn availability(&self) -> Availability<'_> {
         let members = self.members.iter().map(|it| (it.name.as_str(), it.role_set())).collect();
         let (phase1, phase2) = (self.phase1, self.phase2);
         Availability { phase1, phase2, leader: None, members, impairments: Vec::new() }
     }
 
-    /// Changes a member's roles. A plan switches to majority quorums before it changes acceptors,
-    /// so the quorum sizes follow the number of acceptors.
+    /// Changes a member's roles. If the number of acceptors changes, both quorum sizes become a
+    /// majority. This mirrors a deployment, which switches to majority quorums before it adds or
+    /// removes an acceptor.
     pub(crate) fn set_roles(&mut self, name: &str, roles: RoleSet) {
         let voted = self.votes(name);
         let member = self.members.iter_mut().filter(|it| it.name == name);

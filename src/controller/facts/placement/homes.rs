@@ -113,8 +113,8 @@ fn place(cluster: &Cluster, node: &NodeSpec, found: &HostState) -> Option<Locati
     if let Some(user) = &found.other_user {
         return Some(Location::User(user.clone()));
     }
-    // The node is at its expected location. If it is stopped, any process on its port is a
-    // different node.
+    // The node's process or log is at the expected location, so there is no need to search. Even if
+    // another process holds the port, that process is not this node.
     if found.running.is_some() || found.log {
         return None;
     }
@@ -165,9 +165,10 @@ pub(crate) fn give_back_keys(cluster: &Cluster) {
     ownership::give_back(&cluster.keys_dir, &names);
 }
 
-/// Returns the node's default directory under the home of the user who owns the keys, if that
-/// directory belongs to this cluster. This is the fallback for clusters deployed by versions that
-/// did not record the directory.
+/// Guesses a node's data directory, for clusters deployed by versions that did not record it.
+///
+/// The guess is the default path in the home directory of the user who owns the keys. Returns
+/// `None` unless that path holds a node of this cluster.
 fn usual_directory(cluster: &Cluster, node: &str) -> Option<PathBuf> {
     let home = ownership::home_of_owner(&cluster.keys_dir)?;
     let below = Path::new(".local/state/paxos").join(&cluster.topology.cluster).join(node);
@@ -298,8 +299,9 @@ impl fmt::Display for Elsewhere {
     }
 }
 
-/// Returns the entries that the controller creates in the keys directory. The files that identify
-/// the cluster come last, so that an interrupted removal can be retried.
+/// Returns the names of the entries that the controller creates in the keys directory, in the order
+/// in which to delete them. The files that identify the cluster come last, because a retry of an
+/// interrupted deletion still needs them.
 pub(crate) fn key_names() -> Vec<String> {
     let mut names: Vec<String> = [
         "ssh_config",

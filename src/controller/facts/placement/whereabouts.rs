@@ -1,9 +1,9 @@
 //! Finds the actual locations of a cluster's nodes, without relying on the inventory.
 //!
-//! An operator can easily copy and edit an inventory, and the copy still uses the same keys
-//! directory. So a destructive command first checks the running cluster and the controller's
-//! records. They show which nodes are members, where each was deployed, and which node owns a data
-//! directory.
+//! The inventory can be wrong. For example, an edited copy may list other hosts, but still use the
+//! keys of the original cluster. So a destructive command first checks the running cluster and the
+//! controller's records. These show which nodes are members, where each was deployed, and which
+//! node owns a data directory.
 
 use super::host_notes::noted_paths;
 use crate::controller::desired::Connection;
@@ -135,8 +135,9 @@ pub(crate) fn found_elsewhere(cluster: &Cluster, names: &[String]) -> Vec<Stray>
     strays.into_iter().flatten().filter(Stray::is_certain).collect()
 }
 
-/// Searches for a node at its recorded location, and at `address` from the cluster's membership.
-/// Returns `None` if the node is at its inventory location or no longer exists.
+/// Searches for a node at the location recorded at deployment, and at `address`, which is its
+/// address as a cluster member. Returns `None` if the node is where the inventory expects it, or
+/// does not exist anywhere.
 pub(crate) fn stray(cluster: &Cluster, name: &str, address: Option<&str>) -> Option<Stray> {
     let node = cluster.topology.node(name);
     let (named, noted) = (node.map(NodePaths::of), noted_paths(cluster, name));

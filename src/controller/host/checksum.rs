@@ -1,8 +1,8 @@
 //! Computes the SHA-256 checksums of executables.
 //!
-//! One command asks for the checksum of many copies of the same executable, some of them several
-//! times. Comparing two files is much cheaper than hashing one, so this module remembers the files
-//! that it has hashed, and reuses their checksum for any file with the same contents.
+//! A `paxos-ctl` command needs the checksums of many copies of the same executable. Comparing two
+//! files is much cheaper than hashing a file. So this module remembers the files that it has
+//! hashed, and reuses their checksum for any file with the same contents.
 
 use super::protocol::Digest;
 use aws_lc_rs::digest::{Context, SHA256};
@@ -13,14 +13,16 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// The size of one read. Two chunks fit in the CPU's cache.
+/// The size of one read. It is small enough that the two buffers of a comparison fit in the CPU's
+/// cache.
 const CHUNK_BYTES: usize = 64 << 10;
 
 /// How many files are remembered. An upgrade uses two versions, each for a few architectures.
 const REMEMBERED_MAX: usize = 8;
 
-/// A file that changed this recently is not remembered. Timestamps are coarse, so a further change
-/// could leave its timestamp as it is.
+/// The minimum age of a file whose checksum is cached. File timestamps have a coarse resolution, so
+/// a very recent file could change again and keep the same timestamp. The cache would then return a
+/// stale checksum.
 const AGE_SECONDS_MIN: i64 = 3;
 
 /// The metadata that shows whether a file has been modified or replaced.
@@ -85,7 +87,8 @@ impl Checksums {
         }
         let digest = hash(&file)?;
         let now = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs().cast_signed();
-        // A pipe has no length, and cannot be read again.
+        // The length check keeps pipes out of the cache. They report a length of 0, and cannot be
+        // read a second time for a comparison.
         if stamp.length > 0 && stamp.changed.0 <= now - AGE_SECONDS_MIN {
             let mut hashed = lock();
             hashed.insert(0, HashedFile { path: path.to_owned(), stamp, digest });

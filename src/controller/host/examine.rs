@@ -1,9 +1,9 @@
 //! Requests a host's measurements for `paxos-ctl check`.
 //!
-//! On a host reached over SSH, the `paxos` binary takes the measurements. The controller uploads it
-//! to the path that a deployment would use, and leaves nothing else behind. If the node's data
-//! directory already contains another version, the check uses that version, because only a
-//! deployment may replace it.
+//! A host reached over SSH needs the `paxos` binary to take the measurements. The controller
+//! uploads the binary to the path that a deployment would use, and leaves nothing else behind. A
+//! check must not upgrade a node, so if the node's data directory already has a binary, the check
+//! runs that binary instead.
 
 use super::NodePaths;
 use super::error::HostError;
@@ -31,8 +31,8 @@ pub enum FailedAt {
     Look,
 }
 
-/// The reason why a host could not be examined. The type is generic because the API kept for
-/// compatibility with earlier releases has its own error type.
+/// The reason why a host could not be examined. The parameter `E` lets the backward-compatible API
+/// in `crate::released` use its older error type.
 #[derive(Debug)]
 pub struct Unexamined<E = HostError> {
     pub failed_at: FailedAt,

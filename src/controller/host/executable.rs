@@ -60,8 +60,9 @@ pub(crate) fn compare(
     let mut same = sha256(installed)? == *wanted;
     // An interrupted deployment may have installed the file and not restarted the node.
     if let Some(pid) = running.filter(|_| same && ps::IS_NEEDED) {
-        // Without `/proc`, check that the process started after the file was written. Subtract a
-        // second because `ps` rounds the age.
+        // Without `/proc`, the process's executable cannot be read. Assume that it is the installed
+        // file if the process started after the file was written. Allow one second for rounding by
+        // `ps`.
         let process = ps::one(pid).map(|it| it.age.saturating_sub(Duration::from_secs(1)));
         same = process <= fs::metadata(installed)?.modified()?.elapsed().ok();
     } else if let Some(pid) = running.filter(|_| same) {

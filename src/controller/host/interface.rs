@@ -96,8 +96,8 @@ impl dyn Host + '_ {
         let program =
             wanted.executable.map(|source| release::for_host(source, || self.architecture(paths)));
         let executable = match program.as_deref().map(checked).transpose() {
-            // No executable is installed yet, so no checksum is needed. The read error is reported
-            // later, when the file is installed.
+            // The desired executable is unreadable, but the node has no executable to compare it
+            // with anyway. The installation step reports the read error later.
             Err(_) if paths.connection == Connection::Local && !paths.executable().exists() => None,
             Err(error) => {
                 let reason = format!("the executable cannot be read here: {error}");

@@ -169,16 +169,16 @@ impl Locks {
         match HostLock::acquire(path, &holder, rand::random())? {
             Err(busy) => Ok(Some(busy)),
             Ok(lock) => {
-                // This drops any earlier guard for the same path. The old guard's token no longer
-                // matches, so dropping it does not release the new lock.
+                // This drops any earlier guard for the same path. Dropping it does not release the
+                // new lock, because the lock file now holds a different token.
                 self.held().insert(path.to_owned(), lock);
                 Ok(None)
             }
         }
     }
 
-    /// Renews the lock at `path`. Returns false if the lock has been lost, and true if it is still
-    /// held or was never acquired.
+    /// Renews the lock at `path`. Returns false only if this process acquired the lock and has
+    /// since lost it.
     pub fn renew(&self, path: &Path) -> io::Result<bool> {
         self.held().get(path).map_or(Ok(true), HostLock::renew)
     }
@@ -294,8 +294,8 @@ fn read(file: &mut File) -> Content {
 fn write(file: &mut File, content: &Content) -> io::Result<()> {
     let mut text = serde_json::to_vec(content).map_err(io::Error::other)?;
     text.push(b'\n');
-    // Overwrite the file in place. On a full disk, truncating first would free a block that might
-    // not be available again.
+    // Overwrite first and truncate afterwards. Truncating first would free the file's block, and on
+    // a full disk the write might then fail to allocate a new block.
     file.rewind()?;
     file.write_all(&text)?;
     file.set_len(text.len() as u64)
@@ -388,7 +388,7 @@ mod tests {
         let busy = come("a").unwrap_err();
         assert_eq!((busy.who.as_str(), busy.took_it), ("ana (b)", true));
         assert!(fs::read_to_string(&path).unwrap().find("comes_again").is_none());
-        // A new run may take the lock, because it starts by inspecting the hosts.
+        // A new run may take the lock. Unlike run "a", it has no stale view of the hosts.
         take(&path, "c", 3).unwrap();
         fs::remove_file(&path).unwrap();
         come("a").unwrap();

@@ -127,8 +127,8 @@ pub mod names {
     /// The prefix of a virtual file that resolves a user or group name with the host's `getent`.
     /// Reading `/getent/passwd/NAME` returns the UID, and `/getent/group/NAME` returns the GID.
     ///
-    /// The query is encoded as a file name so that an older version on the host reports a missing
-    /// file instead of failing.
+    /// The lookup takes the form of a file read for backward compatibility. An older binary on the
+    /// host would fail on an unknown type of request, but it simply reports this file as missing.
     pub(crate) const NUMBER_OF: &str = "/getent/";
     /// The prefix of a virtual file that resolves a UID or GID to its name. It is the reverse of
     /// `NUMBER_OF`.

@@ -21,8 +21,8 @@ const KINDS: [(u32, &str, MountKind); 16] = [
     (0x0bd0_0bd0, "lustre", MountKind::Network),
     (0x6573_5546, "fuse", MountKind::Program),
     (0x794c_7630, OVERLAY, MountKind::Disk),
-    // These are copy-on-write file systems. btrfs is not listed, because copy-on-write is disabled
-    // there for the write-ahead log.
+    // The remaining entries are copy-on-write file systems. btrfs needs no warning, because on
+    // btrfs the node disables copy-on-write for its write-ahead log.
     (0x2fc1_2fc1, "zfs", MountKind::Disk),
     (0xca45_1a4e, "bcachefs", MountKind::Disk),
     (0x0000_3434, "nilfs2", MountKind::Disk),

@@ -4,9 +4,9 @@
 //! value can never be interpreted as an option or a command.
 //!
 //! The container has only the `paxos` binary, and no shell. The image provides the binary, a
-//! ConfigMap provides the settings, and the kubelet starts the node. The controller manages only
-//! the files on the pod's volume. To do so it starts the agent, the same helper process that it
-//! uses on SSH hosts.
+//! ConfigMap provides the settings, and the kubelet starts the node. The controller (`paxos-ctl`)
+//! manages only the files on the pod's volume. It does so through the *agent*, a `paxos` helper
+//! process that it starts with `kubectl exec`.
 
 use super::protocol::AGENT;
 use super::reach::tunnel::TUNNEL;
@@ -54,8 +54,8 @@ impl Pod {
         options.into_iter().filter_map(|(name, value)| Some((name, value.as_ref()?)))
     }
 
-    /// Returns the start of a `kubectl` command to show to the user. It uses the form
-    /// `--option value`, which avoids shell quoting.
+    /// Returns the start of a `kubectl` command to show to the user. It uses `--option value`,
+    /// because `shell_words` would put quotes around `--option=value`.
     fn shown(&self) -> Vec<String> {
         let place = self.place().flat_map(|(name, value)| [format!("--{name}"), value.clone()]);
         [KUBECTL.to_owned()].into_iter().chain(place).collect()

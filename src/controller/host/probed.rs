@@ -119,8 +119,8 @@ pub struct Dialled {
     pub from: Option<IpAddr>,
     pub micros: u64,
     pub outcome: Outcome,
-    /// Whether an [`Outcome::Broken`] was caused by the loss of large packets. This is a field
-    /// because older controllers could not decode a new `Outcome` variant.
+    /// Whether an [`Outcome::Broken`] was caused by the loss of large packets. A separate `Outcome`
+    /// variant would be more natural, but older controllers could not decode it.
     #[serde(default)]
     pub loses_large_packets: bool,
 }

@@ -67,9 +67,10 @@ impl Identity {
             .or_else(|| pids()?.find(|pid| self.is_process(*pid)))
     }
 
-    /// Like [`Identity::find`], but returns the node itself and not its supervisor. A supervisor
-    /// also matches the identity, because it has the node's arguments, and the pid file contains
-    /// the supervisor's pid.
+    /// Like [`Identity::find`], but returns the node itself and not its supervisor.
+    ///
+    /// For a supervised node, `find` normally returns the supervisor. The supervisor has the node's
+    /// executable and arguments, and its pid is in the pid file.
     pub fn find_beneath(&self) -> Option<u32> {
         let mut beneath = pids()?.filter(|pid| self.is_process(*pid) && is_supervised(*pid));
         beneath.next().or_else(|| self.find())
@@ -95,8 +96,8 @@ impl Identity {
 
     /// Returns whether process `pid` is currently the node.
     ///
-    /// A zombie does not match, because it no longer has an executable. For another user's process,
-    /// only the command line is visible, so only the command line is checked.
+    /// A zombie does not match, because `/proc` shows no executable for it. For another user's
+    /// process, only the command line is visible, so only the command line is checked.
     pub fn is_process(&self, pid: u32) -> bool {
         if ps::IS_NEEDED {
             return ps::one(pid)
@@ -190,11 +191,11 @@ fn is_supervised(pid: u32) -> bool {
     words.next() == Some(SUPERVISED.as_bytes())
 }
 
-/// Returns the start time of a process in clock ticks since boot, or `None` if the process no
-/// longer exists.
+/// Returns the start time of a process in clock ticks since boot, or `None` if the process does not
+/// exist.
 pub(crate) fn began(pid: u32) -> Option<u64> {
-    // The start time is field 22 in proc_pid_stat(5). Count from the end of field 2, the command
-    // name in parentheses, because it may contain spaces.
+    // The start time is field 22 in proc_pid_stat(5). Field 2 is the command name in parentheses,
+    // which may contain spaces, so count the fields after the closing parenthesis.
     const FIELDS_BETWEEN: usize = 19;
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let (_, fields) = stat.rsplit_once(')')?;
@@ -257,8 +258,8 @@ fn words_of(pid: u32) -> Option<Vec<u8>> {
 /// older version, has no handler and would be killed by the signal.
 pub fn catches_hangup(pid: u32) -> bool {
     if ps::IS_NEEDED {
-        // macOS does not expose signal handlers. A node installs its handler first, so assume that
-        // it has done so after one second.
+        // macOS does not expose signal handlers. Installing the handler is the first thing that a
+        // node does, so assume that a process has it after running for one second.
         return ps::one(pid).is_some_and(|process| !process.age.is_zero());
     }
     hangup_is_in(pid, "SigCgt:")
@@ -358,7 +359,8 @@ mod tests {
         assert!(identity.is_process(ours.0.id()), "nobody was signalled");
     }
 
-    /// Like a deployment: starts the process and inspects it immediately.
+    /// A deployment inspects a process immediately after starting it, when `exec` may still be in
+    /// progress.
     #[test]
     fn a_process_that_becomes_the_node_just_now_is_the_node() {
         let (_folder, identity) = node();
@@ -368,8 +370,8 @@ mod tests {
         }
     }
 
-    /// A daemon calls `exec` twice at startup. To provoke that race, the test process calls `exec`
-    /// in an endless loop.
+    /// A daemon calls `exec` twice at startup, and must be recognised even in the middle of an
+    /// `exec`. To make that timing likely, the test process calls `exec` in an endless loop.
     #[cfg(target_os = "linux")]
     #[test]
     fn a_process_that_executes_its_program_again_stays_the_node() {

@@ -1,9 +1,9 @@
 //! Keeps copies of a cluster's current and previous `paxos` binaries in the controller's keys
 //! directory. The copies allow a rollback, and allow another controller to take over.
 //!
-//! Until its first upgrade or rollback, a cluster runs the binary of the controller that deploys
-//! it. Afterwards it is pinned to the binary that the last upgrade or rollback selected, regardless
-//! of which controller deploys. In both cases the previous binary is kept for a rollback.
+//! At first, `paxos-ctl deploy` installs the controller's own binary on the nodes. An upgrade or a
+//! rollback pins the cluster to a specific binary. From then on, every deployment installs the
+//! pinned binary, whatever the version of the controller.
 //!
 //! Each copy takes about 30 MB for each architecture.
 

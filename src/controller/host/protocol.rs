@@ -293,8 +293,8 @@ pub(crate) enum Answer {
     },
 }
 
-/// The agent's full response to a call: the `Answer`, and any listen addresses that the host does
-/// not have.
+/// The agent's full response to a call: the `Answer`, and the node's *missing addresses*. These are
+/// listen addresses whose IP is not assigned to the host.
 ///
 /// Protocol version 1 has no field for missing addresses. So each is encoded as a port conflict
 /// with a fake process that has pid 0 and the name "no such address". Older controllers simply

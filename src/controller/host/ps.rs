@@ -70,8 +70,9 @@ fn age(text: &str) -> Option<Duration> {
 /// Splits a command line printed by `ps` into NUL-terminated arguments.
 ///
 /// `ps` joins arguments with spaces, which is ambiguous if a path contains spaces. A node's
-/// arguments are only absolute paths, flags and subcommands. So a path is assumed to extend through
-/// the last word that contains a slash, before the next absolute path or flag.
+/// arguments are only absolute paths, flags and subcommands. So the line is first split before each
+/// word that starts with `/` or `--`. Within each part, a path ends at the last word that contains
+/// a slash. For example, `/opt/A B/paxos node` becomes `/opt/A B/paxos` and `node`.
 fn words(line: &str) -> Vec<u8> {
     let parts: Vec<&str> = line.split(' ').collect();
     let mut words = Vec::new();

@@ -13,12 +13,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The maximum total size of the votes that one surviving node reports, or that are sent to another
-/// survivor.
+/// The size limit for a list of votes that the controller fetches from a surviving node, or sends
+/// to one.
 ///
-/// Encoded in base64, this much data still fits in one frame between the controller and a host,
-/// with space for the rest of the message. Chosen entries beyond the contiguous chosen prefix come
-/// from a single catch-up response, so they take at most 1 MiB.
+/// Even in base64, a list of this size fits in one message between the controller and a host. The
+/// list also holds the chosen entries that follow a gap in the log. Those entries need at most 1
+/// MiB, because they all arrived in a single catch-up response.
 pub const VOTES_BYTES_MAX: usize = 8 << 20;
 
 /// A summary of a stopped node's write-ahead log.
@@ -29,12 +29,13 @@ pub struct Remains {
     /// The node's voter generation, which distinguishes this log from earlier logs of the same
     /// node.
     pub generation: Option<u64>,
-    /// Whether the node is fenced, which means that it may no longer vote.
+    /// Whether the node is fenced, which means that it is barred from voting.
     pub fenced: bool,
     /// The number of the newest membership configuration that the node knows to be chosen.
     pub configuration: u64,
-    /// The newest chosen configuration, encoded as a [`known_chosen`] vote. The vote's slot is the
-    /// first slot still in the log. Older versions omit this field or report slot 0.
+    /// The newest chosen configuration, wrapped in a vote by [`known_chosen`] for encoding. The
+    /// vote's slot field carries the first slot that is still in the log. Older versions omit
+    /// `members`, or set that slot to 0.
     #[serde(default)]
     pub members: Option<ByteBuf>,
     /// The end of the chosen prefix: all slots up to and including this one are chosen.
@@ -43,9 +44,9 @@ pub struct Remains {
     pub last: u64,
     /// The slots above `chosen` for which the node knows the chosen entry.
     pub learned: Vec<u64>,
-    /// The node's encoded votes for the slots above `chosen`. For a slot in `learned`, this holds
-    /// the chosen entry as a [`known_chosen`] vote instead. Older versions do not report the
-    /// entries of those slots.
+    /// The node's encoded votes for the slots above `chosen`. For a slot in `learned`, the list
+    /// holds the chosen entry instead, wrapped in a vote by [`known_chosen`]. Older versions omit
+    /// these chosen entries.
     pub votes: Vec<ByteBuf>,
     /// The slots whose votes were omitted from `votes` because of the size limit.
     pub left_out: Vec<u64>,

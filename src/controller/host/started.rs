@@ -39,8 +39,8 @@ impl Sums {
     fn now(paths: &NodePaths) -> io::Result<Sums> {
         let mut keys = names::KEY_FILES.map(in_keys).to_vec();
         let logins = names::LOGIN_FILES.map(in_keys);
-        // Skip the login files if they are empty, so that the checksum matches the one recorded by
-        // older controllers.
+        // Older controllers do not include the optional login files (Unix accounts and user CAs) in
+        // the checksum. Skip these files if they are empty, so that an old record still matches.
         if sum(paths, &logins)? != sum_of([Vec::new(), Vec::new()]) {
             keys.extend(logins);
         }

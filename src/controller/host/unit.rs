@@ -67,7 +67,8 @@ pub const FILES_MAX: u32 = 65_536;
 /// Binding a port below this value requires `CAP_NET_BIND_SERVICE`.
 const FIRST_FREE_PORT: u16 = 1024;
 
-/// Directories that the template hides from a node, but that may contain its data directory.
+/// Directories that the template's sandbox hides from a node. A data directory inside one of them
+/// needs an exception in the drop-in.
 const HOMES: [&str; 3] = ["/home", "/root", "/run/user"];
 const TEMPORARY: [&str; 2] = ["/tmp", "/var/tmp"];
 
@@ -136,8 +137,9 @@ WantedBy=multi-user.target
 
 /// The sandboxing options for nodes and sidecars.
 ///
-/// An old systemd blocks system calls that it does not know, such as `clone3`. They must fail with
-/// ENOSYS, because only then does glibc fall back to an older system call.
+/// An old systemd blocks system calls that it does not know, such as `clone3`. glibc can fall back
+/// to an older system call, but does so only on ENOSYS. So `SystemCallErrorNumber` makes blocked
+/// calls return that error.
 pub(crate) const HARDENING: &str = "
 NoNewPrivileges=yes
 CapabilityBoundingSet=

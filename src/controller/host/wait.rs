@@ -34,9 +34,9 @@ pub(crate) fn comes_true(limit: Duration, every: Duration, mut look: impl FnMut(
     poll_until(limit, every, || Ok::<_, ()>(look().then_some(()))) == Ok(Some(()))
 }
 
-/// How long a step that changes the cluster may keep waiting after a stop signal. This is enough
-/// for a node with a small store to restart, and well below the stop timeout of a process
-/// supervisor.
+/// How long a step that changes the cluster may keep waiting after a stop signal. This is long
+/// enough for a node with little data to restart. It is also short enough for the controller to
+/// exit before a process supervisor would follow up with SIGKILL.
 pub(crate) const STOP_GRACE: Duration = Duration::from_secs(10);
 
 /// A stop signal received during the current controller run.

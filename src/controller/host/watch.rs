@@ -1,9 +1,8 @@
-//! Reports the progress of operations on individual hosts.
+//! Reports the progress of operations on individual hosts, for display to the operator.
 //!
-//! The controller announces each deployment step separately. These reports add detail within a
-//! step, which may involve several hosts at once or an upload that takes minutes. The reports are
-//! only informational. They are sent from several threads, and a callback must not block waiting
-//! for a later report.
+//! One deployment step may involve several hosts at once, or an upload that takes minutes. These
+//! reports show what is happening within such a step. The callbacks run on the threads that do the
+//! work, so a callback must never wait for a later report.
 
 use std::fmt;
 use std::sync::Arc;

@@ -93,11 +93,12 @@ pub fn become_daemon(pid_file: &Path, command: &[OsString]) -> io::Error {
 }
 
 fn join_parent() -> rustix::io::Result<()> {
-    // An orphan is a child of init, which may have no process group.
+    // If the parent has exited, the new parent is init. Give up in that case, because init may have
+    // no process group to join.
     let parent =
         rustix::process::getppid().filter(|parent| !parent.is_init()).ok_or(Errno::PERM)?;
-    // A process group outside this pid namespace is reported as 0. rustix does not allow that
-    // value, so use nix for this call.
+    // `getpgid` returns 0 for a process group outside this pid namespace. rustix cannot represent
+    // that result, so use the nix crate for this call.
     let group = nix::unistd::getpgid(Some(nix::unistd::Pid::from_raw(parent.as_raw_pid())));
     let group = group.map_err(|errno| Errno::from_raw_os_error(errno as i32))?;
     rustix::process::setpgid(None, rustix::process::Pid::from_raw(group.as_raw()))

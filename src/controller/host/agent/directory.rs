@@ -74,8 +74,8 @@ fn hindrance(paths: &NodePaths, nearest: &Path) -> Option<String> {
                     system::ACCOUNT
                 ));
             }
-            // Skip the data directory and its default parent (`system::STATE`), because a
-            // deployment makes both accessible.
+            // The account must be able to enter every ancestor of the data directory. Skip the data
+            // directory itself and `system::STATE`, because a deployment fixes their modes.
             let above = nearest.ancestors().skip(usize::from(nearest == paths.directory));
             let above = above.filter(|path| *path != Path::new(system::STATE));
             let closed = above.into_iter().find(|path| !may_enter(path, account))?;
@@ -86,8 +86,8 @@ fn hindrance(paths: &NodePaths, nearest: &Path) -> Option<String> {
 
 /// Returns whether `account`, which runs the nodes, may enter the directory `path`.
 ///
-/// As root, this runs `test -x` as that account, because the kernel checks more than the mode bits.
-/// Without root, or if the account does not exist yet, only the mode bits are checked.
+/// If this process is root, it runs `test -x` as the account, so that ACLs are checked too.
+/// If this process is not root, or the account does not exist yet, only the mode bits are checked.
 fn may_enter(path: &Path, account: Option<Account>) -> bool {
     match account {
         Some(Account { user, group }) if rustix::process::geteuid().is_root() => {

@@ -47,8 +47,10 @@ impl Disk {
     }
 }
 
-/// A scratch file, removed on drop. It is not unlinked earlier because some file systems do not
-/// sync unlinked files. So a killed check leaves it behind, and the next check removes it.
+/// A scratch file, removed on drop.
+///
+/// Unlinking the file right after opening it would guarantee cleanup, but would spoil the
+/// measurement: some file systems skip fsync for unlinked files.
 struct Scratch {
     file: File,
     name: String,

@@ -56,8 +56,8 @@ pub(crate) fn settle_node_key(paths: &NodePaths) -> Result<(), HostError> {
 /// A placeholder file that reserves space in the keys directory.
 ///
 /// If the disk is full, the file is deleted to make space for a new trust bundle (the CA keys and
-/// revocations), so that revocations still reach the node. The space must also hold the node's own
-/// second copy of the bundle.
+/// revocations), so that revocations still reach the node. The reserve must be large enough for two
+/// copies of the bundle, because the node saves its own copy.
 const RESERVE: &str = ".reserve";
 const RESERVE_BYTES: usize = 256 << 10;
 

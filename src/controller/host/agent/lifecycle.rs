@@ -54,8 +54,8 @@ impl Service for NodePaths {
 
     fn install_unit(&self, systemd: &Systemd) -> io::Result<bool> {
         let Some(cluster) = cluster_of(self) else { return Ok(false) };
-        // Use the binary's real path instead of the symlink to the current version. The `unit`
-        // module explains why.
+        // Pin the unit to the current version's real path, so that a crash or a reboot during a
+        // later deployment does not upgrade the node by accident.
         let (executable, directory, listen) = (&system::current()?, &self.directory, &self.listen);
         systemd.install(&systemd::Service { cluster, directory, listen, executable })
     }
@@ -67,8 +67,8 @@ impl Service for NodePaths {
     fn daemon(&self) -> io::Result<Daemon> {
         let account = system::account_of(&self.layout)?.or_else(|| ownership::runs_as(self));
         if let Some((cluster, account)) = cluster_of(self).zip(account) {
-            // This lets the host's Unix accounts connect to the node locally. Ignore a failure (for
-            // example, a read-only `/run`), because the node can still serve the cluster.
+            // Create the directory for the socket that the host's Unix users connect to. Ignore a
+            // failure (such as a read-only `/run`), because the node also works without the socket.
             let _only_for_accounts = system::open_to_accounts(cluster, account);
         }
         Ok(Daemon {

@@ -68,8 +68,8 @@ pub(crate) fn find(
     };
     let held = match running {
         None => held(&paths.listen, &paths.node),
-        // For a running node, ports are checked only if `files` includes its settings file, as it
-        // does when planning a deployment.
+        // A running node holds its current ports, so check only the new ports. The current ports
+        // come from the settings file, so the check is skipped if `files` omits that file.
         Some(_) => listens_on(paths, settings_at.and_then(|at| files[at].as_deref()))
             .map_or_else(Vec::new, |now| held_elsewhere(&paths.listen, &now, &paths.node)),
     };

@@ -83,11 +83,11 @@ struct Agent {
 }
 
 impl Agent {
-    /// Renews the host locks while a call is in progress, because the controller cannot send
-    /// renewals then.
+    /// Renews the locks that keep other controllers off this host, but only during a call. The
+    /// controller cannot send a renewal while it waits for a response.
     ///
-    /// Between calls, renewal is left to the controller. This lets the locks expire if the
-    /// controller has died but its connection still appears open.
+    /// Between calls, the controller must renew the locks itself. So the locks expire if the
+    /// controller has died, even if its connection still appears open.
     fn keep_renewing(&self, ended: Receiver<()>) {
         while let Err(RecvTimeoutError::Timeout) = ended.recv_timeout(RENEW_EVERY) {
             if self.works.load(Ordering::Relaxed) {

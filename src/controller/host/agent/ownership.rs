@@ -1,11 +1,12 @@
 //! Keeps an unprivileged user's cluster usable after `paxos-ctl` has run under `sudo`.
 //!
-//! The user could not manage files or node processes that belong to root. So root starts such a
-//! node as the owner of its data directory, and transfers the files that it created to that owner.
+//! If that run left files or node processes that belong to root, the user could not manage them
+//! afterwards. So when `paxos-ctl` runs as root, it starts each node as the owner of the node's
+//! data directory, and changes the owner of new files to that user.
 //!
-//! Security invariant: root must never change the owner of a file that has a second hard link or is
-//! reached through a symlink. So only directories and regular files with a single link are changed,
-//! always through an open file descriptor.
+//! The user must not be able to take over a system file by placing a link to it in the directory.
+//! So symlinks are never followed, and files with more than one hard link are skipped. The owner is
+//! always changed through an open file descriptor.
 
 use crate::controller::host::process::user_of;
 use crate::controller::host::system::{home_of, user_name};

@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 pub(crate) fn held(listen: &[String], node: &str) -> Vec<PortHolder> {
     let in_use = |address: &SocketAddr| match TcpListener::bind(address) {
         Err(error) if error.kind() == ErrorKind::AddrInUse => true,
-        // Only root may bind ports below 1024, so look into the kernel's table instead.
+        // Without root, `bind` cannot test a port below 1024. Read `/proc/net/tcp` instead.
         Err(error) if error.kind() == ErrorKind::PermissionDenied => {
             !listening(address.port()).is_empty()
         }
@@ -64,9 +64,10 @@ fn address_of(text: &str) -> Option<SocketAddr> {
     text.parse().ok().or_else(local)
 }
 
-/// Finds a node named `node` that runs as the user who listens on `port`, and returns its pid and
-/// process name. This is the fallback for another user's process, whose file descriptors cannot be
-/// read.
+/// Guesses which process listens on `port`, and returns its pid and process name.
+///
+/// This is the fallback for another user's process, whose file descriptors cannot be read. It finds
+/// the user who owns the socket, and searches that user's processes for a node named `node`.
 fn hidden(port: u16, node: &str) -> Option<(u32, String)> {
     let users: Vec<u32> = listening(port).into_iter().map(|(_, user)| user).collect();
     let is_it = |pid: &u32| {

@@ -2,8 +2,8 @@
 //! surviving nodes.
 //!
 //! The node's own binary reads the whole log in a child process, without changing it. The child
-//! runs as the node's account, which wrote the log and so needs no extra permissions. Reading takes
-//! about as long as starting the node.
+//! does not need root, and runs as the node's account, which owns the log. Reading takes about as
+//! long as starting the node.
 
 use crate::controller::host::error::HostError;
 use crate::controller::host::reach::pipe::{Complaints, Inlet};

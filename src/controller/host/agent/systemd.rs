@@ -136,8 +136,8 @@ impl Systemd {
 
     /// Enables and starts the unit, and returns the pid once the process matches `identity`.
     ///
-    /// The pid is also returned if the process has already exited, because the caller can find the
-    /// reason in the service's log.
+    /// A process that starts and then exits is not an error here, and its pid is still returned.
+    /// The caller can find the reason for the exit in the service's log.
     pub(crate) fn launch(&self, name: &str, changed: bool, identity: &Identity) -> io::Result<u32> {
         let before = self.show(name)?;
         if changed || before.stale {
@@ -381,9 +381,9 @@ esac
         fn new() -> FakeSystemd {
             let folder = tempfile::tempdir().unwrap();
             let path = |name: &str| folder.path().join(name);
-            // Copy executables in a child process. If this process opened one for writing, a child
-            // forked by another test could inherit the descriptor, and executing the file would
-            // fail.
+            // Copy executables with the `install` command. If this process wrote the file itself, a
+            // child forked by another test could inherit the open descriptor. Executing the file
+            // would then fail with "Text file busy".
             let paths = |source: &Path, name: &str| {
                 let mut install = Command::new("install");
                 let placed = install.args(["-m", "755"]).arg(source).arg(path(name)).status();

@@ -189,8 +189,8 @@ fn serve(
     runtime.shutdown_background();
 }
 
-/// The running test listeners, by node name. A global is sufficient because this process serves
-/// only one controller and exits with it.
+/// The running test listeners, by node name. One global map is enough, because this process never
+/// serves more than one `paxos-ctl` command.
 static LISTENERS: Mutex<BTreeMap<String, TestListener>> = Mutex::new(BTreeMap::new());
 
 fn listeners() -> MutexGuard<'static, BTreeMap<String, TestListener>> {

@@ -200,8 +200,9 @@ mod tests {
         dialled[0].clone()
     }
 
-    /// Dials through a proxy that stops forwarding at the first large packet. At that point the
-    /// proxy calls `then` with the client's connection.
+    /// Dials a test listener through a proxy that simulates an MTU problem. At the first large
+    /// packet, the proxy stops forwarding, and passes the client's connection to the callback
+    /// `then`.
     fn through_narrow_proxy(then: fn(&TcpStream)) -> Dialled {
         let listen = [free_address().0];
         let listener = TestListener::open(&listen, "n2", "c", &[caller().unwrap()]).unwrap();
@@ -317,7 +318,7 @@ mod tests {
 
     #[test]
     fn an_address_of_another_machine_cannot_be_listened_on() {
-        // An address that is reserved for documentation.
+        // This address is reserved for documentation, so the test machine does not have it.
         let listen = ["192.0.2.1:7022".to_owned()];
         assert!(TestListener::open(&listen, "n2", "c", &[]).is_err());
     }

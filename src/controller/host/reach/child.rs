@@ -2,16 +2,16 @@
 //!
 //! A terminal sends SIGINT to the whole foreground process group, which would kill `ssh` in the
 //! middle of a deployment step. So each child is started through a short shell script that ignores
-//! SIGINT. That setting survives `exec`, and OpenSSH respects it.
+//! SIGINT. The signal stays ignored after `exec`, and OpenSSH does not override that.
 //!
-//! A separate process group would also avoid the signal, but a background group is stopped when it
-//! reads from the terminal. The `ssh` that we start never prompts (see [`login`](super::login)),
-//! but the `ssh` for a jump host may, and a security key may need its PIN.
+//! A separate process group would also avoid the signal, but the child could then not read from the
+//! terminal. It may need to: although our own `ssh` never prompts (see [`login`](super::login)),
+//! the `ssh` for a jump host may, and a security key may need its PIN.
 //!
 //! A child normally does not outlive this process. It exits when its standard input closes, and
 //! [`end_all`] kills all registered children immediately. The exception is the `ssh` that tests
-//! whether a host allows forwarding. It may take up to 20 seconds to finish its login, even after
-//! this process has exited, because sshd penalises a client that disconnects before logging in.
+//! whether a host allows forwarding. sshd penalises a client that disconnects before logging in. So
+//! this `ssh` gets up to 20 seconds to finish its login, even after this process has exited.
 
 use crate::controller::host::wait::poll_until;
 use rustix::process::{Pid, Signal, kill_process};

@@ -1,7 +1,7 @@
 //! Builds the `ssh` command lines for logging in to a host's sshd.
 //!
-//! The mandatory options come first on the command line, and OpenSSH uses the first value given for
-//! an option. So an inventory cannot disable host key checking, as many Ansible inventories try to.
+//! Many Ansible inventories disable host key checking, which must have no effect here. OpenSSH uses
+//! the first value given for an option, so the mandatory options come first on the command line.
 //! All other options come from the operator's own configuration.
 
 use super::child::{Tethered, deaf};
@@ -71,8 +71,9 @@ impl Login {
         self.words_with(&[])
     }
 
-    /// Like [`Login::words`], but enables connection sharing (`ControlMaster`). Sharing avoids
-    /// extra logins at a bastion, whose sshd starts rejecting them when ten are in progress.
+    /// Like [`Login::words`], but enables connection sharing (`ControlMaster`). Sharing reduces the
+    /// number of logins at a bastion. By default, sshd starts to drop connections when ten logins
+    /// are in progress.
     pub fn words_of_master(&self) -> Vec<OsString> {
         match control_path() {
             Some(path) => self.words_with(&["-o", "ControlMaster=auto", "-o", &path]),
@@ -115,9 +116,9 @@ impl Login {
 
     /// Returns a `ProxyCommand` that connects to `%h:%p` through this host.
     ///
-    /// All other `%` tokens are escaped, so that the outer `ssh` does not expand them. Tokens in
-    /// the inventory's arguments, such as in a bastion's `ProxyCommand`, must refer to this host
-    /// and not to the final target.
+    /// The inventory's arguments may contain their own `%` tokens, for example in a bastion's
+    /// `ProxyCommand`. Those tokens refer to this host. They are escaped, because the `ssh` that
+    /// runs the returned command would otherwise replace them with the final target.
     pub fn proxy_command(&self) -> Vec<String> {
         self.forwarding(&[])
     }

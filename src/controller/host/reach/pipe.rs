@@ -177,8 +177,8 @@ impl Complaints {
     /// Waits briefly for the rest of the standard error of a process that has exited.
     ///
     /// The wait needs a timeout because a child of that process may keep the pipe open. For
-    /// example, the `ssh` for a jump host keeps running while the target host is unreachable, if it
-    /// receives no SIGHUP or ignores it (as under `nohup`).
+    /// example, `ssh` starts a second `ssh` for a jump host. If the target is unreachable, the
+    /// second process can outlive the first, especially under `nohup`, where it ignores SIGHUP.
     pub(crate) fn finish(&self) {
         let _ended_or_too_late = self.end.recv_timeout(LAST_WORDS_LIMIT);
     }

@@ -129,8 +129,8 @@ impl PodHost {
                 Some(_) => "the same process still runs".to_owned(),
                 None => format!("its container does not run {PROGRAM} node --config {SETTINGS}"),
             };
-            // Give up if nothing changes. The connection may have failed before the stop signal was
-            // sent.
+            // Give up if the container stays reachable but no new node process appears. For
+            // example, the stop request may have been lost, so that the old node keeps running.
             if unchanged_since.get_or_insert_with(Instant::now).elapsed() > STOP_LIMIT {
                 Err(failed(&last))
             } else {

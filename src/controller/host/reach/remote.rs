@@ -35,8 +35,8 @@ use std::time::{Duration, Instant};
 /// operator should not have to wait for a timeout each time.
 const TRY_AGAIN_AFTER: Duration = Duration::from_secs(5);
 
-/// How long releasing a host lock waits for the connection, which may be busy with a call for
-/// another node.
+/// The timeout for releasing a host lock. The release has to wait if the connection is busy with a
+/// call for another node.
 const RELEASE_LIMIT: Duration = Duration::from_secs(2);
 
 /// The polling interval while waiting for the connection to become free.
@@ -50,8 +50,8 @@ pub struct RemoteHost {
     /// A separate session for sidecar calls, and the path of the binary that it runs. A sidecar's
     /// binary may differ from a node's.
     sidecar: Mutex<Option<(PathBuf, Session)>>,
-    /// The locks that this process holds on the host, by node data directory. A new connection
-    /// reacquires them before any other call.
+    /// The host locks (which exclude other controllers) that this process holds, by node data
+    /// directory. A new connection reacquires them before any other call.
     holders: Mutex<BTreeMap<PathBuf, (NodePaths, LockOwner)>>,
     /// The time and error of the last connection attempt, if it failed.
     failed: Mutex<Option<(Instant, ConnectError)>>,
@@ -211,8 +211,9 @@ impl RemoteHost {
                 }
                 _ => Err(ConnectError::new("its program is not installed", "deploy again")),
             };
-            // All logins to a host share one SSH connection, which closes when the first login
-            // exits. So keep this session open only if another task follows immediately.
+            // Later sessions to this host may be multiplexed over this session's SSH connection,
+            // and would break when it closes. So close it now, unless another sidecar task follows
+            // immediately.
             if !matches!(about.action, Task::Prepare { .. } | Task::Install { reload: false, .. }) {
                 *session = None;
             }
@@ -251,8 +252,8 @@ impl RemoteHost {
         self.holders.lock().expect("no holder of this lock panics")
     }
 
-    /// Records a lock so that it is reacquired after reconnecting. `was_held` is false if the host
-    /// had no agent yet, so that no lock file was written.
+    /// Records a lock so that it is reacquired after reconnecting. `was_held` is false if the lock
+    /// file has not been written, because the host has no agent yet.
     fn note_held(&self, paths: &NodePaths, holder: &LockOwner, was_held: bool) {
         // Clear `force`, so that reconnecting never takes the lock from another controller.
         let comes_again = holder.comes_again || was_held;
@@ -271,8 +272,8 @@ impl RemoteHost {
         Ok(answer.unwrap_or(Answer::Held(None)))
     }
 
-    /// Renews the lock if the connection is open and idle. During a call the agent renews the lock
-    /// itself, and without a connection no lock is held.
+    /// Renews the lock if the connection is open and idle. If the connection is busy with a call,
+    /// the agent renews the lock itself. If it is closed, the lock has already been released.
     fn renew(&self, call: &Call) -> Result<Answer, HostError> {
         if let Ok(mut session) = self.session.try_lock() {
             Session::ask(&mut session, call)?;

@@ -21,13 +21,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// The default timeout for a call. The slowest call waits for a node to exit, and that wait has its
-/// own timeout.
+/// The default timeout for a call. It must exceed the time that the agent waits for a node to exit.
 const CALL_LIMIT: Duration = Duration::from_secs(60);
 
-/// The timeout for calls that only inspect, signal or lock. The slowest of them computes an
-/// executable's checksum. The timeout is short so that a hung host cannot delay a key revocation
-/// for long.
+/// The timeout for quick calls, which only inspect, signal or lock. The slowest of them computes an
+/// executable's checksum. Revoking a key makes such calls on every host, so a long timeout would
+/// let one hung host delay the revocation.
 const LOOK_LIMIT: Duration = Duration::from_secs(15);
 
 /// How long to retry a login that the sshd rejected because too many logins were in progress.

@@ -25,8 +25,8 @@ const WAIT_LIMIT: Duration = Duration::from_secs(20);
 
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// The files that the controller sends. The certificate is last, so a sidecar that has loaded it
-/// has loaded the others.
+/// The files that the controller sends, in the order in which they are written. The certificate is
+/// last, so once a sidecar reports the new certificate, it has also loaded the other files.
 const SENT: [&str; 3] = [SSH_CONFIG, KNOWN_HOSTS, CERTIFICATE];
 
 pub(crate) fn answer(
@@ -187,16 +187,18 @@ fn not_working(paths: &SidecarPaths, what: &str) -> Failure {
     Failure::new(Code::Internal, message, service::log_hint(paths))
 }
 
-/// What a sidecar reports once it uses the installed files.
+/// The values that a sidecar's status report should show once it has loaded the installed files.
 struct Expected {
-    /// The minimum number of key reloads. `None` if the sidecar did not respond beforehand.
+    /// The minimum value of the sidecar's counter of key reloads. `None` if the counter could not
+    /// be read before the installation.
     reloads: Option<u64>,
     certificate: Option<Certificate>,
     tls_checksums: Vec<(&'static str, i64)>,
 }
 
 impl Expected {
-    /// Describes what a running sidecar has yet to confirm. Returns `None` if nothing is missing.
+    /// Compares `report` with the expected values. Returns a description of the first mismatch, or
+    /// `None` if the sidecar is up to date.
     fn missing_in(&self, report: Option<Report>) -> Option<String> {
         let Some(report) = report else {
             let why = "it is running but does not respond, so it may still use old certificates";
@@ -229,8 +231,8 @@ fn wait_for_reload(paths: &SidecarPaths, expected: &Expected) -> Result<(), Fail
     missing.map_or(Ok(()), |what| Err(not_working(paths, &what)))
 }
 
-/// Waits until the sidecar has connected to a node. This does not require the cluster to have a
-/// quorum, because that does not depend on the sidecar.
+/// Waits until the sidecar has connected to a node. It does not wait for a quorum, because a
+/// cluster outage does not mean that the sidecar was installed incorrectly.
 fn wait_for_node(paths: &SidecarPaths) -> Result<(), Failure> {
     let mut trouble = None;
     let look = || match Report::of(paths) {

@@ -21,9 +21,8 @@ pub(crate) const SUPERVISED_SIDECAR: &str = "become-sidecar";
 
 /// The prefix of a comment in the settings file that gives the Unix group of the sockets.
 ///
-/// The comment is still written for compatibility with versions up to 0.4.0. They read the group
-/// only from this comment, and they restart a sidecar whose settings file differs from the file
-/// that they would write.
+/// Versions up to 0.4.0 need the comment for two reasons. It is their only record of the group. And
+/// without it, they would consider the settings file outdated and restart the sidecar.
 pub(crate) const GROUP_NOTE: &str = "# The sockets belong to the group ";
 
 /// Maps file names to file contents.
@@ -154,7 +153,8 @@ pub(crate) struct CopyState {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CaWarning {
     pub(crate) message: String,
-    /// False if only some of the clients that depend on the certificate may be refused.
+    /// True if the sidecar refuses every client whose chain includes this CA certificate. False if
+    /// it refuses only chains that exceed the certificate's path length limit.
     pub(crate) refuses_all: bool,
 }
 

@@ -1,4 +1,7 @@
-//! Finds the certificates in a sidecar's client CA file whose clients the sidecar refuses.
+//! Checks the CA file with which a sidecar verifies the TLS certificates of etcd clients.
+//!
+//! A CA certificate can have a restriction, such as a path length limit, that makes the sidecar
+//! refuse clients of that CA. This module produces a warning for each such certificate.
 
 use super::call::{CaWarning, SidecarState};
 use super::copies::CLIENT_CA;

@@ -57,7 +57,8 @@ fn expiry(name: &str, file: &Pem) -> Option<u64> {
     }
 }
 
-/// Fails if the installed copy `name` can be used now and its replacement `new` cannot.
+/// Prevents replacing a working certificate file with an unusable file. `name` is the installed
+/// copy, and `new` is its replacement.
 fn check_replacement(paths: &SidecarPaths, name: &str, new: &Pem) -> Result<(), String> {
     let kind = if name == CERT { CertificateFile::Server } else { CertificateFile::ClientCas };
     Pem::read(&paths.file(name)).map_or(Ok(()), |old| kind.check_replacement(&old, new))
@@ -138,8 +139,8 @@ pub(super) fn replace(paths: &SidecarPaths, setup: &Setup, contents: &Contents) 
     if setup.copies.is_empty() {
         return Ok(());
     }
-    // The sidecar's account must not own the list of sources. Otherwise it could edit the list and
-    // make root copy any file for it.
+    // Root copies every file in the list of sources to where the sidecar can read it. So the
+    // sidecar's account must not own the list, or it could add a file such as `/etc/shadow`.
     Confined::open_own(&paths.settings_directory())?.write(
         SOURCES,
         &serde_json::to_vec(&setup.copies)?,

@@ -17,8 +17,10 @@ use std::path::{Path, PathBuf};
 pub(crate) const ACCOUNT: &str = "paxos-sidecar";
 
 pub(crate) const SETTINGS: &str = "sidecar.yaml";
-/// The file that holds a [`GroupRecord`](super::call::GroupRecord). It is named like a temporary
-/// copy of the settings file, so that older releases also delete it when they remove the sidecar.
+/// The file that records the sidecar's Unix group, as a [`GroupRecord`](super::call::GroupRecord).
+///
+/// Older releases do not know this file, but must delete it when they remove the sidecar. They
+/// delete temporary files named `.sidecar.yaml.*`, so the name follows that pattern.
 pub(crate) const GROUP_RECORD: &str = ".sidecar.yaml.group";
 pub(crate) const SSH_CONFIG: &str = "ssh_config";
 pub(crate) const KNOWN_HOSTS: &str = "known_hosts";

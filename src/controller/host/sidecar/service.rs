@@ -56,8 +56,8 @@ pub(crate) fn restart(paths: &SidecarPaths, setup: &Setup) -> io::Result<()> {
     }
     let sidecar = Sidecar { paths, group: group_name(setup), account };
     let directory = Confined::open_own(&paths.settings_directory())?;
-    // For the same reason, check for free disk space by writing a test file. If a crash leaves the
-    // file behind, it is deleted when the sidecar is removed.
+    // Check for free disk space before stopping the sidecar, by writing a test file. If a crash
+    // leaves the file behind, it is deleted when the sidecar is removed.
     let trial = format!(".{SETTINGS}.room");
     if paths.identity().find().is_some() {
         directory.write(&trial, &vec![0; ROOM_BYTES], 0o600)?;
@@ -65,8 +65,9 @@ pub(crate) fn restart(paths: &SidecarPaths, setup: &Setup) -> io::Result<()> {
     }
     let changes_group = read_settings(paths)?.changes_group(setup);
     service::stop(&sidecar)?;
-    // Members of the previous group may have kept the token. The new token stays private until
-    // its group is recorded, so an interrupted run cannot reveal it to an unrecorded group.
+    // Replace the access token if the Unix group changes, because members of the old group may have
+    // copied it. The new group gets read access only after `write_settings` has recorded that
+    // group. So even after an interruption, the next deployment knows who may have read the token.
     let makes_token = if directory.has(TOKEN)? { changes_group } else { setup.needs_token };
     if makes_token {
         let token = hex(&rand::rng().random::<[u8; 32]>());

@@ -1,23 +1,27 @@
 //! Builds hints: the part of an error message that tells the user what to do next.
 //!
 //! A command in a hint should work when the user pastes it, so it needs the flags that this process
-//! was started with. The code that creates the hint does not know those flags. The CLI therefore
-//! records them in a global [`Invocation`], and a [`Command`] adds them when it is formatted. The
-//! macros `ctl_hint!` and `paxos_hint!` format a hint that contains commands. The result is never
-//! parsed again, so it may safely contain keys and paths.
+//! was started with, such as `-i my.yaml`. The code that creates the hint does not know those
+//! flags. The CLI therefore records them in a global [`Invocation`], and a [`Command`] adds them
+//! when it is formatted. There are two ways to put a command in a hint:
 //!
-//! Nodes and agents (the remote helpers of `paxos-ctl`) do not know the user's flags. They send
-//! each hint as one string, with its commands in double quotes or backticks, and [`decode`] adds
-//! the flags on the user's side. Because such a hint is parsed, it must never contain a key.
+//! * Code in the user's own process calls `ctl_hint!` or `paxos_hint!`. The resulting text is never
+//!   parsed again, so it may contain user data such as keys and paths.
+//! * Nodes and agents (the remote helpers of `paxos-ctl`) do not know the user's flags. They put
+//!   each command in double quotes or backticks. On the user's side, [`decode`] finds the quoted
+//!   commands and adds the flags. Such a hint must never contain a key from the store, because
+//!   `decode` could mistake the key for a command.
 //!
-//! `tests/tidy.rs` checks that every command in a hint is written in one of these two forms.
+//! `tests/tidy.rs` checks that every command in a hint is written in one of these two ways.
 
 use std::fmt;
 use std::sync::{Mutex, PoisonError};
 
-/// Formats a hint, replacing each `{}` with a `paxos-ctl` command. The text and the commands
-/// capture variables as in `format!`, and `+` appends an operand to a command: `ctl_hint!("{name}
-/// is down: {}", "start" + node.name)`.
+/// Formats a hint. The first argument is the text, and each further argument is a `paxos-ctl`
+/// command that replaces one `{}`. All these strings can capture variables, as in `format!`.
+/// `+ value` appends an operand to a command.
+///
+/// For example, `ctl_hint!("run {}", "start" + node.name)` gives `run paxos-ctl start node1`.
 macro_rules! ctl_hint {
     ($($parts:tt)+) => { hint!(Ctl, $($parts)+) };
 }

@@ -2,9 +2,9 @@
 //!
 //! Some values are deliberately not configurable:
 //!
-//! * Values that all nodes must agree on: the size of the slot window, and the lifetime of sessions
-//!   and request ids.
-//! * Values where a wrong choice could lose data or would only reduce speed: when records are
+//! * Values that all nodes must agree on: how many log slots may be in flight, and the lifetime of
+//!   sessions and request ids.
+//! * Values that could only be changed for the worse, losing either data or speed: when records are
 //!   synced, and the sizes of frames, windows and batches.
 //! * Values that are derived from measured latency.
 
@@ -52,8 +52,8 @@ impl Definition {
         self.reloads && self.key.starts_with("ssh.")
     }
 
-    /// Returns whether the effective value comes from the replicated log. The node then uses this
-    /// setting only to report a mismatch with the log.
+    /// Returns true for the quorum sizes. A node takes the real sizes from the replicated log. It
+    /// only compares these settings with the log, and reports any mismatch.
     pub fn is_only_compared(&self) -> bool {
         self.key.starts_with("quorum.")
     }

@@ -71,8 +71,8 @@ impl Problem {
 pub struct Environment {
     /// The environment variables whose names begin with `PAXOS_CFG__`.
     pub variables: Vec<(String, String)>,
-    /// The host name. It is `None` when a file is only being validated, which may happen on a host
-    /// that is not one of the file's nodes.
+    /// The host name, by which a node finds its own entry in the member list. It is `None` for
+    /// `paxos config check`, because that command may run on a machine outside the cluster.
     pub host: Option<String>,
     /// The memory available to the process, in bytes, or `None` if unknown.
     pub memory: Option<u64>,

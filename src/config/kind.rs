@@ -138,12 +138,12 @@ impl Kind {
         Ok(())
     }
 
-    /// Parses a scalar and stores it in `settings`. The error is a message as for `read`, or `None`
-    /// if the generic message for a value of the wrong type is enough.
+    /// Parses a scalar and stores it in `settings`. `Err(Some(_))` holds a specific error message.
+    /// `Err(None)` tells the caller to use its generic message for a value of the wrong type.
     fn read_text(&self, text: &str, settings: &mut Settings) -> Result<(), Option<String>> {
         match self {
             Kind::Name(field) => *field(settings) = name(text).ok_or(None)?,
-            // A zone name cannot contain commas, because they separate the items of a zone list.
+            // Replace commas with spaces, because commas separate the items of a zone list.
             Kind::Zone(field) => *field(settings) = text.replace(',', " ").trim().to_owned(),
             Kind::Id(field) => *field(settings) = id(text).ok_or(None)?,
             Kind::Path(field) => *field(settings) = crate::files::home_path::resolved(text),
@@ -211,13 +211,14 @@ impl Kind {
         }
     }
 
-    /// Returns the setting's value in a form that older versions also accept. `written` is the
-    /// user's text, which has already been parsed into `settings`. If older versions accept that
-    /// text, it is returned unchanged, so that existing settings files stay the same.
+    /// Returns the setting's value in a form that older releases of the node can also parse.
+    ///
+    /// `written` is the user's text, which has already been parsed into `settings`. It is returned
+    /// unchanged if older releases accept it, so that existing settings files stay the same.
     pub(super) fn portable(&self, written: &str, settings: &mut Settings) -> String {
         let is_one_of = |words: &[&str]| words.iter().any(|w| written.eq_ignore_ascii_case(w));
         let is_portable = match self {
-            // Always reformat these types: a count, for example, may be written as `1e+06`.
+            // Always reformat these types, so that a count such as `1e+06` becomes `1000000`.
             Kind::Count(..) | Kind::Zone(_) | Kind::Quotas | Kind::Rates => false,
             Kind::Size(..) => {
                 let unit = written.trim_start_matches(|c: char| c.is_ascii_digit()).trim_start();

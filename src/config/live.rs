@@ -1,9 +1,10 @@
 //! Reloads the settings of a running node, on request and whenever the settings file changes. A new
 //! file is applied completely or not at all.
 //!
-//! A watcher thread polls the file, so no other thread blocks on the disk unless a user requests a
-//! reload or a comparison. The watcher compares the file's contents, which detects both an ordinary
-//! write and the swap of the `..data` symlink by which Kubernetes updates a ConfigMap.
+//! A dedicated watcher thread polls the file. Other threads read the file only when a user runs
+//! `paxos config reload` or `paxos config diff`. The watcher detects changes by comparing the
+//! file's contents. This also works for a Kubernetes ConfigMap, which is updated by swapping the
+//! symlink `..data`.
 //!
 //! To avoid loading a half-written file, a change is applied only after two consecutive reads
 //! return the same bytes. This rule also holds for a requested reload.
@@ -25,8 +26,8 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// time than this.
 const RELOAD_PAUSE: Duration = Duration::from_millis(500);
 
-/// How many times a requested reload reads a file that keeps changing before it gives up. These
-/// reads span three seconds, which is less than the usual request timeout.
+/// The maximum number of reads during a requested reload. If the file is still changing after that,
+/// the reload fails. The reads take three seconds in total, less than the usual request timeout.
 const RELOAD_LOOKS_MAX: u32 = 7;
 
 #[expect(clippy::disallowed_methods, reason = "the pause between two looks at the file")]
@@ -144,7 +145,8 @@ impl LiveSettings {
     /// Like [`LiveSettings::reload`], but calls `pause` to wait between two reads.
     fn reload_after(&self, mut pause: impl FnMut()) -> Result<Vec<Change>, SettingsError> {
         let mut turn = self.turn();
-        // Discard the watcher's last read: it may be too recent to show that the file is stable.
+        // Two equal reads prove that the file is stable only if there was a pause between them. The
+        // watcher may have read the file just now, so its read must not count as the first one.
         turn.unsettled = None;
         for _ in 0..RELOAD_LOOKS_MAX {
             if let Some(read) = self.read_settled(&mut turn) {
@@ -226,7 +228,7 @@ impl LiveSettings {
             Ok(new) => new,
             Err(error) => {
                 error!("settings refused, the values before stay in force: {error}");
-                // Every client can read this text, in the status and in `config show`.
+                // Every client sees this text in `status` and `config show`, so omit tenant names.
                 let refused = Some(error.without_tenants().as_ref().unwrap_or(&error).in_short());
                 self.standing.store(Arc::new(Standing { refused, ..Standing::clone(&before) }));
                 return Err(error);
@@ -349,7 +351,7 @@ mod tests {
         let path = folder.path().join("config.yaml");
         let (live, told) = open(&path, "log_level: info\n");
         live.look();
-        // A truncated file would be valid too, with defaults for the rest.
+        // Simulate a half-written file. It parses without errors, but must not be applied.
         fs::write(&path, NEEDED).unwrap();
         live.look();
         fs::write(&path, format!("{NEEDED}log_level: warn\n")).unwrap();

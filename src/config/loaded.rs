@@ -97,9 +97,9 @@ impl Loaded {
     }
 }
 
-/// Validates a partial set of settings from another file, such as an inventory, as far as that is
-/// possible without the node's remaining settings. Returns the values by key, formatted so that
-/// older versions also accept them.
+/// Validates a subset of the settings, such as the settings in a deployment inventory. Checks that
+/// need the node's other settings are skipped. Returns the values by key, formatted so that older
+/// releases of the node can also parse them.
 ///
 /// # Errors
 /// Returns all problems that were found, each with the line number of its entry.
@@ -143,8 +143,11 @@ const HTTP_PORT: u16 = 7023;
 /// offset is subtracted if adding it would exceed 65535.
 const HTTP_PORT_ABOVE: u16 = 1000;
 
-/// Returns the node's default HTTP address. The SSH ports of all nodes in the cluster are skipped:
-/// nodes may share a machine, and HTTP is bound first, so it could take a port that SSH needs.
+/// Returns the node's default HTTP address.
+///
+/// The port differs from the SSH port of every node in the cluster, because nodes may share a
+/// machine. A node binds HTTP before SSH, so a collision would leave an SSH server without its
+/// port.
 fn http_beside(settings: &Settings) -> SocketAddr {
     let listen = &settings.listen;
     let local = listen.iter().map(|address| {
@@ -299,7 +302,7 @@ impl Reader {
         if !self.is_given("id") {
             self.settings.id = me.id;
         } else if ![0, me.id].contains(&self.settings.id) {
-            // An id of 0 is skipped above: it means a parse error that has already been reported.
+            // The id is 0 if it failed to parse. That case is excluded to avoid a second error.
             let (id, name) = (self.settings.id, &me.name);
             let what = format!(
                 "id is {id}, but members has {name} with id {}; remove the line with id",
@@ -331,8 +334,8 @@ impl Reader {
         let quorum = s.quorum;
         let http = s.http.filter(|http| s.listen.iter().any(|listen| overlaps(*http, listen)));
         let (zone, zones) = (&s.leader.zone, &s.autopilot.zones);
-        // `node` is empty for settings from an inventory. Their zones are only added later, so the
-        // leader's zone cannot be checked yet.
+        // An empty `node` means that the settings come from an inventory. `autopilot.zones` has not
+        // been filled in yet in that case, so `leader.zone` cannot be checked against it.
         let knows_zone =
             zone.is_empty() || s.node.is_empty() || zones.values().any(|it| it == zone);
         let rules = [

@@ -15,14 +15,16 @@ const OTHERS_PART: u64 = 4;
 /// for the disk, 64 MiB of pending writes, and the queued messages to peers.
 const BUFFERS_BYTES: u64 = 192 << 20;
 
-/// The number of copies of the store that must fit in memory. A second copy can exist in two cases.
-/// A snapshot that is being written keeps the old version of every row that changes in the
-/// meantime. A snapshot from a peer is loaded alongside the old store if its transfer has stalled
-/// once.
+/// The number of copies of the store that must fit in memory. A second copy can exist in two cases:
+///
+/// * While the node writes a snapshot, it keeps the old version of every row that changes.
+/// * If a snapshot transfer from a peer has stalled once, the node keeps its old store while it
+///   loads the peer's snapshot.
 const STORES: u64 = 2;
 
-/// The store gets at least `1 / SMALL_NODE_PART` of the node's memory. This floor matters on nodes
-/// with little memory, whose buffers are seldom full.
+/// The store gets at least `1 / SMALL_NODE_PART` of the node's memory. Without this floor,
+/// `BUFFERS_BYTES` would take up nearly all the memory of a small node, although the buffers of
+/// such a node are seldom full.
 const SMALL_NODE_PART: u64 = 4;
 
 /// The amount of memory that is assumed if the system does not report it.

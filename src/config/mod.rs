@@ -169,15 +169,15 @@ pub struct Settings {
     pub peers: Vec<PeerHint>,
     /// The addresses that the SSH server listens on.
     pub listen: Vec<String>,
-    /// Whether this node opens connections on behalf of peers that cannot connect to it, for
-    /// example because it is behind NAT.
+    /// Whether some peers cannot connect to this node, for example because it is behind NAT. When
+    /// such a peer needs a connection, it asks this node to open the connection instead.
     pub dials_out: bool,
     /// The address that serves health checks and metrics over HTTP, or `None` if HTTP is off.
     pub http: Option<SocketAddr>,
     /// The directory with `log/`, `keys/`, `paxos.log`, `paxos.pid`, `paxos.sock` and
     /// `genesis.yaml`.
     pub data_dir: PathBuf,
-    /// The directory with this node's key, its certificates and the trust bundle.
+    /// The directory with this node's key, its certificates, and the list of trusted CAs.
     pub keys_dir: PathBuf,
     /// The quorum sizes of the first deployment.
     pub quorum: QuorumSizes,
@@ -357,8 +357,9 @@ impl std::error::Error for SettingsError {
 }
 
 impl SettingsError {
-    /// Returns a copy without the details of mistakes in `limits`, which may quote tenant names.
-    /// Returns `None` if the error is not about the file's contents.
+    /// Returns a copy of the error that is safe to show to clients other than admins. Errors in the
+    /// setting `limits` may quote the names of other users, so their details are removed. Returns
+    /// `None` for any variant other than `Mistakes`.
     pub(crate) fn without_tenants(&self) -> Option<SettingsError> {
         let SettingsError::Mistakes { path, problems } = self else { return None };
         let mut problems = problems.clone();

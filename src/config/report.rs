@@ -11,7 +11,8 @@ use crate::wire::show::settings_report::{
 };
 use std::path::Path;
 
-/// Returns a setting's value as a client may see it. Only admins see which tenants have a limit.
+/// Returns the text to show to a client for a setting's value. The rate limits contain the names of
+/// users (*tenants*), so they are hidden unless the client is an admin.
 fn shown(definition: &Definition, value: String, is_admin: bool) -> String {
     let lists_tenants = matches!(definition.kind, Kind::Rates) && value != "{}";
     if lists_tenants && !is_admin { "(shown only to admins)".to_owned() } else { value }
@@ -36,8 +37,8 @@ pub(crate) fn show(live: &LiveSettings, is_admin: bool) -> SettingsReport {
     }
 }
 
-/// Lists `changes`, with when each takes effect. `taken_up` is true if the file has been reloaded,
-/// and false if it was only compared with the settings in effect.
+/// Builds a report that lists each change and when it takes effect. `taken_up` is true if the file
+/// has been reloaded, and false if it was only compared with the settings in effect.
 pub(crate) fn changes(
     live: &LiveSettings,
     changes: &[Change],

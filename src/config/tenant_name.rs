@@ -1,10 +1,18 @@
-//! Interprets the tenant names in the setting `limits`, which are the names that `paxos users`
-//! prints. Nodes and the controller share this code, so they agree on what a name means.
+//! Parses the tenant names in the setting `limits`. A *tenant* is a user to whom a rate limit can
+//! apply. The names are the same as in the output of `paxos users`:
+//!
+//! * `NAME` is a user who connects to a node directly.
+//! * `ca:CA/KEY_ID` is a user whose SSH certificate comes from an external (*company*) CA.
+//! * `via:CERTIFICATE/NAME` is a user of a sidecar, which is a proxy that logs in with one
+//!   certificate for all its users. `CERTIFICATE` has one of the first two forms.
+//!
+//! Nodes and `paxos-ctl` share this code, so they agree on what a name means.
 
 use crate::wire::client_request::{LoginName, Tenant};
 use crate::wire::show::escape::from_visible;
 
-/// Splits `PREFIX FIRST/REST` at its first slash. Neither part may be empty.
+/// Strips `prefix` from `name`, and splits the rest at the first slash. Returns `None` if either
+/// part is empty.
 fn split<'a>(name: &'a str, prefix: &str) -> Option<(&'a str, &'a str)> {
     let parts = name.strip_prefix(prefix)?.split_once('/');
     parts.filter(|(first, rest)| !first.is_empty() && !rest.is_empty())
@@ -21,15 +29,17 @@ pub(super) fn is_valid(name: &str) -> bool {
     is_plain || company_user(name).or_else(|| split(name, "via:")).is_some()
 }
 
-/// Returns whether a binary needs the capability `tenant-names` to understand `name`.
+/// Returns whether `name` refers to a company CA. Only binaries that declare the capability
+/// `tenant-names` accept such a name.
 pub(crate) fn needs_capability(name: &str) -> bool {
     company_user(name.strip_prefix("via:").unwrap_or(name)).is_some()
 }
 
-/// Returns the tenants whose unescaped name, as in JSON output, is `name`.
+/// Returns the tenants that `name` can refer to. `name` is not escaped, as in JSON output.
 ///
-/// There can be several, because both a key ID and a sidecar user's name may contain slashes:
-/// `via:ca:company/a/b/c` is the user `b/c` of the key ID `a`, and the user `c` of `a/b`.
+/// A name can be ambiguous, because both a key ID and a sidecar user's name may contain slashes.
+/// For example, `via:ca:company/a/b/c` can mean key ID `a` with user `b/c`, or key ID `a/b` with
+/// user `c`. Both tenants are returned.
 pub(crate) fn exactly(name: &str) -> Vec<Tenant> {
     let Some(path) = name.strip_prefix("via:") else { return vec![Tenant::named(name)] };
     let tenant = |(at, _): (usize, &str)| {
@@ -40,8 +50,8 @@ pub(crate) fn exactly(name: &str) -> Vec<Tenant> {
     path.match_indices('/').filter_map(tenant).collect()
 }
 
-/// Returns the tenants that tables and logs show as `name`. They escape backslashes and
-/// unprintable characters.
+/// Like `exactly`, but for a name that was copied from a table or a log, where backslashes and
+/// unprintable characters are escaped.
 pub(crate) fn shown_as(name: &str) -> Vec<Tenant> {
     from_visible(name).map_or_else(Vec::new, |name| exactly(&name))
 }

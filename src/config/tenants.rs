@@ -1,5 +1,6 @@
 //! Parses and formats the settings `quotas` (storage quotas per key prefix) and `limits` (write
-//! rate limits per tenant). A tenant is a client identity, or a user behind a sidecar.
+//! rate limits per tenant). A tenant is a user who connects either directly or through a sidecar
+//! proxy.
 
 use super::kind::{number, single, size, size_text};
 use super::tenant_name;
@@ -33,8 +34,10 @@ pub(crate) struct Rate {
 }
 
 impl Rate {
-    /// Resolves the names of the setting `limits` to tenants. If a tenant is listed under both its
-    /// escaped and its unescaped name, the entry with the unescaped name applies.
+    /// Resolves the names in the setting `limits` to tenants.
+    ///
+    /// A name with special characters can be written literally, or escaped as in the table of
+    /// `paxos users`. If both spellings are listed, the literal one takes precedence.
     pub(crate) fn by_tenant(rates: &BTreeMap<String, Rate>) -> BTreeMap<Tenant, Rate> {
         let mut found = BTreeMap::new();
         for resolve in [tenant_name::shown_as, tenant_name::exactly] {

@@ -4,8 +4,9 @@
 //! normally, even with status 130, the script continues. A process that catches SIGINT in order to
 //! clean up must therefore raise the signal again when it has finished.
 //!
-//! A SIGINT counts as Ctrl-C if it comes from the terminal, or is forwarded by a `paxos lock` that
-//! this process runs under. After a SIGINT from any other process, this process exits normally.
+//! A SIGINT counts as Ctrl-C in two cases: it comes from the terminal, or this process was started
+//! by `paxos lock`, which has forwarded the signal. After any other SIGINT, such as one from
+//! `kill`, this process exits normally.
 
 use rustix::process::{Pid, Signal, getpid, kill_current_process_group};
 use signal_hook::consts::SIGINT;
@@ -29,8 +30,9 @@ pub(crate) fn enclosing_lock() -> Option<Pid> {
     Pid::from_raw(std::env::var(LOCK_PID).ok()?.parse().ok().filter(|pid| *pid > 0)?)
 }
 
-/// Starts recording SIGINT signals. Call this wherever SIGINT is handled, and nowhere else: it
-/// installs a handler, so the signal no longer terminates the process.
+/// Starts recording SIGINT signals. All code that handles SIGINT must call this function. Other
+/// code must not call it, because it installs a handler that keeps SIGINT from terminating the
+/// process.
 pub(crate) fn listen() {
     let mut interrupts = INTERRUPTS.lock().unwrap_or_else(PoisonError::into_inner);
     if interrupts.is_none() {
@@ -39,8 +41,8 @@ pub(crate) fn listen() {
     }
 }
 
-/// Records a Ctrl-C that this process group did not receive, because it had made another process
-/// group the terminal's foreground group.
+/// Records that the user pressed Ctrl-C while a child's process group was in the foreground. The
+/// terminal signals only the foreground group, so this process did not receive that SIGINT.
 pub(crate) fn went_elsewhere() {
     WENT_ELSEWHERE.store(true, Ordering::Relaxed);
 }

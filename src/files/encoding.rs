@@ -1,9 +1,11 @@
-//! Converts text files to UTF-8, from the encodings in which editors and Windows save them.
+//! Converts text files to UTF-8. The supported encodings are UTF-8 and UTF-16, which Windows tools
+//! often write.
 //!
-//! A byte-order mark (BOM) selects UTF-8 or UTF-16, and is removed. UTF-16 without a BOM is
-//! recognised by a zero in one of the first two bytes, which never occurs in our UTF-8 input. Any
-//! other encoding is rejected with the number of the first invalid line, because a file does not
-//! record which code page it was saved in.
+//! A byte-order mark (BOM) selects the encoding, and is removed. Without a BOM, a file is taken as
+//! UTF-16 if one of its first two bytes is zero, because UTF-8 text does not start that way.
+//!
+//! Legacy code pages such as Windows-1252 are rejected, because there is no way to tell which code
+//! page a file uses. The error shows the number of the first invalid line.
 
 use std::io;
 use std::path::Path;
@@ -170,8 +172,8 @@ pub fn decode_lossy(bytes: &[u8]) -> String {
     String::from_utf8_lossy(&to_utf8(bytes)).into_owned()
 }
 
-/// Decodes a password or token file, and trims surrounding whitespace. Text in a code page is
-/// returned unchanged. The error never quotes the content.
+/// Decodes a password or token file, and trims surrounding whitespace. Text in a legacy code page
+/// is accepted here, and its bytes are not converted. An error message never contains the secret.
 pub(crate) fn decode_secret(bytes: &[u8]) -> io::Result<Vec<u8>> {
     let text = to_utf8(bytes);
     let is_utf16 = matches!(recognise(bytes, true), Some((Form::Utf16 { .. }, _)));

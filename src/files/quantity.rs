@@ -8,9 +8,9 @@ const PREFIXES: &str = "kmgtp";
 /// The maximum number of decimal places in a size. Further digits would be worth less than a byte.
 const FRACTION_DIGITS_MAX: usize = 18;
 
-/// Limits on the number of components in a duration, and on the digits of each component.
-/// `humantime` panics if the components add up to exactly 2⁶⁴ seconds. Within these limits the sum
-/// is always smaller, whatever the units.
+/// Limits on the number of components in a duration (`1h 30m` has two), and on the digits in each
+/// component. They prevent a panic in `humantime`, which occurs if the components add up to exactly
+/// 2⁶⁴ seconds. Within these limits the sum is always smaller, whatever the units.
 const PARTS_MAX: usize = 32;
 const PART_DIGITS_MAX: usize = 10;
 
@@ -65,7 +65,8 @@ pub(crate) fn long_duration(text: &str) -> Option<Duration> {
     strict_duration(text).or_else(|| duration(text))
 }
 
-/// Parses only `humantime`'s own syntax, which every released version accepts.
+/// Parses a duration in the syntax of the `humantime` crate, without the extra notations of
+/// `duration`. Every release of `paxos` accepts this syntax.
 pub(crate) fn strict_duration(text: &str) -> Option<Duration> {
     // `humantime` ignores spaces between digits, so remove spaces before counting digits.
     let joined: String = text.split_whitespace().collect();

@@ -169,7 +169,7 @@ struct Extent {
 }
 
 impl Extent {
-    /// Measures a value. The recursion is bounded, because no value is deeper than [`DEPTH_MAX`].
+    /// Measures a value recursively. No value is deeper than [`DEPTH_MAX`], so the stack is safe.
     fn of(value: &Value) -> Extent {
         let empty = Extent { nodes: 1, bytes: 0, depth: 1 };
         match value {
@@ -296,8 +296,8 @@ impl Composer {
     }
 }
 
-/// Parses a YAML 1.1 boolean. All spellings must be equivalent, because Helm uses YAML 1.1 and
-/// rewrites `off` as `false`.
+/// Parses a YAML 1.1 boolean, such as `true`, `yes` or `off`. Helm rewrites `off` as `false` when
+/// it generates a settings file, so a setting that accepts one spelling must accept them all.
 pub(crate) fn truth(text: &str) -> Option<bool> {
     match text.to_ascii_lowercase().as_str() {
         "true" | "on" | "yes" | "y" => Some(true),

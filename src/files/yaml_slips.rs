@@ -16,7 +16,7 @@ pub fn find(text: &str, line: u64) -> Option<(u64, String)> {
     })
 }
 
-/// Strips the comment from a line, because comments may contain any kind of whitespace.
+/// Strips the comment from a line, so that unusual whitespace in a comment is not reported.
 fn without_comment(line: &str) -> &str {
     if line.trim_start().starts_with('#') {
         ""
@@ -36,8 +36,8 @@ fn slip(line: &str) -> Option<String> {
     special_blank(line).or_else(|| content.split(['{', ',']).find_map(unquoted_key))
 }
 
-/// Detects an unquoted `%GROUP` or `*` key. Lists of Unix accounts use these keys, but YAML
-/// reserves `%` and `*`.
+/// Detects an unquoted `%GROUP` or `*` key. Users write these keys to grant permissions to a Unix
+/// group or to all accounts, but YAML does not allow an unquoted key to start with `%` or `*`.
 fn unquoted_key(entry: &str) -> Option<String> {
     let (key, value) = entry.trim_start().split_once(':')?;
     let is_key = value.chars().next().is_none_or(char::is_whitespace);

@@ -1,7 +1,8 @@
 //! Deduplicates concurrent host name lookups, and caches the last successful result for each name.
 //!
-//! When a name server is down, each lookup takes seconds. So only one lookup per name runs at a
-//! time, it continues even if its callers give up, and its result is cached for the next caller.
+//! When a name server is down, each lookup takes seconds. To keep lookups from piling up, all
+//! callers share one lookup per name. A lookup keeps running even if its callers time out, so that
+//! its result can be cached for the next caller.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -86,7 +87,7 @@ impl Answers {
         }
         let (done, running) = watch::channel(None);
         let (answers, name) = (self.clone(), host.to_owned());
-        // Use a plain thread, because Tokio's shutdown would wait for a blocking task.
+        // Do not use `spawn_blocking`: a slow lookup would then delay the shutdown of the runtime.
         std::thread::Builder::new().name("look-up".into()).spawn(move || {
             let outcome = (answers.resolve)(&name).map_err(Arc::new);
             if let Some(name) = answers.names().get_mut(&name) {

@@ -41,7 +41,7 @@ pub(crate) fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     }
     let switch =
         || String::from_utf8_lossy(&std::fs::read(SWITCH).unwrap_or_default()).into_owned();
-    // A host without `getent` has no glibc, and so no modules that could be loaded.
+    // If `getent` is missing, the host has no glibc and no NSS modules, so a direct lookup is safe.
     if has_static_glibc()
         && needs_modules(&switch())
         && let Some(getent) = start_getent(host)?
@@ -161,7 +161,7 @@ fn answer_of(mut getent: Child, port: u16, limit: Duration) -> io::Result<Vec<So
     if answer.is_err() {
         let _ended_already = getent.kill();
     }
-    // Ignore the exit status: when `paxos` runs a command, its reaper may already have taken it.
+    // `wait` may fail: `paxos lock` and similar commands reap all child processes, even this one.
     let _status = getent.wait();
     let answer = answer?;
     let addresses = addresses(&String::from_utf8_lossy(&answer), port);

@@ -192,8 +192,8 @@ pub(super) fn grouped(number: u64) -> String {
     }
 }
 
-/// Creates a table cell. Control characters are always escaped, regardless of which node sent the
-/// text.
+/// Creates a table cell. Control characters are escaped here, even if the node that sent the text
+/// should already have escaped them.
 pub(super) fn cell(text: impl AsRef<str>) -> Span<'static> {
     Span::raw(one_line(text.as_ref()))
 }

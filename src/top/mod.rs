@@ -43,8 +43,8 @@ const REFRESH_EVERY: Duration = Duration::from_secs(1);
 /// The minimum interval between frames, however fast key presses arrive.
 const FRAME_PAUSE: Duration = Duration::from_millis(20);
 
-/// Switches to the alternate screen. The cursor is not hidden, because a node that is killed could
-/// not restore it.
+/// Switches to the alternate screen. The cursor stays visible on purpose: if a node hid the cursor
+/// and was then killed, the user's terminal would be left without a cursor.
 const ENTER: &[u8] = b"\x1b[?1049h";
 
 /// Resets the colours and returns to the normal screen.
@@ -112,8 +112,8 @@ async fn follow<S: Screen>(
     let (mut painter, mut asked) = (Painter::default(), view.query.clone());
     let mut next = ask(asked.clone(), REFRESH_EVERY);
     loop {
-        // Keep polling the next report even if the write blocks on a slow client. Other `top`
-        // sessions on the node may be waiting for the same data.
+        // Keep fetching the next report while the frame is written. Other `top` sessions on this
+        // node may be waiting for the same fetch, and a slow client must not hold them up.
         let painted = match select(Box::pin(send_frame(screen, painter, view)), &mut next).await {
             Either::Left((painted, _)) => painted,
             Either::Right(((), painting)) => painting.await,
@@ -123,7 +123,8 @@ async fn follow<S: Screen>(
         tokio::select! {
             () = &mut next => {
                 match next.as_mut().take_output().expect("it is done") {
-                    // The cluster no longer accepts the client's SSH key, so retrying is pointless.
+                    // The client's SSH key was rejected, for example after a revocation. Do not
+                    // retry.
                     Err(failure) if failure.code == Code::Denied => {
                         let what = "your key is no longer accepted, as after a revocation";
                         let message = format!("{what}: {}", failure.message);
@@ -178,8 +179,8 @@ async fn granted(source: &impl Source, query: &TopQuery) -> Result<Report, Failu
     report.refused.take().map_or(Ok(report), Err)
 }
 
-/// Renders one frame as plain text. The overview tab takes a second, because its rates need two
-/// samples.
+/// Renders one frame as plain text. For the overview tab this takes a second, because request rates
+/// are computed from two reports that are fetched a second apart.
 pub(crate) async fn one_frame(source: &impl Source, query: TopQuery) -> Result<String, Failure> {
     let mut view = View::new(granted(source, &query).await?, query);
     if view.query.tab == Tab::Overview {

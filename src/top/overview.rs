@@ -242,8 +242,8 @@ fn draw_graphs(view: &View, area: Rect, buffer: &mut Buffer) {
     }
 }
 
-/// Returns the usage bar for the fullest store, because the lowest memory limit constrains the
-/// whole cluster.
+/// Returns the memory usage bar for the node whose store is closest to its limit. That node matters
+/// most: once any store is full, the whole cluster rejects writes that add data.
 fn store_line(report: &Report) -> Line<'static> {
     let stores = report.samples().filter_map(|it| Some((it.status.store?, &it.status)));
     let Some((store, status)) = stores.max_by(|a, b| share(a.0).total_cmp(&share(b.0))) else {

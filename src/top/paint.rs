@@ -93,8 +93,8 @@ fn styled_line(cells: &[Cell], has_colours: bool) -> String {
         line.extend(cell.symbol().chars().filter(|character| !character.is_control()));
     }
     line.push_str(if current == PLAIN { "" } else { "\x1b[0m" });
-    // Erase the rest of the line, unless the line is full. On a full line, the sequence would erase
-    // the last character.
+    // `ESC [K` erases the rest of the line. Omit it if the line is full: the cursor is then still
+    // on the last character, which would be erased too.
     line.push_str(if used < cells.len() { "\x1b[K" } else { "" });
     line
 }

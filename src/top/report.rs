@@ -53,7 +53,7 @@ pub(crate) struct Sample {
     pub(crate) watchers_lagging: u64,
     #[serde(default)]
     pub(crate) last_backup: Option<LastBackupReport>,
-    /// How many more nodes can fail. Older nodes do not report this.
+    /// How many more nodes can fail without an outage. Older nodes do not report this.
     #[serde(default)]
     pub(crate) margin: Option<i64>,
 }
@@ -145,7 +145,7 @@ pub(crate) struct Locks {
     pub(crate) contenders: Vec<Contender>,
     pub(crate) leases: Vec<LeaseRow>,
     pub(crate) lease_count: u64,
-    /// Whether there are more locks or leases than were examined.
+    /// Whether the lists are incomplete, because there were too many locks or leases.
     pub(crate) more: bool,
 }
 
@@ -183,8 +183,8 @@ impl Report {
         self.samples().find(|sample| sample.status.node == name)
     }
 
-    /// Returns the leader's sample, because only the leader measures all members. Falls back to the
-    /// responding node's sample.
+    /// Returns the leader's sample, because only the leader knows the lag and the round-trip time
+    /// of every member. Falls back to the responding node's sample.
     pub(super) fn best_informed(&self) -> &Sample {
         let leader = self.node.status.leader.as_deref();
         leader.and_then(|name| self.sample_of(name)).unwrap_or(&self.node)

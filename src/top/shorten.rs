@@ -48,11 +48,12 @@ pub(super) fn wrapped(mut text: &str, columns: usize) -> Vec<&str> {
 
 /// Shortens names to `columns` while keeping them distinguishable.
 ///
-/// The middle of a long name is removed first, because keys usually differ at the end. If several
-/// names then look identical, each shows the part around their first difference instead.
+/// A long name normally loses its middle, because keys usually differ at the end. If this makes
+/// several names look identical, those names are shortened differently: they keep the text around
+/// the first character in which they differ.
 pub(super) fn distinct(names: &[&str], columns: usize) -> Vec<String> {
-    // Each round splits every group of identical-looking names. Only deliberately confusing keys
-    // need more rounds than this.
+    // Some names may still look identical after one round, so the step is repeated. Only
+    // deliberately confusing keys need more rounds than this.
     const ROUNDS_MAX: usize = 4;
     let (front, room) = (columns / 3, columns.saturating_sub(1));
     let without_middle = |name: &&str| match width(name) <= columns {

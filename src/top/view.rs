@@ -42,7 +42,8 @@ pub(super) struct View {
     pub(super) load: Load,
     /// The error, if the last refresh failed and `report` is therefore stale.
     pub(super) failure: Option<Failure>,
-    /// The time of the last successful refresh, even if the view was frozen.
+    /// The time when the last report arrived. It is updated even while the user has frozen the
+    /// view.
     pub(super) answered: Moment,
     /// The number of times the user has pressed `s`, which cycles through the sort columns.
     sort: usize,

@@ -1,9 +1,12 @@
 //! Version markers embedded in the executable. They let the controller (`paxos-ctl`) check a binary
-//! without running it, even a binary for another architecture.
+//! without running it, even a binary for another architecture. There are two markers:
 //!
-//! The *build marker* holds the release version and the supported cluster versions. The *capability
-//! marker* lists the optional settings that the binary accepts. Both are found by searching the
-//! file's bytes. This means reading the whole file, but avoids parsing any executable format.
+//! * The *build marker* holds the release version and the supported cluster versions. A *cluster
+//!   version* is a cluster-wide number that determines which formats nodes may write.
+//! * The *capability marker* lists the optional settings that the binary accepts.
+//!
+//! Both are found by searching the file's bytes. This means reading the whole file, but avoids
+//! parsing any executable format.
 
 pub use crate::store::versions::SNAPSHOTS_VERSION;
 pub(crate) use crate::store::versions::{COORDINATION_VERSION, REVOKED_NAMES_VERSION};
@@ -71,7 +74,7 @@ pub(crate) enum Capability {
     DialsOut,
     /// Accepts the setting `probe_slow_after`.
     Probes,
-    /// Accepts the users of a company CA, such as `ca:company/bob`, in the setting `limits`.
+    /// Accepts users of an external SSH CA, such as `ca:company/bob`, in the setting `limits`.
     TenantNames,
     /// Accepts the setting `quota_metrics_by_prefix`.
     QuotaMetrics,
@@ -159,8 +162,9 @@ impl Capabilities {
 
     /// Returns the space-separated names in the capability marker, if there is a valid marker.
     fn words(executable: &[u8]) -> Option<&str> {
-        // Slice the prefix out of our own marker, which keeps the marker in the binary. A separate
-        // constant would be a second match in the binary, followed by unrelated strings.
+        // Take the prefix from our own marker, so that the compiler keeps the marker in the binary.
+        // A separate constant for the prefix would also end up in the binary, where a search could
+        // mistake it for the start of a marker.
         let prefix = &black_box(CAPABILITIES).as_bytes()[..CAPABILITIES_PREFIX_BYTES];
         let is_plain = |byte: &&u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b' ');
         memmem::find_iter(executable, prefix).find_map(|place| {
@@ -255,7 +259,8 @@ mod tests {
         assert_eq!(Capabilities::of(&executable), Capabilities::own());
     }
 
-    /// Builds a capability marker at run time, so that the test binary has no extra marker in it.
+    /// Builds a capability marker at run time. A string literal would be embedded in the test
+    /// binary, where `this_executable_describes_itself` could find it.
     fn second_line(rest: &str) -> String {
         format!("{}{rest}", &black_box(CAPABILITIES)[..CAPABILITIES_PREFIX_BYTES])
     }

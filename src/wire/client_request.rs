@@ -40,7 +40,7 @@ pub(crate) use crate::store::versions::{IMPORT_SOURCES_VERSION, IMPORT_STEPS_VER
 pub struct ClientRequest {
     /// The operation to perform.
     pub request: Request,
-    /// A retry with the same id gets the outcome of the first attempt.
+    /// An idempotency key. A retry with the same id returns the result of the first attempt.
     pub request_id: Option<String>,
 }
 

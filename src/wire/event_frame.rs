@@ -1,7 +1,8 @@
 //! The encoding of a page of watch events in the binary client protocol (`paxos-rpc`).
 //!
-//! Every change is sent to each of its watchers, so events have their own efficient encoding. It
-//! stores an event's key only once, and both the encoder and the decoder borrow keys and values.
+//! One change to a key is encoded again for each client that watches the key, so this encoding is
+//! optimised for speed. It stores an event's key only once, and both the encoder and the decoder
+//! borrow keys and values.
 
 use super::flat::flat_struct;
 use super::share;
@@ -11,12 +12,13 @@ use bytes::Bytes;
 use serde::Deserialize;
 use std::sync::Arc;
 
-/// Fields: request id, revision and offset at which the watch continues, events.
+/// A page of events. Fields: request id, revision, offset, events. The revision and the offset are
+/// the position at which the next page starts.
 #[derive(Deserialize)]
 pub(super) struct EventsFields<'a>(u64, u64, u64, #[serde(borrow)] Vec<EventFields<'a>>);
 flat_struct!(EventsFields<'a>: 0 1 2 3);
 
-/// Fields: key, revision, user who made the change, new row, previous row.
+/// One change. Fields: key, revision, user who made the change, new state, previous state.
 #[derive(Deserialize)]
 struct EventFields<'a>(
     #[serde(with = "serde_bytes")] &'a [u8],
@@ -27,7 +29,7 @@ struct EventFields<'a>(
 );
 flat_struct!(EventFields<'a>: 0 1 2 3 4);
 
-/// Fields: value, revision, create revision, version, lease id.
+/// The state of a key. Fields: value, revision, create revision, version, lease id.
 #[derive(Deserialize)]
 struct RowFields<'a>(#[serde(with = "serde_bytes")] &'a [u8], u64, u64, u64, Option<i64>);
 flat_struct!(RowFields<'a>: 0 1 2 3 4);

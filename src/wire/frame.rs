@@ -30,11 +30,13 @@ pub const FRAME_VERSION: u8 = 1;
 /// The oldest and the newest supported version of the peer protocol. Both are sent in [`Hello`].
 pub const PROTOCOL_VERSIONS: (u16, u16) = (1, HEALTH_PROTOCOL);
 
-/// The first protocol version with gossip and with reports of low space. Neither is sent to older
-/// peers, which would reject the messages and log a warning.
+/// The first protocol version with gossip messages, and with reports that a node is low on memory
+/// or disk space. Neither is sent to older peers, which would reject the messages and log a
+/// warning.
 pub const GOSSIP_PROTOCOL: u16 = 2;
 
-/// The first protocol version with dedicated messages for forwarding a query to a learner.
+/// The first protocol version with dedicated messages for forwarding a client's query to a node
+/// that stores the data.
 pub(crate) const QUESTIONS_PROTOCOL: u16 = 3;
 
 /// The first protocol version in which nodes report their own faults to each other.
@@ -43,15 +45,16 @@ pub(crate) const CONDITIONS_PROTOCOL: u16 = 4;
 /// The first protocol version with messages about round-trip times and leader placement.
 pub(crate) const SITES_PROTOCOL: u16 = 6;
 
-/// The first protocol version in which a forwarded query identifies the user behind a sidecar.
+/// The first protocol version in which a forwarded query includes the name of a user who is
+/// connected through a sidecar proxy.
 pub(crate) const TENANTS_PROTOCOL: u16 = 5;
 
-/// The first protocol version with call-backs, in which a node that cannot accept connections opens
-/// them on its peers' behalf.
+/// The first protocol version with call-backs: if a peer cannot connect to a node, as with NAT, the
+/// peer asks that node to open the connection instead.
 pub(crate) const CALL_BACKS_PROTOCOL: u16 = 6;
 
-/// The first protocol version in which a node's fault report includes its slow probes, its relay,
-/// damage to its log, and the peers that it cannot reach.
+/// The first protocol version with extended fault reports. They add slow health probes, log damage,
+/// unreachable peers, and the peer that relays the node's messages to the leader.
 pub(crate) const HEALTH_PROTOCOL: u16 = 7;
 
 /// The size of a frame's header.
@@ -266,10 +269,10 @@ pub struct Hello {
 /// The encoded form of `Hello`. Fields: format version, oldest protocol, newest protocol, cluster
 /// id, node id, software version.
 ///
-/// This decoder ignores extra fields, but the earliest releases of protocol 1 reject them and close
-/// the link. So no field may be added while [`PROTOCOL_VERSIONS`] includes 1. A newer protocol must
-/// send any extra handshake data in a separate frame, after both hellos and only if both nodes
-/// support that protocol.
+/// Do not add a field while [`PROTOCOL_VERSIONS`] includes 1. The current decoder ignores extra
+/// fields, but the earliest releases reject them and close the link. If a new protocol version
+/// needs more handshake data, send it in a separate frame, once the hellos have shown that both
+/// nodes support that version.
 #[derive(Serialize)]
 struct HelloFields(u8, u16, u16, String, u64, String);
 

@@ -22,17 +22,18 @@ use thiserror::Error;
 /// The name of the socket in a node's data directory.
 pub const SOCKET_NAME: &str = "paxos.sock";
 
-/// The parent directory of the sockets that all Unix accounts can connect to. It has a subdirectory
-/// for each cluster whose node was installed by root. `/run/paxos` is taken by the sidecar.
+/// The parent directory of the sockets that are open to all Unix accounts. A node that was
+/// installed by root has such a socket, in a subdirectory named after its cluster. The simpler name
+/// `/run/paxos` is already used by the sidecar proxy.
 pub(crate) const ACCOUNTS_ROOT: &str = "/run/paxos.accounts";
 
-/// Returns the directory of the cluster's socket for all Unix accounts. That socket is also called
+/// Returns the cluster's subdirectory of `ACCOUNTS_ROOT`. The socket in it is named
 /// [`SOCKET_NAME`].
 pub(crate) fn accounts_directory(cluster: &str) -> PathBuf {
     Path::new(ACCOUNTS_ROOT).join(cluster)
 }
 
-/// The kind byte of a claim. It is not a `PieceKind`, because a claim precedes the command.
+/// The kind byte of a claim frame. `PieceKind` covers only the frames from the command onwards.
 const CLAIM: u8 = 5;
 
 /// Returns the header of a claim whose login name is `bytes` long.

@@ -1,15 +1,16 @@
-//! The general encoding of requests and responses, used since cluster version 4.
+//! An encoding that covers every type of request and response.
 //!
-//! A *mirror* is a copy of a store type's definition that derives the type's encoding through
-//! `#[serde(remote)]`. A mirror must list every variant, so a new request type does not compile
-//! until it has an encoding.
+//! A *mirror* repeats the definition of a type from the `store` module. `#[serde(remote)]` then
+//! derives the original type's encoding from the mirror. A mirror must list every variant, so a new
+//! request type does not compile until it has an encoding.
 //!
 //! RPC frames ([`super::rpc`]) and log commands ([`super::log::command`]) keep their older,
-//! dedicated formats for put, get, delete and list. All newer requests use the mirrors.
+//! dedicated formats for put, get, delete and list. All requests that were added in cluster version
+//! 4 or later use the mirrors. (The cluster version determines which formats nodes may write.)
 //!
-//! Variants are encoded by name and fields by position, so fields must not be reordered. A trailing
-//! field that was added in cluster version 5 or 6 is omitted when it is empty. It must be left
-//! empty when the receiver runs an older version.
+//! Variants are encoded by name and fields by position, so fields must not be reordered. Cluster
+//! versions 5 and 6 appended some fields, which are not encoded if they are empty. Older receivers
+//! cannot decode these fields, so the sender must leave them empty for such receivers.
 
 use crate::store::command::Condition;
 use crate::store::events::{Event, Events, Poll, Position};

@@ -2,16 +2,18 @@
 //!
 //! A binary message begins with a version byte and a kind byte, both valid MessagePack positive
 //! fixints. A MessagePack array follows, with the fields in a fixed order. Serde is derived on
-//! private copies of the in-memory types, so those types can change without changing any format.
+//! private copies of the in-memory types, so the originals can change without changing any format.
 //!
 //! Within a format version, fields are never added, removed or reordered. A changed format gets a
-//! new version, which is written only once the cluster version (stored in the replicated log)
-//! allows it. Old versions stay readable. Golden tests check every format byte by byte.
+//! new version. Nodes write the new version only after an operator has raised the *cluster
+//! version*, a number in the replicated log. Old formats stay readable. Golden tests check every
+//! format byte by byte.
 //!
-//! Decoders assume hostile input. They return a [`DecodeError`], never panic, and allocate at most
-//! about twenty times the size of the input (the worst case is a run of one-byte no-ops). Decoded
-//! values are slices that keep the whole input buffer alive, so copy a small value before keeping
-//! it for a long time.
+//! Decoders assume hostile input. They return a [`DecodeError`] and never panic. They allocate at
+//! most about twenty times the size of the input; the worst case is a long list of no-op entries.
+//!
+//! Decoded values are slices that keep the whole input buffer alive, so copy a small value before
+//! keeping it for a long time.
 
 pub mod agent_frame;
 pub mod build;
@@ -137,7 +139,7 @@ fn decode<'a, T: Deserialize<'a>>(what: &'static str, input: &'a [u8]) -> Result
     let fields = T::deserialize(&mut deserializer)
         .map_err(|error| DecodeError::Malformed { what, why: error.to_string() })?;
     // The deserialiser does not expose its position, so detect trailing bytes by reading one more
-    // value and expecting EOF. Reading `()` consumes only a marker byte, and nothing nested.
+    // value and expecting EOF. The type `()` makes this cheap: only a single byte is read.
     match <()>::deserialize(&mut deserializer) {
         Err(rmp_serde::decode::Error::InvalidMarkerRead(error))
             if error.kind() == io::ErrorKind::UnexpectedEof =>

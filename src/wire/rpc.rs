@@ -53,7 +53,8 @@ const FAILED_EXACTLY: u8 = 7;
 /// The variant of the protocol that a channel uses.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Dialect {
-    /// The protocol of releases up to cluster version 4. It has only the [`general`] error codes.
+    /// The original protocol, used up to cluster version 4. It has only the [`general`] error
+    /// codes.
     #[default]
     First,
     /// Adds more specific error codes, and the holders and notes of leases.
@@ -61,12 +62,15 @@ pub(crate) enum Dialect {
 }
 
 impl Dialect {
-    /// Returns the greeting frame that the server sends first, if this dialect has one. It holds
-    /// the newest cluster version whose requests the server can decode. The server closes the
-    /// channel if it receives a newer request.
+    /// Returns the greeting frame that the server sends first, if this dialect has one.
     ///
-    /// The ID of the cluster follows if the server knows it. A sidecar repeats its greeting when
-    /// that ID changes. Older clients ignore both the ID and a repeated greeting.
+    /// The greeting tells the client which request types it may send. Each request type was
+    /// introduced in some *cluster version*, and the greeting holds the newest version that the
+    /// server supports. The server closes the channel if it receives a newer request type.
+    ///
+    /// The cluster's ID follows if the server knows it. If the server is a sidecar proxy, that ID
+    /// can change, and the server then sends another greeting. Older clients ignore both the ID and
+    /// any further greeting.
     pub(crate) fn greeting(self, cluster: Option<ClusterId>) -> Option<Bytes> {
         (self == Dialect::Second).then(|| {
             let mut out = Vec::new();
@@ -79,7 +83,7 @@ impl Dialect {
     }
 }
 
-/// The newest cluster version of a server that sends an empty greeting.
+/// The cluster version to assume if the greeting is empty, as it is in release 0.3.0.
 pub(crate) const EMPTY_GREETING_VERSION: u16 = 5;
 
 /// Returns the cluster version that the body of a greeting announces.
@@ -206,8 +210,8 @@ fn put_frame(kind: FrameKind, out: &mut Vec<u8>, body: impl FnOnce(&mut Vec<u8>)
     out[start..start + HEADER_BYTES].copy_from_slice(&header);
 }
 
-/// Returns whether `said`, the error text with which a node closed the channel, means that the node
-/// is too old for the request. It matches the messages of releases up to cluster version 3.
+/// Returns whether a node closed the channel because it is too old to know the request. `said` is
+/// the node's error text, which is compared with the messages of releases up to cluster version 3.
 pub(crate) fn is_unknown_to_node(said: &str) -> bool {
     const SAID: [&str; 2] = ["rpc request failed: there is no kind", "\"paxos-rpc\" is no command"];
     SAID.iter().any(|words| said.contains(words))
@@ -340,7 +344,7 @@ pub(crate) fn encode_response(
                 Response::Leases { leases, .. } => &mut leases[..],
                 _ => &mut [],
             };
-            // Released clients refuse fields that they do not know.
+            // Remove the newer fields, because older clients fail to decode unknown fields.
             for lease in leases {
                 lease.holder.take_if(|_| dialect == Dialect::First);
                 lease.holder.iter_mut().for_each(|holder| holder.login = None);

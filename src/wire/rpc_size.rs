@@ -13,8 +13,8 @@ use std::fmt;
 /// `TXN_BYTES_MAX`.
 const PARTS_MAX: usize = TXN_BYTES_MAX / 16;
 
-/// The maximum number of MessagePack arrays and maps in a valid request. A part needs at most six,
-/// which is the count for a read in a transaction.
+/// The maximum number of MessagePack arrays and maps in a valid request. The most complex part, a
+/// read in a transaction, is encoded with six of them.
 const CONTAINERS_MAX: usize = 6 * PARTS_MAX;
 
 /// A serde visitor that counts the arrays and maps in its input, without building any values.
@@ -66,8 +66,9 @@ impl<'de> Visitor<'de> for &mut Counter {
         let (before, length) = (self.containers, list.size_hint().unwrap_or(0));
         self.add(1)?;
         while list.next_element_seed(&mut *self)?.is_some() {}
-        // A long array of integers is just a byte string. A long array that contains arrays or maps
-        // has too many parts.
+        // An array with more than `PARTS_MAX` elements is allowed if it holds only integers,
+        // because it is then a byte string. If it holds arrays or maps, the request has too many
+        // parts.
         let is_too_long = length > PARTS_MAX && self.containers > before + 1;
         self.add(if is_too_long { CONTAINERS_MAX } else { 0 })
     }

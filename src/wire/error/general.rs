@@ -1,8 +1,9 @@
-//! Converts error codes for old clients and nodes, which support only cluster version 4 or earlier.
+//! Converts error codes for old clients and nodes (releases up to cluster version 4).
 //!
-//! Those versions know only the *general* codes, such as `ConditionFailed`. They recognise a more
-//! specific *exact* code, such as `Compacted`, by the prefix of the error message. The prefixes in
-//! this file must therefore never change, even if the messages are reworded.
+//! Newer releases have specific error codes, called *exact* codes, such as `Compacted`. Old
+//! releases know only the broader *general* codes, such as `ConditionFailed`. They tell the
+//! specific cases apart by how the error message starts. The message prefixes in this file must
+//! therefore never change, even if the rest of a message is reworded.
 
 use super::{Code, Failure};
 use std::borrow::Cow;

@@ -1,9 +1,9 @@
 //! `Failure`, the error that users see: a code from a fixed list, a message, and a hint on what to
 //! do next.
 //!
-//! Scripts depend on the codes and their exit statuses, so their meanings never change. A code
-//! never claims more than is known: `no_quorum` means that the request was definitely not applied,
-//! while `unknown_outcome` means that it may have been applied.
+//! Scripts depend on the codes and their exit statuses, so their meanings never change. In
+//! particular, `no_quorum` is used only if the request was definitely not applied. If the request
+//! may have been applied, the code is `unknown_outcome`.
 
 pub(crate) mod general;
 
@@ -13,8 +13,8 @@ use serde::ser::SerializeStruct;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::borrow::Cow;
 
-/// The closing text of every message about an internal bug. The packages install the documentation
-/// in `share/doc/paxos-ssh`.
+/// The closing text of every message about an internal bug. It mentions `share/doc/paxos-ssh`
+/// because that is where the packages install the documentation.
 pub(crate) const REPORT_DEFECT: &str =
     "report this as a defect (see CONTRIBUTING.md in the sources or in share/doc/paxos-ssh)";
 
@@ -250,8 +250,8 @@ impl Failure {
         format!("{START}{} ({})\n{HINT}{}\n", self.message, self.code.name(), self.hint)
     }
 
-    /// Splits text that ends with a formatted failure just before the hint line. This works even if
-    /// the failure's code is unknown.
+    /// Splits `text` in two at the start of its last `hint:` line. Unlike `from_text`, this works
+    /// even if the text has an error code that this version does not know.
     pub(crate) fn split_at_hint(text: &str) -> Option<(&str, &str)> {
         text.rfind(&format!("\n{HINT}")).map(|at| text.split_at(at))
     }

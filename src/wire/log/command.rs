@@ -1,9 +1,12 @@
 //! The encoding of commands, the payloads of log entries that the key-value store applies.
 //!
 //! A command consists of a version byte, a kind byte that selects the operation, and MessagePack
-//! fields. The fields begin with an *envelope*, which identifies the session and the request.
-//! Decoding enforces all limits of `store::command`, so the store does not check them again. Every
-//! decoder in this file first skips any wrapper that [`super::marks`] has put around the command.
+//! fields. The fields begin with an *envelope*, which identifies the session and the request. Newer
+//! kinds require a minimum *cluster version*, which is raised once all nodes have been upgraded.
+//!
+//! Decoding enforces all limits of `store::command`, so the store does not check them again.
+//! [`super::marks`] may put a header with metadata in front of a command. Every decoder in this
+//! file skips that header.
 
 use super::marks::{WRAPPER_BYTES_MAX, begin_timed, unwrapped};
 use crate::store::command::{Condition, LARGE_VALUE_BYTES_MAX, SessionId, VALUE_BYTES_MAX};
@@ -109,11 +112,11 @@ struct WriteBy<'a>(
 );
 flat_struct!(WriteBy<'a>: 0 1 2 3 4);
 
-/// Fields: envelope, to which.
+/// Fields: envelope, new cluster version.
 #[derive(Serialize, Deserialize)]
 struct RaiseVersion<'a>(#[serde(borrow)] Envelope<'a>, u16);
 
-/// Fields: envelope, epoch, signed bundle.
+/// Publishes a trust bundle, the signed list of CAs. Fields: envelope, bundle version, bundle.
 #[derive(Serialize, Deserialize)]
 struct PublishBundle<'a>(
     #[serde(borrow)] Envelope<'a>,
@@ -129,7 +132,7 @@ struct AnyRequest<'a>(
     #[serde(with = "RequestMirror")] Request,
 );
 
-/// Fields: envelope, user, request, the start and the end of each range of the scope, login name.
+/// Fields: envelope, user, request, key ranges that the user may write, login name.
 #[derive(Serialize, Deserialize)]
 struct ScopedRequest<'a>(
     #[serde(borrow)] Envelope<'a>,
@@ -139,9 +142,11 @@ struct ScopedRequest<'a>(
     #[serde(default, skip_serializing_if = "Option::is_none")] Option<String>,
 );
 
-/// Encodes a command to be proposed. `left` is the time until the client's deadline, and must be
-/// `None` below cluster version 4. A plain put or delete records its user only if `left` is set,
-/// because that format also requires version 4.
+/// Encodes a command to be proposed.
+///
+/// `left` is the time until the client's deadline, and must be `None` below cluster version 4. If
+/// it is set, the cluster therefore has at least version 4, and puts and deletes are encoded in the
+/// newer formats that record the user.
 pub(crate) fn encode_command(command: &Command, left: Option<Duration>) -> Bytes {
     let envelope = Envelope(
         command.session.0,
@@ -198,8 +203,8 @@ fn encode_request(
     is_new_cluster: bool,
     out: &mut Vec<u8>,
 ) {
-    // The dedicated put and delete formats keep their original size limits, so they are used only
-    // for requests that cluster version 1 supports.
+    // The dedicated put and delete formats still enforce the size limits of cluster version 1. A
+    // request that needs a newer version, such as a put with a larger value, uses `ANY_REQUEST`.
     let is_plain = request.facts().cluster_version == 1;
     match request {
         Request::Put { key, value, condition, .. } if is_plain && is_new_cluster => {
@@ -234,8 +239,8 @@ pub fn publishes_bundle(input: &Bytes) -> bool {
     matches!(split(COMMAND, COMMAND_VERSION, unwrapped(input)), Ok((PUBLISH_BUNDLE, _)))
 }
 
-/// Returns whether the command is the placeholder for a write that was rejected because there was
-/// no space to record its request id.
+/// Returns whether the command is `Operation::RefuseId`. That operation replaces a write in the log
+/// when the store has no space to record the write's request id.
 pub fn refuses_request_id(input: &Bytes) -> bool {
     decode_command(input).is_ok_and(|command| command.operation == Operation::RefuseId)
 }

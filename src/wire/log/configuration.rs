@@ -23,12 +23,14 @@ pub(crate) struct WireConfiguration<'a>(
     #[serde(default, skip_serializing_if = "Vec::is_empty")] Vec<u64>,
 );
 
-/// Fields: node id, name, address, proposer id (proposers only), voter generation (acceptors only),
-/// whether the node is a learner.
+/// Fields: node id, name, address, proposer id, voter generation, whether the node is a learner.
+///
+/// Only proposers have a proposer id. Only acceptors have a voter generation, which is a random id
+/// of the acceptor's log.
 #[derive(Serialize, Deserialize)]
 struct WireMember<'a>(u64, &'a str, &'a str, Option<u64>, Option<u64>, bool);
 
-/// Fields: cluster id (big-endian), initial configuration, window α (the limit on slots in flight).
+/// Fields: cluster id (big-endian), initial configuration, maximum number of slots in flight.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct WireGenesis<'a>(
     #[serde(with = "serde_bytes")] [u8; 16],

@@ -1,7 +1,8 @@
 //! The encoding of log entries, ballots and votes, shared by peer messages and on-disk records.
 //!
-//! An entry has its own version and kind, separate from those of the enclosing message, because
-//! entries outlive messages: they stay in logs and are forwarded by nodes that run later versions.
+//! An entry has its own format version and kind, separate from those of the enclosing message. This
+//! is needed because an entry stays in the log: after an upgrade, a node may send an old entry
+//! inside a message of a newer format.
 
 use super::configuration::WireConfiguration;
 use crate::paxos::ballot::{Ballot, ClusterTime, Incarnation, ProposalNumber, Slot};
@@ -23,13 +24,15 @@ const COMMAND: u8 = 1;
 const CONFIGURATION: u8 = 2;
 const TRUNCATION_POINT: u8 = 3;
 
-/// Fields: proposal number, incarnation of the proposer.
+/// Fields: proposal number, the proposer's incarnation (a random id that changes at each restart).
 #[derive(Serialize, Deserialize)]
 pub(crate) struct WireBallot(u64, u64);
 flat_struct!(WireBallot: 0 1);
 
-/// Fields: format version, kind, timestamp in nanoseconds, payload. The payload is empty for a
-/// no-op, raw bytes for a command, and MessagePack for a configuration or a truncation point.
+/// Fields: format version, kind, timestamp in nanoseconds, payload.
+///
+/// The payload is empty for a no-op, and raw bytes for a command. It is MessagePack for a
+/// configuration, and for a truncation point (the slot up to which logs may be deleted).
 #[derive(Serialize, Deserialize)]
 pub(crate) struct WireEntry<'a>(u8, u8, u64, #[serde(borrow, with = "serde_bytes")] Cow<'a, [u8]>);
 flat_struct!(WireEntry<'a>: 0 1 2 3);

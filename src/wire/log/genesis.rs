@@ -14,13 +14,13 @@ use serde::{Deserialize, Serialize};
 /// The format version. There is only one so far.
 const GENESIS_VERSION: u32 = 1;
 
-/// The valid range of the window α, the number of slots that may be in flight. With a window of 1,
-/// writes are not pipelined. Far above the maximum, a new leader would need seconds to recover the
-/// slots that its predecessor left open.
+/// The valid range of the *window*, the number of log slots that may be in flight. With a window of
+/// 1, writes are not pipelined. A new leader must recover every slot that was in flight, which
+/// would take seconds if the window were much larger than this maximum.
 const WINDOW_RANGE: std::ops::RangeInclusive<u32> = 1..=1 << 20;
 
-/// The name of the backup from which a node of a restored cluster loads its initial state. It is in
-/// the same directory as the genesis file.
+/// The file name of the backup that a node loads when a cluster is restored. The backup is in the
+/// same directory as the genesis file.
 pub const BACKUP_FILE: &str = "restore.snapshot";
 
 /// Describes the backup that a cluster is restored from, which determines where its log begins.
@@ -29,9 +29,9 @@ pub const BACKUP_FILE: &str = "restore.snapshot";
 pub struct Restored {
     /// The last slot that the backup includes. The new log starts at the next slot.
     pub slot: u64,
-    /// The cluster's replicated clock at `slot`.
+    /// The cluster's clock at `slot`, in nanoseconds since the cluster was created.
     pub time: u64,
-    /// The initial cluster version.
+    /// The initial cluster version, which determines the formats that nodes may write.
     pub cluster_version: u16,
     /// The digest of the backup's rows, 16 hexadecimal digits.
     pub digest: String,
@@ -78,8 +78,8 @@ struct GenesisText {
     generation: Option<String>,
     phase1: u16,
     phase2: u16,
-    /// Versions without backup support reject a file that has this field. That is intended, because
-    /// they would otherwise start with an empty store.
+    /// Releases that cannot restore backups reject this field as unknown. That is intended: if they
+    /// ignored the field, they would start with an empty store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     restored: Option<Restored>,
     /// The revision at which the store of a restored cluster continues.

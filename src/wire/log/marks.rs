@@ -1,24 +1,25 @@
-//! Command format 2, which requires cluster version 4. It has wrappers that add metadata to another
-//! command, and internal commands that no client sends. Client commands use format 1.
+//! Format 2 of the commands in the log. Client commands use format 1. Format 2 adds wrappers, which
+//! attach metadata to another command, and internal commands, which the nodes propose themselves.
+//! It may be used once the cluster has been upgraded to cluster version 4.
 //!
 //! A wrapper is a header followed by the unchanged inner command, so unwrapping copies nothing:
 //!
 //! * Kind 0, *marked*, is stored in the log. Its *mark* identifies the leader that first proposed
-//!   the entry: configuration, ballot, incarnation and applied slot. The inner command may be
-//!   empty.
+//!   the entry, and a slot that this leader had applied by then. The inner command may be empty.
 //! * Kind 1, *timed*, is used while a command is sent to the leader. It holds the microseconds
 //!   until the client's deadline.
-//! * Kind 9, *timed and alone*, is like kind 1, but the leader keeps only one such command in
-//!   flight. It requires cluster version 5.
+//! * Kind 9, *timed and exclusive*, is like kind 1, but the leader keeps only one command of this
+//!   kind in flight at a time. It requires cluster version 5.
 //!
 //! The internal commands are stored in the log:
 //!
 //! * Kind 2 holds the cluster version.
-//! * Kind 3 drops request ids, and has no fields.
+//! * Kind 3 drops stored request ids (idempotency keys), and has no fields.
 //! * Kind 4 raises the store's revision to the given revision.
-//! * Kind 5 compacts the history, and holds the first revision to keep.
+//! * Kind 5 compacts the history of changes, and holds the first revision to keep.
 //! * Kind 6 expires leases, and has no fields.
-//! * Kind 7 renews leases, and holds the node's incarnation, its batch number and the lease ids.
+//! * Kind 7 renews a batch of leases. It holds the sending node's *incarnation* (a random id that
+//!   changes at each restart), the batch number and the lease ids.
 //! * Kind 8 holds a node's id and its history limit in bytes. It requires cluster version 5.
 
 use crate::paxos::ballot::{Ballot, Incarnation, NodeId, ProposalNumber, Slot};
@@ -62,8 +63,8 @@ fn unwrap_mark(input: &[u8]) -> Option<(WireMark, &[u8])> {
     Some((WireMark::unpack(&mut rest)?, rest))
 }
 
-/// Wraps `command` with `mark`. The command is empty for a tick, which only advances the replicated
-/// clock, and for a new leader's first no-op.
+/// Wraps `command` with `mark`. The command is empty in two cases: in a new leader's first no-op,
+/// and in an entry whose only purpose is to advance the cluster's clock.
 pub fn marked(mark: Mark, command: &[u8]) -> Bytes {
     let Mark { leadership: Leadership { configuration, ballot }, applied } = mark;
     let fields = WireMark(configuration.0, ballot.number.value(), ballot.incarnation.0, applied.0);
@@ -104,8 +105,8 @@ pub(crate) fn split_time_left(input: &[u8]) -> (Option<Duration>, &[u8]) {
     }
 }
 
-/// Flags a timed command so that the leader proposes it only after every earlier command with this
-/// flag has been applied.
+/// Makes a timed command exclusive. The leader proposes an exclusive command only after all earlier
+/// exclusive commands have been applied.
 pub(crate) fn alone(command: Bytes) -> Bytes {
     let mut command = Vec::from(command);
     if let [LAYOUT, kind @ TIMED, ..] = &mut command[..] {
@@ -114,7 +115,7 @@ pub(crate) fn alone(command: Bytes) -> Bytes {
     command.into()
 }
 
-/// Returns whether the command was flagged by [`alone`].
+/// Returns whether the command is exclusive; see [`alone`].
 pub(crate) fn goes_alone(input: &[u8]) -> bool {
     input.starts_with(&[LAYOUT, TIMED_ALONE])
 }

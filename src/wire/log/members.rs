@@ -1,5 +1,5 @@
-//! The YAML form of members and quorum sizes, shared by the genesis file, which bootstraps a
-//! cluster, and the file for disaster recovery.
+//! The YAML form of members and quorum sizes. Two files use it: the genesis file, which bootstraps
+//! a cluster, and the disaster recovery file.
 //!
 //! These files are YAML so that operators can read them. Random ids of 64 bits or more are
 //! hexadecimal strings, because some YAML parsers lose precision on such large numbers.

@@ -28,13 +28,13 @@ const LEARNED: u8 = 3;
 const CHOSEN: u8 = 4;
 const TRUNCATION_POINT: u8 = 5;
 const FENCED: u8 = 6;
-/// This kind and all higher kinds require cluster version
+/// This kind and the following kinds may be written only after the cluster has been upgraded to
 /// [`crate::wire::build::SNAPSHOTS_VERSION`].
 const INSTALLED: u8 = 7;
 const CHECKPOINT: u8 = 8;
 const VOTER: u8 = 9;
 
-/// Fields: genesis, voter generation.
+/// The genesis record. Fields: genesis, voter generation (a random id of this acceptor's log).
 #[derive(Serialize, Deserialize)]
 struct WireFirst<'a>(#[serde(borrow)] WireGenesis<'a>, Option<u64>);
 
@@ -50,8 +50,14 @@ struct WireGoverning<'a>(u64, #[serde(borrow)] WireConfiguration<'a>);
 #[derive(Serialize, Deserialize)]
 pub(crate) struct WirePoint<'a>(u64, #[serde(borrow)] Vec<WireGoverning<'a>>);
 
-/// Fields: genesis, voter generation, whether the acceptor is fenced (barred from voting), promised
-/// ballot, truncation point, end of the chosen prefix with the configurations that apply after it.
+/// A checkpoint. Its fields are:
+///
+/// 1. the genesis,
+/// 2. the voter generation,
+/// 3. whether the acceptor is fenced (barred from voting),
+/// 4. the promised ballot,
+/// 5. the slot up to which the log may be truncated,
+/// 6. the slot up to which all slots are chosen, and the configurations for later slots.
 #[derive(Serialize, Deserialize)]
 struct WireCheckpoint<'a>(
     #[serde(borrow)] WireGenesis<'a>,

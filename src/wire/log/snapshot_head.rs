@@ -23,15 +23,17 @@ const EXTRA: u8 = 1;
 pub struct FileHead {
     /// The cluster that the snapshot belongs to.
     pub cluster: ClusterId,
-    /// The cluster's replicated clock at the last slot that the snapshot includes.
+    /// The cluster's clock (the latest timestamp in the log) at the snapshot's last slot.
     pub time: ClusterTime,
-    /// The cluster version.
+    /// The cluster version, which determines the formats that nodes may write.
     pub cluster_version: u16,
-    /// Whether the snapshot contains the key-value store. If not, it contains only trust bundles.
+    /// Whether the snapshot contains the key-value store. A node that stores no data saves only the
+    /// trust bundles, which are the signed lists of trusted CAs.
     pub has_store: bool,
     /// The snapshot's position in the log.
     pub point: SnapshotPoint,
-    /// The total size of the log entries since the last scheduled snapshot, in bytes.
+    /// Normally 0. In an unscheduled snapshot, this is the total size in bytes of the log entries
+    /// since the last scheduled snapshot.
     pub counted: u64,
 }
 

@@ -1,14 +1,15 @@
-//! The messages for call-backs, by which a peer connects to a node that cannot accept incoming
-//! connections, for example because it is behind NAT. They require peer protocol 6.
+//! The messages for call-backs. Suppose that node A cannot accept connections, for example because
+//! it is behind NAT. When node B needs a connection to A, it asks A to *call back*:
 //!
-//! 1. The node sends an [`Offer`] on its outgoing consensus link to the peer, and resends it
-//!    whenever its contents change.
-//! 2. When the peer needs a connection, it sends a [`Ticket`] back on that link, as a frame that
-//!    holds one line of text.
-//! 3. The node opens a TCP connection to the peer, sends the ticket line, and then acts as the SSH
-//!    server on that connection.
+//! 1. A sends an [`Offer`] on the link that it has opened to B for Paxos messages. It resends the
+//!    offer whenever the contents change.
+//! 2. When B needs a connection, it sends a [`Ticket`] back on that link, as a frame that holds one
+//!    line of text.
+//! 3. A opens a TCP connection to B, sends the ticket line, and then acts as the SSH server on that
+//!    connection.
 //!
-//! The ticket line is parsed before authentication, so it has a fixed length and a strict format.
+//! B parses the ticket line before authentication, so the line has a fixed length and a strict
+//! format. Call-backs require version 6 of the peer protocol.
 
 use crate::paxos::ballot::NodeId;
 use crate::wire::{DecodeError, decode, encode, split};
@@ -61,8 +62,8 @@ impl Ticket {
 pub struct Offer {
     /// Whether the sender accepts tickets on this link. False if the link is itself a call-back.
     pub calls_back: bool,
-    /// The other nodes that offer call-backs and that the sender has connected to directly, with
-    /// the address that it used for each.
+    /// The nodes that the sender has connected to directly even though they also offer call-backs,
+    /// for example because they are behind the same NAT. Each entry has the address that worked.
     pub dialled: Vec<(NodeId, String)>,
 }
 

@@ -37,14 +37,15 @@ pub struct Condition {
     pub(crate) disk: DiskHealth,
     /// The node's typical disk sync latency. Set only if it is high.
     pub(crate) sync_millis: Option<u64>,
-    /// The percentage of time that the node's thread was delayed. Set only if it is starved of CPU.
+    /// The percentage of time that the node's thread waited for a CPU. Set only if it is high.
     pub(crate) held_up_percent: Option<u8>,
     /// How many seconds the node lags behind the cluster. Set only if it is lagging.
     pub(crate) lag_seconds: Option<u64>,
-    /// Whether a lagging node is behind in receiving the log, and not only in applying it.
+    /// For a lagging node: true if it is missing log entries, and false if it has received the
+    /// entries but is slow to apply them.
     pub(crate) is_log_behind: bool,
-    /// The rate at which the node receives data, in bytes per second. Set only if it is lagging,
-    /// or has just stepped down as leader.
+    /// The rate at which the node receives data, in bytes per second. Set only if the node is
+    /// lagging, or has just stepped down as leader.
     pub(crate) receiving_rate: Option<u64>,
     /// The peers to which the node's large messages do not get through.
     pub(crate) stalled_lanes: Vec<NodeId>,
@@ -53,33 +54,34 @@ pub struct Condition {
     pub(crate) is_stuck: bool,
     /// Whether the node has just stepped down as leader.
     pub(crate) has_given_way: bool,
-    /// The node's bandwidth to a quorum, in bytes per second. The leader reports it when low
-    /// bandwidth delays its batches. The other nodes then measure and report their own bandwidth to
-    /// a quorum that excludes the leader.
+    /// The rate at which the node can send data to a quorum, in bytes per second. The leader
+    /// reports its rate when low bandwidth delays replication. In response, each other node
+    /// measures and reports its own rate, without counting the leader as part of the quorum.
     pub(crate) line_rate: Option<u64>,
     /// Whether a file of the node's log is damaged or was deleted, so that the node's votes would
     /// not survive a restart.
     pub(crate) is_log_damaged: bool,
     /// The peers to which the node's connection has been down for several seconds.
     pub(crate) unreachable_peers: Vec<NodeId>,
-    /// The measured time of the node's read probes. Set only while they make it degraded.
+    /// The latency of the node's periodic test reads (*probes*). Set only while they are so slow
+    /// that the node reports itself as degraded.
     pub(crate) slow_read_millis: Option<u64>,
-    /// The measured time of the node's write probes. Set only while they make it degraded.
+    /// Like `slow_read_millis`, but for the node's test writes.
     pub(crate) slow_write_millis: Option<u64>,
     /// The peer through which the node reaches the leader, if it cannot do so directly.
     pub(crate) relay: Option<NodeId>,
-    /// Whether the node's store is applying an expensive slot. Like the next two fields, it
-    /// explains slow probes, and is set only while there are some.
+    /// Whether the node is applying a log entry that takes a long time. This field and the next two
+    /// give possible causes of slow probes. They are always false if the probes are fast.
     pub(crate) applies_large_slot: bool,
-    /// Whether the node is the leader, its batches are still moving to a quorum, and it knows of no
-    /// better leader.
+    /// Whether the node is a leader whose replication is slow but making progress: its oldest batch
+    /// is still in transit to a quorum. False if another node is known to be a better leader.
     pub(crate) has_moving_batches: bool,
     /// Whether the node is the leader, and has more writes queued than in flight.
     pub(crate) has_queued_writes: bool,
 }
 
 impl Condition {
-    /// Returns whether the node's probes make it degraded.
+    /// Returns whether the node's read or write probes are too slow.
     pub(crate) fn is_service_slow(&self) -> bool {
         self.slow_read_millis.is_some() || self.slow_write_millis.is_some()
     }

@@ -23,7 +23,7 @@ pub enum PeerMessage {
     /// The highest promise or vote that the sender has seen from the receiver. The receiver uses it
     /// to detect that its own log was rolled back.
     RollbackCheck(HighestPledge),
-    /// A request from a node that stores no data to a learner.
+    /// A request to a learner (a node that stores the data) from a node that stores no data.
     Call(StoreCall),
     /// A learner's response to a `Call`.
     Answer(StoreAnswer),
@@ -37,7 +37,8 @@ pub enum PeerMessage {
     Condition(Condition),
     /// Filler of the given size, which tests the connection that carries large messages.
     Padding(usize),
-    /// A request for padding, or its response, which tests the link in the opposite direction.
+    /// A request that the receiver send back filler, or the response with that filler. The
+    /// requesting node uses it to measure its incoming bandwidth.
     LinkTest(TestTransfer),
     /// A message about round-trip times or leader placement.
     Sites(SiteMessage),

@@ -31,11 +31,13 @@ const HEALTHY: u8 = 0;
 const DEGRADED: u8 = 1;
 const NO_QUORUM: u8 = 2;
 
-/// Fields: node id, incarnation of the node, version of its record, age of the record.
+/// Identifies one version of a node's status record. Fields: node id, the node's incarnation (which
+/// changes at each restart), version number, age of the record.
 #[derive(Serialize, Deserialize)]
 struct WireVersion(u64, u64, u64, u32);
 
-/// The encoded form of `Ages`. Fields: set of buckets, unit of the ages, ages (one byte each).
+/// The ages of status records, which gossip groups into buckets. Fields: bit mask of the buckets,
+/// time unit in seconds, the age of each record in those buckets (one byte each).
 #[derive(Serialize, Deserialize)]
 struct WireAges<'a>(u32, u32, #[serde(borrow)] &'a serde_bytes::Bytes);
 

@@ -1,5 +1,5 @@
-//! The messages with which a node measures the bandwidth from a peer to itself. They require peer
-//! protocol 7.
+//! The messages with which a node measures its incoming bandwidth from a peer. The node requests a
+//! number of padding bytes, and times the response. This requires version 7 of the peer protocol.
 
 use crate::wire::{DecodeError, encode, split};
 
@@ -10,8 +10,8 @@ const VERSION: u8 = 1;
 /// The kind byte, which must be unique among all peer messages.
 pub(super) const KIND: u8 = 102;
 
-/// The most padding that a node may request. A test is timed in ticks of 10 ms, so the highest rate
-/// that it can measure is about 100 MB/s.
+/// The most padding that a node may request. The node's clock has a resolution of 10 ms, so the
+/// highest measurable rate is 1 MiB per 10 ms, or about 100 MB/s.
 pub(crate) const TEST_BYTES_MAX: usize = 1 << 20;
 
 /// A request for padding, or the response that carries the padding.

@@ -1,8 +1,9 @@
 //! The encoding of peer messages about membership: member lists, requests for membership changes,
-//! and reports of low space.
+//! and reports that a node is low on memory or disk space.
 //!
-//! These messages are not part of Paxos, and only the replicated log decides which nodes vote. They
-//! may be lost or duplicated. They require cluster version 3, because older nodes do not know them.
+//! These messages are not part of Paxos, and may be lost or duplicated. They never change which
+//! nodes vote; only the replicated log does that. Older nodes do not know these messages, so they
+//! are sent only after the cluster has been upgraded to cluster version 3.
 
 use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::configuration::ConfigurationNumber;
@@ -102,7 +103,8 @@ impl MembersChanged {
 /// The state of a membership change at the leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ChangeProgress {
-    /// The change is valid. The caller must resend it with `follows` set to this configuration.
+    /// The change is valid, but has not been started. To start it, the caller must resend
+    /// `MemberMessage::Change` with this configuration number in the field `follows`.
     Follows(ConfigurationNumber),
     /// The change is in progress or cannot be proposed yet, for the given reason.
     Waits(String),
@@ -121,9 +123,9 @@ pub enum MemberMessage {
     Change {
         /// An id that matches the response to this request.
         token: u64,
-        /// The configuration on which the change is based, or `None` until the leader has supplied
-        /// it in `ChangeProgress::Follows`. The leader applies the change only to this
-        /// configuration, so a retried change takes effect at most once.
+        /// The number of the configuration to change. It is `None` in the first request, and the
+        /// leader responds with the number to use. The leader changes only this exact
+        /// configuration, so a retried request takes effect at most once.
         follows: Option<ConfigurationNumber>,
         /// The requested change.
         change: MemberChange,
@@ -135,10 +137,10 @@ pub enum MemberMessage {
         /// The state of the change.
         progress: ChangeProgress,
     },
-    /// Tells the receiver to prepare for promotion to acceptor. Its log does not yet have a voter
-    /// generation, the id that ties an acceptor's votes to its current log.
+    /// Tells a node that is being promoted to acceptor to create a *voter generation*. This is a
+    /// random id of the node's log, without which its votes do not count.
     BecomeVoter,
-    /// Reports the sender's capacity while it is low on space, and shortly afterwards.
+    /// Reports the sender's capacity. It is sent while space is low, and for a short time after.
     Space(MemberSpace),
 }
 

@@ -5,17 +5,20 @@
 //!
 //! * `message`: the Paxos protocol.
 //! * `rollback`: the check that detects an acceptor whose log was rolled back.
-//! * `store_call` and `store_question`: requests that a node without data forwards to a learner,
-//!   and their responses.
+//! * `store_call` and `store_question`: client requests that are forwarded to a node that stores
+//!   the data, and their responses.
 //! * `trace_call`: the recorded protocol events of a slot.
 //! * `snapshot_call` and `store_claim`: snapshot transfer, and reports on the state of a store.
 //! * `member_call`: membership.
 //! * `condition`: reports of a node's own faults, and padding that tests a link.
+//! * `link_test`: measurements of a node's incoming bandwidth.
 //! * `sites`: round-trip times and leader placement.
 //!
-//! Three modules bypass `envelope`. `call_back`, which sets up connections to nodes behind NAT, and
-//! `presence`, which identifies processes, use the same frames with separate kind bytes. `gossip`
-//! uses separate connections.
+//! Three modules bypass `envelope`. The first two use the same frames, with their own kind bytes:
+//!
+//! * `call_back` sets up connections to nodes behind NAT.
+//! * `presence` identifies the process at the other end of a link.
+//! * `gossip` spreads the status of non-voting nodes, over separate connections.
 
 pub mod call_back;
 pub mod condition;

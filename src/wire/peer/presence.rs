@@ -1,10 +1,11 @@
-//! The message with which a process identifies itself to the other end of a link. It requires peer
-//! protocol 7.
+//! The message with which a process identifies itself to the other end of a link. It lets nodes
+//! detect two processes that run as the same node, and connections that work in only one direction.
+//! It requires version 7 of the peer protocol.
 //!
-//! The listening node sends a [`Presence`] directly after its hello frame on every link. On the
-//! consensus link, the dialling node then sends one periodically, and the listener responds to each
-//! with its own. The response uses the same connection, so it also reaches a process that the
-//! listener cannot dial.
+//! A node that accepts a link sends a [`Presence`] directly after the handshake. If the link
+//! carries Paxos messages, the node that opened it then sends a `Presence` periodically, and gets a
+//! `Presence` in response. The response uses the same connection, so it arrives even if no
+//! connection can be opened in the opposite direction.
 
 use crate::wire::{DecodeError, decode, encode, split};
 use bytes::Bytes;
@@ -53,16 +54,17 @@ impl fmt::Display for Location {
 /// The identity of the sending process, and its view of the receiving node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Presence {
-    /// A random number that the process drew at startup. `None` for a server without links.
+    /// A random id that the process generates at startup. `None` if the process runs only an SSH
+    /// server, and opens no links to peers.
     pub(crate) incarnation: Option<NonZeroU64>,
     pub(crate) is_fenced: bool,
     /// The sender's monotonic clock, in microseconds.
     pub(crate) clock: u64,
     /// The latest `clock` that the sender has received on this connection, or zero.
     pub(crate) echo: u64,
-    /// Set if the sender tries to connect to the receiver, and has no link to it.
+    /// Set if the sender's attempts to open its own link to the receiver are failing.
     pub(crate) dial_fault: Option<DialFault>,
-    /// Set if the sender sees two processes with the receiver's identity.
+    /// Set if the sender sees two processes that both claim to be the receiving node.
     pub(crate) duplicate: Option<[Location; 2]>,
 }
 

@@ -1,6 +1,8 @@
-//! The encoding of the rollback check. The message holds the highest pledge (promise or vote) that
-//! the sender has seen from the receiver. If the receiver's log lacks that pledge, the log was
-//! rolled back, and the receiver must stop voting.
+//! The encoding of the rollback check, which detects that a node's log has reverted to an older
+//! state, for example because a disk image was restored.
+//!
+//! The message holds the highest pledge (promise or vote) that the sender has seen from the
+//! receiver. If that pledge is missing from the receiver's log, the receiver must stop voting.
 
 use crate::paxos::ballot::{Slot, VoterGeneration};
 use crate::paxos::rollback::HighestPledge;

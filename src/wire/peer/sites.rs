@@ -1,8 +1,8 @@
-//! The encoding of peer messages that measure round-trip times and explain leader placement. They
-//! are used to choose a good leader in a cluster that spans several sites.
+//! The encoding of the peer messages that help to choose a good leader in a cluster that spans
+//! several sites. They measure round-trip times, and report why leadership was transferred.
 //!
-//! These messages are sent only to peers that support peer protocol 6. Protocol 7 adds a second
-//! layout of `Distances` and `Placed`, which is a pair of the first layout and further fields.
+//! These messages require version 6 of the peer protocol. Version 7 extends `Distances` and
+//! `Placed` with a second layout, which is encoded as `(original fields, new fields)`.
 
 use crate::paxos::ballot::{Ballot, NodeId};
 use crate::wire::frame::HEALTH_PROTOCOL;
@@ -29,7 +29,8 @@ const DISTANCES: u8 = 87;
 const PLACED: u8 = 88;
 const RELAYED: u8 = 89;
 
-/// The maximum number of round-trip times in a message, which has one for each proposer.
+/// The maximum number of round-trip times in a message. A node measures one round-trip time to each
+/// proposer, and a cluster has at most 100 proposers.
 const ROUND_TRIPS_MAX: usize = 100;
 
 /// A message about round-trip times or leader placement.
@@ -38,8 +39,8 @@ const ROUND_TRIPS_MAX: usize = 100;
 pub enum SiteMessage {
     /// The leader's request for the receiver's [`Distances`].
     Survey {
-        /// Whether the leader's latency to a quorum is high. If so, the leader sends its own votes
-        /// to the other nodes.
+        /// Whether the leader's latency to a quorum is high. If so, the leader also sends its own
+        /// votes to the followers, so that they can learn sooner that an entry is chosen.
         are_lines_long: bool,
     },
     /// A ping with the sender's clock in microseconds, which the receiver returns in an `Echo`.
@@ -50,8 +51,8 @@ pub enum SiteMessage {
     Distances(Distances),
     /// The reason why leadership was transferred to the current leader.
     Placed(Placed),
-    /// The results of the given node, on their way to the leader through that node's relay.
-    /// Requires peer protocol 7.
+    /// The survey response of a node that cannot reach the leader directly. Another node relays the
+    /// response to the leader. Requires peer protocol 7.
     Relayed(NodeId, Distances),
 }
 
@@ -70,11 +71,12 @@ pub(crate) enum Reason {
 /// Where the latencies in a [`Reason`] come from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Basis {
-    /// They are the previous leader's estimates of the mean network delay of a request.
+    /// The previous leader estimated the mean network delay of a request.
     Estimated = 0,
-    /// They were measured on requests, in the minutes before and after the transfer.
+    /// Real requests were timed in the minutes before and after the transfer.
     Measured = 1,
-    /// They were measured on requests around an earlier move, which this transfer reverts.
+    /// Real requests were timed before and after an earlier transfer. That transfer made requests
+    /// slower, and the current transfer reverts it.
     MovedBack = 2,
 }
 
@@ -87,8 +89,8 @@ pub(crate) struct Comparison {
     pub(crate) after: Duration,
 }
 
-/// The reason for the leadership under `ballot`. The node that initiated the transfer sends this to
-/// the new leader, which broadcasts it.
+/// Explains why leadership was transferred to the leader with this `ballot`. The node that
+/// initiated the transfer sends this to the new leader, which broadcasts it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Placed {
     pub(crate) ballot: Ballot,
@@ -96,7 +98,7 @@ pub struct Placed {
     pub(crate) age_seconds: u32,
 }
 
-/// A node's round-trip times to the proposers, and counts of its requests that involve the leader.
+/// A node's round-trip times to the proposers (the possible leaders), and its request counts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Distances {
     pub(crate) round_trips: BTreeMap<NodeId, Duration>,

@@ -42,12 +42,12 @@ pub enum SnapshotMessage {
         offset: u64,
         /// The CRC32C of `bytes`.
         checksum: u32,
-        /// The chunk's data. It is empty if the sender no longer has the requested snapshot. In
-        /// that case, `slot` identifies the sender's newest snapshot.
+        /// The chunk's data. It is empty if the sender does not have the requested snapshot any
+        /// more. In that case, `slot` identifies the sender's newest snapshot.
         bytes: Bytes,
     },
-    /// Announces that the sender has a durable snapshot. The `store_claim` module also encodes
-    /// other reports in this message.
+    /// Announces that the sender has a durable snapshot. The `store_claim` module reuses this
+    /// message for other reports about the store, by setting flags in the high bits of `slot`.
     Held {
         /// The last slot that the snapshot includes.
         slot: Slot,

@@ -1,9 +1,9 @@
-//! The encoding of the requests (*calls*) that a node without a key-value store sends to a learner,
-//! and of the learner's responses.
+//! The encoding of *calls* to a learner, and of the learner's responses. A *learner* is a node that
+//! applies the log to its own copy of the key-value store.
 //!
-//! A node that stores no data can still serve clients. It forwards reads to a learner, and fetches
-//! the *outcome* of each write, which is the result of applying it. A *view* is a snapshot of the
-//! store that the learner keeps open for a paginated read.
+//! Calls allow a node without a store to serve clients. The node forwards reads to a learner. For
+//! each write, it asks a learner for the *outcome*, which is the result of applying the write. For
+//! a paginated read, the learner keeps a snapshot of the store open, which is called a *view*.
 //!
 //! These messages are not part of Paxos, and may be lost or duplicated. Outcomes are determined by
 //! the log, so every learner reports the same outcome. A learner serves a forwarded read by the
@@ -24,9 +24,9 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::time::Duration;
 
-/// The maximum number of sequence numbers in `AskOutcomes`; a longer list is rejected. It is a
-/// quarter of the limit on a node's pending writes. The outcomes of unlisted writes are still sent
-/// when those writes are applied.
+/// The maximum number of sequence numbers in `AskOutcomes`; a longer list is rejected. A node can
+/// have four times as many writes pending. The learner also sends the outcomes of the writes that
+/// did not fit in the list, as it applies them.
 pub const SEQUENCES_MAX: usize = 1024;
 
 /// The maximum number of keys in one response, whatever limit was requested. It is the page size of
@@ -57,9 +57,9 @@ pub(super) const LAST_KIND: u8 = KEEP;
 /// A request to a learner from a node that stores no data.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StoreCall {
-    /// Subscribes to the outcomes of the caller's session, and requests the outcomes of the listed
-    /// commands. The subscription expires quickly, so the caller renews it while writes are
-    /// pending.
+    /// Requests the outcomes of the listed writes, which are numbered within the caller's session.
+    /// It also subscribes the caller to that session's future outcomes. The subscription expires
+    /// quickly, so the caller repeats this call while writes are pending.
     AskOutcomes {
         /// The nonce under which the session was opened.
         nonce: u128,
@@ -288,8 +288,8 @@ pub(super) fn encode_call(call: &StoreCall, protocol: u16, out: &mut Vec<u8>) {
                 WireRead(token, page, linearizable, micros, key, prefix, after, limit, keys_only);
             encode(VERSION, READ, &fields, out);
         }
-        // For an older peer, embed the request in a `Read` (see `store_question`). The peer then
-        // responds even if it does not understand the request.
+        // An older peer would fail to decode this `Ask`, and never respond. Embed the request in a
+        // `Read` instead (see `store_question`), to which every peer responds.
         StoreCall::Ask { token, patience, question }
             if protocol < QUESTIONS_PROTOCOL
                 || (protocol < TENANTS_PROTOCOL
@@ -414,8 +414,8 @@ impl WireRead<'_> {
 }
 
 impl StoreCall {
-    /// Converts a `Read` that has an embedded request, as sent below peer protocol 3, to an `Ask`.
-    /// Any other call is returned unchanged.
+    /// Converts a `Read` with an embedded request to an `Ask`, and returns any other call
+    /// unchanged. Requests are embedded in this way because peer protocols 1 and 2 have no `Ask`.
     pub(crate) fn unwrapped(self) -> StoreCall {
         if let StoreCall::Read { token, patience, query, .. } = &self
             && let Some(question) = store_question::in_list(query)
@@ -427,8 +427,8 @@ impl StoreCall {
 }
 
 impl StoreAnswer {
-    /// Returns `Answered` if `found` has an embedded response, as sent below peer protocol 3, and
-    /// otherwise returns `Found`.
+    /// Returns `Answered` if `found` holds an embedded response, and `Found` otherwise. Responses
+    /// are embedded in this way because peer protocols 1 and 2 have no `Answered`.
     pub(crate) fn found(token: u64, page: u64, found: Found) -> StoreAnswer {
         match store_question::in_record(&found) {
             Some(answer) => StoreAnswer::Answered { token, answer },

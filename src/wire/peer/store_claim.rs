@@ -1,8 +1,9 @@
-//! Packs a node's report on its key-value store into a [`SnapshotMessage::Held`].
+//! Packs a node's report on its key-value store into a [`SnapshotMessage::Held`]. Nodes compare the
+//! digests in these reports to detect a corrupt store.
 //!
-//! That message has only a slot and a digest. Slot 0 means that the sender has no snapshot of the
-//! store. Since cluster version 4, the four highest bits of the slot are used as flags, because
-//! real slot numbers never grow that large.
+//! A `Held` message has only two fields: a log slot and a digest. Slot 0 means that the sender has
+//! no snapshot of the store. Since cluster version 4, the four highest bits of the slot are used as
+//! flags. Real slot numbers never grow large enough to need those bits.
 
 use super::snapshot_call::SnapshotMessage;
 use crate::paxos::ballot::Slot;
@@ -18,17 +19,17 @@ const FLAGS: u64 = COPY | DISPUTED | DURABLE | WANTED;
 pub(crate) struct Holding {
     pub(crate) slot: Slot,
     pub(crate) digest: u64,
-    /// Whether the store was copied from a peer, and its digest has not yet matched the store of
-    /// any node other than that peer.
+    /// Whether the store is an unconfirmed copy of a peer's store. A copy is confirmed once its
+    /// digest matches the digest of a third node.
     pub(crate) is_copy: bool,
-    /// Whether the store differs from another node's store, and no majority shares its digest.
+    /// Whether the digest differs from another node's digest, and is not confirmed by a majority.
     pub(crate) is_disputed: bool,
 }
 
 /// What a node reports about its store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StoreClaim {
-    /// The sender no longer has the store that it may have reported earlier.
+    /// The sender has no snapshot of the store. This withdraws its earlier reports.
     Nothing,
     /// The sender's newest snapshot.
     Snapshot(Holding),

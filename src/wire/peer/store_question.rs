@@ -1,14 +1,16 @@
-//! The encoding of a `Question`, which is a client request that a node without data forwards to a
-//! learner, and of the learner's `Answer`.
+//! The encoding of `Question` and `Answer`. A node that stores no data forwards a client request as
+//! a `Question` to a node that does store the data, and receives an `Answer`.
 //!
-//! Peer protocols before version 3 have no messages for these types, so a legacy form is used:
+//! Peer protocols 1 and 2 have no messages for these types. With such peers, a legacy form
+//! disguises them as a request to list keys and its result:
 //!
-//! * The question is embedded in the prefix of a `List` query with a limit of 0.
+//! * The question is embedded in the key prefix of a `List` query with a limit of 0.
 //! * The answer is embedded in the value of a record with an empty key. A peer that is too old to
 //!   understand the question returns no records.
 //! * The user's identity is not sent.
-//! * `Purpose::Check`, which validates a write before it is proposed, is not available. An empty
-//!   transaction is sent instead, whose success shows that the cluster has reached version 4.
+//! * `Purpose::Check`, which validates a write before it is proposed, cannot be expressed. An empty
+//!   transaction is sent instead. Transactions require cluster version 4, so this checks at least
+//!   that the cluster has been upgraded to that version.
 
 use super::store_call::{Found, Query};
 use crate::store::answer::{Answer, Purpose, Question};
@@ -112,7 +114,8 @@ pub(super) enum WireAnswer {
         cluster_version: u16,
     },
     NoSpace(String),
-    /// A usage report with the number and the memory of the leases. Needs [`HEALTH_PROTOCOL`].
+    /// A storage usage report, followed by the number of leases and the bytes that they occupy.
+    /// Requires [`HEALTH_PROTOCOL`].
     WithLeases(#[serde(with = "ResponseMirror")] Response, u64, u64),
 }
 

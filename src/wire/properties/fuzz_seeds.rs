@@ -64,8 +64,8 @@ impl Seeds {
                 candidates.push((bytes, variants.to_vec()));
             }
         });
-        // Consider the last candidates first: they contain the rare variants, and often make
-        // earlier candidates redundant.
+        // Drop redundant candidates. Start with the candidates that were found last: besides a rare
+        // variant, they often contain the common variants too.
         candidates.reverse();
         candidates.retain(|(_, variants)| {
             let before = self.covered.len();

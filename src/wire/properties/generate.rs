@@ -1,5 +1,6 @@
-//! Generates random values from a list of each type's variants and fields, and tracks which
-//! variants have occurred. Proptest strategies for this many types would be slow to compile.
+//! Generates random values for property tests, and tracks which enum variants have occurred. A
+//! macro builds each generator from a list of the type's variants and fields. Proptest strategies
+//! are not used, because they would be slow to compile for this many types.
 
 use bytes::Bytes;
 use std::any::type_name;
@@ -120,7 +121,7 @@ macro_rules! generators {
                 $({ $($field: generators!(@field $source $field $($custom)?)),* })?,)*
             other => unreachable!("{other} is not in the list"),
         };
-        // If this match is not exhaustive, add the new variant where the macro is called.
+        // A compile error here means that the enum has a new variant. Add it to the macro call.
         let variant = match value { $(Self::$variant { .. } => stringify!($variant)),* };
         $source.record::<Self>(variant, &all);
         value
@@ -167,7 +168,7 @@ conversions! {
     i64 = |(bits, is_inverted): (u64, bool)| if is_inverted { !bits } else { bits }.cast_signed();
     u128 = |(high, low): (u64, u64)| u128::from(high) << 64 | u128::from(low);
     Arc<str> = |text: String| text.into();
-    // `u32` microseconds fit into every format that stores a duration in microseconds.
+    // Limit durations to `u32` microseconds, so that no format has to clamp them.
     Duration = |micros: u32| Duration::from_micros(micros.into());
 }
 
@@ -211,7 +212,7 @@ impl<T: Generate, E: Generate> Generate for Result<T, E> {
 
 impl<T: Generate> Generate for Vec<T> {
     fn generate(source: &mut Source) -> Self {
-        // Sometimes use 16 items, where the length no longer fits into the array's marker byte.
+        // Sometimes use 16 items, the length at which MessagePack needs a longer array header.
         let length = if source.below(32) == 0 { 16 } else { source.below(4) };
         let length = length.min(source.items_left);
         source.items_left -= length;

@@ -186,8 +186,8 @@ fn optional_name(source: &mut Source) -> Option<String> {
     source.any::<bool>().then(|| not_empty(source))
 }
 
-/// Generates the failure of a membership change. It has no revision and only a general error code,
-/// because the more specific codes concern keys and leases.
+/// Generates the error for a rejected membership change. Such an error is never about keys or
+/// leases, so it has no revision, and none of the codes that are specific to keys and leases.
 fn refusal(source: &mut Source) -> Failure {
     let Failure { code, message, hint, .. } = source.any();
     Failure::new(code.general(), message, hint)

@@ -89,7 +89,7 @@ fn check_response(id: u64, mut response: Result<Response, Failure>, dialect: Dia
     if let (Err(failure), Dialect::First) = (&mut response, dialect) {
         failure.message = general::message(failure).into_owned();
     }
-    // Clients never receive a lease holder's login name. `Dialect::First` omits the whole holder.
+    // The encoding drops a lease holder's login name. For old clients, it drops the whole holder.
     let leases = match &mut response {
         Ok(Response::Lease(lease)) => std::slice::from_mut(lease),
         Ok(Response::Leases { leases, .. }) => &mut leases[..],
@@ -117,8 +117,8 @@ fn check_command(mut command: Command, left: Option<Duration>, mark: Option<Mark
         assert!(decode_command(&logged).is_err(), "a read is accepted: {command:?}");
         return;
     }
-    // The requester is encoded only for client requests, and only in formats that are newer than
-    // the first release.
+    // The requester (the user who sent the command) is encoded only for client requests. The
+    // formats of the first release omit it even for those.
     let requester = command.requester.take().unwrap_or_default();
     let is_newer = left.is_some() || requester.scope.is_some() || requester.login.is_some();
     command.requester = facts.filter(|it| is_newer || it.cluster_version > 1).map(|_| requester);
@@ -144,8 +144,8 @@ fn check_peer_message(message: &PeerMessage) {
     }
 }
 
-/// Returns the message as a peer decodes it under `protocol`, without the fields that this version
-/// drops. Returns `None` for responses that the version cannot represent.
+/// Returns the message that a peer should decode under version `protocol`, which may lack some
+/// fields. Returns `None` for a response that this version cannot represent.
 fn as_received(mut message: PeerMessage, protocol: u16) -> Option<PeerMessage> {
     match &mut message {
         PeerMessage::Call(StoreCall::Ask { question, .. }) if protocol < TENANTS_PROTOCOL => {

@@ -205,7 +205,7 @@ impl Generate for Event {
     }
 }
 
-/// Generates a field that the type's encoding omits.
+/// Returns the default value for a field that is not encoded, so that it survives a round trip.
 fn not_encoded<T: Default>(_: &mut Source) -> T {
     T::default()
 }

@@ -29,17 +29,17 @@ use std::io::Write;
 /// The result of a successful command.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Answer {
-    /// The result of `status`. Since cluster version 4, it also covers history, watches and leases.
+    /// The result of `status`: the basic report, followed by its optional sections.
     Status(
         Box<StatusReport>,
         Option<CoordinationReport>,
         Option<LastBackupReport>,
         Option<Box<PlacementReport>>,
         Option<Box<MarginReport>>,
-        /// The name of the relay, if the node uses one.
+        /// The peer through which the node reaches the leader, if it cannot do so directly.
         Option<String>,
     ),
-    /// The result of `users`, and the tenant name of the client that requested it.
+    /// The result of `users`, and the name under which the requesting client appears in the report.
     Users(UsersReport, String),
     /// The result of `health`.
     Health(HealthReport),
@@ -140,7 +140,8 @@ impl Answer {
             },
             Answer::Health(report) => report::health_exit(&report.health),
             Answer::Probed(report) => report.exit(),
-            // Exit with 2 if there are changes, as for a deployment plan in `paxos-ctl`.
+            // `config diff` exits with 2 if there are changes, like a deployment plan in
+            // `paxos-ctl`.
             Answer::SettingChanges { report, taken_up: false } => {
                 2 * u8::from(!report.changes.is_empty())
             }

@@ -21,10 +21,11 @@ pub(crate) struct CoordinationReport {
     pub(crate) history_bytes_max: u64,
     /// Whether the size limit restricts the history to less than five minutes.
     pub(crate) history_short: bool,
-    /// Whether the size limit restricts the history to less than half of `history_keep`.
+    /// Whether the size limit restricts the history to less than half of the retention time, which
+    /// is set by `history_keep`.
     pub(crate) history_crowded: bool,
-    /// The tenant that wrote most of the history, if the size limit is cutting the history short.
-    /// It is shown only to admins.
+    /// The user who wrote most of the history. Set only if the size limit is cutting the history
+    /// short, and the client is an admin.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) history_most_by: Option<String>,
     pub(crate) watchers: u64,
@@ -203,14 +204,14 @@ fn result_rows(txn: &Txn, succeeded: bool, revision: u64, results: &[OpResult]) 
     rows.collect()
 }
 
-/// Returns the fencing token if the contender acquired the lock immediately. `joined` is the result
-/// of the transaction that added the contender to the lock's queue.
+/// Returns the fencing token if a client (`contender`) acquired a lock without waiting. `joined` is
+/// the result of the transaction that added the client to the lock's queue.
 fn token(contender: &Contender, joined: &TxnResult) -> Option<u64> {
     if let Standing::Holds(token) = contender.clone().judge(joined) { Some(token) } else { None }
 }
 
-/// Returns the JSON fields of a response to a transaction, a lease request, or another request that
-/// needs at least cluster version 4.
+/// Returns the JSON fields of a response, for example to a transaction or a lease request. The
+/// responses to plain reads and writes of keys are rendered in `answer.rs` instead.
 pub(super) fn fields(request: &Request, response: &Response) -> Fields {
     let none = Fields::default();
     match (request, response) {

@@ -7,13 +7,13 @@
 
 use std::fmt::Write;
 
-/// Escapes a key or a name. Combining accents are escaped too, because they would look the same as
-/// a precomposed letter.
+/// Escapes a key or a name. Combining accents are escaped too. Otherwise, `e` followed by a
+/// combining accent would look the same as `é`, although they are different keys.
 pub fn visible(bytes: &[u8]) -> String {
     shown(bytes, |character| is_plain(character) || character.escape_debug().len() == 1)
 }
 
-/// Returns the text that [`visible`] shows as `shown`, or `None` if there is no such text.
+/// Reverses [`visible`]. Returns `None` if `shown` is not the escaped form of a UTF-8 string.
 pub(crate) fn from_visible(shown: &str) -> Option<String> {
     let (mut bytes, mut rest) = (Vec::new(), shown);
     while let Some((plain, escaped)) = rest.split_once('\\') {
@@ -108,8 +108,8 @@ fn is_plain(character: char) -> bool {
     matches!(character, ' '..='~')
 }
 
-/// Returns whether `character` is visible when it follows a letter. In that position,
-/// `str::escape_debug` keeps combining marks but escapes all unprintable characters.
+/// Returns whether `character` is printable or a combining mark. It is tested after the letter `a`,
+/// because `str::escape_debug` escapes a combining mark only at the start of a string.
 fn shows_behind_another(character: char) -> bool {
     let mut pair = [b'a'; 5];
     let length = 1 + character.encode_utf8(&mut pair[1..]).len();

@@ -124,8 +124,8 @@ pub enum What {
     ProposerClash,
     /// The node's acceptor has lost promises or votes from its log, and stops voting.
     Fenced,
-    /// The autopilot replaces a dead acceptor. Only nodes with the autopilot enabled record this
-    /// event, because older versions cannot parse it.
+    /// The autopilot (an optional feature) replaces a dead acceptor. Older releases cannot parse
+    /// this event, but it occurs only if the feature is enabled.
     Autopilot,
 }
 
@@ -203,8 +203,8 @@ pub struct ProtocolEvent {
     /// The ballot's proposer id.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub proposer: Option<u8>,
-    /// The first slot that the event concerns. For a promise, this is the first slot that the
-    /// acceptor does not know to be chosen.
+    /// The first slot that the event concerns. In a promise, the acceptor knows that all slots
+    /// before this one are chosen.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub first: Option<u64>,
     /// The last slot that the event concerns.
@@ -236,8 +236,8 @@ pub struct Columns {
 }
 
 impl Columns {
-    /// Computes the widths for a cluster with these members. The peers column must fit all members
-    /// except the sender.
+    /// Computes the widths for a cluster with these members. The peers column is sized for a
+    /// broadcast, which lists all members except the sender.
     pub fn for_names<'a>(names: impl IntoIterator<Item = &'a str>) -> Columns {
         let widths: Vec<usize> = names.into_iter().map(|name| name.chars().count()).collect();
         let node = widths.iter().copied().max().unwrap_or(0);

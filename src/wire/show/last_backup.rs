@@ -7,8 +7,8 @@ use std::fmt;
 /// A node's record of the last backup. Older versions do not send this report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LastBackupReport {
-    /// The time since a client last told the node of a completed backup, or `None` if none ever
-    /// did.
+    /// The time since the last backup, or `None` if the node knows of no backup. The client that
+    /// makes a backup notifies the nodes when the backup is complete.
     pub(crate) age_seconds: Option<u64>,
 }
 

@@ -1,4 +1,5 @@
-//! The part of a node's status that shows how many more nodes the cluster can lose, and why.
+//! The part of a node's status that shows the *margin*, which is the number of further node
+//! failures that the cluster can tolerate. It also lists the faults that have reduced the margin.
 
 use crate::paxos::members::margin::Impairment;
 use serde::{Deserialize, Serialize};
@@ -7,11 +8,13 @@ use std::fmt;
 /// The cluster's margin as one node sees it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MarginReport {
-    /// How many more nodes can fail. If negative, how many must be repaired for a safe election.
+    /// How many more nodes can fail. A value of -N means that N nodes must be repaired before the
+    /// cluster can reliably elect a new leader.
     pub nodes: i64,
     /// The margin without any faults.
     pub configured: i64,
-    /// Whether this node reaches enough acceptors that still vote, even if they are unreliable.
+    /// Whether this node can reach a quorum of voting acceptors. Unlike `nodes`, this also counts
+    /// acceptors that are lagging or have a damaged log.
     pub has_quorum: bool,
     /// The faults from which the margin was computed.
     pub(crate) faults: Vec<MemberFault>,

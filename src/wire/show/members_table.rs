@@ -3,7 +3,8 @@
 use super::report::{MemberReport, roles};
 use super::table::{span, table};
 
-/// Formats the table. The `HEALTH` and `VERSION` columns are added if any member has gossip data.
+/// Formats the table. The `HEALTH` and `VERSION` columns show the status that non-voting members
+/// publish through gossip. They are omitted if no member has published a status.
 pub fn members_table(members: &[MemberReport]) -> String {
     let rows = members.iter().map(member_row);
     if members.iter().all(|member| member.gossip.is_none()) {

@@ -4,8 +4,9 @@ use super::coordination::age;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The reason for a deliberate choice of leader: an operator's request, the preferred zone, or
-/// lower latency. The status has no such report after an election or any other transfer.
+/// The reason why the current leader was picked: an operator's request, the preferred zone, or
+/// lower latency. If the node became leader for any other reason, such as an ordinary election, the
+/// status omits this report.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct PlacementReport {
     pub(crate) leader: String,

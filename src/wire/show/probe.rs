@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// A kind of probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Probe {
-    /// Are the process's loops running? If not, a restart may help.
+    /// Are the process's event loops making progress? If not, a restart may help.
     Live,
     /// Does the node serve requests?
     Ready,

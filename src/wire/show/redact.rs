@@ -11,11 +11,12 @@ pub(crate) const REDACTED: &str = "[redacted]";
 /// The common suffix of the `BEGIN` and `END` lines of a PEM private key.
 const PEM_MARK: &str = "PRIVATE KEY-----";
 
-/// The base64 prefixes of an OpenSSH private key and of a whole PEM file.
+/// Two strings that reveal a key in base64: the start of an OpenSSH private key's body, and the
+/// start of a PEM file that was base64-encoded as a whole.
 const ENCODED_MARKS: [&str; 2] = ["b3BlbnNzaC1rZXktdjE", "LS0tLS1CRUdJTi"];
 
-/// The length from which a run of base64 characters is treated as key material rather than as an
-/// ordinary word. The lines of a key have 64 or 70 characters.
+/// A run of at least this many base64 characters is treated as part of a key, rather than as an
+/// ordinary word. For comparison, each line of a key file has 64 or 70 characters.
 const ENCODED_CHARS_MIN: usize = 40;
 
 /// Redacts all private keys in `text`. Text that contains no key marker is returned unchanged.

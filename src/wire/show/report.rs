@@ -10,8 +10,8 @@ pub use super::table::{mebibytes, table};
 pub use crate::wire::error::{health_exit, status_exit};
 use serde::{Deserialize, Serialize};
 
-/// An id that is always written as a JSON string. Many JSON parsers lose precision above 2⁵³, and
-/// using strings only for large ids would break scripts that compare them.
+/// An id that is written as a JSON string, because many JSON parsers lose precision above 2⁵³.
+/// Small ids are strings too, so that scripts always see the same type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct JsonId(pub u64);
 
@@ -308,8 +308,9 @@ pub struct StatusReport {
     pub cluster_versions: (u16, u16),
 }
 
-/// A status older than this is shown with its age. A node normally refreshes its status a hundred
-/// times per second, and still more than once per second with thousands of members.
+/// A status that is older than this is considered stale, and is shown with its age. A node normally
+/// refreshes its status a hundred times per second. Even in a cluster with thousands of members, it
+/// does so more than once per second.
 const OLD_SECONDS: f64 = 1.0;
 
 impl StatusReport {

@@ -147,9 +147,11 @@ fn summary(events: &[ProtocolEvent], quorum: usize) -> TraceSummary {
             after_seconds: begun.map(|begun| (event.at.0 as f64 - begun.0 as f64) / 1e6),
         })
         .collect();
-    // The deciding ballot is the lowest ballot with a quorum of votes, because higher ballots can
-    // only repeat its value. If too few votes were recorded, use the ballot of the last vote before
-    // any node learned that the slot was chosen.
+    // Find the ballot under which the slot was chosen. It is the lowest ballot with a quorum of
+    // votes; any higher ballot only proposed the same value again.
+    //
+    // If events are missing, there may be no such ballot. In that case, use the ballot of the last
+    // vote that precedes the first `Learned` event.
     let whole = votes.iter().find(|(_, voters)| voters.len() >= quorum.max(1));
     let known_at = learnings().next().map(|event| event.at);
     let last = events.iter().rfind(|event| {

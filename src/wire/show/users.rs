@@ -37,12 +37,14 @@ pub(crate) struct UserRow {
     pub(crate) refusals: u64,
     /// The reason for the user's most recent rejected request, as reported by one of the nodes.
     pub(crate) refused_by: Option<String>,
-    /// The rejected requests by cause. Older nodes contribute only to `refusals`.
+    /// The number of rejected requests for each cause. Older nodes do not report causes, so the sum
+    /// can be less than `refusals`.
     #[serde(default)]
     pub(crate) refusals_by_cause: BTreeMap<String, u64>,
     /// The user's own rate limit.
     pub(crate) limit: Option<RateLimit>,
-    /// For a user of a sidecar, the rate limit that all users of its certificate share.
+    /// Set only for a user of a sidecar, a proxy that logs in with one certificate for all its
+    /// users. This is the certificate's rate limit, which those users share.
     pub(crate) certificate_limit: Option<RateLimit>,
 }
 

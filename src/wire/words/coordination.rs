@@ -264,9 +264,11 @@ pub(super) fn parse_watch(given: &Arguments<'_>) -> Result<Meaning, Failure> {
     Ok(Recipe::Watch(plan).into())
 }
 
-/// Returns the child command that follows the first `operands` operands, or an empty list. A `--`
-/// before the command is removed. It occurs if an earlier `--` already ended the flags, as in
-/// `watch -- KEY -- COMMAND`.
+/// Returns the child command, or an empty list if there is none. `operands` is the number of
+/// operands that precede the command.
+///
+/// In `watch -- KEY -- COMMAND`, the flag parser consumes only the first `--`. This function
+/// removes the second one.
 pub(super) fn command_after(
     given: &Arguments<'_>,
     operands: usize,
@@ -385,7 +387,8 @@ fn parse_show(given: &Arguments<'_>, verb: &VerbSpec) -> Result<Meaning, Failure
     Ok(Recipe::Show { name, is_election }.into())
 }
 
-/// Returns the error for a `--` with no command after it, as an unset shell variable can cause.
+/// Returns the error for a `--` with no command after it. A typical cause is `-- $COMMAND` with an
+/// unset shell variable.
 pub(super) fn empty_command() -> Failure {
     let hint = "name a command; to hold the lock until standard input ends, leave out the --";
     Failure::usage("the command after -- is empty", hint)

@@ -1,5 +1,6 @@
-//! Maps each kind of data request to the syntax and the parser of its subcommand (*verb*). The
-//! match is exhaustive, so a new kind of request does not compile until it has a subcommand.
+//! Maps each kind of data request, such as `put` or `lock`, to the syntax and the parser of its
+//! subcommand (*verb*). The match is exhaustive, so a new kind of request does not compile until it
+//! has a subcommand.
 
 #![deny(clippy::wildcard_enum_match_arm)]
 

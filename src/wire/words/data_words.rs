@@ -1,5 +1,7 @@
-//! A parsed data request together with its original command-line arguments. The arguments are kept
-//! to forward the command to a node, and to parse it again once its value has been read from stdin.
+//! A parsed request about keys or leases, together with its original command-line arguments.
+//!
+//! The arguments are needed to forward the command to a node. They are also needed for a command
+//! such as `put KEY -`, which is parsed again once its value has been read from standard input.
 
 use super::data;
 use super::grammar::Sorted;
@@ -54,7 +56,8 @@ impl DataWords {
         if self.kind() == Kind::Txn { TXN_TEXT_BYTES_MAX } else { LARGE_VALUE_BYTES_MAX }
     }
 
-    /// Returns the scan if this is a `list` that prints keys, so that its output may be unbounded.
+    /// Returns the options of a `list` request, whose output can be arbitrarily long. Returns
+    /// `None` for `list --count` and for all other requests.
     pub(crate) fn listing(&self) -> Option<&Scan> {
         let Request::List(scan) = &self.asked.request else { return None };
         (scan.detail != Detail::Count).then_some(scan)
@@ -78,9 +81,9 @@ impl DataWords {
         Ok(())
     }
 
-    /// Replaces the value operand with `-`, and returns the value so that it can be sent on
-    /// standard input. Returns `None` if the value `fits` on the command line and is not itself
-    /// `-`.
+    /// Moves the value out of the arguments if it has to be sent on standard input, and leaves `-`
+    /// in its place. This is necessary if `fits` rejects the value for the command line, or if the
+    /// value is a literal `-`. Otherwise, returns `None`.
     pub(crate) fn take_value(&mut self, fits: impl Fn(&[u8]) -> bool) -> Option<Bytes> {
         let value = self.value_mut().filter(|value| **value == STDIN || !fits(value))?;
         Some(std::mem::replace(value, STDIN.to_vec()).into())

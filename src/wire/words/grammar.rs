@@ -382,7 +382,7 @@ pub fn sort(words: &[Vec<u8>]) -> Result<Sorted, Failure> {
     if let Some(spec) = sorted.verb
         && !sorted.has("--help")
     {
-        // ssh drops empty arguments, so treat `--prefix` without an operand as an empty prefix.
+        // Over ssh, `--prefix ''` loses its empty operand, so put that operand back.
         let is_switch =
             |(flag, _): &(&FlagSpec, _)| flag.long == "--prefix" && flag.value.is_none();
         let is_empty_prefix = sorted.operands.is_empty() && sorted.flags.iter().any(is_switch);
@@ -392,8 +392,8 @@ pub fn sort(words: &[Vec<u8>]) -> Result<Sorted, Failure> {
     Ok(sorted)
 }
 
-/// Returns whether the arguments request JSON output. This does not fully parse them, so that a
-/// parse error can also be reported as JSON.
+/// Returns whether the arguments request JSON output. This works even if the arguments are invalid,
+/// so that the parse error can be reported as JSON.
 pub fn asks_for_json(words: &[Vec<u8>]) -> bool {
     let flags = || words.iter().map(Vec::as_slice).take_while(|word| *word != b"--");
     let pairs = flags().zip(flags().skip(1));
@@ -533,7 +533,7 @@ fn unknown_verb(word: &[u8]) -> Failure {
 pub fn nearest<'c>(word: &str, candidates: impl Iterator<Item = &'c str>) -> Option<&'c str> {
     // 0.75 tolerates one typo in a four-letter word, but does not match unrelated verbs.
     const LIKENESS_MIN: f64 = 0.75;
-    // Skip long input: it cannot be a typo, and a comparison costs the product of both lengths.
+    // A longer word is not a typo of any candidate, and would be expensive to compare.
     const WORD_CHARS_MAX: usize = 32;
     if word.chars().count() > WORD_CHARS_MAX {
         return None;

@@ -11,8 +11,8 @@ use std::fmt;
 
 const HINT: &str = "docs/use/coordination.md lists the fields";
 
-/// The maximum number of values in one document. A valid transaction stays below this limit,
-/// because it needs more than six bytes of text per value.
+/// The maximum number of JSON values in one document. The largest documents are transactions. A
+/// valid transaction has more than six bytes of text per value, so it cannot exceed this limit.
 const VALUES_MAX: usize = TXN_TEXT_BYTES_MAX / 6;
 
 /// The maximum number of fields in an object, which keeps the linear search for a field cheap. The

@@ -87,8 +87,8 @@ fn parse_within(words: &[Vec<u8>], timeout_default: Duration) -> Result<Line, Fa
     Ok(Line { verb, timeout, format })
 }
 
-/// Rejects extra operands unless they follow `--`. Otherwise, the second half of an unquoted key
-/// that contains a space would be run as a command.
+/// Checks that the child command of `watch` or `register` comes after a `--`. Without this check,
+/// forgetting the quotes in `watch my key` would watch `my` and run the command `key`.
 fn check_command(spec: &VerbSpec, words: &[Vec<u8>], operands: &[Vec<u8>]) -> Result<(), Failure> {
     let (own, _) = spec.operands;
     let behind = words.iter().skip_while(|word| *word != b"--").skip(1).count();
@@ -136,7 +136,8 @@ fn check_count(words: &[Vec<u8>]) -> Result<(), Failure> {
     Err(Failure::usage(message, "put quotes around keys and values"))
 }
 
-/// Returns whether `word` is `paxos` or a path to it. Aliases and forced commands may use a path.
+/// Returns whether `word` is `paxos`, or a path such as `/usr/bin/paxos`. Shell aliases and SSH
+/// forced commands may use a path.
 fn names_program(word: &[u8]) -> bool {
     word.rsplit(|&byte| byte == b'/').next() == Some(b"paxos")
 }
@@ -153,7 +154,7 @@ pub(crate) fn of_batch(
     let line = line.strip_prefix(MARK).unwrap_or(line).trim_ascii();
     let is_blank = || std::str::from_utf8(line).is_ok_and(|text| text.trim().is_empty());
     match line.first() {
-        // With CR-only line endings, a comment would silently swallow the rest of the file.
+        // A file with CR-only line endings arrives as one line. Do not skip it all as a comment.
         Some(b'#') if line.contains(&b'\r') => {
             return Some((None, Err(not_cut(WordsError::Return))));
         }
@@ -196,12 +197,13 @@ fn parse_batch_request(line: &[u8], timeout: Duration) -> Result<Line, Failure> 
     Ok(request)
 }
 
-/// An optional prefix for a command sent over SSH. If the node has no quorum, the command then
-/// exits immediately with the status of `no_quorum` and no output. Older nodes reject the prefix.
+/// An optional prefix for a command sent over SSH, which means "run this only if you have a
+/// quorum". A node without a quorum immediately returns the exit status of `no_quorum`, with no
+/// output. Older nodes reject the prefix.
 pub(crate) const IF_QUORUM: &[u8] = b"paxos-if-quorum ";
 
-/// The acknowledgement that a node with a quorum writes to standard error before it runs a command
-/// that has the `IF_QUORUM` prefix.
+/// The response to the `IF_QUORUM` prefix from a node that has a quorum. The node writes it to
+/// standard error before it runs the command.
 pub(crate) const HAS_QUORUM: &[u8] = b"\n";
 
 #[cfg(test)]

@@ -475,7 +475,8 @@ fn lines_of_a_batch() {
     assert!(line("get k -o json").unwrap().1.is_ok());
 }
 
-/// The command line that `paxos` forwards to a node parses to the command that the user typed.
+/// To forward a command to a node, `paxos` parses it and formats it again. This must not change the
+/// command's meaning.
 #[test]
 fn requests_become_words_and_come_back() {
     for line in [

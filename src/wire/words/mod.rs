@@ -94,7 +94,8 @@ fn cut(line: &[u8], may_return: bool, most: usize) -> Result<Vec<Vec<u8>>, Words
                 word.get_or_insert_default().push(escaped);
             }
             _ => {
-                // Copy ordinary bytes in bulk. The pattern matches a superset of the special bytes.
+                // Copy all bytes up to the next whitespace, quote or backslash at once. The range
+                // also matches some ordinary bytes, which the next iteration then copies.
                 let plain = rest.iter().position(|byte| matches!(byte, 0..=b'\'' | b'\\'));
                 let plain = 1 + plain.unwrap_or(rest.len());
                 word.get_or_insert_default().extend_from_slice(&from[..plain]);

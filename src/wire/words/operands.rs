@@ -23,7 +23,8 @@ pub(super) const MARK: &[u8] = b"\xEF\xBB\xBF";
 /// The flags and operands of a subcommand, from a command line or from an HTTP request.
 pub(crate) struct Arguments<'a> {
     pub(crate) sorted: &'a Sorted,
-    /// Converts a flag's name to the form that the client used, for error messages.
+    /// Returns a flag's name as error messages should show it. An HTTP client passes flags as query
+    /// parameters, which are spelled differently.
     pub(crate) spelling: fn(&str) -> String,
 }
 
@@ -81,8 +82,8 @@ pub(crate) fn parse_value(word: &[u8]) -> Result<Bytes, Failure> {
     Ok(Bytes::copy_from_slice(word))
 }
 
-/// Returns the error for a value that exceeds the size limit of the newest cluster version. `bytes`
-/// is the value's size, as text.
+/// Returns the error for a value that is larger than `LARGE_VALUE_BYTES_MAX`. `bytes` is the
+/// value's size, as text.
 pub(crate) fn large_value(bytes: &str) -> Failure {
     let message = format!("the value has {bytes} bytes, more than {LARGE_VALUE_BYTES_MAX}");
     Failure::new(Code::TooLarge, message, "split it over several keys, or store where it is kept")

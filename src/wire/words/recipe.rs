@@ -62,8 +62,8 @@ pub(crate) enum Recipe {
     /// Shows the holders and waiters of a lock.
     Show {
         name: Bytes,
-        /// Whether this is an election. An election always has a single holder, regardless of the
-        /// values stored in its keys.
+        /// Whether this is an election. The keys of a lock may store how many holders the lock
+        /// allows. The keys of an election store the candidates' values, and there is one holder.
         is_election: bool,
     },
     /// Prints each successive leader of an election.
@@ -87,8 +87,8 @@ pub(crate) enum Recipe {
     ToEtcd(Box<EtcdSource>),
 }
 
-/// The options of `import --from-etcd`. `export --to-etcd` uses the prefix and the options that
-/// describe the connection.
+/// The options of `import --from-etcd`. `export --to-etcd` uses this type too, but only the prefix
+/// and the connection options.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct EtcdSource {
     pub(crate) endpoint: String,
@@ -118,7 +118,7 @@ impl Recipe {
             (Recipe::Hold(HoldPlan { lock, .. }) | Recipe::Take(lock, _), Code::NotAcquired) => {
                 return lock.conflict;
             }
-            // These codes normally exit with 75, which for `lock` means that the lock was lost.
+            // These errors normally exit with 75. `lock` reserves 75 for a lost lock, so use 69.
             (Recipe::Hold(_), Code::NoSpace | Code::Busy) => Code::NoQuorum.exit(),
             (_, code) => code.exit(),
         };
@@ -193,7 +193,8 @@ pub(crate) struct RegisterPlan {
     pub(crate) check: Option<(Vec<u8>, Duration)>,
     /// Whether the key stays registered after SIGTERM or SIGINT.
     pub(crate) keeps_until_exit: bool,
-    /// How long after SIGTERM or SIGINT a command that is still running is registered again.
+    /// SIGTERM or SIGINT removes the key. If the child command is still running after this much
+    /// time, the key is registered again.
     pub(crate) drain_time: Duration,
     pub(crate) command: Vec<Vec<u8>>,
 }
@@ -246,8 +247,8 @@ impl LockPlan {
         }
     }
 
-    /// Validates the name and the number of holders, so that no lease is granted for an invalid
-    /// lock.
+    /// Validates the name and the number of holders. Checking them early avoids creating a lease
+    /// for a lock that can never be acquired.
     pub(crate) fn check(&self) -> Result<(), Failure> {
         // The lock's key is the name, a slash, and the lease id (a sign and up to 16 digits).
         const SUFFIX_BYTES: usize = 18;
@@ -268,7 +269,7 @@ pub(crate) struct HoldPlan {
     pub(crate) lock: LockPlan,
     pub(crate) ttl_seconds: u64,
     pub(crate) at_least: Duration,
-    /// A description of the holder for other clients. If `None`, the holder supplies a default.
+    /// A description of the holder that other clients can see, or `None` for the default text.
     pub(crate) note: Option<String>,
     /// The child command. If it is empty, the lock is held until standard input is closed.
     pub(crate) command: Vec<Vec<u8>>,

@@ -1,4 +1,5 @@
-//! The syntax, help text and argument parsing of the subcommand `register`.
+//! The syntax, help text and argument parsing of the subcommand `register`, which keeps a key in
+//! the store while a child command runs.
 
 use super::coordination::{LOCK_TTL_SECONDS, command_after};
 use super::grammar::{VerbSpec, forms, option, switch};
@@ -12,7 +13,8 @@ const CHECK_EVERY: Duration = Duration::from_secs(2);
 /// The minimum of `--check-every`. More frequent checks would keep a CPU busy.
 const CHECK_EVERY_MIN: Duration = Duration::from_millis(100);
 
-/// The default of `--drain-time`. By default, systemd kills a stopping service after this time.
+/// The default of `--drain-time`. It equals the time that systemd gives a service to stop by
+/// default.
 const DRAIN_TIME: Duration = Duration::from_secs(90);
 
 pub(super) const REGISTER: VerbSpec = VerbSpec {

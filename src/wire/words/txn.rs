@@ -228,7 +228,8 @@ mod tests {
     fn text_with_more_values_or_words_than_any_request_is_refused_before_they_are_built() {
         let values = format!("{{\"if\":[{}0]}}", "0,".repeat(TXN_TEXT_BYTES_MAX / 4));
         assert_eq!(parse_text(values.as_bytes()).unwrap_err().code, Code::TooLarge);
-        // If the parser read the whole line, it would report the unclosed quote at the end instead.
+        // The line ends in an unclosed quote. Getting "too many words" instead of an error about
+        // that quote proves that the parser stopped early.
         let words = format!("then {}'", "a ".repeat(100_000));
         assert!(parse_text(words.as_bytes()).unwrap_err().message.contains("too many words"));
         let line = super::super::line::of_batch(words.as_bytes(), std::time::Duration::ZERO);

@@ -165,7 +165,7 @@ impl Verb {
         matches!(self, Verb::Batch { .. })
     }
 
-    /// Returns whether the command keeps running while the client reads, regardless of its timeout.
+    /// Returns whether the command may run for longer than its timeout, as `logs --follow` does.
     pub(crate) fn is_endless(&self) -> bool {
         matches!(
             self,
@@ -213,8 +213,8 @@ impl Verb {
         }
     }
 
-    /// Returns whether the command accesses the cluster's data, rather than inspecting one node.
-    /// For such a command, the client waits for a node to become available.
+    /// Returns whether the command accesses the cluster's data, rather than inspecting one node. If
+    /// no node is available, the client waits for one instead of failing such a command at once.
     pub(crate) fn wants_keys(&self) -> bool {
         self.is_write() || matches!(self, Verb::Data(_) | Verb::Usage(_) | Verb::TraceKey(_))
     }
@@ -246,8 +246,7 @@ impl Verb {
         }
     }
 
-    /// Returns whether any node with a quorum can run the command, and no node without a quorum
-    /// can.
+    /// Returns whether the command needs a node that has a quorum, but can run on any such node.
     pub(crate) fn needs_quorum(&self) -> bool {
         match self {
             Verb::Data(words) => {

@@ -1,8 +1,8 @@
-//! The gate: a queue in which writes wait before the admission checks.
+//! The gate: a queue in which writes wait before the node checks that there is space for them.
 //!
 //! A write waits here while its tenant is over its rate limit. (A tenant is a client certificate,
-//! or one user behind a certificate.) On a node without a store, a write may also wait for a
-//! *verdict*: a check for free space, made by a node that has a store.
+//! or one user behind a certificate.) A node without a store (a copy of the data) may have to ask a
+//! peer to check for space. The write then also waits here for the result of that check.
 //!
 //! The writes of one connection stay in order, except that a *release*, which frees a lock or
 //! revokes a lease, may overtake earlier writes.
@@ -46,9 +46,10 @@ struct Held {
 #[derive(Default)]
 pub(crate) struct Gate {
     rates: Rates,
-    /// A second rate allowance for each tenant, which lets retries skip the queue. A node without a
-    /// store also uses it for writes that look like lock releases, because such a node cannot
-    /// verify that they are.
+    /// A second rate allowance for each tenant, which lets retries skip the queue.
+    ///
+    /// Lock releases normally skip the queue free of charge. But a node without a store cannot
+    /// verify that a write really is a release, so it charges such writes to this allowance.
     spare: Rates,
     held: BTreeMap<Ticket, Held>,
     turns: Turns<Ticket>,
@@ -182,8 +183,8 @@ impl Gate {
         self.take(ticket).inspect(|write| self.charge(write, store, now))
     }
 
-    /// Refuses the writes that are too close to their deadline. Skips writes that await a verdict,
-    /// because the request for the verdict has its own timeout.
+    /// Refuses the writes that are too close to their deadline. Skips writes that a peer is still
+    /// checking, because the request to that peer has its own timeout.
     pub(crate) fn expire(&mut self, now: Duration) {
         let late = self.held.iter().filter(|(_, held)| held.until <= now && !held.awaits_verdict);
         for ticket in late.map(|(ticket, _)| *ticket).collect::<Vec<_>>() {

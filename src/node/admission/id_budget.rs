@@ -47,8 +47,8 @@ const BORROWED_PART: u64 = 2;
 /// excess is `store limit / EXCESS_PART`.
 const EXCESS_PART: u64 = 16;
 
-/// Data is refused early enough that `store limit / KEPT_FREE_PART` bytes stay free for new ids.
-/// This holds even if the ids have already borrowed memory.
+/// Writes that add data are refused slightly early, so that `store limit / KEPT_FREE_PART` bytes
+/// are always left for new ids.
 const KEPT_FREE_PART: u64 = 128;
 
 /// A tenant may release locks while `ids it holds < RELEASE_TIMES * ids that still fit`.
@@ -141,7 +141,8 @@ impl<'a> IdBudget<'a> {
         ledger: &Ledger,
         now: ClusterTime,
     ) -> Option<Resource> {
-        // A retry adds no id, and is the client's only way to resolve an unknown outcome.
+        // Do not check the id budget if the store already has this id. A retry adds no id, and a
+        // client needs to retry in order to learn the outcome of a write that timed out.
         if self.store.has_request_id(id) {
             let has_many = ledger.outcomes(tenant) > FEW_OUTCOMES && !request.is_release();
             let is_full =

@@ -1,13 +1,14 @@
-//! Keeps one tenant's leases from filling the store. Quotas cannot do that, because a lease has no
-//! prefix.
+//! Keeps one tenant's leases from filling the store. A tenant is a client certificate, or one user
+//! behind a certificate. Quotas do not help here, because they apply to key prefixes, and a lease
+//! is not a key.
 //!
 //! While the store is nearly full, a tenant gets no new lease if its leases use at least twice the
-//! memory that is still free. The tenant with the most lease memory reaches that point first.
-//! Refusing only the largest tenant would not be enough, because two tenants that leak leases would
-//! overtake each other until the store is full.
+//! memory that is still free. A simpler rule would refuse only the tenant with the most leases. But
+//! two tenants that leak leases could then take turns at being the smaller one, and fill the store.
 //!
-//! A certificate can invent user names, so its users also have a combined limit. Beyond that limit
-//! they share the lock reserve, as they would in a full store.
+//! The holder of a certificate could evade the limit by inventing user names, so the users of one
+//! certificate also have a combined limit. Beyond that limit, their leases must fit in the *lock
+//! reserve*: a small amount of memory that is set aside so that locks work in a full store.
 
 use super::{Admission, Tightest, is_nearly_full};
 use crate::disk::engine::MemoryEngine;
@@ -24,19 +25,20 @@ use crate::wire::show::usage::size;
 /// A tenant's leases may use this many times the free memory.
 const TENANT_TIMES: u64 = 2;
 
-/// The same for all users of a certificate together. It is higher, so that a user who is refused
-/// leaves memory for the other users of its sidecar.
+/// The leases of all users of one certificate may use this many times the free memory. This limit
+/// is higher, so that one user who reaches its own limit does not block the other users.
 const CERTIFICATE_TIMES: u64 = 8;
 
-/// Leases that use less than `store limit / FEW_PART` are never too many. That is one tenant's
-/// share of the lock reserve.
+/// A tenant is exempt from the limit while its leases use less than `store limit / FEW_PART` bytes.
+/// This amount equals one tenant's share of the lock reserve.
 const FEW_PART: u64 = 200;
 
-/// The same as an absolute size, for very small stores. It holds about 30 leases.
+/// The minimum size of that exemption, which matters in very small stores. It holds about 30
+/// leases.
 const FEW_BYTES: u64 = 16 << 10;
 
-/// Returns whether leases that use `held` bytes are too many, once `added` bytes of further leases
-/// are in the store.
+/// Returns whether leases that use `held` bytes would be over their limit after growing by `added`
+/// bytes.
 fn exceeds(held: u64, added: u64, times: u64, (bytes, limit): (u64, u64)) -> bool {
     let (held, bytes) = (held + added, bytes + added);
     is_nearly_full(bytes, limit)
@@ -92,8 +94,9 @@ fn refusal(tenant: &Tenant, tightest: Tightest) -> RequestError {
 }
 
 impl Admission {
-    /// Checks the new leases of a request. `growth` is the most memory that the request adds, and
-    /// `under_way` that of the pending writes, all of which may be grants of the same tenant.
+    /// Checks the new leases of a request against the limits. `growth` is the most memory that the
+    /// request can add, and `under_way` is the most that all pending writes can add. To be safe,
+    /// the check assumes that all pending writes grant leases to the same tenant.
     pub(super) fn check_leases(
         &self,
         (request, client): (&Request, &Requester),

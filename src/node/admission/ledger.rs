@@ -37,7 +37,8 @@ pub(crate) enum LockRow {
 struct Entry {
     tenant: Tenant,
     amount: usize,
-    /// The replicated time at which this entry last changed.
+    /// When this entry last changed, according to the store's clock, which is the same on all
+    /// nodes.
     noted: u64,
 }
 
@@ -89,7 +90,8 @@ impl<K: Ord + Clone> Book<K> {
 
 #[derive(Default)]
 pub(crate) struct Ledger {
-    /// The number of request ids per period and tenant. Only users behind sidecars are tracked.
+    /// The number of request ids per period and tenant. Only the users behind a certificate are
+    /// tracked here, because the store itself counts the ids of each certificate.
     ids: Book<(u64, Tenant)>,
     /// The number of stored outcomes of each session, keyed by the session's nonce.
     outcomes: Book<u128>,

@@ -92,7 +92,8 @@ const TELL_EVERY: Duration = Duration::from_secs(5);
 /// without a store learn the size only from these reports.
 const STEPS: u64 = 64;
 
-/// The store may exceed its limit by `limit / EXCESS_PART`. See the module documentation.
+/// The store may exceed its limit by `limit / EXCESS_PART`, because several nodes can admit writes
+/// at the same time.
 const EXCESS_PART: u64 = 8;
 
 /// An error message suggests pruning empty leases once leases use `1 / LEASES_PART` of the store.
@@ -109,9 +110,9 @@ pub(crate) struct Admission {
     /// The last report sent to peers, and its time. `None` unless this node is low on space.
     told: Option<(MemberSpace, Duration)>,
     ledger: Ledger,
-    /// The smallest store limit in the cluster, while memory is short, and otherwise `None`. Memory
-    /// is short if the store is nearly full or holds many unacknowledged write outcomes. Updated on
-    /// each tick.
+    /// The smallest store limit in the cluster. It is set only while memory is short, which means
+    /// that the store is nearly full or holds many unacknowledged write outcomes. Updated on each
+    /// tick.
     pressed_limit: Option<u64>,
     pub(crate) quotas: Quotas,
 }

@@ -2,8 +2,7 @@
 //!
 //! The store maintains the total for each prefix. When this node admits a write, it reserves space
 //! until the write is applied or its deadline passes. It does the same for writes that it checks on
-//! behalf of a node without a store. The code calls a reservation a `Promise`, which is unrelated
-//! to a Paxos promise.
+//! behalf of a node without a store.
 
 use crate::disk::engine::MemoryEngine;
 use crate::node::state::caller::Caller;
@@ -18,9 +17,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The maximum number of reservations that are compared with the store when a quota is nearly used
-/// up. A reservation covers the full new size of a key, so an existing key is counted twice. The
-/// comparison corrects for this, and any further reservations count in full.
+/// The maximum number of reserved keys that one quota check looks up in the store.
+///
+/// A key that is being overwritten counts twice: once in the store's total, and once in its
+/// reservation. When a quota is nearly used up, the check looks up the reserved keys and subtracts
+/// this overlap. Keys beyond this limit still count twice.
 const COMPARED_MAX: usize = 256;
 
 /// The maximum number of keys with a reservation under one quota. It is far above the number of
@@ -84,7 +85,8 @@ impl Quotas {
         &self.prefixes
     }
 
-    /// Updates the metric. A quota of 0 is left out, because it closes its prefix on purpose.
+    /// Updates the metric for the used fraction of each quota. A quota of 0 is omitted, because it
+    /// is meant to forbid all writes under its prefix.
     pub(crate) fn measure(&self, store: Option<&Store<MemoryEngine>>, metric: &QuotaRatios) {
         let ratios = self.quotas.iter().enumerate().filter_map(|(at, quota)| {
             let prefix = self.prefixes.get(at);
@@ -139,9 +141,9 @@ impl Quotas {
         Ok(())
     }
 
-    /// Reserves space without checking the quotas. Every admitted write needs a reservation,
-    /// because [`Quotas::settle`] releases one for every write, and would otherwise release that of
-    /// another write.
+    /// Reserves space without checking the quotas. Even a write that skips the check needs a
+    /// reservation, because [`Quotas::settle`] runs for every write. It would otherwise release the
+    /// reservation of another write to the same key.
     pub(crate) fn promise(&mut self, request: &Request, deadline: Duration) {
         for (key, size) in self.sizes(request) {
             let it = self.promises.entry(key.to_vec()).or_default();

@@ -2,7 +2,7 @@
 //! user behind a certificate.
 //!
 //! A write is admitted first and charged afterwards: the tenant's next write is delayed by
-//! `cost / rate`. No write is therefore too large to pass the limit.
+//! `cost / rate`. Even a very large write is therefore admitted eventually.
 
 use crate::config::tenants::Rate;
 use crate::store::request::{Part, Request};

@@ -1,8 +1,9 @@
-//! Per-tenant admission control.
+//! Admission control for each tenant. A tenant is a client certificate, or one user behind a
+//! certificate.
 //!
 //! This module updates the ledger of each tenant's resource usage, and manages the *lock reserve*:
 //! extra memory that lets clients take locks while the store is full. It also checks writes on
-//! behalf of nodes that have no store. The result of such a check is called a *verdict*.
+//! behalf of nodes that have no store.
 
 use super::id_budget::IdBudget;
 use super::leases::{is_certificate_at_limit, new_leases};
@@ -52,7 +53,7 @@ fn is_for_lock(request: &Request) -> bool {
         && request.bytes() as u64 <= LOCK_BYTES_MAX
 }
 
-/// Returns whether a nearly full store admits the request only from some tenants.
+/// Returns whether the request is subject to a per-tenant limit when the store is nearly full.
 fn depends_on_tenant(request: &Request) -> bool {
     is_for_lock(request) || new_leases(request, None) > 0
 }
@@ -116,7 +117,7 @@ impl Admission {
             let mut bytes = growth(request, client, None);
             if let Request::Contend { contender, ttl_seconds, note } = request {
                 let Outcome::Txn(_) = outcome else { return };
-                // Record the lease separately, because it may not be removed together with the key.
+                // Record the lease separately, because the lease can outlive the key.
                 let grant =
                     Request::GrantLease { id: None, ttl_seconds: *ttl_seconds, note: note.clone() };
                 let (row, of_lease) =
@@ -124,9 +125,9 @@ impl Admission {
                 self.ledger.note_lock(client.tenant(), row, of_lease, now);
                 bytes = bytes.saturating_sub(of_lease);
             }
-            // Charge a key that is new, or that has grown since it was charged. Updates may not use
-            // the reserve, but a key can still grow: two puts may both be admitted before the key
-            // exists, and the second may have a larger value.
+            // Charge the key to the reserve if it is new, or has grown since it was last charged.
+            // Growth is rare, because updates of existing keys are not admitted to the reserve. It
+            // happens if two puts are admitted before the key exists, and the second is larger.
             let takes_room = |key: &&[u8]| {
                 store.size_and_origin(key).is_some_and(|(_, created)| {
                     match self.ledger.lock_bytes(key) {

@@ -88,9 +88,10 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         else {
             return;
         };
-        // If the peer has just reported that its large messages do not reach the leader, test
-        // whether this node's large messages do. The leader needs both results to decide whether to
-        // step down. On an idle connection, the next regular probe could be seconds away.
+        // The peer may have just reported that its large messages do not reach the leader. If so,
+        // send a large message to test this node's own link to the leader, because the leader needs
+        // both results to decide whether to step down. Do so at once, since the next regular test
+        // of an idle link could be seconds away.
         let before = self.network.outlook.condition(from, now);
         if let Some(leader) = replica.status().leader.filter(|id| *id != self.node.id())
             && condition.stalled_lanes.contains(&leader)

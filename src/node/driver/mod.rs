@@ -77,7 +77,7 @@ use tokio::sync::watch;
 /// A pending request is resubmitted after this many election timeouts.
 const RETRY_ELECTIONS: u32 = 2;
 
-/// All state of a node. Each component owns its state, and borrows others as arguments.
+/// All state of a node. A component that needs another component gets it as a method argument.
 pub struct Driver<L, P, W> {
     node: Node<W>,
     /// Must be dropped before `log`, whose file lock also protects the snapshot directory.
@@ -279,7 +279,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         let now = self.now();
         let Some(event) = self.unless_refused(event, now) else { return };
         let is_request = matches!(event, Event::Write(_) | Event::Read(_));
-        // Reading the recorder must not change what the node does.
+        // A query for recorded protocol events is diagnostic, so it must not trigger effects.
         let only_looks = matches!(event, Event::Recall(_));
         self.on_event(event, now);
         if !(only_looks || is_request && self.node.effects.is_empty()) {

@@ -77,9 +77,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         Some(HistoryBudget::new(self.store()?, self.history_limit, memory))
     }
 
-    /// Holds back expensive writes while the history is far over its memory budget. This applies
-    /// only if the store has no history limit of its own, and so must wait for a compaction to be
-    /// proposed.
+    /// Delays expensive writes while the history is far over its memory budget. A store with its
+    /// own history limit compacts itself, so it needs no delay. Without that limit, the history
+    /// grows until a compaction has been proposed and applied.
     pub(super) fn follow_history(&mut self) {
         let is_unbounded = self.store().is_some_and(|store| store.history_limit().is_none());
         let is_over = is_unbounded && self.history_budget().is_some_and(|it| it.is_far_exceeded());

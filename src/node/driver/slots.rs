@@ -16,9 +16,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.node.wake = wake;
     }
 
-    /// Limits each turn to `turn_work_max` units of work on slots, and the same amount on reads.
-    /// Slots whose number is a multiple of `large_every` are treated as large, and so are applied
-    /// on another thread. For tests with small stores.
+    /// Lets tests with small stores reach the work limits. Each turn may spend `turn_work_max`
+    /// units of work on slots, and the same amount on reads. Slots whose number is a multiple of
+    /// `large_every` are applied on another thread, as large slots are.
     #[doc(hidden)]
     pub fn set_pacing(&mut self, turn_work_max: u64, large_every: Option<u64>) {
         self.node.applied.backlog.pacing = Pacing { turn_work_max, large_every };
@@ -68,8 +68,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         applied.withdraw();
         while let Some(executed) = self.node.apply_next() {
             self.follow_slot(executed);
-            // Applying the next slot will compact the history. End the turn first, so that the
-            // results of this slot can still be read from the history.
+            // The history of past revisions is over its limit, so applying the next slot will
+            // compact it. End the turn first, so that this slot's results are read from the history
+            // before they are discarded.
             if self.store().is_some_and(Store::is_history_over_limit) {
                 self.node.applied.backlog.end_turn_early();
             }

@@ -67,10 +67,10 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// whose outcomes this node never saw.
     fn skipped_slots(&mut self) {
         self.admission.loaded(&self.node);
-        // Check whether this node's session was opened after the new store's last slot. (A
-        // session's id is the slot that opened it.) That can happen if the node learned the id from
-        // a peer that is further ahead. The skipped slots then contain no writes of the session, so
-        // no outcome was missed.
+        // The skipped slots may contain writes of this node's session, whose outcomes must now be
+        // recovered. The exception is a session that was opened after those slots, which this node
+        // can know about from a peer that is further ahead. A session's id is the number of the
+        // slot that opened it.
         let is_later = matches!(
             self.handout.ask_outcomes(),
             StoreCall::AskOutcomes { session, .. } if session.0 > self.applied().0

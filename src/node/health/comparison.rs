@@ -1,5 +1,8 @@
-//! Provides the figures with which the Paxos core compares the leader to its peers, and selects a
-//! relay. Slow service only triggers the comparison: the leader stays unless a peer is much faster.
+//! Provides the measurements for two decisions of the Paxos core:
+//!
+//! * Whether a peer would be a faster leader. The core checks this when requests are slow, and
+//!   keeps the current leader unless a peer is much faster.
+//! * Which peer to use as a *relay*, which forwards requests when the link to the leader fails.
 
 use super::faults::Evidence;
 use super::link_test::ticks_in_a_second;
@@ -11,16 +14,20 @@ use crate::paxos::lanes::{BULK_BYTES, Reported};
 use crate::wire::peer::condition::Condition;
 use std::time::Duration;
 
-/// The leader's links are a cause of slow service if they delay its heartbeats by this much. It is
-/// longer than the last round of a link test, so a peer with the same delay measures the same rate.
+/// The leader's links count as a cause of slow requests if they delay its heartbeats by this much.
+///
+/// Peers end their bandwidth test (see `link_test`) at a shorter delay than this. A peer with
+/// equally slow links therefore stops after its first, smallest transfer, and does not appear
+/// faster than the leader.
 const DELAY_MIN: Duration = Duration::from_millis(500);
 
 impl<W: World, P: Peers> Evidence<'_, W, P> {
-    /// Returns an upper bound on this leader's bandwidth to a quorum, in bytes per tick, if the
-    /// service is slow and the leader's links are a cause. `receiving_rate` is in bytes per second.
+    /// Estimates the most bytes per tick that this leader can send to a quorum. Returns `None`
+    /// unless requests are slow and the leader's links are a cause. `receiving_rate` is in bytes
+    /// per second.
     ///
-    /// The bound includes the traffic that the links carry. Otherwise a busy leader would always
-    /// seem slower than its idle peers.
+    /// The estimate is never below the traffic that the links currently carry. Otherwise a busy
+    /// leader would always seem slower than its idle peers.
     pub(crate) fn own_rate(&self, receiving_rate: u64) -> Option<u64> {
         let Evidence { node, network, lag, service, .. } = self;
         let (replica, now) = (node.replica().filter(|it| it.is_leading())?, node.now());
@@ -68,7 +75,8 @@ pub(crate) fn reported<'a>(
         let rate = it.line_rate.filter(|_| !is_ailing);
         reported.rates.extend(rate.map(|rate| (id, rate / ticks_in_a_second())));
     }
-    // An older node tests only one direction, so ignore nodes that some peer cannot send to.
+    // A node that runs an older version measures only its outgoing bandwidth. Discard a node's
+    // result if a peer has reported that sending to that node stalls.
     reported.rates.retain(|id, _| !unreached.contains(id));
     reported
 }

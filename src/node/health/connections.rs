@@ -1,7 +1,8 @@
 //! Explains why a member cannot be reached, and selects the advice that fits the evidence.
 //!
 //! A member that does not respond is not necessarily stopped. It may be connected in only one
-//! direction, or a clone may be receiving the messages that are meant for it.
+//! direction. Or a second process with the same identity, for example on a cloned machine, may be
+//! receiving its messages.
 
 use super::faults::{Evidence, Fault};
 use crate::node::observe::status::{MemberStatus, PeerState};
@@ -24,7 +25,7 @@ const HEARD_COUNTS: Duration = Duration::from_secs(5);
 pub(crate) enum Absence {
     /// There is no connection and no sign of life, so the member may be stopped.
     NoSignOfLife,
-    /// This node is logged in at the member, but receives no responses.
+    /// This node has an SSH connection to the member, but receives no responses.
     Unresponsive,
     /// The member is running, but a connection is missing in at least one direction.
     Disconnected,
@@ -46,7 +47,7 @@ impl Absence {
         }
     }
 
-    /// Returns the advice for the members `names`, which are all absent in this way.
+    /// Returns the advice for this kind of absence. `names` lists the affected members.
     pub(crate) fn advice(self, names: &[&str]) -> String {
         let (who, is, it) = match names {
             [one] => ((*one).to_owned(), "is", "it"),
@@ -83,7 +84,8 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
                 !self.is_one_way(it.id) && Absence::of(it.id, self.network, self.node.now()) == kind
             };
             let names: Vec<&str> = missing().filter(fits).map(|it| it.name.as_str()).collect();
-            // Peers that seem unresponsive are sending their responses to the other process.
+            // If a clone of this node is running, peers only seem unresponsive: their responses go
+            // to the clone.
             let is_explained = is_duplicated && kind == Absence::Unresponsive;
             (!names.is_empty() && !is_explained).then(|| kind.advice(&names))
         };
@@ -96,8 +98,8 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         found.outgoing.or(found.incoming).is_some()
     }
 
-    /// Returns whether a member, possibly this node, is known to lack a connection with the leader
-    /// in at least one direction.
+    /// Returns whether the connection between a member and the leader is known to be down in either
+    /// direction. The member may be this node.
     pub(super) fn is_cut_off(&self, id: NodeId) -> bool {
         let Evidence { node, network, .. } = self;
         let Some(leader) = node.replica().and_then(|it| it.status().leader) else {
@@ -155,7 +157,8 @@ fn duplicate(member: &MemberStatus, [one, other]: [Location; 2]) -> (String, Str
     )
 }
 
-/// Describes a member `to` that is connected to the nodes `from`, which cannot connect to it.
+/// Describes a one-way connection: `to` can connect to the nodes `from`, but they cannot connect to
+/// `to`.
 fn one_way(from: &str, to: &MemberStatus, fault: DialFault, dials_out: bool) -> (String, String) {
     let MemberStatus { name, address, .. } = to;
     let (verb, check) = match fault {

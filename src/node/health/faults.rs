@@ -19,9 +19,9 @@ use crate::wire::peer::condition::Condition;
 use crate::wire::show::margin::MemberFault;
 use std::time::Duration;
 
-/// By default, keepalives close a dead link after eight seconds. A link that is still up after this
-/// longer time must therefore be delivering small packets. Two followers have no other evidence of
-/// that, because they exchange no heartbeats.
+/// A stalled link that is still up after this long must be delivering small packets, because
+/// keepalives close a dead link after eight seconds by default. Followers rely on this evidence for
+/// their links to each other, which carry no heartbeats.
 const KEEPALIVES_NOTICE: Duration = Duration::from_secs(10);
 
 /// A disk is slow if its sync time is at least this many times the median sync time of the other
@@ -193,8 +193,9 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         Some((format!("{name} is lagging by more than {seen}{cause}"), next))
     }
 
-    /// Reports a leader that has just stepped down because of its links. Probes and lag are
-    /// measured anew under its successor, so they take several more seconds to show the fault.
+    /// Reports a leader that has just stepped down because of its links. Without this report, the
+    /// node would appear healthy for several seconds, because the latency and lag measurements
+    /// restart under the new leader.
     fn stepped_down(&self, id: NodeId, name: &str) -> Option<(String, String)> {
         let rate = self.condition(id).filter(|it| it.has_given_way)?.receiving_rate;
         let rate = rate.map(|rate| format!(", and now receives {} KB/s", rate / 1_000));
@@ -258,7 +259,8 @@ fn stalled_for(
     network: &Network<impl Peers>,
 ) -> Option<Duration> {
     let stalled = TICK * node.replica()?.stalled_for(id)?;
-    // Messages from the peer do not show that small packets pass in the opposite direction.
+    // Require a working outgoing link. Receiving the peer's messages does not prove that the peer
+    // receives this node's small messages.
     let is_linked = !network.findings(id).is_unlinked;
     let peer = network.outlook.peer(id).filter(|peer| is_linked && peer.broken.is_none())?;
     let silence_max = network.election_timeout() * SILENT_ELECTIONS;

@@ -1,10 +1,10 @@
-//! A bandwidth test that a proposer runs when its probes or writes are slow, or when the leader
-//! reports slow links. It measures the bandwidth, both ways, to a quorum that excludes the leader.
+//! A bandwidth test that shows whether this follower would be a faster leader. It runs when this
+//! node's requests are slow, or when the leader reports slow links. It measures the bandwidth in
+//! both directions between this node and a quorum that excludes the leader.
 //!
-//! Followers normally send each other no data, so only a test can show whether a follower would be
-//! a faster leader. The test sends padding in rounds, and doubles the amount until a round takes
-//! `LONG_ROUND`. Starting small keeps the test from flooding a slow link. The larger rounds expose
-//! a link that is fast only for short bursts.
+//! The test is needed because followers normally send each other no data. It sends padding in
+//! rounds, and doubles the amount until a round takes `LONG_ROUND`. Starting small keeps the test
+//! from flooding a slow link. The larger rounds expose a link that is fast only for short bursts.
 //!
 //! A former leader that stepped down because of slow links also runs the test, so that leadership
 //! can return to it once its links recover.
@@ -48,7 +48,7 @@ struct Round {
     awaited: Vec<NodeId>,
     /// How many peers must confirm delivery.
     needed: usize,
-    /// The leader, if it is excluded from the test because the service is slow.
+    /// The leader, if the test is looking for a faster replacement and therefore excludes it.
     left_out: Option<NodeId>,
 }
 
@@ -93,10 +93,11 @@ impl LinkTest {
         }
         let is_leader_slow =
             network.outlook.condition(leader, now).is_some_and(|it| it.line_rate.is_some());
-        // A late write is the earliest sign: the probe that it triggers takes as long again to be
-        // slow, and the leader's report and this node's result both have to cross the slow link.
+        // Start as soon as a client's write is late, because the other signs take longer. A latency
+        // probe starts only after such a write, and the leader's report must cross the slow link.
         let is_asked = is_leader_slow || service.is_slow(now) || service.has_late_write;
-        // A slow leader always needs a current result, unless the test burdens this node's links.
+        // While the leader is slow, repeat the test whenever its result expires. Test less often if
+        // even the smallest round was slow, because the test then overloads this node's links.
         let every = if is_leader_slow && !self.was_long { RESULT_COUNTS } else { TEST_EVERY };
         let may_lead = replica.governing().member(node.id())?.roles.proposer.is_some();
         let retests = may_return && self.has_slow_lines && !replica.has_given_way();

@@ -1,5 +1,6 @@
-//! Collects the faults that this node knows of, and computes the cluster's margin from them. A
-//! fault that an older peer cannot report is assumed to be absent.
+//! Computes the cluster's *margin*: how many more nodes can fail before the cluster becomes
+//! unavailable. The computation uses the faults that this node knows of. Peers that run older
+//! versions do not report every kind of fault, and unreported faults are ignored.
 
 use super::faults::Evidence;
 use crate::node::observe::status::{MemberStatus, PeerState};
@@ -93,7 +94,7 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         causes.extend(self.is_log_behind(id).then_some(Cause::Lagging));
         let Some(condition) = self.condition(id) else { return causes };
         causes.extend(condition.is_log_damaged.then_some(Cause::LogDamaged));
-        // Links to an unreachable member add nothing to that member's own fault.
+        // Ignore broken links to an unreachable member, which is already counted as faulty.
         let name_if_up = |peer: &NodeId| {
             let peer = members.iter().find(|it| it.id == *peer && it.id != id)?;
             (peer.state == PeerState::Up).then(|| peer.name.clone())
@@ -114,7 +115,8 @@ pub(super) fn disk_fault(disk: DiskHealth) -> Option<Cause> {
     }
 }
 
-/// Returns the peers to which this node's connection is down, if an election could need it.
+/// Returns the peers to which this node's connection is down. Only connections between a proposer
+/// and an acceptor count, because an election uses no others.
 pub(super) fn unreachable_peers(
     node: &Node<impl World>,
     network: &Network<impl Peers>,

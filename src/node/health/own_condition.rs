@@ -52,8 +52,8 @@ impl OwnCondition {
         self.vitals.synced(took, now);
     }
 
-    /// Evaluates and reports the condition when due. `line_rate` is the measured bandwidth to
-    /// include in the [`Condition`].
+    /// Evaluates and reports the condition when due. The first argument is the measured bandwidth
+    /// to include in the [`Condition`].
     pub(crate) fn tick(
         &mut self,
         line_rate: Option<u64>,

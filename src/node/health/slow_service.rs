@@ -1,4 +1,6 @@
-//! Describes slow probes for the status: first the measured times, and then the likely cause.
+//! Adds slow requests to the node's status: first the measured latencies, and then the likely
+//! cause. The latencies come from *probes*, which are small reads and writes that a node makes to
+//! test the service.
 
 use super::faults::Evidence;
 use crate::node::observe::node_status::NodeStatus;
@@ -9,11 +11,12 @@ use crate::paxos::ballot::NodeId;
 use crate::wire::peer::condition::Condition;
 use std::time::Duration;
 
-/// The status gives the times of this many nodes, and counts the others.
+/// The status lists the latencies of at most this many nodes, followed by the number of other slow
+/// nodes.
 const NAMED_MAX: usize = 9;
 
-/// A request takes a few syncs and round trips. Either is a likely cause once this many of them
-/// would make a probe slow.
+/// Roughly how many disk syncs and round trips a request takes. The disks or the network are blamed
+/// if one sync or round trip takes at least `slow_after / STEPS_PER_REQUEST`.
 const STEPS_PER_REQUEST: u32 = 4;
 
 impl<W: World, P: Peers> Evidence<'_, W, P> {
@@ -70,7 +73,7 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         let sync = *syncs.get(governing.quorums().phase2() - 1)?;
         let distance = network.outlook.distance(leader, node.now());
         let distance = distance.max(network.outlook.election_distance(governing, node.now()));
-        // The queues of a saturated link lengthen the round trips too.
+        // A saturated link also has long round trips, so do not blame the distance in that case.
         let is_saturated = self.condition(leader).is_some_and(|it| it.has_moving_batches);
         let (why, next) = if Duration::from_millis(sync) >= step {
             let why = format!("the disks of the fastest quorum take {sync} ms for a sync");

@@ -7,8 +7,8 @@ use std::time::Duration;
 /// The typical sync time is the median of this many syncs, so that one slow sync is not a fault.
 const SYNCS: usize = 5;
 
-/// How long a sync sample stays valid. This is long enough to collect `SYNCS` samples even in an
-/// idle cluster, provided that a session is open.
+/// How long a sync sample stays valid. Even an idle cluster syncs `SYNCS` times within this period,
+/// as long as a session is open.
 const SYNC_COUNTS: Duration = Duration::from_secs(20);
 
 /// A gap this long between ticks means that the thread was not running. No iteration of the event

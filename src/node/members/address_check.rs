@@ -29,7 +29,8 @@ struct Seen<'a> {
     member: &'a Member,
     /// Whether the leader could dial the node. Connections opened by the node do not count.
     reach: Reach,
-    /// See [`Peers::dialled_by`].
+    /// For a dial-out node, the peers that it has dialled, with their addresses. `None` for an
+    /// ordinary node. See [`Peers::dialled_by`].
     dialled: Option<Vec<(NodeId, String)>>,
 }
 
@@ -101,9 +102,9 @@ pub(super) fn unreached(
     ];
     // Requirements that fail regardless of the addresses are checked elsewhere.
     let needs = Vec::from_iter(needs.into_iter().filter(|need| is_met(need, seen.iter())));
-    // Check that the cluster would survive the loss of the leader only if the change can remove a
-    // connection, by changing an address or removing a live acceptor. Other changes are exempt,
-    // because they may be an attempt to repair connectivity.
+    // A change can remove a connection by changing an address or by removing a live acceptor. Only
+    // such a change must leave the cluster able to survive the loss of the leader. Other changes
+    // are exempt, because they may be an attempt to repair connectivity.
     let leaves = |id| network.answers(id, node.now()) && next.acceptors().all(|stays| stays != id);
     let may_unlink = any_moves || now.acceptors().any(leaves);
     let failure = absent(&seen, &needs)

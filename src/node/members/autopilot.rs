@@ -34,10 +34,9 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// paused. The pause is not added to the time for which members have been unresponsive.
 const LOOK_GAP_MAX: Duration = Duration::from_millis(500);
 
-/// After this long without a leader, the autopilot forgets how long each member has been
-/// unresponsive. A short time without a leader is normal, because each membership change needs a
-/// new election. A longer time means that the quorum was lost, and the unresponsive nodes may just
-/// be restarting.
+/// After this long without a leader, the autopilot resets its timers for unresponsive members. Such
+/// a long gap means that the quorum was lost, and the unresponsive nodes may just be restarting.
+/// Shorter gaps are normal, because each membership change needs a new election.
 const LEADERLESS_MAX: Duration = Duration::from_secs(5);
 
 /// Watches the acceptors, and decides when to replace one.

@@ -4,10 +4,14 @@
 //! A replacement takes two membership changes. First a learner is promoted to acceptor, and then
 //! the dead acceptor is demoted. In this order, the live acceptors always form a quorum.
 //!
-//! If the number of acceptors is even, the dead acceptor is demoted without promoting a learner,
-//! because 2n acceptors tolerate no more failures than 2n - 1. If the number is odd, the promotion
-//! makes it even, and the same rule then causes the demotion. A leader that is elected between the
-//! two changes can therefore finish the replacement without knowing that one was started.
+//! The next change depends on the current number of acceptors, including the dead one:
+//!
+//! * If the number is odd, a learner is promoted, which makes the number even.
+//! * If the number is even, the dead acceptor is demoted. This loses no fault tolerance: for
+//!   example, four acceptors tolerate one failure, and so do three.
+//!
+//! A leader that is elected between the two changes can therefore finish the replacement without
+//! knowing that one was started.
 //!
 //! Nothing is changed while several acceptors are missing. The likely cause is then the leader's
 //! network or a site outage, and the cluster could lose its quorum during the replacement.
@@ -30,8 +34,7 @@ pub(super) const REPLACE_EVERY: Duration = Duration::from_secs(300);
 pub(crate) struct Seen {
     /// How long the member has been unresponsive, or `None` if it responds.
     pub(crate) silent: Option<Duration>,
-    /// Whether the member's votes count. They do not if it has lost the log with which it became an
-    /// acceptor.
+    /// Whether the member's votes count. This is false for an acceptor that has lost its log.
     pub(crate) votes: bool,
     /// How many chosen slots the member is behind.
     pub(crate) lacks: u64,
@@ -78,7 +81,7 @@ pub(crate) enum Idle {
     SeveralMissing(Vec<String>),
     /// Most nodes with a role are unresponsive. Holds their number and the total.
     MostSilent(usize, usize),
-    /// This acceptor is unresponsive, but has not been for long enough to count as dead.
+    /// This acceptor is unresponsive, but it is too early to count it as dead.
     Silent(String, Duration),
     /// The leader was elected just now.
     JustElected,

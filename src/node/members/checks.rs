@@ -113,11 +113,11 @@ pub(super) fn idle_voter(
 }
 
 /// Returns an error unless enough acceptors of `next` are available to elect a leader. An acceptor
-/// counts if it responds and its voter generation matches `next`. The generation identifies the
-/// acceptor's log, so it no longer matches if that log was lost.
+/// counts if it responds and still has its log. Each log has a random id, the voter generation,
+/// which must match the id listed in `next`.
 ///
-/// Unlike the margin, this check ignores lag and faulty disks or links. It cannot be overridden, so
-/// it must not refuse the membership changes that repair such faults.
+/// This check ignores lag and faulty disks or links. An operator cannot override the check, so a
+/// stricter one would block the very membership changes that repair such faults.
 fn no_quorum(
     next: &Configuration,
     answers: &impl Fn(NodeId) -> bool,

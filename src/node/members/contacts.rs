@@ -27,9 +27,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// While this node's configuration is outdated, it requests the missing log entries from a
-/// different peer at this interval, in addition to normal catch-up. It rotates through the peers
-/// because any one of them may be down or have no log.
+/// How often a node with an outdated configuration requests the missing log entries, in addition to
+/// normal catch-up. Each request goes to a different peer, because any one peer may be down or have
+/// no log.
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
 /// How often a learner reports whether it has a store. The leader needs this report before it
@@ -140,7 +140,8 @@ impl ContactList {
             network.outlook.keep(&contacts);
         }
         let governing = node.replica().map(|replica| replica.governing().number);
-        // An outdated node keeps its store, because it may be a learner in the newer configuration.
+        // Drop the store if this node has lost the learner role. Skip this if a newer configuration
+        // is known to exist, because this node may be a learner in it.
         if governing != self.governing && !node.replica().is_some_and(Replica::is_outdated) {
             self.governing = governing;
             node.follow_roles();

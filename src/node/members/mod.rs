@@ -260,8 +260,9 @@ impl Members {
         };
         let newest = replica.configurations().newest();
         let number = newest.number;
-        // A voter generation identifies a node's log. Ignore the generation of an unresponsive
-        // node, because the node may have lost that log since its last report.
+        // To make a node a voter, the configuration must list the id of its log (its voter
+        // generation). Ignore the id that an unresponsive node last reported, because the node may
+        // have lost that log since.
         let answers = |id: NodeId| id == node.id() || network.answers(id, node.now());
         let voter = |id| replica.generation_of(id).filter(|_| answers(id));
         let next = match change.next(replica.configurations(), voter) {

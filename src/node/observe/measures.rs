@@ -54,8 +54,8 @@ pub(crate) struct Measures {
     refusals: [Counter; 2],
     /// The index into `refusals` for the request being handled: 0 for `Prepare`, 1 for `Accept`.
     request: usize,
-    /// When a refusal was last logged for each peer and reason. The map is bounded, because every
-    /// peer needs a certificate of this cluster.
+    /// When a refusal was last logged for each peer and reason. The map stays small, because only
+    /// nodes with a certificate of this cluster can connect as peers.
     refused: BTreeMap<(NodeId, Offence), Duration>,
 }
 

@@ -88,7 +88,7 @@ pub struct NodeStatus {
     pub placement: Option<PlacementReport>,
     /// The overall health.
     pub health: Health,
-    /// Whether something is wrong with this node itself, and not only with others.
+    /// Whether this node itself has a problem. False if all reported problems are on other nodes.
     pub is_ailing: bool,
     /// The reason for an unhealthy status. Empty if the status is healthy.
     pub why: String,
@@ -193,8 +193,8 @@ impl NodeStatus {
         newest.0.saturating_sub(self.applied.0)
     }
 
-    /// Updates the status to `now` on the node's clock, and adds the stalled loops. Readers call
-    /// this themselves, because the driver's own loop may be stalled.
+    /// Updates the status to `now` on the node's clock, and adds the stalled loops. The thread that
+    /// reads the status calls this, because a stalled driver could not report its own stall.
     pub fn seen(mut self, now: Duration, stalled: Vec<Stall>) -> NodeStatus {
         self.age = now.saturating_sub(self.uptime);
         self.uptime = self.uptime.max(now);

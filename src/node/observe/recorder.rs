@@ -66,7 +66,7 @@ pub enum Detail {
     /// For one part of a promise: its number of votes, its index, and the total number of parts.
     Votes(u32, u32, u32),
     /// The ballot that the sender has promised, and the ballot of its leader, if any. A candidate
-    /// uses them to decide whether to continue.
+    /// uses these ballots to decide whether to continue its campaign.
     Promised(ProposalNumber, Option<ProposalNumber>),
     /// The number of commands.
     Commands(u32),
@@ -194,8 +194,7 @@ impl Recorder {
                 let gist = Gist::new(What::Accepted, Some(ballot), slots, Detail::None);
                 return self.keep(at, Direction::Sent, Peers::One(me), gist);
             }
-            // These notes only announce outgoing messages, and `sent` decides whether to record
-            // those.
+            // These events only announce outgoing messages, which `Recorder::sent` handles.
             Note::Proposed { .. } | Note::ReadRound => return,
         };
         self.keep(at, Direction::Local, peers, gist);

@@ -81,8 +81,8 @@ pub(crate) fn status(
     let snapshots = snapshot_status(node, snapshots);
     ailments.extend(snapshot_ailments(&snapshots, problem));
     let space = admission.ailments(node, &network.outlook);
-    // Every node reports a shortage of space, but only the affected node counts it as its own
-    // problem.
+    // Count the problems that belong to other nodes. Every node reports a shortage of space, so
+    // that shortage is among them unless this node itself is low on space.
     let of_peers = faults.iter().filter(|fault| fault.member != node.id()).count();
     let of_others = others.count() + of_peers + if admission.is_low() { 0 } else { space.len() };
     ailments.extend(faults.into_iter().map(|fault| (fault.why, fault.next)).chain(space));
@@ -123,7 +123,8 @@ pub(crate) fn status(
     }
 }
 
-/// Returns the leader's id and name, and the name of the relay if requests succeed through one.
+/// Returns the leader's id and name. If this node reaches the leader only through a peer (a relay),
+/// also returns that peer's name.
 fn leader_and_relay(
     evidence: &Evidence<'_, impl World, impl Peers>,
 ) -> Option<((NodeId, String), Option<String>)> {
@@ -244,8 +245,9 @@ fn state(status: &replica::Status, has_leader: bool, roles: &[RoleName]) -> Node
     }
 }
 
-/// Returns the overall health, the reason for it, and a hint. The `ailments` are appended to the
-/// cluster's problems, and never hide them. `advice` returns the hint for unreachable members.
+/// Returns the overall health, the reason for it, and a hint. Cluster-wide problems come first,
+/// followed by the specific problems that the caller passes in. `advice` returns the hint for
+/// unreachable members.
 fn diagnose(
     quorums: QuorumSystem,
     ailments: &[Ailment],

@@ -90,7 +90,8 @@ impl Traces {
         for (id, member) in members.filter(|(id, _)| **id != node.id()) {
             match network.outlook.link(*id) {
                 Some(true) => _ = awaited.insert(*id),
-                // Nodes without a role have no links to one another, and record little.
+                // Two nodes without a Paxos role never connect to each other, so this member does
+                // not count as unresponsive. It would have few events anyway.
                 None if member.roles.is_client() => {}
                 _ => traced.silent.push(member.name.clone()),
             }

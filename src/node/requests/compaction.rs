@@ -47,10 +47,10 @@ const SAMPLES: u64 = 61;
 /// only until a memory limit has been replicated through the log.
 const EXCESS_BYTES_MAX: u64 = 16 << 20;
 
-/// When the history exceeds its budget by this many bytes, compactions run back to back. They start
-/// well before writes are held back at `EXCESS_BYTES_MAX`, because the history can grow even after
-/// that point. Writes that are already in flight, or that come from nodes without a store, are not
-/// held back.
+/// When the history exceeds its budget by this many bytes, compactions run back to back.
+///
+/// This is well below `EXCESS_BYTES_MAX`, because delaying writes does not stop all growth. Writes
+/// that are already in flight, or that come from nodes without a store, are not delayed.
 const PRESSING_BYTES: u64 = EXCESS_BYTES_MAX / 4;
 
 /// The default of `history_bytes_max`.

@@ -110,7 +110,7 @@ struct Awaited {
 /// The state for all downstream nodes that this node serves.
 #[derive(Default)]
 pub(crate) struct Downstreams {
-    /// The cluster's name. Together with a node's id, it forms the principal of that node's
+    /// The cluster's name. It is part of the user name (principal) under which a node opens its
     /// session.
     cluster: String,
     nodes: BTreeMap<NodeId, Downstream>,
@@ -266,7 +266,7 @@ impl Downstreams {
                     Some(self.answer_lookup(from, place, &query, &view, now))
                 }
             }
-            // See `Downstreams::question`.
+            // The driver passes these queries to `Downstreams::question` instead.
             StoreCall::Ask { .. } => None,
             StoreCall::Keep { token } => {
                 if let Some(kept) = self.views.get_mut(&(from, token)) {
@@ -291,10 +291,10 @@ impl Downstreams {
         now: Duration,
     ) -> StoreAnswer {
         let principal = node_principal(from, &self.cluster);
-        // Look up the session by nonce only if the downstream node did not specify a session. A
-        // late duplicate of `OpenSession` may have opened a second session with the same nonce,
-        // which that node knows nothing about. If the specified session has expired, the node finds
-        // out through its next command.
+        // Prefer the session id that the downstream node sent. A lookup by nonce could find the
+        // wrong session, because a late duplicate of `OpenSession` may have opened a second session
+        // with the same nonce. If the given session has expired, the downstream node finds out when
+        // its next command fails.
         let session = match session {
             SessionId::NONE => store.session_of(&principal, nonce).unwrap_or(session),
             named => named,

@@ -42,8 +42,8 @@ impl Job {
     }
 }
 
-/// Converts a store's response to the client's result. A response to an admission check is
-/// unexpected here, and becomes an internal error.
+/// Converts a store's response to the client's result. `Passed` and `NoSpace` are valid only in
+/// response to a check of a write, so here they become an internal error.
 pub(super) fn answered(answer: Answer) -> Result<Answered, RequestError> {
     match answer {
         Answer::Response(response) => Ok(Ok(response)),

@@ -1,22 +1,26 @@
-//! Summarizes how the requests of this node's clients have ended, for the health probes and for
-//! leader placement.
+//! Collects the latencies and timeouts of this node's client requests. They are used to assess the
+//! node's health, and to decide which node should be the leader.
 
 use std::time::Duration;
 
-/// The requests that have ended since the last tick. Times count from when a write entered the
-/// write window, or from the election of the current leader if that was later.
+/// The requests that have completed or timed out since the last tick.
+///
+/// A write is timed from the moment that backpressure lets it be sent to the leader. If a new
+/// leader is elected after that, the timer restarts.
 #[derive(Default)]
 pub(crate) struct Latencies {
     /// The longest time that a write took.
     pub(crate) write: Option<Duration>,
-    /// The longest timeout that a write exceeded. It is reduced if the write spent less than half
-    /// of it in the window. A lease renewal counts as zero.
+    /// The longest timeout among the writes that timed out.
+    ///
+    /// Each timeout is capped at twice the write's time in flight, so a write that mostly waited in
+    /// the local queue counts for little. A lease renewal that timed out is recorded as zero.
     pub(crate) write_timeout: Option<Duration>,
-    /// Whether a linearizable read has completed, which may have been a probe.
+    /// Whether any linearizable read has completed, including the reads of health checks.
     pub(crate) has_served_read: bool,
     /// Whether a client's linearizable read has completed at this node's store.
     pub(crate) has_served_client_read: bool,
-    /// The longest time that such a read waited before it timed out.
+    /// The longest time that a client's linearizable read waited before it timed out.
     pub(crate) read_timeout: Duration,
     pub(crate) has_read_timeout: bool,
 }

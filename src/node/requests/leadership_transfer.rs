@@ -74,7 +74,7 @@ impl Transfers {
             return;
         };
         let leader = replica.status().leader;
-        // Older requests are not retried: they could undo this one.
+        // Stop retrying older requests, because they could undo this transfer.
         self.waiting.rows_mut().for_each(|(_, older)| older.repeats = REPEATS_MAX);
         if let Some(to) = transfer.to {
             if leader == Some(to) {

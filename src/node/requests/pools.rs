@@ -1,5 +1,5 @@
-//! Limits the pending requests on a node. Each request holds permits (`Place`) from these pools
-//! until it completes, and is refused with `busy` if it cannot get them.
+//! Limits the pending requests on a node. Each request holds permits from these pools until it
+//! completes, and is refused with `busy` if it cannot get them.
 
 use crate::node::state::caller::Caller;
 use crate::node::state::events::RequestError;
@@ -14,9 +14,9 @@ use std::time::{Duration, Instant};
 
 /// The maximum number of pending writes of one user.
 ///
-/// All users' writes share the node's session, whose sequence numbers may run only a limited
-/// distance ahead of its oldest pending write. The total for all users is kept below that distance,
-/// so that one slow write does not block the rest.
+/// The node gives the writes of all users consecutive sequence numbers. The store rejects a number
+/// that is too far ahead of the oldest pending write. This limit keeps the total for all users
+/// below that distance, so that one slow write does not block the rest.
 pub(crate) const WRITES_MAX: usize = 4096;
 
 /// The number of permits reserved for lock releases. Without them, a rate-limited user could not
@@ -26,8 +26,8 @@ const RELEASES_MAX: usize = 256;
 /// The maximum number of pending reads. Each takes a few hundred bytes.
 pub(crate) const READS_MAX: usize = 16 * 1024;
 
-/// The maximum number of watches, and so of pending polls. Each takes about half a kilobyte plus
-/// its keys.
+/// The maximum number of watches. Each watch has at most one pending poll, and takes about half a
+/// kilobyte plus its keys.
 pub(crate) const WATCHES_MAX: usize = 100_000;
 
 /// The maximum number of pending lease renewals: several seconds' worth for 10,000 leases.

@@ -1,8 +1,8 @@
-//! Routes the queries (called *questions* in the code) that are served from a store: reads that use
-//! the history, transaction results, watches, lease renewals, and checks of writes.
+//! Routes the queries that are served from a store: reads that use the history, transaction
+//! results, watches, lease renewals, and checks of writes.
 //!
-//! A node without a store forwards all such queries from here, and the serving node handles them
-//! here too. A query may first have to wait for a read index. Reply callbacks cannot access the
+//! A node without a store forwards these queries to a peer, and this module handles them on both
+//! nodes. A query may first have to wait for a read index. Reply callbacks cannot access the
 //! driver, so they leave their follow-up steps in a mailbox, which the driver drains.
 //!
 //! **Checks.** In two cases, a store must check a write before it is proposed:
@@ -89,8 +89,9 @@ enum Subject {
 enum Stage {
     /// The result of a store's check.
     Verdict,
-    /// The list of keys attached to lease `id`. The leases in `others` are queried next. If the
-    /// peer is too old to run checks, this node fetches the keys and checks the permissions itself.
+    /// The list of keys attached to lease `id`. This stage is used if the peer's version cannot run
+    /// checks, so that this node must check the permissions itself. The leases in `others` are
+    /// queried next.
     LeaseKeys { id: LeaseId, others: BTreeSet<LeaseId> },
 }
 
@@ -315,9 +316,8 @@ impl Questions {
     ) {
         let Some(store) = node.applied.store() else { return self.pass_on(job, node, upstream) };
         let is_linearizable = match job.question.request.facts().effect {
-            // If the local store permits the renewal, do not wait for a read index. `renewals`
-            // trusts the local store in the same way. The wait could delay the renewal for as long
-            // as an expensive slot takes to apply.
+            // If the local store permits the renewal, trust it, as `renewals` does. Waiting for a
+            // read index could delay the renewal until an expensive write has been applied.
             Effect::Renew(id) if store.may_renew(id, job.caller.requester()) == Some(true) => {
                 Consistency::Local
             }

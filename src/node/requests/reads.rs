@@ -34,8 +34,8 @@ const TURN_WORK_MAX: u64 = 32 * 1024;
 /// store.
 const RUNNING_MAX: usize = 8;
 
-/// The limit on concurrent large reads for all users of one certificate. The next two constants are
-/// the limits per user and per connection.
+/// The limit on concurrent large reads for all users who share one client certificate. The next two
+/// constants are the limits per user and per connection.
 const RUNNING_OF_CERTIFICATE_MAX: usize = RUNNING_MAX / 4 * 3;
 const RUNNING_OF_USER_MAX: usize = RUNNING_MAX / 2;
 const RUNNING_OF_CONNECTION_MAX: usize = RUNNING_OF_USER_MAX / 2;

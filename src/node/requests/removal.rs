@@ -27,10 +27,11 @@ pub(crate) enum Removal {
 impl Removal {
     /// Derives the state from the log at startup.
     ///
-    /// A node counts as removed if its newest configuration does not list it. The first
-    /// configuration is an exception, because every joining node starts from it. A joining node
-    /// that restarts while catching up may have a later configuration that does not list it yet. It
-    /// then refuses requests until it reaches the configuration that adds it.
+    /// A node counts as removed if its newest configuration does not list it. The cluster's first
+    /// configuration is an exception, because every joining node starts with that configuration.
+    ///
+    /// A joining node that restarts while catching up can therefore be mistaken for a removed node.
+    /// It then refuses requests until it reaches the configuration that adds it.
     pub(crate) fn at_start(node: &Node<impl World>) -> Removal {
         match node.newest() {
             Some(newest) if newest.member(node.id()).is_some() => Removal::Member,

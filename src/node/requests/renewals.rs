@@ -1,10 +1,11 @@
-//! Renews leases through the log, batching many renewals into one entry.
+//! Renews leases through the log, batching many renewals into one entry. Renewals bypass
+//! backpressure and admission control.
 //!
-//! A client assumes that its lease was renewed after it sent the request. If an earlier entry
-//! acknowledged the renewal, the lease would expire sooner than the client expects. A renewal
-//! therefore never joins a batch that was already sent, and is acknowledged only by the entry of
-//! its own batch. To make that possible, each entry carries the id of this process and a batch
-//! number. Renewals bypass backpressure and admission control.
+//! A client counts its lease's new lifetime from the moment that it sent the request. If the
+//! renewal were acknowledged by an entry from before that moment, the lease would expire sooner
+//! than the client expects. A renewal therefore never joins a batch that was already sent, and is
+//! acknowledged only by the entry of its own batch. Each entry identifies its batch by the id of
+//! this process and a batch number.
 //!
 //! If the local store denies permission for a renewal, the store may just be lagging. Such a
 //! renewal is left out of the next entry, but waits until that entry has been applied. The store is

@@ -15,9 +15,8 @@ use crate::store::sessions::SESSION_TTL;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// If nothing has shown for this long that the session is alive, it is treated as possibly expired.
-/// This is only half of the session's idle timeout, because the next command needs time to reach
-/// the store.
+/// A session that has been idle for this long is treated as possibly expired. This is only half of
+/// the real idle timeout, which leaves time for the next command to reach the store.
 const DOUBTFUL_AFTER: Duration = Duration::from_nanos(SESSION_TTL / 2);
 
 #[derive(Debug)]
@@ -36,7 +35,7 @@ pub(crate) struct NodeSession {
     waiting: BTreeSet<u64>,
     /// When this node last tried to open a session.
     tried: Option<Duration>,
-    /// The latest local time at which the session is known not to have expired.
+    /// The latest local time at which the session is known to have been alive.
     proven: Duration,
 }
 

@@ -1,8 +1,7 @@
-//! Submits client requests to the leader, and retries them until they complete or time out. The
-//! code calls submitting a request *handing it out*.
+//! Submits client requests to the leader, and retries them until they complete or time out.
 //!
 //! Writes carry this node's session id and a sequence number, so that a retry is not executed
-//! twice.
+//! twice. The *write window* limits how many writes are in flight.
 
 use super::late_writes::LateWrites;
 use super::removal;
@@ -107,13 +106,12 @@ impl Handout {
         self.change_session(is_certain, node);
     }
 
-    /// Opens a new session. `is_certain` means that no pending write was executed under the old
-    /// session. If it is false, the writes that were already submitted fail with an unknown
-    /// outcome.
+    /// Opens a new session. Pass `is_certain` if no pending write was executed under the old
+    /// session. Otherwise the writes that were already submitted fail with an unknown outcome.
     ///
-    /// Even a recently submitted write may have been executed before the session expired. Clocks
-    /// stop while a machine is suspended, and a session is evicted early when there are too many
-    /// sessions.
+    /// That includes very recent writes, because a session can end unexpectedly soon after
+    /// executing a write. The session may be evicted because there are too many sessions, or the
+    /// local clock may have stopped while the machine was suspended.
     fn change_session(&mut self, is_certain: bool, node: &mut Node<impl World>) {
         self.session.lost();
         if !is_certain {
@@ -162,8 +160,8 @@ impl Handout {
     /// `has_left` is true if the write was submitted before.
     ///
     /// A node that has no store, or is about to install a snapshot, cannot learn the outcome of a
-    /// write whose session has expired. Such a node submits no new write under a session that may
-    /// have expired. It waits until no submitted write is pending, and then opens a new session.
+    /// write whose session has expired. So if the session may have expired, such a node delays new
+    /// writes. Once the writes in flight have finished, it opens a new session.
     fn session_for_write(
         &mut self,
         has_left: bool,
@@ -285,9 +283,10 @@ impl Handout {
     /// Submits the writes that no leader has received, and retries those pending for at least
     /// `retry`, with exponential backoff.
     ///
-    /// A submitted write is not retried while this node is the leader, because the local proposer
-    /// still has it. Nor is it retried while messages to the leader are queued, because it may be
-    /// among them.
+    /// A submitted write is not retried in two cases:
+    ///
+    /// - This node is the leader, so the local proposer still has the write.
+    /// - Messages to the leader are still queued, and the write may be among them.
     pub(crate) fn hand_out_again(
         &mut self,
         retry: Duration,

@@ -1,12 +1,13 @@
 //! Maintenance entries that nodes propose on their own, from cluster version 4 on. They bypass
 //! admission control.
 //!
-//! * **Tick entries** advance replicated time while clients write nothing. A restarted node resumes
-//!   from the last timestamp in its log, so without them a rolling restart would lose all the time
-//!   since the last write.
+//! * **Tick entries.** Expiry is based on *replicated time*, which is the timestamp of the latest
+//!   log entry. Tick entries advance this time while clients write nothing. Without them, a rolling
+//!   restart would lose all the time since the last write, because a restarted node resumes from
+//!   the last timestamp in its log.
 //! * **The cluster version.** A node without a store cannot tell whether a request to raise the
-//!   version succeeded. Nodes with a store therefore propose an entry that states the version,
-//!   until one is chosen.
+//!   version succeeded. Nodes with a store therefore keep proposing an entry that states the
+//!   version, until such an entry is chosen.
 //! * **Old request ids** are dropped when a node needs their memory.
 //! * **Lease expiry.** While leases exist, there is a tick entry twice a second, and another as
 //!   soon as a lease is due to expire.
@@ -22,8 +23,8 @@ use std::time::Duration;
 /// replicated time may be lost in a restart.
 const TICK_EVERY: Duration = Duration::from_secs(4);
 
-/// The interval between timestamps while leases exist. A gap between two timestamps ages a lease by
-/// at most two seconds, so longer gaps would make leases expire late.
+/// The interval between timestamps while leases exist. The store counts at most two seconds of any
+/// gap between timestamps towards a lease's age, so longer gaps would make leases expire late.
 const LEASE_TICK_EVERY: Duration = Duration::from_millis(500);
 
 /// The interval between timestamps on a leader without a store, which cannot see what is due to
@@ -71,8 +72,8 @@ impl UpkeepTimer {
                 Some(Upkeep::Version(store.cluster_version()))
             }
             Some(_) => history,
-            // Every node with a store proposes this. A leader without a store cannot see that a
-            // lease has expired.
+            // Every node with a store proposes this, because the leader may have no store and so
+            // cannot always see that a lease has expired.
             None if store.has_lease_due(store.time()) => Some(Upkeep::EndLeases),
             None => (needs_memory_of_ids && store.has_old_request_ids(store.time()))
                 .then_some(Upkeep::DropRequestIds),

@@ -41,8 +41,8 @@ use std::time::Duration;
 const ASK_EVERY: Duration = Duration::from_millis(50);
 
 /// The lower bound of the *silence timeout*, after which this node fails over from an upstream that
-/// does not respond. It covers three polls. Silence adds up across requests, so requests with
-/// shorter timeouts also lead to a failover.
+/// does not respond. It covers three polls. The silent time accumulates across requests, so a
+/// failover happens even if each request times out sooner than this.
 const UPSTREAM_PATIENCE: Duration = Duration::from_millis(175);
 
 /// The upper bound of the silence timeout. The timeout doubles with each consecutive failover,
@@ -209,8 +209,8 @@ impl Upstream {
         self.lookups.len()
     }
 
-    /// Returns whether only a recent health probe is pending while a listing is open. A failover
-    /// would abort the listing, so a short silence must not cause one.
+    /// Returns whether to postpone a failover, which would abort the open listings. This is the
+    /// case if the only pending lookups are health probes that have not waited long.
     fn protects_listing(&self, now: Duration) -> bool {
         let is_recent = |it: &Waiting| it.asked.is_none_or(|asked| now < asked + STUCK_AFTER);
         !self.begun.is_empty()
@@ -416,7 +416,7 @@ impl Upstream {
         let in_turn = (0..learners.len())
             .map(|at| learners[(start + at) % learners.len()])
             .collect::<Vec<_>>();
-        // Do not reselect a silent upstream just because no other learner appears connected. The
+        // Move on from a silent upstream even if no other learner appears connected, because the
         // connection states may be out of date.
         let is_apt = |id: NodeId| !silent || Some(id) != self.id;
         let stands = in_turn.iter().find(|id| link(**id) == Some(true) && is_apt(**id));
@@ -498,8 +498,8 @@ impl Upstream {
                     self.patience = (took * ANSWERS_PER_PATIENCE).min(UPSTREAM_PATIENCE_MAX);
                 }
                 if node.applied.store().is_some() {
-                    // Ignore the peer. If it reported the session as expired, this node would
-                    // resubmit writes that its store has yet to apply, and execute them twice.
+                    // Trust only the local store. If a peer that is ahead reported the session as
+                    // expired, writes not yet applied here would be resubmitted and run twice.
                     return;
                 }
                 let is_opened = handout.session_opened(session, nonce, node);

@@ -5,8 +5,8 @@
 //! Resubmitting is safe because a write keeps its session and sequence number.
 //!
 //! A write is *held* until it fits into the write window, which limits the writes in flight. It is
-//! then submitted (*handed out*) to the leader. A write that times out without ever being submitted
-//! was definitely not applied, whereas a submitted write may have been. Only this module tracks
+//! then *submitted* to the leader. A write that times out without ever being submitted was
+//! definitely not applied, whereas a submitted write may have been applied. Only this module tracks
 //! that difference.
 
 use super::latencies::{Arrived, Latencies};
@@ -45,8 +45,8 @@ const NAMED_WRITE_PROPOSED_WITHIN: Duration = Duration::from_nanos(REQUEST_ID_PR
 /// How many times the retry interval of a write may double.
 const RETRY_DOUBLINGS_MAX: u32 = 2;
 
-/// A large write is assumed to reach the leader in at most this time per byte (100 KB/s). Its
-/// delivery time is measured as how long the connection stays busy, which can include other writes.
+/// Caps the measured time for sending a large write to the leader (at 100 KB/s). The measurement
+/// can be too high, because it includes other writes on the same connection.
 const DELIVERY_PER_BYTE_MAX: Duration = Duration::from_micros(10);
 
 /// The key that a node without a store reads as its health probe. The key need not exist.
@@ -138,7 +138,7 @@ impl Waits for WaitingWrite {
 /// A group of reads that share one read-index request.
 struct WaitingReads {
     reads: Vec<Read>,
-    /// Whether the group is a health probe, which counts in no limit or metric of requests.
+    /// Whether the group is a health probe. Probes are excluded from request limits and metrics.
     is_probe: bool,
     first_tried: Option<Duration>,
     tried: Option<Duration>,
@@ -409,9 +409,8 @@ impl Requests {
         self.writes.values().any(|waiting| waiting.handed_out > 0)
     }
 
-    /// Removes all writes submitted under the current session. The caller must reply to them.
-    /// Writes submitted only under an earlier session were not executed (see
-    /// [`Requests::unnumber`]), and stay.
+    /// Removes all writes submitted under the current session. The caller must reply to them. Keeps
+    /// writes from earlier sessions, which were never executed (see [`Requests::unnumber`]).
     pub(super) fn take_handed_out(&mut self) -> Vec<WaitingWrite> {
         let is_out = |waiting: &WaitingWrite| waiting.handed_out > 0 && waiting.sequence.is_some();
         let tokens = self.writes.tokens(is_out);

@@ -148,9 +148,9 @@ impl Index {
     pub(super) fn take(&mut self, key: &[u8]) -> Option<u64> {
         let mut node = self.0.as_ref()?;
         while !node.span.keys.contains(key) {
-            // No backtracking is needed. If a span in the left subtree ends after the key but does
-            // not contain it, that span starts after the key, and so does every span in the right
-            // subtree.
+            // Go left if a span there ends after the key, and otherwise go right. If that left span
+            // does not contain the key, it must start after the key. All spans on the right start
+            // even later and cannot match either, so no backtracking is needed.
             node = node.children.iter().flatten().find(|child| child.furthest.ends_after(key))?;
         }
         let span = Arc::clone(&node.span);

@@ -2,8 +2,11 @@
 //! wakes the watches that cover the changed key.
 //!
 //! A woken watch leaves the index until it has read its events, so further changes to its keys cost
-//! nothing. The work per *turn* (iteration of the event loop) is limited. Changes that are left
-//! over wait in a clone of the history, which compaction does not affect.
+//! nothing.
+//!
+//! The work per *turn* (iteration of the event loop) is limited. If changes are left over, the
+//! matcher clones the store's history of changes, so that a compaction cannot discard them before
+//! they are matched.
 
 use super::watch_index::{Index, Span};
 use crate::store::events::{Position, SortedRuns, key_work};

@@ -1,9 +1,9 @@
 //! Serves watches on a node with a store. Each watch is a cursor into the history of changes.
 //!
-//! A client polls for one page of events at a time, so a slow client holds nothing here but its
-//! position. A watch with no unread events is *quiet*. The [`Matcher`] looks up each new change in
-//! an index of the quiet watches, and wakes those that cover its key. The remaining quiet watches
-//! advance implicitly, so compaction never invalidates a quiet watch.
+//! A client polls for one page of events at a time, so nothing is buffered for a slow client. A
+//! watch with no unread events is *quiet*. The [`Matcher`] looks up each new change in an index of
+//! the quiet watches, and wakes those that cover its key. The other quiet watches count as having
+//! read past that change, so compacting it does not invalidate them.
 //!
 //! Three activities each have a [`Budget`] per *turn* (iteration of the event loop): matching
 //! changes, serving watches that are nearly current, and serving watches that are far behind.

@@ -28,8 +28,9 @@ const WINDOW_BYTES_MIN: u64 = BATCHES_IN_FLIGHT_MAX as u64 * (256 << 10);
 /// timeout could build a queue at the leader that makes other clients time out.
 const TIMEOUT_COUNTED_MAX: Duration = Duration::from_secs(5);
 
-/// The window grows while latency is at most `timeout / EARLY_PART`. That is half the latency at
-/// which it shrinks, because the window can double before the effect on latency is observed.
+/// The window grows while latency is at most `timeout / EARLY_PART`. This is half the threshold for
+/// shrinking. The gap is needed because the window can double before its effect on latency is
+/// observed.
 const EARLY_PART: u32 = 8;
 
 /// The window shrinks when latency exceeds `timeout / LATE_PART`.
@@ -88,8 +89,8 @@ pub(crate) struct WriteWindow {
     work: u64,
     /// The work of writes that timed out in flight, and that the stores may still have to apply.
     abandoned: u64,
-    /// The value of `abandoned` when the pending linearizable read began. If the read succeeds, a
-    /// store has caught up with the log, and this amount is subtracted from `abandoned`.
+    /// Set while a linearizable read is checking whether a store has caught up with the log. Holds
+    /// the value of `abandoned` at the start of the read, which is subtracted if the read succeeds.
     clearing: Option<u64>,
     /// Whether writes with nonzero work must wait for a compaction of the history.
     pub(super) waits_for_history: bool,

@@ -130,9 +130,9 @@ impl<L: Log, P: Peers, W: World> Runner<L, P, W> {
                 tokio::task::yield_now().await;
             }
             let open = self.inbox.take_batch(&mut batch);
-            // Tick before handling the events, because a tick checks the links for unsent messages.
-            // The messages that this batch produces cannot be sent until the batch ends, so a later
-            // tick would mistake them for a backlog.
+            // Tick before handling the events. A tick treats unsent messages as a sign of a
+            // congested link. If it ran afterwards, it would find the messages of this batch, which
+            // have had no chance to be sent yet.
             self.beat.busy(Work::Ticking);
             let ticked = self.tick(&mut next_tick);
             if ticked || timer.is_elapsed() {

@@ -7,8 +7,8 @@
 #[cfg(target_os = "linux")]
 const GENTLE_NICE: i32 = 10;
 
-/// Runs `work` on a new low-priority thread. A pooled thread cannot be used, because a thread
-/// cannot raise its priority again.
+/// Runs `work` on a new low-priority thread. A thread from a pool cannot be used, because it could
+/// not restore its normal priority afterwards.
 pub(crate) fn spawn_gently(name: &str, work: impl FnOnce() + Send + 'static) {
     let gently = move || {
         // On Linux, `nice` affects only the calling thread.

@@ -320,7 +320,8 @@ impl NodeHandle {
         self.status.latest().cluster_id
     }
 
-    /// Returns the status for a client. A node that neither votes nor may lead starts probing.
+    /// Returns the status for a client. On a node that is neither an acceptor nor a proposer, this
+    /// also starts the health probes, which such a node runs only on demand.
     pub(crate) fn requested_status(&self) -> Arc<NodeStatus> {
         let status = self.node_status();
         if status.roles.iter().all(|role| *role == RoleName::Learner) {
@@ -500,8 +501,8 @@ impl Borrowed {
         let found = answered(answer, deadline).await.unwrap_or_else(|why| Err(why.into()))?;
         let before = self.revision.swap(found.revision, Ordering::Relaxed);
         if page > 0 && before != found.revision {
-            // The revision changed between pages. If this node switched to another remote node and
-            // back, the first node may have created a new view for the same token.
+            // The revision changed between pages. This can happen after a failover from one peer to
+            // another and back, if the first peer has created a new view for the same token.
             return Err(list_lost());
         }
         self.page.store(if found.ended { 0 } else { page + 1 }, Ordering::Relaxed);

@@ -42,10 +42,10 @@ struct Lanes {
     peers: VecDeque<Event>,
     clients: VecDeque<Event>,
     urgent: VecDeque<Event>,
-    /// Limits the requests that hold no permit from the request pools. Queuing such a request adds
-    /// one, and the driver subtracts one for every request that it takes, with or without a permit.
-    /// Once the counter is at its limit, new requests are accepted only as fast as the driver takes
-    /// requests.
+    /// Limits the requests that are queued through `offer_request`, which hold no permit from the
+    /// request pools. Each such request increments the counter. Every client request that the
+    /// driver takes decrements it, even a request with a permit. At the limit, new requests are
+    /// therefore accepted only as fast as the driver drains the inbox.
     unplaced: usize,
     closed: bool,
     /// The driver's waker, while it is waiting. Only the first event of a batch has to wake it.

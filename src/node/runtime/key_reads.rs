@@ -62,8 +62,8 @@ impl KeyReads {
             return self.pass_on(key, linearizable, deadline, Box::new(reply));
         }
         let reads = Arc::clone(self);
-        // This closure runs on the driver's thread, where a missing view means that the store was
-        // dropped.
+        // This closure runs on the driver's thread, so no slot is being applied. A missing view
+        // therefore means that this node has dropped its store.
         let answer = move |allowed: Result<(), RequestError>| match (allowed, &*reads.views.load())
         {
             (Err(error), _) => reply(Err(error)),

@@ -1,10 +1,10 @@
 //! Keeps the transport's list of peers in sync with the nodes that the driver wants to be connected
 //! to.
 //!
-//! If all members that a node knows were replaced while it was down, it learns of the new members
-//! when they dial it. That does not work for a node that accepts no incoming connections. Such a
-//! node therefore also connects to the nodes in a list provided by the controller (`paxos-ctl`).
-//! These connections confer no role and no vote.
+//! While a node is down, all members that it knows may be replaced. Normally the node learns of the
+//! new members when they dial it. A node that accepts no incoming connections cannot be dialled, so
+//! it also connects to the nodes in a list provided by the controller (`paxos-ctl`). Being on that
+//! list gives a node no role and no vote.
 
 use crate::node::members::contacts::Contacts;
 use crate::transport::peers::{PeerAddress, Peers};
